@@ -191,6 +191,22 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     DownloadImage: inVdc(allowNodes(operate("image", null))),
     DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },
+  SnapshotService: {
+    ListSnapshots: inVdc(view("snapshot", "GET /snapshots")),
+    GetSnapshot: inVdc(view("snapshot", "GET /snapshots/{snapshot}")),
+    CreateSnapshot: inVdc(operate("snapshot", "POST /snapshots")),
+    RollbackSnapshot: inVdc(operate("snapshot", "POST /snapshots/{snapshot}/rollback")),
+    CopySnapshot: inVdc(operate("snapshot", "POST /snapshots/{snapshot}/copy")),
+    DeleteSnapshot: inVdc(operate("snapshot", "DELETE /snapshots/{snapshot}")),
+  },
+  TemplateService: {
+    ListTemplates: inVdc(view("template", "GET /templates")),
+    GetTemplate: inVdc(view("template", "GET /templates/{template}")),
+    CreateTemplate: inVdc(operate("template", "POST /templates")),
+    // Like UploadImage, which sends its disks.
+    ImportTemplate: admin("template", "POST /templates/import"),
+    DeleteTemplate: inVdc(operate("template", "DELETE /templates/{template}")),
+  },
   NetworkService: {
     ListLeases: view("network", "GET /leases"),
   },

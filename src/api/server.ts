@@ -44,6 +44,8 @@ import { Health, serveHealth, serveReflection } from "./health-reflection.ts";
 import { toGrpcStatus } from "./grpc-status.ts";
 import { UserConcurrencyLimiter } from "./auth/user-concurrency.ts";
 import { scopeStore } from "./auth/vdc-scope.ts";
+import { snapshotService } from "./services/storage/snapshot.ts";
+import { templateService } from "./services/storage/template.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -90,6 +92,8 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   DryRunService: createDryRunService((name) => SERVICES[name]),
   HaService: haService,
   ImageService: imageService,
+  SnapshotService: snapshotService,
+  TemplateService: templateService,
   LimitService: limitService,
   NetworkService: networkService,
   NodeService: nodeService,

@@ -20,6 +20,7 @@ import * as pool from "./storage/pools.ts";
 import * as recovery from "./cluster/recovery.ts";
 import * as secrets from "./cluster/secrets.ts";
 import * as shutdown from "./cluster/shutdown.ts";
+import * as snapshot from "./storage/snapshots.ts";
 import * as subscription from "./cluster/subscriptions.ts";
 import * as task from "./tasks/tasks.ts";
 import * as token from "./cluster/join-tokens.ts";
@@ -109,6 +110,13 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "volume.delete": volume.remove,
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,
+  "snapshot.create": snapshot.create,
+  "snapshot.rollback": snapshot.rollBack,
+  "snapshot.copy": snapshot.copyToVolume,
+  "snapshot.delete": snapshot.remove,
+  "template.import": snapshot.importTemplate,
+  "template.collect": snapshot.collectTemplate,
+  "vm.clone": snapshot.clone,
   "vm.create": vm.create,
   "vm.desire": vm.setDesired,
   "vm.suspend": suspension.suspend,
@@ -215,6 +223,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
     settleVolumeCopies(tx);
+    snapshot.settleSnapshots(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

@@ -14,7 +14,7 @@ import {
 import { FENCING_COMMANDS, NODE_COMMANDS } from "./node/commands.ts";
 import { LEVEL_4_COMMANDS } from "./level-4/commands.ts";
 import { POLICY_COMMANDS, VM_COMMANDS } from "./vm/commands.ts";
-import { POOL_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
+import { POOL_COMMANDS, SNAPSHOT_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
 import { PROVIDER_COMMANDS, USER_COMMANDS } from "./access/commands.ts";
 import { TASK_COMMANDS } from "./tasks/commands.ts";
 import { RESOURCE_COMMANDS } from "./resource-commands.ts";
@@ -25,6 +25,7 @@ export const COMMANDS = {
   ...SECRETS_COMMANDS,
   ...FENCING_COMMANDS,
   ...POOL_COMMANDS,
+  ...SNAPSHOT_COMMANDS,
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,
   ...POLICY_COMMANDS,

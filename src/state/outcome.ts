@@ -68,6 +68,7 @@ export type SpecificEventKind =
   | "user.revoked"
   | "user.token"
   | "pool.taken-over"
+  | "snapshot.damaged"
   | "network.forward"
   | "node.edited"
   | "vm.desired"

@@ -1,10 +1,11 @@
-/** A leader service that permanently deletes VMs and disks whose time in the trash has expired. */
+/** A leader service that permanently deletes what has expired in the trash, and the disks of deleted templates. */
 import type { Clock } from "../base/clock.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import { listSharedDisks, listVolumeUsers } from "../model/storage/volume.ts";
 import { clusterLevel, LEVEL_5 } from "../state/feature-levels.ts";
+import { listUnusedDeletedTemplates } from "../model/storage/template.ts";
 
 /** Most VMs in one command, and most disks at once. The others follow with the next run. */
 const MAX_BATCH = 50;
@@ -22,6 +23,12 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
       for (const { vm, atMs } of view.trash.values())
         if (vmIds.length < MAX_BATCH && nowMs - atMs >= keepMs && listSharedDisks(view, vm).length === 0) vmIds.push(vm.id);
       if (vmIds.length > 0) await store.propose({ type: "trash.purge", vmIds, expired: true }, { actor: "trash", term });
+      const snapshotIds = [...view.snapshots.values()]
+        .filter(({ inTrash, createdAtMs }) => inTrash === true && nowMs - createdAtMs >= keepMs)
+        .slice(0, MAX_BATCH)
+        .map(({ id }) => id);
+      if (snapshotIds.length > 0) await store.propose({ type: "trash.purge", vmIds: [], snapshotIds, expired: true }, { actor: "trash", term });
+      for (const templateId of listUnusedDeletedTemplates(view)) await store.propose({ type: "template.collect", templateId }, { actor: "trash", term });
       const disks = [...view.volumes.values()].filter(
         (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
       );

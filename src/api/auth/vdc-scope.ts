@@ -15,7 +15,7 @@ import { parseCaptureSource, volumeReference, type Volume, listVmsWithTrashed } 
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Event } from "../../state/outcome.ts";
 import { State } from "../../state/state.ts";
@@ -116,6 +116,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
+    snapshots: only(view.snapshots, ({ vdc }) => vdcs.has(vdc)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
     vmBackups: only(view.vmBackups, ({ vdc, foreign }) => foreign !== true && vdcs.has(vdc)),
   });
@@ -159,6 +160,7 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     const definition = (view.vms.get(id) ?? view.trash.get(id)?.vm)?.definition;
     return definition === undefined ? null : getVdcName(definition);
   };
+  const ofSnapshot = (id: string): string | null => view.snapshots.get(id)?.vdc ?? null;
   switch (command.type) {
     case "vm.create":
       return command.vms.map(({ definition }) => getVdcName(definition));
@@ -173,7 +175,16 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "vm.undelete":
       return [ofVm(command.vmId)];
     case "trash.purge":
-      return command.vmIds.map(ofVm);
+      return [...command.vmIds.map(ofVm), ...(command.snapshotIds ?? []).map(ofSnapshot)];
+    case "snapshot.create":
+      return [command.kind === "volume" ? (view.volumes.get(command.sourceId)?.vdc ?? null) : ofVm(command.sourceId)];
+    // Its applier requires the VM or volume to be in the snapshot's vdc.
+    case "snapshot.rollback":
+    case "snapshot.copy":
+    case "snapshot.delete":
+      return [ofSnapshot(command.snapshotId)];
+    case "vm.clone":
+      return [(command.from.kind === "vm" ? ofVm : ofSnapshot)(command.from.id), ...command.vms.map(({ definition }) => getVdcName(definition))];
     case "volume.import": {
       const { source, vdc } = command.volume;
       const from = parseCaptureSource(source);
@@ -245,7 +256,14 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
 
 /** The VM definitions that the command would introduce. */
 function requestedDefinitions(view: View, command: Command): VmDefinition[] {
-  if (command.type === "vm.create") return command.vms.map(({ definition }) => definition);
+  if (command.type === "vm.create" || command.type === "vm.clone") return command.vms.map(({ definition }) => definition);
+  if (command.type === "snapshot.rollback") {
+    // An admin may have taken something away from the VM since. The applier checks the sources of own disks and CDs.
+    const { config = null, source } = view.snapshots.get(command.snapshotId) ?? {};
+    if (config === null || source === undefined) return [];
+    const disks = config.definition.disks.filter((disk) => !isOwnDisk(disk) && disk.device !== "cdrom");
+    return [addedByChange(view, { vmId: source.id, definition: { ...config.definition, disks } })];
+  }
   if (command.type === "vm.replace-disks") {
     // The disks are copied again, and the source name may belong to another tenant by now.
     const definition = view.vms.get(command.vmId)?.definition;
@@ -265,16 +283,21 @@ function requestedDefinitions(view: View, command: Command): VmDefinition[] {
 }
 
 /** What the change adds to the VM. Its existing parts were authorized when they were added. */
-function addedByChange(view: View, { vmId, definition }: Command<"vm.change">): VmDefinition {
+function addedByChange(view: View, { vmId, definition }: { vmId: string; definition: VmDefinition }): VmDefinition {
   const vm = view.vms.get(vmId);
   const present = vm === undefined ? [] : listDefinitions(vm);
   return {
     ...definition,
     ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
     boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
-    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk)))),
+    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk)))),
     nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isDeepEqual(has, nic)))),
   };
+}
+
+/** A disk can be resized or tuned after its image or template has been deleted. */
+function isSameCopy(a: DiskDefinition, b: DiskDefinition): boolean {
+  return a.volumeId !== undefined && a.volumeId === b.volumeId && a.target === b.target && a.source === b.source && a.clone && b.clone;
 }
 
 /** When a failover cannot restart every VM, the priority decides between the VMs of all tenants. */

@@ -40,6 +40,11 @@ function decode(typeName: string, bytes: Buffer): object {
   return type.toObject(type.decode(bytes), loaderOptions);
 }
 
+/** Returns a message of the API, such as `VmDefinition`, as its receiver would see it. */
+export function withDefaults<Output>(typeName: string, message: object): Output {
+  return decode(`roost.v1.${typeName}`, encode(`roost.v1.${typeName}`, message)) as Output;
+}
+
 /** Every node certificate carries this DNS name. So a client that trusts only the cluster's CA need not know the names of hosts. */
 export const SERVER_NAME = "roost";
 

@@ -3,10 +3,9 @@
  * nothing is ever extracted to a file system, so the names in an archive are only labels.
  */
 import { createHash } from "node:crypto";
-import { once } from "node:events";
 import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
-import { type Entry, extract, pack } from "tar-stream";
+import { extract, type Header, pack } from "tar-stream";
 import { asRoostError, invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
 import type { ImportTemplateRequest, ImportTemplateResponse__Output, Template__Output, TemplateUpload } from "../../gen/roost/v1/snapshot.ts";
 import { readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
@@ -20,6 +19,8 @@ const CHECKSUMS = "SHA256SUMS";
 const VERSION = 1;
 const DISK_FILE = /^([a-z]{3,11})\.(?:raw|qcow2)$/;
 const MAX_TEXT_BYTES = 2 ** 20;
+
+type Entry = AsyncIterable<Uint8Array> & { header: Header };
 
 export async function downloadTemplate(session: Session, template: Template__Output, write: (bytes: Uint8Array) => Promise<void>) {
   const { name, state, description, definition, disks, createdAtMs } = template;
@@ -38,16 +39,16 @@ export async function downloadTemplate(session: Session, template: Template__Out
       await downloadImage(session, { name: image, label: `${name}/${target}`, checksum: "" }, async (bytes, size) => {
         entry ??= archive.entry({ ...header, name: file, size }).on("error", () => {}); // the archive fails with it
         hash.update(bytes);
-        if (!entry.write(bytes)) await once(entry, "drain");
+        if (!entry.write(bytes)) await new Promise<void>((resolve) => entry?.once("drain", resolve));
       });
-      entry?.end();
+      entry?.end(undefined);
       sums += `${hash.digest("hex")}  ${file}\n`;
     }
     archive.entry({ ...header, name: CHECKSUMS }, sums);
     archive.finalize();
   };
   fill().catch((error: Error) => archive.destroy(error));
-  for await (const bytes of archive) await write(bytes);
+  for await (const bytes of archive as AsyncIterable<Uint8Array>) await write(bytes);
 }
 
 export async function uploadTemplate(
@@ -59,7 +60,7 @@ export async function uploadTemplate(
   const input = Readable.from(open()).on("error", (error) => archive.destroy(error));
   input.pipe(archive);
   try {
-    const request = await uploadEntries(session, wanted, archive);
+    const request = await uploadEntries(session, wanted, archive as AsyncIterable<Entry>);
     return await session.call("TemplateService", "ImportTemplate", { ...request, requestId: session.io.newId() });
   } catch (error) {
     if (error instanceof RoostError || error instanceof Exit) throw error;
@@ -93,7 +94,7 @@ async function uploadEntries(
     else if (targets.includes(target)) {
       targets = targets.filter((other) => other !== target);
       const place = { image: "", label: `${wanted.name}/${target}`, pool: request.pool ?? "", node: request.node ?? "" };
-      const { source, checksum, pool, node } = await uploadStream(session, entry, place, entry.header.size ?? null);
+      const { source, checksum, pool, node } = await uploadStream(session, entry, place, entry.header.size);
       request = { ...request, pool, node };
       uploads.set(file, { target, source, checksum });
     } else throw archiveError(`it has an unexpected file, ${JSON.stringify(file)}`);
@@ -106,7 +107,7 @@ async function uploadEntries(
 }
 
 async function readText(entry: Entry): Promise<string> {
-  if ((entry.header.size ?? 0) > MAX_TEXT_BYTES) throw archiveError(`${entry.header.name} is too large`);
+  if (entry.header.size > MAX_TEXT_BYTES) throw archiveError(`${entry.header.name} is too large`);
   return await text(entry);
 }
 

@@ -10,6 +10,7 @@ import { poolMountFindings } from "../storage/mount.ts";
 import { poolLocation, type Pool, poolSecretPath } from "../storage/pool.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
+import { describeSnapshot } from "../storage/snapshot.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revision">;
 
@@ -101,10 +102,12 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       throw precondition(`${pool.path} overlaps the directory of pool ${nested.name} (${nested.path})`, "give each pool its own directory");
   },
   summarize: (pool) => `${pool.kind} pool at ${poolLocation(pool)}${pool.shared ? ", shared" : ""}`,
-  usedBy: ({ name }, { vms }) =>
-    [...vms.values()]
+  usedBy: ({ name }, { vms, snapshots, volumes }) => [
+    ...[...vms.values()]
       .filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)))
       .map(({ definition }) => `VM ${definition.name}`),
+    ...[...snapshots.values()].filter(({ disks }) => disks.some(({ volumeId }) => volumes.get(volumeId)?.pool === name)).map(describeSnapshot),
+  ],
   mapSecrets(pool, replace) {
     if (pool.secrets === undefined) return pool;
     const secrets = Object.entries(pool.secrets).map(

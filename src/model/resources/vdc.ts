@@ -4,6 +4,7 @@ import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
 import { type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
+import { describeSnapshot } from "../storage/snapshot.ts";
 
 type Spec = Pick<Vdc, "name" | "description" | "quota">;
 
@@ -89,14 +90,15 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       : []),
     ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
   ],
-  usedBy({ name }, { vms, trash, volumes }) {
+  usedBy({ name }, { vms, trash, volumes, snapshots }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
     return [
       ...live.map(({ definition }) => `VM ${definition.name}`),
       ...trashed.map(({ vm }) => `VM ${vm.definition.name} in the trash`),
-      ...loose.map(({ pool, file }) => `volume ${pool}/${file}`),
+      ...sortedRows(snapshots).filter(({ vdc }) => vdc === name).map(describeSnapshot),
+      ...loose.filter(({ snapshotId = "" }) => !snapshots.has(snapshotId)).map(({ pool, file }) => `volume ${pool}/${file}`),
     ];
   },
   builtIn: () => [{ name: DEFAULT_VDC, quota: {}, createdAtMs: 0, revision: 0 }],

@@ -10,6 +10,9 @@ import { isResponsive } from "../node/node.ts";
 import type { Vm } from "../vm/vm.ts";
 import { getSpaceLevel } from "./pool.ts";
 import { needsSource, listNodesWithPool, volumeReference, type Volume } from "./volume.ts";
+import { isTpmState, listNvramDisks } from "./nvram.ts";
+import { templateImageName } from "./template.ts";
+import { isOwnDisk } from "./written-disks.ts";
 
 /** The copies of each image, by its name. They have the same `POOL/FILE`. */
 export function groupImageCopies({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
@@ -37,7 +40,7 @@ export function imageSources(view: Pick<View, "volumes">, made: readonly (string
     if (source !== null && name !== null) sources.set(name, source);
   }
   for (const [name, copies] of groupImageCopies(view)) {
-    const usable = copies.find(({ state }) => state !== "deleting");
+    const usable = copies.find(({ state, snapshotId }) => state !== "deleting" && snapshotId === undefined);
     if (usable !== undefined && !sources.has(name)) sources.set(name, volumeReference(usable));
   }
   return sources;
@@ -91,9 +94,21 @@ export function listRequiredImages(
 ): { name: string; here: Volume | undefined }[] {
   const needed = [...vm.definition.disks, ...(vm.plugging?.disks ?? [])].filter((disk) => needsSource(view, vm, disk));
   const sources = new Set(needed.map(({ source }) => source));
+  const nvram = findTemplateNvram(view, images, vm);
+  if (nvram !== null) sources.add(nvram);
   return [...images]
     .filter(([, copies]) => isLocal(copies) && copies.some((volume) => sources.has(volumeReference(volume))))
     .map(([name, copies]) => ({ name, here: copies.find((volume) => volume.nodeId === nodeId) }));
+}
+
+/** The `POOL/FILE` of the UEFI variables that a VM from a template starts with. Null once it has run, or if the template has none for its firmware. */
+export function findTemplateNvram(view: Pick<View, "volumes">, images: ReadonlyMap<string, readonly Volume[]>, vm: Vm): string | null {
+  const nvram = listNvramDisks(vm.definition).find((disk) => !isTpmState(disk));
+  const first = vm.definition.disks.find(isOwnDisk);
+  if (nvram === undefined || first === undefined || !needsSource(view, vm, first)) return null;
+  const templateId = [...images.values()].flat().find((volume) => volumeReference(volume) === first.source)?.snapshotId;
+  const [copy] = templateId === undefined ? [] : (images.get(templateImageName(templateId, nvram.target)) ?? []);
+  return copy === undefined ? null : volumeReference(copy);
 }
 
 /** The file of an image in its pool. */

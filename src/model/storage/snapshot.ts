@@ -1,4 +1,7 @@
 /** Snapshots and templates. Each owns complete copies of its disks, so it depends on neither its source nor another snapshot. Pure. */
+import { precondition, RoostError } from "../../base/errors.ts";
+import type { View } from "../view.ts";
+import { volumeName } from "./volume.ts";
 import type { MachineLayout } from "../vm/machine-layout.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
 
@@ -32,7 +35,7 @@ export interface Snapshot {
   /** Unique for its source. A template's name is unique in the cluster. */
   name: string;
   kind: "vm" | "volume" | "template";
-  /** The VM or volume that was copied, with its name at that time. It may no longer exist. */
+  /** The VM or volume that was copied, with its name at that time. It may no longer exist. Empty for an uploaded template. */
   source: { id: string; name: string };
   vdc: string;
   description: string;
@@ -61,4 +64,49 @@ export function toMachine({ hardware, singleSocket, layout }: Machine): Machine 
     ...(singleSocket !== undefined && { singleSocket }),
     ...(layout !== undefined && { layout: { machineType: layout.machineType, addresses: layout.addresses } }),
   };
+}
+
+/** Every node holds all rows in memory. The snapshots of one source that are in the trash have a limit of their own. */
+export const SNAPSHOT_LIMITS = { perSource: 64, total: 10_000 } as const;
+
+/** The name of the snapshot that holds what this task replaced. */
+export function trashSnapshotName(taskId: string): string {
+  return `before-${taskId}`;
+}
+
+export function isTrashName(name: string): boolean {
+  return /^before-t\d+$/.test(name);
+}
+
+/** The current name of the snapshot's VM or volume. Null if that was deleted. */
+export function findSourceName({ vms, volumes }: Pick<View, "vms" | "volumes">, { kind, source }: Snapshot): string | null {
+  if (kind !== "volume") return vms.get(source.id)?.definition.name ?? null;
+  const volume = volumes.get(source.id);
+  return volume === undefined || volume.state === "deleting" ? null : volumeName(volume);
+}
+
+/** Why the source cannot be rolled back to this snapshot even while it is stopped, or null. */
+export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "snapshots">, snapshot: Snapshot): RoostError | null {
+  const { id, name, kind, state, source } = snapshot;
+  if (kind === "template") return precondition(`${name} is a template, which has no rollback`);
+  if (state !== "ready") return precondition(`snapshot ${name} is still being created`, "follow its task with `roost task list --open`");
+  if (findSourceName(view, snapshot) === null) {
+    const undelete = view.trash.has(source.id) ? `restore it with \`roost vm undelete ${source.id}\`, or ` : "";
+    return precondition(
+      `snapshot ${name} belongs to a deleted ${kind === "vm" ? "VM" : "volume"} named ${source.name}`,
+      kind === "vm"
+        ? `${undelete}create a new VM with \`roost vm create NAME --from-snapshot ${id}\``
+        : `create a new volume with \`roost snapshot copy ${id} --to NAME\``,
+    );
+  }
+  const replaced = [...view.snapshots.values()].filter((row) => row.inTrash === true && row.source.id === source.id);
+  if (replaced.length < SNAPSHOT_LIMITS.perSource) return null;
+  return new RoostError(
+    { kind: "exhausted", reason: `the trash already has ${replaced.length} snapshots of ${source.name}, which is the limit` },
+    "delete some with `roost snapshot delete`, or run `roost trash empty`",
+  );
+}
+
+export function describeSnapshot({ kind, source, name }: Snapshot): string {
+  return kind === "template" ? `template ${name}` : `snapshot ${name} of ${source.name}`;
 }

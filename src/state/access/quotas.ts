@@ -9,6 +9,7 @@ import { DEFAULT_VDC, VM_LIMITS } from "../../model/vm/vm.ts";
 import { COMMANDS } from "../commands.ts";
 import { isNodeReport } from "../authorization.ts";
 import type { Transaction } from "../transaction.ts";
+import type { State } from "../state.ts";
 
 /** @throws RoostError `exhausted` with the amounts; `invalid` for an unknown vdc or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
@@ -46,6 +47,11 @@ export function requireQuotas(tx: Transaction): void {
   );
 }
 
+/** For a check ahead of the command. */
+export function requireDiskQuota(state: State, vdc: string, diskBytes: number): void {
+  requireQuota(state.vdcs.get(vdc), { ...new UsageByVdc().get(vdc), diskBytes }, state.vdcUsage(vdc));
+}
+
 function requireVdc(tx: Transaction, name: string): void {
   if (tx.get("vdcs", name) === undefined)
     throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
@@ -62,7 +68,7 @@ function requireQuota(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): voi
   if (over.length === 0) return;
   throw new RoostError(
     { kind: "exhausted", reason: `quota exceeded in vdc ${vdc.name} (${over.join("; ")})` },
-    `delete what you no longer need (disks in the trash count until you run \`roost trash empty\`), or ask an admin to raise the quota with \`roost vdc set ${vdc.name}\``,
+    `delete what you no longer need (snapshots count, and so do disks in the trash until you run \`roost trash empty\`), or ask an admin to raise the quota with \`roost vdc set ${vdc.name}\``,
   );
 }
 

@@ -70,7 +70,7 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
     return requireNoOnlyCopies(
       tx,
       node,
-      "delete what you no longer need, or wait until images have been copied to a node with free space (check `roost image list`)",
+      "delete what you no longer need, or wait until images have been copied to a node with free space (check `roost image list` and `roost snapshot list`)",
     );
   }
   const parts = [

@@ -1,6 +1,7 @@
 /** Commands for volumes, images and pools. */
-import { flag, object, optional, text } from "../../base/schema.ts";
+import { flag, list, nullable, object, oneOf, optional, text } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
+import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 
 export const VOLUME_COMMANDS = {
   /** Imports an image from a path on this node, or from a URL, into a pool that it can reach. */
@@ -14,6 +15,44 @@ export const VOLUME_COMMANDS = {
   "image.delete": command({ name: text }),
   /** `expired`: refused unless the volume is still in the trash and its time there is over. Since level 5. */
   "volume.delete": command({ volumeId: text, expired: optional(flag) }),
+};
+
+export const SNAPSHOT_COMMANDS = {
+  /** `sourceId` is the VM or volume, according to `kind`. */
+  "snapshot.create": command(
+    { id: text, name: text, kind: oneOf("vm", "volume", "template"), description: text, sourceId: text },
+    { level: 5 },
+  ),
+  "snapshot.rollback": command({ snapshotId: text, start: flag }, { level: 5 }),
+  /** Creates a standalone volume from one disk of a snapshot. */
+  "snapshot.copy": command({ snapshotId: text, target: optional(text), name: text }, { level: 5 }),
+  /** Also deletes templates. */
+  "snapshot.delete": command({ snapshotId: text }, { level: 5 }),
+  /** Creates all VMs or none. Their own disks are copies of those with the same targets. */
+  "vm.clone": command(
+    {
+      from: object({ kind: oneOf("vm", "snapshot"), id: text }),
+      vms: list(object({ id: text, definition: vmDefinitionSchema })),
+      nodeId: nullable(text),
+      start: flag,
+    },
+    { level: 5 },
+  ),
+  "template.import": command(
+    {
+      id: text,
+      name: text,
+      description: text,
+      vdc: text,
+      definition: vmDefinitionSchema,
+      uploads: list(object({ target: text, source: text, checksum: optional(text) })),
+      pool: text,
+      nodeId: text,
+    },
+    { level: 5 },
+  ),
+  /** Deletes the volumes of a deleted template, unless something still needs them. */
+  "template.collect": command({ templateId: text }, { level: 5, byLeader: true }),
 };
 
 export const POOL_COMMANDS = {

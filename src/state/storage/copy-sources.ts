@@ -2,9 +2,9 @@
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
-import { type Snapshot, toVmConfig, type VmConfig } from "../../model/storage/snapshot.ts";
+import { describeSnapshot, type Snapshot, toVmConfig, type VmConfig } from "../../model/storage/snapshot.ts";
 import type { CopyOrigin } from "../../model/storage/volume-copy.ts";
-import { diskVolumeId, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
+import { diskVolumeId, type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -65,7 +65,7 @@ export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySour
 /** An attached volume is read through its VM, which may be running. */
 export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
   const volume = requireUsableVolume(tx, volumeId);
-  const label = `volume ${volumeReference(volume)}`;
+  const label = `volume ${volumeName(volume)}`;
   const attached = findAttachment(tx, volume);
   if (attached !== null) return { ...getVmSource(tx, attached.vmId, [attached.target]), label, config: null };
   const disks = [toSourceDisk(volume)];
@@ -111,8 +111,4 @@ export function requireSnapshot(tx: Transaction, snapshotId: string): Snapshot {
   const snapshot = tx.get("snapshots", snapshotId);
   if (snapshot === undefined) throw new RoostError({ kind: "not-found", what: "snapshot", name: snapshotId });
   return snapshot;
-}
-
-export function describeSnapshot({ kind, source, name }: Snapshot): string {
-  return kind === "template" ? `template ${name}` : `snapshot ${name} of ${source.name}`;
 }

@@ -32,7 +32,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     if (notYet !== null) throw notYet;
     return { vm: before, definition: wanted };
   }
-  requireNoMemoryImage(tx, wanted);
+  rejectInternalSources(tx, wanted, isNew ? [] : listDefinitions(before));
   let vm = before;
   const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
@@ -56,6 +56,26 @@ function requireNoMemoryImage(tx: Transaction, { boot, disks }: VmDefinition): v
   for (const reference of [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)])
     if (tx.state.volumes.findByReference(reference ?? "").some(({ memoryOf }) => memoryOf !== undefined))
       throw invalid("disks", `${reference ?? ""} holds the memory of a suspended VM`);
+}
+
+/**
+ * A snapshot can be deleted at any time, so no VM may depend on its files. A template's files may be cloned, because they outlive it until then.
+ * @param present the definitions that the VM already has
+ */
+export function rejectInternalSources(tx: Transaction, wanted: VmDefinition, present: readonly VmDefinition[]): void {
+  requireNoMemoryImage(tx, wanted);
+  const { boot, disks } = wanted;
+  const check = (field: string, reference: string | null | undefined, isClone: boolean): void => {
+    const id = tx.state.volumes.findByReference(reference ?? "").find(({ snapshotId }) => snapshotId !== undefined)?.snapshotId;
+    const owner = tx.get("snapshots", id ?? "");
+    if (id === undefined || (isClone && owner?.kind === "template" && owner.state === "ready")) return;
+    throw invalid(field, `${reference ?? ""} belongs to a snapshot or template`, "create the VM with `--from-snapshot` or `--template` instead");
+  };
+  check("boot.kernel", boot?.kernel, false);
+  check("boot.initrd", boot?.initrd, false);
+  const had = present.flatMap((definition) => definition.disks);
+  for (const [i, { target, source, clone }] of disks.entries())
+    if (!had.some((disk) => disk.target === target && disk.source === source && disk.clone === clone)) check(`disks[${i}].source`, source, clone);
 }
 
 /** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */

@@ -5,7 +5,7 @@
 import { RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
-import { type CopyConsistency, type Snapshot, type SnapshotDisk, toVmConfig } from "../../model/storage/snapshot.ts";
+import { type CopyConsistency, describeSnapshot, type Snapshot, type SnapshotDisk, toVmConfig, trashSnapshotName } from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName, vmFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
@@ -20,7 +20,7 @@ import { addVolumes, newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
-import { describeSnapshot } from "./copy-sources.ts";
+import { templateImageName } from "../../model/storage/template.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -119,6 +119,10 @@ function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsiste
   const snapshot = tx.get("snapshots", id);
   if (snapshot === undefined) return;
   const disks = snapshot.disks.filter(({ target, volumeId }) => !isNvram({ target }) || tx.get("volumes", volumeId) !== undefined);
+  for (const { target, volumeId } of snapshot.kind === "template" ? disks : []) {
+    const volume = tx.get("volumes", volumeId);
+    if (volume !== undefined) tx.put("volumes", volumeId, { ...volume, image: templateImageName(id, target) });
+  }
   tx.put("snapshots", id, { ...snapshot, disks, state: "ready", consistency, revision: tx.index });
   tx.emit(snapshot.kind === "template" ? "template.created" : "snapshot.created", id, snapshot.name, `copied from ${snapshot.source.name}`);
 }
@@ -224,7 +228,7 @@ function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "i
   if (fields.disks.length === 0) return "";
   const snapshot: Snapshot = {
     ...fields,
-    name: `before-${task.id}`,
+    name: trashSnapshotName(task.id),
     vdc: task.vdc,
     description: `Replaced by the ${task.action} ${task.cause}`,
     state: "ready",

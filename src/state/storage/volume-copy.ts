@@ -5,9 +5,9 @@
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive } from "../../model/node/node.ts";
-import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
+import { isNvram, isTpmState, listNvramDisks } from "../../model/storage/nvram.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
-import { type Snapshot, toMachine } from "../../model/storage/snapshot.ts";
+import { describeSnapshot, type Snapshot, toMachine } from "../../model/storage/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/storage/volume.ts";
@@ -17,23 +17,20 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { relinkLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
-import { enqueue, updateTask } from "../tasks/queue.ts";
+import { enqueue } from "../tasks/queue.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { create as createVms } from "../vm/vm.ts";
 import {
   type CopySource,
-  describeSnapshot,
   findAttachment,
   getVmSource,
   getVolumeSource,
-  requireSnapshot,
   requireUsableVolume,
   selectDisks,
   type SourceDisk,
 } from "./copy-sources.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
-import { discardVolume, findCopyTask } from "./volume-copy-result.ts";
 import { checkDisksDeletable, getVolumePool } from "./volumes.ts";
 
 export type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
@@ -46,7 +43,9 @@ export function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapsh
   const { id, kind } = named;
   if (tx.get("snapshots", id) !== undefined) throw new RoostError({ kind: "exists", what: "snapshot", name: id });
   const source = kind === "volume" ? getVolumeSource(tx, sourceId) : getVmSource(tx, sourceId);
-  const disks = source.disks.map((disk) => ({ disk, volume: planVolume(tx, source, disk, `${id}/${disk.target}`, { snapshotId: id }) }));
+  // Each VM from a template gets a TPM with keys of its own.
+  const included = source.disks.filter((disk) => kind !== "template" || !isTpmState(disk));
+  const disks = included.map((disk) => ({ disk, volume: planVolume(tx, source, disk, `${id}/${disk.target}`, { snapshotId: id }) }));
   const snapshot: Snapshot = {
     ...named,
     source: { id: sourceId, name: source.label.slice(source.label.indexOf(" ") + 1) },
@@ -75,18 +74,6 @@ export function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapsh
     cause: describeSnapshot(snapshot),
   });
   return { ids: [id], taskIds: [task] };
-}
-
-/** Cancels a snapshot that is being created. Otherwise its row goes at once, and its files when no earlier task is reading them. */
-export function deleteSnapshot(tx: Transaction, snapshotId: string): CommandResult {
-  const snapshot = requireSnapshot(tx, snapshotId);
-  const making = snapshot.state === "making" ? findCopyTask(tx, snapshot.disks[0]?.volumeId ?? "") : undefined;
-  if (making !== undefined) return { ids: [snapshotId], taskIds: [updateTask(tx, making, { kind: "cancel", by: tx.envelope.actor }).id] };
-  const cause = `part of ${describeSnapshot(snapshot)}`;
-  const volumes = snapshot.disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? []);
-  tx.emit(snapshot.kind === "template" ? "template.deleted" : "snapshot.deleted", snapshotId, snapshot.name, "deleted");
-  tx.put("snapshots", snapshotId, null);
-  return { ids: [snapshotId], taskIds: volumes.flatMap((volume) => discardVolume(tx, volume, cause)?.id ?? []) };
 }
 
 interface Placement {
@@ -153,7 +140,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   }
   if (copies.length === 0) throw precondition(`${source.label} contains none of the VM's disks`);
 
-  const vm = before === null ? createEmptyVm(tx, vmId, definition) : reserveConfig(tx, before, definition);
+  const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   const destination: CopyDestination = {
     kind: "vm",
     vmId,
@@ -205,8 +192,8 @@ function requireReplaceable(tx: Transaction, vmId: string): Vm {
 }
 
 /** The VM holds its name, addresses and quota, and gets its disks when they are complete. */
-function createEmptyVm(tx: Transaction, id: string, definition: VmDefinition): Vm {
-  const vm = { id, definition: { ...definition, disks: [] }, hold: false, nodeId: null, power: "off" as const };
+function createEmptyVm(tx: Transaction, id: string, definition: VmDefinition, nodeId: string | null): Vm {
+  const vm = { id, definition: { ...definition, disks: [] }, hold: false, nodeId, power: "off" as const };
   createVms(tx, { type: "vm.create", vms: [vm] });
   return tx.requireVm(id);
 }
@@ -247,10 +234,12 @@ export interface VolumeCopyRequest extends Placement {
   target?: string | undefined;
   /** Replaces the content of an existing volume, whose VM must be stopped, or creates a standalone volume with these fields. */
   into: { volumeId: string } | { create: Partial<Volume> };
+  /** Starts the VM of an existing volume afterward. */
+  start?: boolean;
 }
 
 /** @returns the id of the volume */
-export function copyIntoVolume(tx: Transaction, { action, source, target, into, pool, nodeId }: VolumeCopyRequest): CommandResult {
+export function copyIntoVolume(tx: Transaction, { action, source, target, into, pool, nodeId, start = false }: VolumeCopyRequest): CommandResult {
   const [disk] = selectDisks(source.disks, target === undefined ? undefined : [target], source.label);
   if (disk === undefined) throw precondition(`${source.label} has no disks`);
   const cause = `from ${source.label}`;
@@ -265,7 +254,7 @@ export function copyIntoVolume(tx: Transaction, { action, source, target, into, 
   const attached = findAttachment(tx, old);
   if (attached !== null) {
     const only = { ...source, config: null, disks: [{ ...disk, target: attached.target, volumeId: old.id }] };
-    const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start: false });
+    const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start });
     return { ids: [old.id], taskIds };
   }
   const { id } = planVolume(tx, source, { ...disk, pool: old.pool }, `${old.id}/copy`);

@@ -1,5 +1,5 @@
 /** Appliers for importing and deleting volumes that belong to no VM. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import type { Pool } from "../../model/storage/pool.ts";
@@ -27,6 +27,7 @@ import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../tasks/queue.ts";
 import { findCopyTask } from "./volume-copy-result.ts";
 import type { Transaction } from "../transaction.ts";
+import { describeSnapshot } from "../../model/storage/snapshot.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
   const reference = volumeReference(volume);
@@ -128,7 +129,7 @@ export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"
 }
 
 /** Creates the row of a new volume, and the task that fills it. */
-function startVolumeTask(
+export function startVolumeTask(
   tx: Transaction,
   action: "import-volume" | "copy-image",
   volume: Omit<Volume, "format" | "vmId" | "state" | "createdAtMs" | "revision">,
@@ -167,6 +168,8 @@ export function removeImage(tx: Transaction, { name }: Command<"image.delete">):
 
 function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   const what = describeVolume(volume);
+  if (volume.snapshotId !== undefined)
+    throw precondition(`${what} belongs to a snapshot or template`, "use `roost snapshot delete` or `roost template delete`");
   if (volume.vmId !== null) {
     const trashed = tx.get("trash", volume.vmId)?.vm.definition.name;
     if (trashed !== undefined)
@@ -224,13 +227,18 @@ export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null 
 export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
   const isKept = ({ state, nodeId: place }: Volume): boolean =>
     state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
-  return tx
+  const describe = (volume: Volume): string => {
+    const snapshot = tx.get("snapshots", volume.snapshotId ?? "");
+    if (snapshot !== undefined) return describeSnapshot(snapshot);
+    return volume.snapshotId === undefined ? describeVolume(volume) : "a deleted template that VMs have yet to copy";
+  };
+  const only = tx
     .rows(
       "volumes",
       (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
     )
-    .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept))
-    .map(describeVolume);
+    .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept));
+  return [...new Set(only.map(describe))];
 }
 
 function describeVolume(volume: Volume): string {

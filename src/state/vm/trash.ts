@@ -19,6 +19,7 @@ import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "./policies.ts";
 import { startCleanup, reassessHa } from "./transitions.ts";
 import { checkDisksDeletable } from "../storage/volumes.ts";
+import { deleteSnapshot } from "../storage/snapshots.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
 export function collectDeletedVms(tx: Transaction): void {
@@ -96,7 +97,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
 }
 
 /** Deletes the disks permanently. With `expired`, skips VMs that were restored, have not expired after all, or whose disks are in use. */
-export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge">): CommandResult {
+export function purge(tx: Transaction, { vmIds, snapshotIds = [], expired }: Command<"trash.purge">): CommandResult {
   const taskIds: string[] = [];
   for (const vmId of vmIds) {
     const row = tx.get("trash", vmId);
@@ -105,6 +106,11 @@ export function purge(tx: Transaction, { vmIds, expired }: Command<"trash.purge"
     if (refusal !== null && expired) continue;
     if (refusal !== null) throw refusal;
     taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, "purged from the trash").vm).id);
+  }
+  for (const snapshot of snapshotIds.flatMap((id) => tx.get("snapshots", id) ?? [])) {
+    if (snapshot.inTrash !== true) throw new RoostError({ kind: "precondition", reason: `snapshot ${snapshot.name} is not in the trash` });
+    if (expired && tx.atMs - snapshot.createdAtMs < tx.settings["trash.keepMs"]) continue;
+    taskIds.push(...deleteSnapshot(tx, snapshot, "purged from the trash"));
   }
   return { ids: [...vmIds], taskIds };
 }

@@ -21,6 +21,7 @@ import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
 import type { CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
 import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
+import { findTemplateNvram, groupImageCopies } from "../../../model/storage/image.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -80,7 +81,8 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
   const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
   const volumes = findVolumes(view, vm.id, requested.disks, pools);
-  const { boot, plans } = await planVolumes(requested, nameFile, pools, options);
+  const nvramSource = requested === definition && definition.firmware !== undefined ? findTemplateNvram(view, groupImageCopies(view), vm) : null;
+  const { boot, plans } = await planVolumes(requested, nameFile, pools, { ...options, nvramSource });
 
   const marks = new Map<StoragePool, Mark>();
   for (const pool of writablePools(plans)) marks.set(pool, await pool.marks.add(vmOwner(vm.id), generation, lastAbandonedGeneration(vm)));
@@ -244,7 +246,7 @@ export async function planVolumes(
   definition: Vm["definition"],
   nameFile: NameFile,
   pools: Pools,
-  options: CallOptions | undefined,
+  options: (CallOptions & { nvramSource?: string | null }) | undefined,
 ): Promise<{ boot: DirectBoot | null; plans: DiskPlan[] }> {
   const violations: Violation[] = [];
   const hints = new Set<string>();
@@ -276,7 +278,7 @@ export async function planVolumes(
   }
   for (const disk of listNvramDisks(definition)) {
     const field = isTpmState(disk) ? "tpm" : "firmware";
-    const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools));
+    const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools, options?.nvramSource ?? null));
     if (planned !== null) plans.push(planned);
   }
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hints.size === 0 ? undefined : [...hints].join("; "));
@@ -317,16 +319,18 @@ async function planDisk(
   return { disk, field, pool, name, own: true, source };
 }
 
-/** NVRAM starts as a copy of the firmware's template; TPM state is generated. */
+/** NVRAM starts as a copy of `from` (`POOL/FILE`), or else of the firmware's defaults. TPM state is generated. */
 async function planNvram(
   { firmware }: Vm["definition"],
   name: string,
   disk: DiskDefinition,
   field: string,
   pools: Pools,
+  from: string | null,
 ): Promise<DiskPlan> {
   const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
   const isCopied = !isTpmState(disk) && firmware !== undefined && (await pool.stat(name)) === null;
+  if (isCopied && from !== null) return await planDisk(() => name, { ...disk, source: from }, field, pools, undefined);
   const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
   return { disk, field, pool, name, own: true, source };
 }

@@ -53,8 +53,13 @@ function validateImageName(field: string, name: string): void {
     throw invalid(field, `expected ${NAME_RULE}; dots are allowed between digits`);
 }
 
+/** Leaves out the disks of templates. */
+function listImages(view: View): Map<string, Volume[]> {
+  return new Map([...groupImageCopies(view)].filter(([, copies]) => copies.every(({ snapshotId }) => snapshotId === undefined)));
+}
+
 function findImage(view: View, name: string): Volume[] {
-  const images = groupImageCopies(view);
+  const images = listImages(view);
   const copies = images.get(name);
   if (copies !== undefined) return copies;
   const hint = KNOWN_IMAGES.has(name)
@@ -124,7 +129,7 @@ function describeVolume(view: View, volume: Volume): string {
 }
 
 /** Chooses where to create an image. The node defaults to the serving node, if that can access the pool. */
-function chooseImportTarget(view: View, { pool, node }: { pool: string; node: string }, ownId: string): { pool: string; nodeId: string } {
+export function chooseImportTarget(view: View, { pool, node }: { pool: string; node: string }, ownId: string): { pool: string; nodeId: string } {
   const name = pool === "" ? defaultImagePool(view) : pool;
   if (node !== "") return { pool: name, nodeId: findNode(view, node).id };
   const able = listPoolNodes(view, name);
@@ -147,18 +152,18 @@ function isWorker({ identity, store }: CallContext): boolean {
 }
 
 /** An image may be a tenant's disk. Only operators of its vdc, voters, and nodes that are assigned a copy may read it. */
-function requireReader(context: CallContext, view: View, { image = "", vdc }: Volume): void {
+function requireReader(context: CallContext, view: View, { image = "", vdc, snapshotId }: Volume): void {
   const { identity } = context;
   if (identity.kind !== "node") {
-    if (vdc !== DEFAULT_VDC) requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
-  } else if (isWorker(context) && !findImage(view, image).some(({ nodeId }) => nodeId === identity.nodeId))
+    if (vdc !== DEFAULT_VDC || snapshotId !== undefined) requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
+  } else if (isWorker(context) && groupImageCopies(view).get(image)?.some(({ nodeId }) => nodeId === identity.nodeId) !== true)
     throw denied(`node ${nodeName(view, identity.nodeId)} is not a voter and has not been assigned a copy of image ${image}`);
 }
 
 export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async ListImages(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const images = [...groupImageCopies(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
+    const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
     return { images: images.map(([name, copies]) => toImage(view, name, copies)), read: info };
   },
 
@@ -205,7 +210,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async UploadImage({ upload, image, offset, data, ...requested }, context) {
     if (parseUploadSource(`upload:${upload}/0`) === null)
       throw invalid("upload", "expected a name of 1 to 64 letters, digits, dashes and underscores");
-    validateImageName("image", image);
+    if (image !== "") validateImageName("image", image);
     const view = context.store.view();
     requireImageNameFree(view, image);
     const { pool, nodeId } = chooseImportTarget(view, requested, context.nodeId);
@@ -226,7 +231,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
   async *DownloadImage({ volume: id, image, from }, context) {
     // A node may ask before this one has learned that it was assigned a copy.
     const { view } = await readState(context, isWorker(context) ? "CONSISTENCY_LINEARIZABLE" : "CONSISTENCY_STALE");
-    const copies = image === "" ? [view.volumes.get(id)] : findImage(view, image);
+    const copies = image === "" ? [view.volumes.get(id)] : (groupImageCopies(view).get(image) ?? findImage(view, image));
     const found = copies.flatMap((volume) =>
       volume?.image === undefined || volume.state !== "ready" ? [] : listCopyLocations(view, volume),
     );

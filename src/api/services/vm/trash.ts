@@ -11,6 +11,7 @@ import { getVdcName } from "../../../model/access/vdc.ts";
 import type { View } from "../../../model/view.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { toVm, resolveNodeNames } from "../../messages/convert.ts";
+import { findSnapshot } from "../storage/snapshot.ts";
 
 /** Finds the deleted VM. If several had the same name, the user must say which. */
 function findTrashed(view: View, text: string): TrashedVm {
@@ -56,13 +57,18 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
     return { vms: rows.map((row) => toTrashed(view, row)), read: info };
   },
 
-  async EmptyTrash({ vms, requestId }, context) {
+  async EmptyTrash({ vms, snapshots, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, requestId);
     if (first !== null) return { tasks: first.taskIds ?? [] };
-    const vmIds = vms.length === 0 ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
-    if (vmIds.length === 0) return { tasks: [] };
-    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], expired: false }, requestId);
+    const isAll = vms.length + snapshots.length === 0;
+    const replaced = isAll
+      ? [...view.snapshots.values()].filter(({ inTrash }) => inTrash === true)
+      : snapshots.map((text) => findSnapshot(view, text));
+    const vmIds = isAll ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
+    if (vmIds.length + replaced.length === 0) return { tasks: [] };
+    const ofSnapshots = replaced.length === 0 ? {} : { snapshotIds: replaced.map(({ id }) => id) };
+    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots, expired: false }, requestId);
     return { tasks: taskIds ?? [] };
   },
 };

@@ -37,6 +37,7 @@ import { createHaEvaluator } from "../../../placing/ha-verdict.ts";
 import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
 import type { Command } from "../../../state/commands.ts";
 import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts.ts";
+import { resolveOrigin } from "../../vm/origin.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -52,8 +53,6 @@ async function applyPassword(request: CreateVmRequest__Output, context: CallCont
 function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
   const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
-  if (definitions.length > VM_LIMITS.batch)
-    throw invalid("definitions", `expected at most ${VM_LIMITS.batch} definitions per request, not ${definitions.length}`);
   const violations: Violation[] = [];
   const candidates: VmCandidate[] = [];
   const firstWithName = new Map<string, number>();
@@ -329,16 +328,25 @@ function parseLabels(texts: string[]): [string, string][] {
 
 export const vmService: ServiceMethods<"VmService", CallContext> = {
   async CreateVm(received, context) {
-    const request = await applyPassword(received, context);
+    const overrides = await applyPassword(received, context);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const first = findCachedResult(context, view, request.requestId);
+    const first = findCachedResult(context, view, overrides.requestId);
     if (first !== null) return toCreateResponse(context, view, first);
+    if (overrides.definitions.length > VM_LIMITS.batch)
+      throw invalid("definitions", `expected at most ${VM_LIMITS.batch} definitions per request, not ${overrides.definitions.length}`);
+    const origin = resolveOrigin(context, view, overrides);
+    const request = { ...overrides, definitions: origin.definitions };
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
     const candidates = validateAll(request, view, only, context);
-    const warnings = [...checkMacs(view, candidates, "nothing was created"), ...warnUnknownBridges(view, candidates)];
+    const warnings = [...origin.warnings, ...checkMacs(view, candidates, "nothing was created"), ...warnUnknownBridges(view, candidates)];
     requireLevels(view, candidates);
     requireNewPlaceable(view, candidates, only, request);
+    if (origin.copyFrom !== null) {
+      const clone = { type: "vm.clone", from: origin.copyFrom, vms: candidates, nodeId: only?.id ?? null, start: !request.stopped } as const;
+      const result = await propose(context, clone, request.requestId);
+      return { ...toCreateResponse(context, context.store.view(), result), warnings };
+    }
     const power = request.stopped ? "off" : "on";
     const command: Command<"vm.create"> = {
       type: "vm.create",

@@ -11,6 +11,7 @@ import { colorize, type Io, isDryRun } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
 import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
+import { trashSnapshotName } from "../../../model/storage/snapshot.ts";
 
 interface Options {
   volume?: string;
@@ -121,22 +122,21 @@ async function create(session: Session, first: string, second: string | undefine
   io.out(`${label}: ${wait ? "created" : `creating; follow it with \`roost task watch ${taskId}\``}\n`);
 }
 
-/** Returns the VM that must be stopped before the rollback, if there is one. */
-async function findRunningVm({ call }: Session, { kind, sourceId, sourceDeleted }: Snapshot__Output): Promise<Vm__Output | null> {
-  if (sourceDeleted) return null;
+/** Returns the VM whose disks the rollback replaces, if there is one. */
+async function findAffectedVm({ call }: Session, { kind, sourceId }: Snapshot__Output): Promise<Vm__Output | null> {
   const name = kind === "vm" ? sourceId : (await call("VolumeService", "GetVolume", { volume: sourceId })).volume?.usedBy[0];
-  const vm = name === undefined ? null : (await call("VmService", "GetVm", { vm: name })).vm;
-  return vm === null || vm.state === "stopped" ? null : vm;
+  return name === undefined ? null : (await call("VmService", "GetVm", { vm: name })).vm;
 }
 
 async function rollBack(session: Session, reference: string, { volume = "", force = false, yes = false, wait = false }: Options) {
   const { io, call } = session;
   const snapshot = await getSnapshot(session, reference, volume);
   const { id, kind, name, source } = snapshot;
-  const running = await findRunningVm(session, snapshot);
-  const start = running?.desired === "on";
   // Nobody should have to confirm, or lose a running VM, for a rollback that is going to be refused.
   await call("SnapshotService", "RollbackSnapshot", { snapshot: id, validateOnly: true });
+  const vm = await findAffectedVm(session, snapshot);
+  const running = vm?.state === "stopped" || vm?.state === "failed" ? null : vm;
+  const start = running?.desired === "on";
   const what = kind === "vm" ? `The disks and configuration of VM ${source}` : `The contents of volume ${source}`;
   const losses = [
     `${what} will be replaced with snapshot ${name} (created ${formatTime(snapshot.createdAtMs)}). What is replaced goes to the trash.`,
@@ -145,6 +145,8 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
   await confirm(io, losses, "Roll back?", yes);
   if (running !== null) {
     const { task } = await call("VmService", "ShutdownVm", { vm: running.id, force, requestId: io.newId() });
+    // In a dry run the VM keeps running, so the rollback would be refused.
+    if (isDryRun(io)) return;
     if (task !== "") await followTask(session, { id: task, name: running.name }, { onward: false });
   }
   const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, start, requestId: io.newId() }).catch((error: unknown) => {
@@ -156,17 +158,16 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
   if (wait) await followTask(session, { id: taskId, name: source }, { onward: true });
   if (session.isStructured) return await session.print(session.json("RollbackSnapshotResponse")(response));
   io.out(`${source}: ${wait ? `rolled back to ${name}` : `rolling back to ${name}; follow it with \`roost task watch ${taskId}\``}\n`);
-  await printUndoHint(session, snapshot, wait && !isDryRun(io));
+  io.err(`To undo it, run \`roost snapshot rollback ${vm?.name ?? `--volume ${source}`} ${trashSnapshotName(taskId)}\`.\n`);
 }
 
-async function printUndoHint(session: Session, { kind, source, sourceId }: Snapshot__Output, isDone: boolean): Promise<void> {
-  const subject = kind === "vm" ? source : `--volume ${source}`;
-  const replaced = isDone ? (await listSnapshots(session, { [kind]: sourceId })).findLast(({ state }) => state === "trash") : undefined;
-  session.io.err(
-    replaced === undefined
-      ? `To undo it, roll back to the snapshot that \`roost snapshot list ${subject}\` shows in the trash.\n`
-      : `To undo it, run \`roost snapshot rollback ${subject} ${replaced.name}\` before ${formatTime(replaced.expiresAtMs)}.\n`,
-  );
+async function copy(session: Session, reference: string, options: Options & { to: string; disk?: string }): Promise<void> {
+  const { io, call } = session;
+  const { volume = "", to: name, disk = "", wait = false } = options;
+  const response = await call("SnapshotService", "CopySnapshot", { snapshot: reference, volume, name, disk, requestId: io.newId() });
+  if (wait) await followTask(session, { id: response.taskId, name }, { onward: false });
+  if (session.isStructured) return await session.print(session.json("CopySnapshotResponse")(response));
+  io.out(`${name}: ${wait ? "created" : `creating; follow it with \`roost task watch ${response.taskId}\``}\n`);
 }
 
 async function remove(session: Session, references: string[], { volume = "", yes = false, wait = false }: Options): Promise<void> {
@@ -239,6 +240,18 @@ Examples:
     .addHelpText("after", "\nExample:\n  roost snapshot rollback web1 before-upgrade --wait")
     .sessionAction((session, first: string, name: string | undefined, options: Options) =>
       rollBack(session, name === undefined ? first : `${first}/${name}`, options),
+    );
+
+  snapshot
+    .command("copy <vm> [name]")
+    .summary("Copy one disk of a snapshot to a new volume")
+    .description("Copy one disk of a snapshot to a new volume, which you can attach to a VM to recover files.")
+    .requiredOption("--to <name>", "Name of the new volume")
+    .option("--disk <disk>", "Disk to copy, such as vdb (default: the first)")
+    .option(...VOLUME)
+    .option(...WAIT)
+    .sessionAction((session, first: string, name: string | undefined, options: Options & { to: string }) =>
+      copy(session, name === undefined ? first : `${first}/${name}`, options),
     );
 
   snapshot

@@ -119,7 +119,7 @@ export interface UploadImageRequest__Output {
   /** As in ImportImageRequest, which must name the same pool and node. */
   pool: string;
   node: string;
-  /** The name of the future image, so that a name conflict is reported before the upload rather than after it. */
+  /** The name of the future image, so that a name conflict is reported before the upload rather than after it. Empty for a template's disk. */
   image: string;
 }
 export type UploadImageRequest = Sent<UploadImageRequest__Output>;

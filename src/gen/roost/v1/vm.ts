@@ -321,13 +321,19 @@ export interface CreateVmRequest__Output {
   force: boolean;
   /** A login password for the guests, in plain text. Only its hash is stored, as `context.password` of each definition. */
   password: string;
+  /** Create the VMs from this template. Each definition then needs only a name, and its other fields override those of the template. Disks are matched by target or position. A single disk that has a pool and no target sets the pool of all disks. */
+  template: string;
+  /** Likewise, create them from a snapshot, given as an id or VM/NAME. */
+  fromSnapshot: string;
+  /** Likewise, create them as clones of this VM, which may be running. */
+  fromVm: string;
 }
 export type CreateVmRequest = Sent<CreateVmRequest__Output>;
 
 export interface CreateVmResponse__Output {
   vms: Vm__Output[];
   revision: number;
-  /** For each VM, the task that starts it. Empty for a VM that is held or stopped. */
+  /** For each VM, the task that starts it, or that copies its disks from a snapshot or VM. Empty if there is neither. */
   tasks: string[];
   /** In a dry run: checks that could not be performed. */
   skippedChecks: string[];
@@ -568,9 +574,11 @@ export interface TrashedVm__Output {
 export type TrashedVm = Sent<TrashedVm__Output>;
 
 export interface EmptyTrashRequest__Output {
-  /** Names or ids. Empty for all. */
+  /** Names or ids. If both lists are empty, everything in the trash is deleted. */
   vms: string[];
   requestId: string;
+  /** Snapshots in the trash, each as an id or VM/NAME. */
+  snapshots: string[];
 }
 export type EmptyTrashRequest = Sent<EmptyTrashRequest__Output>;
 

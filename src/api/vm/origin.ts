@@ -1,0 +1,106 @@
+/** Resolves the template, snapshot or VM that new VMs are created from. */
+import { invalid, precondition } from "../../base/errors.ts";
+import { withDefaults } from "../../base/rpc/rpc.ts";
+import { formatBytesExact } from "../../base/units.ts";
+import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { Snapshot } from "../../model/storage/snapshot.ts";
+import { findAttachedVolume, type Volume, volumeReference } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import type { View } from "../../model/view.ts";
+import type { ReceivedDefinition } from "../../model/vm/definition-format.ts";
+import { inheritDefinition, withoutIdentity } from "../../model/vm/inherit.ts";
+import type { DiskDefinition, VmDefinition } from "../../model/vm/vm.ts";
+import { requireRole } from "../auth/authorize.ts";
+import type { CallContext } from "../context.ts";
+import { findVm } from "../lookup.ts";
+import { toDefinition } from "../messages/convert.ts";
+import { findSnapshot, warnFullCopy } from "../services/storage/snapshot.ts";
+import { findTemplate } from "../services/storage/template.ts";
+
+interface Origin {
+  kind: "template" | "snapshot" | "vm";
+  id: string;
+  definition: VmDefinition;
+  /** The volumes of its disks, by target. */
+  volumes: ReadonlyMap<string, Volume | undefined>;
+}
+
+export interface ResolvedOrigin {
+  /** The request's definitions, with what they inherit. */
+  definitions: ReceivedDefinition[];
+  /** Set if a task must copy the disks now. Otherwise each VM creates its disks when it first starts. */
+  copyFrom: { kind: "snapshot" | "vm"; id: string } | null;
+  warnings: string[];
+}
+
+export function resolveOrigin(context: CallContext, view: View, request: CreateVmRequest__Output): ResolvedOrigin {
+  const origin = findOrigin(view, request);
+  if (origin === null) return { definitions: request.definitions, copyFrom: null, warnings: [] };
+  const { kind, id, volumes } = origin;
+  // The new VMs inherit secrets, which validation errors and dry runs could reveal.
+  requireRole(context.identity, view, { right: "operator", scope: getVdcName(origin.definition), what: `copying a ${kind === "vm" ? "VM" : kind}` });
+  const { definition, warnings } = buildBase(view, origin);
+  const base = withDefaults<ReceivedDefinition>("VmDefinition", toDefinition(definition, true));
+  const definitions = request.definitions.map((overrides) => inheritDefinition(base, overrides));
+  for (const [i, { disks }] of definitions.entries())
+    for (const [k, disk] of disks.entries()) requireCopyable(origin, disk, `${definitions.length === 1 ? "" : `definitions[${i}].`}disks[${k}]`);
+  if (kind === "template") return { definitions, copyFrom: null, warnings };
+  if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
+  const copied = [...volumes.values()].filter((volume) => volume !== undefined);
+  return { definitions, copyFrom: { kind, id }, warnings: [...warnings, ...warnFullCopy(view, copied)] };
+}
+
+function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequest__Output): Origin | null {
+  if ([template, fromSnapshot, fromVm].filter((text) => text !== "").length > 1)
+    throw invalid("template", "expected at most one of a template, a snapshot and a VM");
+  if (template !== "") return toSnapshotOrigin(view, findTemplate(view, template));
+  if (fromSnapshot !== "") return toSnapshotOrigin(view, findSnapshot(view, fromSnapshot));
+  if (fromVm === "") return null;
+  const { id, definition } = findVm(view, fromVm);
+  const own = definition.disks.filter(isOwnDisk);
+  return { kind: "vm", id, definition, volumes: new Map(own.map((disk) => [disk.target, findAttachedVolume(view, id, disk)])) };
+}
+
+function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks }: Snapshot): Origin {
+  const what = kind === "template" ? "template" : "snapshot";
+  if (config === null) throw precondition(`${name} is the snapshot of a volume, so it has no VM configuration`);
+  if (state !== "ready") throw precondition(`${what} ${name} is still being created`, "follow its task with `roost task list --open`");
+  const volumes = new Map(disks.map(({ target, volumeId }) => [target, view.volumes.get(volumeId)]));
+  return { kind: what, id, definition: config.definition, volumes };
+}
+
+function buildBase(view: View, { kind, definition, volumes }: Origin): { definition: VmDefinition; warnings: string[] } {
+  const anonymous = withoutIdentity(definition);
+  const references = new Set([...view.volumes.values()].map(volumeReference));
+  const warnings: string[] = [];
+  const disks = anonymous.disks.flatMap((disk): DiskDefinition | [] => {
+    const obstacle = isOwnDisk(disk) ? (volumes.has(disk.target) ? null : `the ${kind} does not contain it`) : checkShareable(disk, references);
+    if (obstacle !== null) {
+      warnings.push(`disk ${disk.target} is left out, because ${obstacle}`);
+      return [];
+    }
+    const volume = isOwnDisk(disk) ? volumes.get(disk.target) : undefined;
+    if (volume === undefined) return disk;
+    const source = kind === "template" ? volumeReference(volume) : null;
+    // A disk that was never created may have no size. The applier rejects it with a better message than the validation would.
+    return { ...disk, pool: volume.pool, sizeBytes: volume.sizeBytes ?? disk.sizeBytes ?? 512, source };
+  });
+  const bootOrder = anonymous.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry)) ?? [];
+  return { definition: { ...anonymous, disks, bootOrder }, warnings };
+}
+
+/** Why a second VM cannot use this file in place, or null if it can. */
+function checkShareable({ source, device, readonly, shareable }: DiskDefinition, references: ReadonlySet<string>): string | null {
+  if (device === "cdrom" && !references.has(source ?? "")) return `${source ?? ""} no longer exists`;
+  return readonly || shareable === true ? null : `only one VM can write to ${source ?? ""}`;
+}
+
+function requireCopyable({ kind, volumes }: Origin, disk: ReceivedDefinition["disks"][number], field: string): void {
+  const sizeBytes = volumes.get(disk.target)?.sizeBytes ?? disk.sizeBytes;
+  if (disk.volumeId === "" && disk.clone === true && disk.sizeBytes < sizeBytes)
+    throw invalid(`${field}.size`, `expected ${formatBytesExact(sizeBytes)} or more, because a disk cannot shrink`);
+  if (kind === "template" || disk.device === "cdrom" || disk.clone === false) return;
+  if (!volumes.has(disk.target) || disk.sizeBytes !== sizeBytes || disk.source + disk.image + disk.volumeId !== "")
+    throw invalid(`${field}.size`, "disks cannot be added or resized during a copy", "change them afterward with `roost vm set`");
+}

@@ -1,0 +1,71 @@
+/** Builds the definition of a VM that is created from a template, a snapshot or another VM. Pure. */
+import { isOwnDisk } from "../storage/written-disks.ts";
+import type { ReceivedDefinition } from "./definition-format.ts";
+import type { VmDefinition } from "./vm.ts";
+
+type Disk = ReceivedDefinition["disks"][number];
+
+/** Removes what belongs to the original alone: its volumes, addresses, hostname, deletion protection and restart priority. */
+export function withoutIdentity({ protected: _protected, context, ...definition }: VmDefinition): VmDefinition {
+  const { hostname: _hostname, reruns: _reruns, ...firstBoot } = context ?? {};
+  const disks = definition.disks.map((disk) => {
+    const { pool, sizeBytes, format, target, bus, device, readonly, cache } = disk;
+    return isOwnDisk(disk) ? { pool, source: null, sizeBytes, clone: true, format, target, bus, device, readonly, cache } : disk;
+  });
+  return {
+    ...definition,
+    disks,
+    nics: definition.nics.map(({ ip: _ip, ...nic }) => ({ ...nic, mac: "", ...(nic.network !== undefined && { bridge: "" }) })),
+    ha: { ...definition.ha, priority: 0 },
+    ...(context !== undefined && { context: firstBoot }),
+  };
+}
+
+/** Fields that are unset in `overrides` come from `base`. */
+export function inheritDefinition(base: ReceivedDefinition, overrides: ReceivedDefinition): ReceivedDefinition {
+  const hasOwnNics = overrides.noNics || overrides.nics.length > 0;
+  const nics = overrides.nics.map((nic, i) => {
+    const inherited = base.nics[i] ?? nic;
+    return nic.network === "" && nic.bridge === "" ? overlay(inherited, nic) : { ...nic, model: nic.model || inherited.model };
+  });
+  return {
+    ...overlay(base, overrides),
+    name: overrides.name,
+    disks: inheritDisks(base.disks, overrides.disks),
+    ...(hasOwnNics && { nics, noNics: overrides.noNics }),
+  };
+}
+
+/** An override that brings no data of its own changes the disk with its target, or else the next one in order. The others are added. */
+function inheritDisks(base: readonly Disk[], overrides: readonly Disk[]): Disk[] {
+  const isChange = ({ source, image, volumeId }: Disk): boolean => source === "" && image === "" && volumeId === "";
+  const isCopied = ({ clone }: Disk): boolean => clone === true;
+  const untargeted = overrides.filter((disk) => isChange(disk) && disk.target === "");
+  const pool = untargeted.length === 1 ? (untargeted[0]?.pool ?? "") : "";
+  const added = new Set(overrides);
+  const disks = base.map((disk) => {
+    const change = overrides.find(({ target }) => target === disk.target) ?? (isCopied(disk) ? untargeted.shift() : undefined);
+    const inherited = isCopied(disk) && pool !== "" ? { ...disk, pool } : disk;
+    if (change === undefined) return inherited;
+    added.delete(change);
+    return isChange(change) ? overlay(inherited, change) : change;
+  });
+  return [...disks, ...added];
+}
+
+function overlay<T>(base: T, override: T): T {
+  if (isRecord(base) && isRecord(override)) {
+    const keys = Object.keys({ ...base, ...override });
+    // An optional flag is absent unless it is set, so `false` counts for those.
+    const merge = (key: string): unknown => (OPTIONAL_FLAGS.has(key) ? (override[key] ?? base[key]) : overlay(base[key], override[key]));
+    return Object.fromEntries(keys.map((key) => [key, merge(key)])) as T;
+  }
+  const isSet = Array.isArray(override) ? override.length > 0 : Boolean(override);
+  return isSet ? override : (base ?? override);
+}
+
+const OPTIONAL_FLAGS: ReadonlySet<string> = new Set(["clone", "enabled"]);
+
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
