@@ -26,7 +26,11 @@ const ROOT: Overview = {
         ui: "Print a login link for the web UI",
         apply: "Create or update resources from a manifest",
       },
-      rare: { export: "Print the cluster's resources as a manifest", template: "Manage templates for new VMs", trash: "List and purge deleted VMs" },
+      rare: {
+        export: "Print the cluster's resources as a manifest",
+        template: "Manage templates for new VMs",
+        trash: "List and purge deleted VMs",
+      },
     },
     {
       heading: "Cluster",

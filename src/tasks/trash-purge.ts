@@ -27,8 +27,10 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
         .filter(({ inTrash, createdAtMs }) => inTrash === true && nowMs - createdAtMs >= keepMs)
         .slice(0, MAX_BATCH)
         .map(({ id }) => id);
-      if (snapshotIds.length > 0) await store.propose({ type: "trash.purge", vmIds: [], snapshotIds, expired: true }, { actor: "trash", term });
-      for (const templateId of listUnusedDeletedTemplates(view)) await store.propose({ type: "template.collect", templateId }, { actor: "trash", term });
+      if (snapshotIds.length > 0)
+        await store.propose({ type: "trash.purge", vmIds: [], snapshotIds, expired: true }, { actor: "trash", term });
+      for (const templateId of listUnusedDeletedTemplates(view))
+        await store.propose({ type: "template.collect", templateId }, { actor: "trash", term });
       const disks = [...view.volumes.values()].filter(
         (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
       );

@@ -184,7 +184,10 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "snapshot.delete":
       return [ofSnapshot(command.snapshotId)];
     case "vm.clone":
-      return [(command.from.kind === "vm" ? ofVm : ofSnapshot)(command.from.id), ...command.vms.map(({ definition }) => getVdcName(definition))];
+      return [
+        (command.from.kind === "vm" ? ofVm : ofSnapshot)(command.from.id),
+        ...command.vms.map(({ definition }) => getVdcName(definition)),
+      ];
     case "volume.import": {
       const { source, vdc } = command.volume;
       const from = parseCaptureSource(source);
@@ -290,7 +293,9 @@ function addedByChange(view: View, { vmId, definition }: { vmId: string; definit
     ...definition,
     ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
     boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
-    disks: definition.disks.filter((disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk)))),
+    disks: definition.disks.filter(
+      (disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk))),
+    ),
     nics: definition.nics.filter((nic) => !present.some(({ nics }) => nics.some((has) => isDeepEqual(has, nic)))),
   };
 }

@@ -39,12 +39,17 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
   if (origin === null) return { definitions: request.definitions, copyFrom: null, warnings: [] };
   const { kind, id, volumes } = origin;
   // The new VMs inherit secrets, which validation errors and dry runs could reveal.
-  requireRole(context.identity, view, { right: "operator", scope: getVdcName(origin.definition), what: `copying a ${kind === "vm" ? "VM" : kind}` });
+  requireRole(context.identity, view, {
+    right: "operator",
+    scope: getVdcName(origin.definition),
+    what: `copying a ${kind === "vm" ? "VM" : kind}`,
+  });
   const { definition, warnings } = buildBase(view, origin);
   const base = withDefaults<ReceivedDefinition>("VmDefinition", toDefinition(definition, true));
   const definitions = request.definitions.map((overrides) => inheritDefinition(base, overrides));
   for (const [i, { disks }] of definitions.entries())
-    for (const [k, disk] of disks.entries()) requireCopyable(origin, disk, `${definitions.length === 1 ? "" : `definitions[${i}].`}disks[${k}]`);
+    for (const [k, disk] of disks.entries())
+      requireCopyable(origin, disk, `${definitions.length === 1 ? "" : `definitions[${i}].`}disks[${k}]`);
   if (kind === "template") return { definitions, copyFrom: null, warnings };
   if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
   const copied = [...volumes.values()].filter((volume) => volume !== undefined);
@@ -75,7 +80,11 @@ function buildBase(view: View, { kind, definition, volumes }: Origin): { definit
   const references = new Set([...view.volumes.values()].map(volumeReference));
   const warnings: string[] = [];
   const disks = anonymous.disks.flatMap((disk): DiskDefinition | [] => {
-    const obstacle = isOwnDisk(disk) ? (volumes.has(disk.target) ? null : `the ${kind} does not contain it`) : checkShareable(disk, references);
+    const obstacle = isOwnDisk(disk)
+      ? volumes.has(disk.target)
+        ? null
+        : `the ${kind} does not contain it`
+      : checkShareable(disk, references);
     if (obstacle !== null) {
       warnings.push(`disk ${disk.target} is left out, because ${obstacle}`);
       return [];

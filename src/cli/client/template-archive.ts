@@ -7,7 +7,12 @@ import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { extract, type Header, pack } from "tar-stream";
 import { asRoostError, invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
-import type { ImportTemplateRequest, ImportTemplateResponse__Output, Template__Output, TemplateUpload } from "../../gen/roost/v1/snapshot.ts";
+import type {
+  ImportTemplateRequest,
+  ImportTemplateResponse__Output,
+  Template__Output,
+  TemplateUpload,
+} from "../../gen/roost/v1/snapshot.ts";
 import { readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
 import { Exit } from "../exit.ts";
 import { downloadImage } from "./download.ts";

@@ -41,7 +41,12 @@ export async function uploadFile(session: Session, { sha256, size, read }: Uploa
   return sender.result(size, sha256);
 }
 
-export async function uploadStream(session: Session, input: AsyncIterable<Uint8Array>, place: UploadTarget, size: number | null = null): Promise<UploadResult> {
+export async function uploadStream(
+  session: Session,
+  input: AsyncIterable<Uint8Array>,
+  place: UploadTarget,
+  size: number | null = null,
+): Promise<UploadResult> {
   const { io } = session;
   const sender = new Uploader(session, io.newId().replaceAll(/[^\w-]/g, "-"), place, size);
   const hash = createHash("sha256");

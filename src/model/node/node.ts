@@ -303,6 +303,12 @@ export interface PoolStatus {
   freeBytes: number;
   /** The provisioned size of the pool's volumes. Absent if another node reports it, or if it is unknown. */
   promisedBytes?: number;
+  /** The space that snapshots and templates take, including blocks that they share. Reported along with `promisedBytes`. */
+  snapshotBytes?: number;
+  /** The space that scratch files and unfinished copies take. Absent: none. */
+  scratchBytes?: number;
+  /** Copies within the pool share blocks, and so take no time. Absent: not known. */
+  reflink?: boolean;
   /** The file system of a shared pool, if detected. */
   mount?: PoolMount;
   /** Set if this node's options forbid the directory of a pool that predates the rule: the reason, and the command that fixes it. */
@@ -381,6 +387,9 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
       totalBytes: number,
       freeBytes: number,
       promisedBytes: optional(number),
+      snapshotBytes: optional(number),
+      scratchBytes: optional(number),
+      reflink: optional(flag),
       mount: optional(objectSchema<PoolMount>({ type: text, source: text, at: text, options: text, leaseMs: optional(number) })),
       outside: optional(object({ why: text, todo: text })),
     }),

@@ -106,7 +106,9 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     ...[...vms.values()]
       .filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)))
       .map(({ definition }) => `VM ${definition.name}`),
-    ...[...snapshots.values()].filter(({ disks }) => disks.some(({ volumeId }) => volumes.get(volumeId)?.pool === name)).map(describeSnapshot),
+    ...[...snapshots.values()]
+      .filter(({ disks }) => disks.some(({ volumeId }) => volumes.get(volumeId)?.pool === name))
+      .map(describeSnapshot),
   ],
   mapSecrets(pool, replace) {
     if (pool.secrets === undefined) return pool;

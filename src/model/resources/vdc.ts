@@ -97,7 +97,9 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     return [
       ...live.map(({ definition }) => `VM ${definition.name}`),
       ...trashed.map(({ vm }) => `VM ${vm.definition.name} in the trash`),
-      ...sortedRows(snapshots).filter(({ vdc }) => vdc === name).map(describeSnapshot),
+      ...sortedRows(snapshots)
+        .filter(({ vdc }) => vdc === name)
+        .map(describeSnapshot),
       ...loose.filter(({ snapshotId = "" }) => !snapshots.has(snapshotId)).map(({ pool, file }) => `volume ${pool}/${file}`),
     ];
   },

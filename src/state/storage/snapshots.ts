@@ -171,7 +171,9 @@ function dropLostDisks(tx: Transaction, snapshot: Snapshot): void {
   const copies = listLiveVolumes(tx, id).filter(({ state }) => state === "ready");
   const disks = snapshot.disks.flatMap((disk) => {
     if (tx.get("volumes", disk.volumeId) !== undefined) return disk;
-    const successor = copies.filter(({ image }) => image === templateImageName(id, disk.target)).toSorted((a, b) => (a.id < b.id ? -1 : 1))[0];
+    const successor = copies
+      .filter(({ image }) => image === templateImageName(id, disk.target))
+      .toSorted((a, b) => (a.id < b.id ? -1 : 1))[0];
     if (successor === undefined) return [];
     // It now counts toward the quota in place of the original.
     const { copy: _, ...original } = successor;

@@ -69,13 +69,18 @@ export function rejectInternalSources(tx: Transaction, wanted: VmDefinition, pre
     const id = tx.state.volumes.findByReference(reference ?? "").find(({ snapshotId }) => snapshotId !== undefined)?.snapshotId;
     const owner = tx.get("snapshots", id ?? "");
     if (id === undefined || (isClone && owner?.kind === "template" && owner.state === "ready")) return;
-    throw invalid(field, `${reference ?? ""} belongs to a snapshot or template`, "create the VM with `--from-snapshot` or `--template` instead");
+    throw invalid(
+      field,
+      `${reference ?? ""} belongs to a snapshot or template`,
+      "create the VM with `--from-snapshot` or `--template` instead",
+    );
   };
   check("boot.kernel", boot?.kernel, false);
   check("boot.initrd", boot?.initrd, false);
   const had = present.flatMap((definition) => definition.disks);
   for (const [i, { target, source, clone }] of disks.entries())
-    if (!had.some((disk) => disk.target === target && disk.source === source && disk.clone === clone)) check(`disks[${i}].source`, source, clone);
+    if (!had.some((disk) => disk.target === target && disk.source === source && disk.clone === clone))
+      check(`disks[${i}].source`, source, clone);
 }
 
 /** The scheduler and the agents read the pool and the format from the disk, so it must agree with the row. */

@@ -5,7 +5,14 @@
 import { RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
-import { type CopyConsistency, describeSnapshot, type Snapshot, type SnapshotDisk, toVmConfig, trashSnapshotName } from "../../model/storage/snapshot.ts";
+import {
+  type CopyConsistency,
+  describeSnapshot,
+  type Snapshot,
+  type SnapshotDisk,
+  toVmConfig,
+  trashSnapshotName,
+} from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName, vmFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";

@@ -239,7 +239,10 @@ export interface VolumeCopyRequest extends Placement {
 }
 
 /** @returns the id of the volume */
-export function copyIntoVolume(tx: Transaction, { action, source, target, into, pool, nodeId, start = false }: VolumeCopyRequest): CommandResult {
+export function copyIntoVolume(
+  tx: Transaction,
+  { action, source, target, into, pool, nodeId, start = false }: VolumeCopyRequest,
+): CommandResult {
   const [disk] = selectDisks(source.disks, target === undefined ? undefined : [target], source.label);
   if (disk === undefined) throw precondition(`${source.label} has no disks`);
   const cause = `from ${source.label}`;

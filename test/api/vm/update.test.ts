@@ -20,7 +20,10 @@ async function withVm(definition: DefinitionInput = {}): Promise<TestCluster> {
   const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
   await cluster.store.propose({ type: "network.create", network: lan }, by);
   const request = { node: "", hold: false, stopped: false, dryRun: false, force: false, password: "", requestId: "" };
-  await vmService.CreateVm({ ...request, template: "", fromSnapshot: "", fromVm: "", definitions: [asReceived({ ...MINIMAL, ...definition })] }, cluster.as());
+  await vmService.CreateVm(
+    { ...request, template: "", fromSnapshot: "", fromVm: "", definitions: [asReceived({ ...MINIMAL, ...definition })] },
+    cluster.as(),
+  );
   return cluster;
 }
 

@@ -81,7 +81,8 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
   const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
   const volumes = findVolumes(view, vm.id, requested.disks, pools);
-  const nvramSource = requested === definition && definition.firmware !== undefined ? findTemplateNvram(view, groupImageCopies(view), vm) : null;
+  const nvramSource =
+    requested === definition && definition.firmware !== undefined ? findTemplateNvram(view, groupImageCopies(view), vm) : null;
   const { boot, plans } = await planVolumes(requested, nameFile, pools, { ...options, nvramSource });
 
   const marks = new Map<StoragePool, Mark>();

@@ -129,7 +129,11 @@ function describeVolume(view: View, volume: Volume): string {
 }
 
 /** Chooses where to create an image. The node defaults to the serving node, if that can access the pool. */
-export function chooseImportTarget(view: View, { pool, node }: { pool: string; node: string }, ownId: string): { pool: string; nodeId: string } {
+export function chooseImportTarget(
+  view: View,
+  { pool, node }: { pool: string; node: string },
+  ownId: string,
+): { pool: string; nodeId: string } {
   const name = pool === "" ? defaultImagePool(view) : pool;
   if (node !== "") return { pool: name, nodeId: findNode(view, node).id };
   const able = listPoolNodes(view, name);
@@ -155,8 +159,14 @@ function isWorker({ identity, store }: CallContext): boolean {
 function requireReader(context: CallContext, view: View, { image = "", vdc, snapshotId }: Volume): void {
   const { identity } = context;
   if (identity.kind !== "node") {
-    if (vdc !== DEFAULT_VDC || snapshotId !== undefined) requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
-  } else if (isWorker(context) && groupImageCopies(view).get(image)?.some(({ nodeId }) => nodeId === identity.nodeId) !== true)
+    if (vdc !== DEFAULT_VDC || snapshotId !== undefined)
+      requireRole(identity, view, { right: "operator", scope: vdc, what: `downloading image ${image}` });
+  } else if (
+    isWorker(context) &&
+    groupImageCopies(view)
+      .get(image)
+      ?.some(({ nodeId }) => nodeId === identity.nodeId) !== true
+  )
     throw denied(`node ${nodeName(view, identity.nodeId)} is not a voter and has not been assigned a copy of image ${image}`);
 }
 

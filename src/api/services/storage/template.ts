@@ -42,7 +42,9 @@ function toTemplate(context: CallContext, view: View, row: Snapshot, images = gr
 function findCreated(context: CallContext, { ids = [] }: CommandResult): { template: Template | null; warnings: string[] } {
   const view = context.store.view();
   const row = view.snapshots.get(ids[0] ?? "");
-  return row === undefined ? { template: null, warnings: [] } : { template: toTemplate(context, view, row), warnings: listCreationWarnings(view, row) };
+  return row === undefined
+    ? { template: null, warnings: [] }
+    : { template: toTemplate(context, view, row), warnings: listCreationWarnings(view, row) };
 }
 
 /**

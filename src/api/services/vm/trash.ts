@@ -68,7 +68,11 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
     const vmIds = isAll ? [...view.trash.keys()] : vms.map((text) => findTrashed(view, text).vm.id);
     if (vmIds.length + replaced.length === 0) return { tasks: [] };
     const ofSnapshots = replaced.length === 0 ? {} : { snapshotIds: replaced.map(({ id }) => id) };
-    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots, expired: false }, requestId);
+    const { taskIds } = await propose(
+      context,
+      { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots, expired: false },
+      requestId,
+    );
     return { tasks: taskIds ?? [] };
   },
 };

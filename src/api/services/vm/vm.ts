@@ -343,7 +343,13 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     requireLevels(view, candidates);
     requireNewPlaceable(view, candidates, only, request);
     if (origin.copyFrom !== null) {
-      const clone = { type: "vm.clone", from: origin.copyFrom, vms: candidates, nodeId: only?.id ?? null, start: !request.stopped } as const;
+      const clone = {
+        type: "vm.clone",
+        from: origin.copyFrom,
+        vms: candidates,
+        nodeId: only?.id ?? null,
+        start: !request.stopped,
+      } as const;
       const result = await propose(context, clone, request.requestId);
       return { ...toCreateResponse(context, context.store.view(), result), warnings };
     }

@@ -140,7 +140,9 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
   const what = kind === "vm" ? `The disks and configuration of VM ${source}` : `The contents of volume ${source}`;
   const losses = [
     `${what} will be replaced with snapshot ${name} (created ${formatTime(snapshot.createdAtMs)}). What is replaced goes to the trash.`,
-    ...(running === null ? [] : [`VM ${running.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
+    ...(running === null
+      ? []
+      : [`VM ${running.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
   ];
   await confirm(io, losses, "Roll back?", yes);
   if (running !== null) {
@@ -149,10 +151,12 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
     if (isDryRun(io)) return;
     if (task !== "") await followTask(session, { id: task, name: running.name }, { onward: false });
   }
-  const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, start, requestId: io.newId() }).catch((error: unknown) => {
-    if (start) io.err(`VM ${running.name} is stopped. Start it with \`roost vm start ${running.name}\`.\n`);
-    throw error;
-  });
+  const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, start, requestId: io.newId() }).catch(
+    (error: unknown) => {
+      if (start) io.err(`VM ${running.name} is stopped. Start it with \`roost vm start ${running.name}\`.\n`);
+      throw error;
+    },
+  );
   const { taskId, warnings } = response;
   printWarnings(io, warnings);
   if (wait) await followTask(session, { id: taskId, name: source }, { onward: true });

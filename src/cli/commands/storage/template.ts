@@ -121,7 +121,8 @@ Examples:
     .sessionAction(async (session, name: string, path: string, options: { pool?: string; vdc?: string; wait?: boolean }) => {
       const { pool = "", vdc = "", wait = false } = options;
       const { uploadTemplate } = await import("../../client/template-archive.ts");
-      const open = (): AsyncIterable<Uint8Array> => (path === "-" ? session.io.raw.input() : createReadStream(path, { highWaterMark: 2 ** 20 }));
+      const open = (): AsyncIterable<Uint8Array> =>
+        path === "-" ? session.io.raw.input() : createReadStream(path, { highWaterMark: 2 ** 20 });
       await reportCreation(session, await uploadTemplate(session, { name, pool, vdc }, { path, open }), wait);
     });
 

@@ -43,7 +43,9 @@ const HINT = "nothing was created; see `roost help vm-file` for a complete examp
 export function addCreateCommand(vm: RoostCommand): void {
   const create = vm
     .command("create [name]")
-    .description("Create and start a VM from an image, a template, a snapshot or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).");
+    .description(
+      "Create and start a VM from an image, a template, a snapshot or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).",
+    );
   for (const [heading, options] of Object.entries(DEFINITION_OPTIONS)) {
     create.optionsGroup(`${heading} options:`);
     for (const [flags, description] of options) create.option(flags, description);
@@ -193,7 +195,9 @@ async function loadDefinitions(session: Session, options: CreateOptions): Promis
 async function fromOptions(session: Session, name: string, options: CreateOptions): Promise<Definitions> {
   if (options.file !== undefined) throw invalid("", "a VM name cannot be combined with `--file`", "set the name in the file");
   const inherits = (options.template ?? options.fromSnapshot ?? options.fromVm) !== undefined;
-  const { input, violations } = readDefinition(inherits ? overridesFromFlags(name, options) : await definitionFromFlags(session, name, options));
+  const { input, violations } = readDefinition(
+    inherits ? overridesFromFlags(name, options) : await definitionFromFlags(session, name, options),
+  );
   const count = options.count === undefined ? null : parseIntOption("count", options.count, 1, VM_LIMITS.batch);
   if (options.ip !== undefined && (count ?? 1) > 1) throw invalid("--ip", "cannot be combined with `--count`");
   return {
@@ -294,7 +298,9 @@ export function locateViolations<T>(file: DefinitionFile<T>, name: string, fromC
 function mergeFlagViolations(file: DefinitionFile<DefinitionInput>, fromCluster: Violation[]): RoostError {
   const own = new Set(file.faults.map(({ field }) => normalizeField(field)));
   // With `--count`, every VM has the same errors.
-  const unique = new Map(fromCluster.map(({ field, message }) => [`${splitField(field).field} ${message}`, { field: splitField(field).field, message }]));
+  const unique = new Map(
+    fromCluster.map(({ field, message }) => [`${splitField(field).field} ${message}`, { field: splitField(field).field, message }]),
+  );
   const all = [...file.faults, ...[...unique.values()].filter(({ field }) => !own.has(normalizeField(field)))];
   // Every disk after the first is a CD.
   const violations = all.map(({ field, message }) => ({ field: /^disks\[[1-9]/.test(field) ? "--cdrom" : field, message }));
