@@ -7,7 +7,7 @@ import type { Logger } from "../base/log.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { LoopMonitor } from "../cluster/components.ts";
 import type { Change, Store } from "../cluster/store.ts";
-import type { DomainEvent, DomainStatus, Driver } from "../hypervisor/driver.ts";
+import type { DomainEvent, DomainRef, DomainStatus, Driver } from "../hypervisor/driver.ts";
 import { findClaim, isClaimedByOtherNode } from "../model/ha/claim.ts";
 import { findLocalPool, getSettings } from "../model/placement/constraints.ts";
 import type { Node, NodeInfo, NotReadyReason } from "../model/node/node.ts";
@@ -17,7 +17,7 @@ import { isTaskId } from "../model/task/task.ts";
 import type { NicUpHook } from "./networks/nic-scripts.ts";
 import { CpuConfiner } from "./vms/cpu-affinity.ts";
 import { DeviceWatcher } from "./vms/device-watcher.ts";
-import { Executor } from "./vms/executor.ts";
+import { Executor, type VmHold } from "./vms/executor.ts";
 import { Hypervisor } from "./hypervisor.ts";
 import { NodeReporter } from "./node/registration.ts";
 import type { Keeper } from "./keeper/client.ts";
@@ -249,6 +249,11 @@ export class Agent {
       from,
       stream,
     );
+  }
+
+  /** Null while the agent is busy with the VM, or does not know yet what it may run. */
+  holdVm(ref: DomainRef): VmHold | null {
+    return this.#fresh ? (this.#executor?.hold(ref) ?? null) : null;
   }
 
   /** Requests a reconcile pass. Multiple requests are coalesced. */

@@ -86,6 +86,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   );
   const networks = await startNetworks(context, replica, consensus.removed);
   const transfer = await startTransfer(context, replica);
+  const guests = startGuests(context, replica, hypervisor.driver);
   const agent = await openAgent(context, {
     replica,
     transport: transfer.transport,
@@ -93,11 +94,11 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
     hypervisor,
     serialLogs,
     networks,
+    guests,
     bootId: bootClock.bootId,
   });
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
-  const guests = startGuests(context, replica, hypervisor.driver);
   const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, guests });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);

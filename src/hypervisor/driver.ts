@@ -19,6 +19,7 @@ import type { DiskIoError } from "../model/storage/io-errors.ts";
 import type { Counters } from "../model/health/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm/vm.ts";
 import type { DetachedDisk } from "../model/storage/detached-disks.ts";
+import type { DiskBackups } from "./backups.ts";
 import type { GuestAgents } from "./guest-agents.ts";
 import type { ProbeResult } from "./libvirt/kvm-probe.ts";
 
@@ -65,7 +66,7 @@ export interface Driver {
 }
 
 /** One session, as callers see it. All calls throw RoostError. */
-export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & Adoption;
+export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & Adoption & DiskBackups;
 
 /** What every driver implements. */
 export interface CoreSession {
@@ -105,6 +106,7 @@ export interface SessionParts {
   pinning: CpuPinning;
   usage: UsageStats;
   adoption: Adoption;
+  backups: DiskBackups;
 }
 
 interface Consoles {
@@ -379,10 +381,10 @@ export interface DomainStatus extends DomainRef {
   name: string;
   state: DomainState;
   /**
-   * Set if something other than a user paused the domain: a migration, a keeper (src/hypervisor/process/freeze.ts) or an I/O error.
+   * Set if something other than a user paused the domain: a migration, a capture, a keeper (src/hypervisor/process/freeze.ts) or an I/O error.
    * `start`: it is still being created, or loading its memory image. `signal`: the hypervisor reports it as running, but its process received SIGSTOP.
    */
-  stoppedBy?: "migration" | "start" | "freeze" | "signal" | DiskIoError;
+  stoppedBy?: "migration" | "capture" | "start" | "freeze" | "signal" | DiskIoError;
 }
 
 /** Whether this agent may see and destroy a node's domains on this host. True for its own node and for removed nodes. */

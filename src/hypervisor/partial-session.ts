@@ -15,7 +15,13 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
     ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("adopting a VM") }),
+    ...(parts.backups ?? withoutBackups(refuse("reading the disks of a running VM"))),
   };
+}
+
+function withoutBackups(refuse: () => Promise<never>): SessionParts["backups"] {
+  const refused = { inspectDisks: refuse, changeBitmaps: refuse, pauseForCapture: refuse, beginBackup: refuse, endBackup: refuse };
+  return { ...refused, currentBackup: () => Promise.resolve(null) };
 }
 
 function unsupported(what: string): () => Promise<never> {
@@ -54,7 +60,7 @@ export function directSession(host: DirectHost, release: () => void): Session {
   // An empty list would be a false answer here.
   return composeSession(
     core,
-    { usage: { stats: unavailable }, adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable } },
+    { usage: { stats: unavailable }, adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable }, backups: { ...withoutBackups(unavailable), currentBackup: unavailable } },
     () => unavailable,
   );
 }

@@ -127,6 +127,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.unplugs": deviceReports.recordUnplugs,
   "guest.addresses": guests.recordAddresses,
   "guest.quiesce": guests.quiesce,
+  "guest.quiesce-own": guests.quiesceOwn,
   "guest.unquiesced": guests.recordThaw,
   "vm.protect": changes.protect,
   "vm.move-disks": diskMove.moveDisks,

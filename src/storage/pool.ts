@@ -26,6 +26,8 @@ export interface StoragePool {
   readonly downloads?: Downloads;
   /** Absent if the pool has no place for them. */
   readonly uploads?: Uploads;
+  /** Absent if the pool's volumes are not files. */
+  readonly files?: PoolFiles;
   /** The state of the pool as this node sees it. Never rejects; `problem` says what is wrong. */
   status(): Promise<PoolStatus>;
   /** All volumes, by name. Throws `exhausted` if there are more than `MAX_LISTED_VOLUMES`. */
@@ -64,6 +66,49 @@ export interface StoragePool {
   fence?(holder: VolumeHolder, signal: AbortSignal): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
   file(name: string): Promise<string>;
+}
+
+/** What captures of VMs need from a file system. */
+export interface PoolFiles {
+  /** True if a copy within the pool shares its source's blocks, and so takes no time. */
+  hasReflink(): Promise<boolean>;
+  /** Null if there is no such volume. */
+  version(name: string): Promise<FileVersion | null>;
+  /** Writes back the host's cache of a volume that may be in use. */
+  flush(name: string): Promise<void>;
+  /** Reserves the path of a temporary file, but does not create it. Throws `exhausted` if the pool is full. */
+  reserveScratch(): Promise<ScratchFile>;
+  /** The temporary files of all nodes, including unfinished copies. */
+  listScratch(): Promise<ScratchUsage[]>;
+  /** Deletes a node's temporary files, except those that this process is using. */
+  sweepScratch(nodeId: string): Promise<void>;
+}
+
+export interface FileVersion {
+  /** The same on all nodes, and different for a copy. */
+  inode: string;
+  /** Changes on every write. */
+  modified: string;
+}
+
+export interface ScratchFile {
+  readonly path: string;
+  copyFrom(path: string, how: "reflink" | "copy"): Promise<void>;
+  /** Creates it as a raw disk of zeros. */
+  createBlank(sizeBytes: number): Promise<void>;
+  /** For small files only. */
+  equals(path: string): Promise<boolean>;
+  /** Idempotent, and never rejects. */
+  remove(): Promise<void>;
+}
+
+export interface ScratchUsage {
+  name: string;
+  /** The node that created it. */
+  nodeId: string;
+  allocatedBytes: number;
+  /** By this process. */
+  isInUse: boolean;
 }
 
 /** One generation of a VM. */

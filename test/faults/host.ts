@@ -3,6 +3,7 @@
  * one; what it calls goes through gates, where a killed agent's calls never come back, before or after their effect.
  */
 import { Agent } from "../../src/agent/agent.ts";
+import { Captures } from "../../src/agent/capture/captures.ts";
 import { inspectNode } from "../../src/agent/node/inspect.ts";
 import { JobWorker } from "../../src/agent/jobs/worker.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
@@ -45,6 +46,9 @@ const CHANGES = [
   "save",
   "abortSave",
   "restore",
+  "pauseForCapture",
+  "beginBackup",
+  "endBackup",
 ] as const;
 
 export class Host {
@@ -166,6 +170,7 @@ class AgentProcess {
   readonly #world: World;
   readonly #agent: Agent;
   readonly #worker: JobWorker;
+  readonly #captures: Captures;
   readonly #clock: Clock;
   readonly #sessions = new Set<Session>();
   #stopLeading = (): void => {};
@@ -183,12 +188,27 @@ class AgentProcess {
     this.driver = this.#driver(hypervisor);
     this.keeper = this.#keeper();
     const call = (): ReadonlyMap<string, StoragePool> => this.pools();
+    this.#captures = new Captures({
+      nodeId: host.nodeId,
+      store: host.replica,
+      pools: () => Promise.resolve(this.pools()),
+      hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
+      holdVm: (ref) => this.#agent.holdVm(ref),
+      guests: null,
+      // Pools in memory read an export's name as that of a volume.
+      exportVolume: (volume) => {
+        const exportName = volume.kind === "network" ? (volume.name.split("/")[1] ?? "") : "";
+        return Promise.resolve({ address: { kind: "nbd", socketPath: "", exportName }, close: () => Promise.resolve() });
+      },
+      clock: this.#clock,
+      log: world.log,
+    });
     this.#worker = new JobWorker(host.nodeId, host.replica, {
       hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
       drivers: [],
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
-      captureVm: () => Promise.reject(new Error("no disks to capture here")),
+      captureVm: (request, use) => this.#captures.capture(request, use),
       openVolume: () => Promise.reject(new Error("no volumes here")),
       openBackupDisk: () => Promise.reject(new Error("no backups here")),
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
@@ -236,6 +256,7 @@ class AgentProcess {
     ];
     this.#stopLeading = runWhileLeading(replica, services, { clock: this.#clock, log: this.#world.log });
     this.#agent.start();
+    this.#captures.start();
     this.#worker.start();
   }
 
@@ -313,11 +334,12 @@ class AgentProcess {
           },
         };
         for (const name of CHANGES) {
-          const change = real[name] as (ref: { vmId: string }, ...args: unknown[]) => Promise<void>;
+          const change = real[name] as (ref: { vmId: string }, ...args: unknown[]) => Promise<unknown>;
           (session as unknown as Record<string, unknown>)[name] = (ref: { vmId: string }, ...args: unknown[]) =>
             this.#gate(`driver.${name}`, ref.vmId, async () => {
-              await change(ref, ...args);
+              const result = await change(ref, ...args);
               this.#world.happened(name, ref.vmId);
+              return result;
             });
         }
         return session;

@@ -9,7 +9,8 @@ export interface CaptureRequest {
   targets?: readonly string[];
   /**
    * Requests change tracking. `name` marks this instant for a later capture, and `since` is the `name` of an earlier one. Checkpoints of
-   * different series (one per backup store) are independent. Every disk is then an NBD export.
+   * different series (one per backup store) are independent. Every disk is then an NBD export. Once a backup is stored under a `name`, never
+   * capture under that name again.
    */
   checkpoint?: { series: string; name: string; since: string | null };
   signal: AbortSignal;
@@ -28,7 +29,7 @@ export interface Capture {
   atMs: number;
   consistency: CopyConsistency;
   config: VmConfig;
-  /** NVRAM that was never created is left out. A missing disk is an error. */
+  /** NVRAM that was never created is left out. A disk that was never created has the content of its image, or zeros. A lost disk is an error. */
   disks: CapturedDisk[];
   /** Aborted if the capture breaks, for example because QEMU exits or the scratch space is full. It includes the request's signal. */
   signal: AbortSignal;
@@ -37,5 +38,6 @@ export interface Capture {
 /**
  * Calls `use` with the VM's disks, while its guest keeps running. The VM must be on this node. Rejects unless the capture stayed intact until `use`
  * resolved, so publish results only afterwards. Whatever happens, the guest is left neither paused nor frozen, and the scratch files are deleted.
+ * It gives way to all other work on the VM, and then rejects with `conflict`: try again.
  */
 export type CaptureVm = <T>(request: CaptureRequest, use: (capture: Capture) => Promise<T>) => Promise<T>;

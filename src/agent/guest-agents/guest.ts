@@ -1,6 +1,6 @@
 /** Manages the guest agent of one running VM. Calls to the guest agent are serialized. */
 import type { Clock } from "../../base/clock.ts";
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
@@ -18,6 +18,8 @@ const REPORT_RATE = { atOnce: 5, everyMs: 600_000 };
 /** How long after a pause the node keeps trying to sync the guest clock. */
 const CLOCK_SYNC_WINDOW_MS = 600_000;
 const MAX_QUEUED = 3;
+/** A capture needs less than a second. After this time the guest is thawed, even if the agent was killed. */
+const CAPTURE_QUIESCE_MS = 15_000;
 
 export interface GuestDeps {
   agents: GuestAgents;
@@ -120,6 +122,30 @@ export class Guest {
       hold.endsMs = this.#nowMs;
       if (!(await this.#thaw(hold, "asked"))) throw notQuiescedError(vm);
     });
+  }
+
+  /** Runs `work` in any case. `problem` says why the file systems were not frozen for all of that time, or is null if they were. */
+  async whileQuiesced<T>(work: () => Promise<T>): Promise<{ value: T; problem: string | null }> {
+    const toProblem = (thrown: unknown): string => asRoostError(thrown).message;
+    let problem: string | null = null;
+    try {
+      await this.#enqueue((vm) => this.#requestQuiesce(vm));
+      await this.quiesce();
+    } catch (thrown) {
+      return { value: await work(), problem: toProblem(thrown) };
+    }
+    const value = await work().finally(() => this.unquiesce().catch((thrown: unknown) => (problem = toProblem(thrown))));
+    return { value, problem };
+  }
+
+  async #requestQuiesce({ state, guest }: Vm): Promise<void> {
+    if (state !== "running") throw precondition("the guest is not running");
+    if (guest?.quiesced !== undefined) throw precondition(`the guest is already quiesced by ${guest.quiesced.owner}`);
+    // Guests without a working agent should cause no Raft entries and no events.
+    await this.#deps.agents.addresses(this.ref).catch((thrown: unknown) => {
+      if (!(thrown instanceof GuestAgentError && thrown.trouble === "refused")) throw thrown;
+    });
+    await this.#deps.propose({ type: "guest.quiesce-own", ...this.ref, forMs: CAPTURE_QUIESCE_MS });
   }
 
   get #nowMs(): number {

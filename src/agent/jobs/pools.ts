@@ -42,6 +42,19 @@ function provisionedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]
   return volumes.reduce((sum, volume) => sum + maxBytes(volume), 0);
 }
 
+function snapshotBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
+  const files = new Set([...view.volumes.values()].flatMap((row) => (row.snapshotId !== undefined && row.pool === pool.name ? row.file : [])));
+  return volumes.reduce((sum, { name, allocatedBytes }) => sum + (files.has(name) ? allocatedBytes : 0), 0);
+}
+
+/** Leaves out what cannot be read now. */
+async function describeFiles({ files }: StoragePool): Promise<Pick<PoolStatus, "reflink" | "scratchBytes">> {
+  const reflink = await files?.hasReflink().catch(() => undefined);
+  const scratch = (await files?.listScratch().catch(() => [])) ?? [];
+  const scratchBytes = scratch.reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
+  return { ...(reflink !== undefined && { reflink }), ...(scratchBytes > 0 && { scratchBytes }) };
+}
+
 /** What the node may do with a pool's directory that has no marker. */
 type MarkerPolicy = "never" | "if-unmarked" | "take-over";
 
@@ -56,7 +69,7 @@ export class PoolManager {
   readonly #opened = new Map<string, { revision: number; pool: StoragePool }>();
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
-  readonly #provisioned = new Map<string, { bytes: number; atMs: number }>();
+  readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
   #refreshing: Promise<void> = Promise.resolve();
 
   constructor(nodeId: string, store: Store, effects: Effects) {
@@ -95,15 +108,19 @@ export class PoolManager {
 
   /** Summing provisioned space reads every volume, so only one node does it for a shared pool, and rarely. */
   async #status(pool: StoragePool): Promise<PoolStatus> {
-    const status = await pool.status();
-    if (!status.available || (pool.pool.shared && !this.#isFirstNode())) return status;
+    const health = await pool.status();
+    if (!health.available) return health;
+    const status = { ...health, ...(await describeFiles(pool)) };
+    if (pool.pool.shared && !this.#isFirstNode()) return status;
     const known = this.#provisioned.get(pool.pool.id);
     const nowMs = this.#clock.monotonicMs();
-    if (known !== undefined && nowMs - known.atMs < PROVISIONED_TTL_MS) return { ...status, promisedBytes: known.bytes };
+    if (known !== undefined && nowMs - known.atMs < PROVISIONED_TTL_MS) return { ...status, ...known.totals };
     try {
-      const bytes = provisionedBytes(this.#store.view(), pool.pool, await pool.list());
-      this.#provisioned.set(pool.pool.id, { bytes, atMs: nowMs });
-      return { ...status, promisedBytes: bytes };
+      const volumes = await pool.list();
+      const view = this.#store.view();
+      const totals = { promisedBytes: provisionedBytes(view, pool.pool, volumes), snapshotBytes: snapshotBytes(view, pool.pool, volumes) };
+      this.#provisioned.set(pool.pool.id, { totals, atMs: nowMs });
+      return { ...status, ...totals };
     } catch (error) {
       this.#log.debug("failed to count a pool's volumes", { pool: pool.pool.name, reason: asRoostError(error).message });
       return status;

@@ -1,7 +1,7 @@
 /** Runs reconcile plans: serially per VM, concurrently across VMs. Transient errors replan; permanent ones fail the job. */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { Session } from "../../hypervisor/driver.ts";
+import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { TaskError } from "../../model/task/task.ts";
 import type { VmObservation } from "../../state/vm/commands.ts";
@@ -40,6 +40,14 @@ interface PlanContext {
   signal: AbortSignal;
   /** Registers the VM with the keeper. */
   register: () => Promise<void>;
+}
+
+/** Keeps all plans away from a VM until it is released, which must be soon. */
+export interface VmHold {
+  /** Resumes the guest, if the cluster state and the keeper confirm the claim. */
+  resume(): Promise<void>;
+  /** Never rejects. */
+  release(): Promise<void>;
 }
 
 export class Executor {
@@ -86,6 +94,18 @@ export class Executor {
     this.#active.set(plan.vmId, work);
     void this.#runPlan(work);
     return true;
+  }
+
+  /** Returns null if the VM is busy. */
+  hold(ref: DomainRef): VmHold | null {
+    if (this.#stopped || this.#active.has(ref.vmId) || this.#queue.has(ref.vmId)) return null;
+    const work: ActivePlan = { plan: { ...ref, goal: "hold", job: null, actions: [] }, run: null, abort: new AbortController(), next: null };
+    const operations = new Operations(work.plan, this.#deps, work.abort.signal);
+    this.#active.set(ref.vmId, work);
+    return {
+      resume: () => operations.run({ op: "confirm" }).then(() => operations.run({ op: "resume" }, true)),
+      release: () => this.#finish(work, operations, this.#deps.log),
+    };
   }
 
   /** Aborts work that is no longer wanted. The next pass decides what follows. */
@@ -154,6 +174,11 @@ export class Executor {
       if (work.next === null) cache.retryLater(plan);
     }
     stopReporting();
+    await this.#finish(work, operations, log);
+  }
+
+  async #finish(work: ActivePlan, operations: Operations, log: Logger): Promise<void> {
+    const { plan } = work;
     await operations
       .close()
       .catch((error: unknown) => log.warn("failed to close the hypervisor session", { reason: asRoostError(error).message }));

@@ -49,8 +49,9 @@ export type Action =
 /**
  * `end`, `leftover` and `cancel` supersede any other work for the VM. If the keeper rejects an `adopt`, the domain is destroyed. If
  * `emigrate` fails, the migration is aborted. `immigrate` is never planned here; the source's agent initiates it (migration/).
+ * Neither is `hold` (`Executor.hold`).
  */
-export type Goal = "job" | "cancel" | "adopt" | "settle" | "end" | "leftover" | "emigrate" | "immigrate";
+export type Goal = "job" | "cancel" | "adopt" | "settle" | "end" | "leftover" | "emigrate" | "immigrate" | "hold";
 
 export interface Plan {
   vmId: string;

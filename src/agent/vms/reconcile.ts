@@ -327,6 +327,9 @@ function planWithDomain(
   if (stoppedBy === "freeze" && kept.pause !== undefined) return null;
   // The keeper kills the VM and retries until it is gone, but helping does no harm.
   if (kept.phase !== "live") return { ...plan("end", [{ op: "destroy" }]), job: null };
+  // A capture resumes its guest before any plan can run, so this one was cut short.
+  if (stoppedBy === "capture" && !shouldStayPaused(vm) && job?.name !== "power-off")
+    return { ...plan("settle", [{ op: "confirm" }, { op: "resume" }]), job: null };
   if (job === null) {
     const { migration } = vm;
     // A failed suspend has left it paused, and its rollback is about to be sent.

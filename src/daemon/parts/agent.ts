@@ -3,6 +3,8 @@ import { realpath } from "node:fs/promises";
 import { join } from "node:path";
 import { Agent } from "../../agent/agent.ts";
 import type { BackupStores } from "../../agent/backups/stores.ts";
+import { Captures } from "../../agent/capture/captures.ts";
+import type { GuestManager } from "../../agent/guest-agents/guests.ts";
 import { KnownPools, PoolManager } from "../../agent/jobs/pools.ts";
 import { JobWorker } from "../../agent/jobs/worker.ts";
 import type { NetworkReconciler } from "../../agent/networks/networks.ts";
@@ -27,6 +29,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
+import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
 import { waitForImages } from "../../agent/vms/disks/wait-for-images.ts";
 import { readImage } from "../fetch-image.ts";
@@ -44,6 +47,7 @@ const MAX_CONCURRENT_PLANS = 16;
 export interface AgentPart {
   agent: Agent;
   pools: PoolManager;
+  captures: Captures;
   backupStores: BackupStores;
   folders: HostDirs;
   /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
@@ -62,6 +66,7 @@ export interface AgentPartDeps {
   hypervisor: HypervisorPart;
   serialLogs: SerialLogs;
   networks: NetworkReconciler;
+  guests: GuestManager | null;
   bootId: string;
 }
 
@@ -78,6 +83,17 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
   const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
+  const captures: Captures = new Captures({
+    nodeId,
+    store: replica,
+    pools: () => pools.current(),
+    hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
+    holdVm: (ref) => agent.holdVm(ref),
+    guests: needs.guests,
+    exportVolume: exportUnlocked,
+    clock,
+    log: log.child("captures"),
+  });
   // roost has no drivers for network devices and backup managers yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
     hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
@@ -85,7 +101,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
     readImage: (volume, from, signal) => readImage(replica.view(), certificate.tls, volume, from, signal),
-    captureVm: () => Promise.reject(new Error("NOT WIRED: captureVm")),
+    captureVm: (request, use) => captures.capture(request, use),
 
     openVolume: () => Promise.reject(new Error("NOT WIRED: openVolume")),
 
@@ -132,6 +148,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       ensureKeeper: () => keeper.ensure(),
       volumes: createVmVolumes(context, replica, pools, {
         waitForImages: (vm, signal) => waitForImages(replica, nodeId, vm, signal),
+        releaseDisks: (vm) => captures.releaseDisks(vm.id),
         createSeed: (vm) => seeds.create(replica.view(), nodeId, vm),
       }),
       nodeInfo: describe,
@@ -156,6 +173,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   return {
     agent,
     pools,
+    captures,
     backupStores,
     folders,
     troubles,
@@ -166,6 +184,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       agent.start();
       stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
       stopping.onStop(reportStuckDisk(replica, () => void report("disk status")));
+      stopping.onStop(() => captures.stop());
+      if (identity.witness !== true) captures.start();
       stopping.onStop(() => jobs.stop());
       jobs.start();
       stopping.onStop(() => probes.stop());
@@ -194,6 +214,8 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
 interface DiskSources {
   /** Resolves when the node has the source images of the VM's disks. */
   waitForImages: (vm: Vm, signal: AbortSignal | undefined) => Promise<void>;
+  /** Ends captures of the stopped VM. */
+  releaseDisks: (vm: Vm) => Promise<void>;
   /** Creates the VM's cloud-init seed disk; null if it needs none. */
   createSeed: (vm: Vm) => Promise<DiskAttachment | null>;
 }
@@ -202,9 +224,10 @@ function createVmVolumes(
   context: PartContext,
   replica: Replica,
   pools: PoolManager,
-  { waitForImages, createSeed }: DiskSources,
+  { waitForImages, releaseDisks, createSeed }: DiskSources,
 ): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
+    await releaseDisks(vm);
     const prepared = await prepareDisks(replica.view(), vm, await pools.current(), options);
     const seed = options.only === undefined ? await createSeed(vm) : null;
     return seed === null ? prepared : { ...prepared, disks: [...prepared.disks, seed] };

@@ -13,6 +13,7 @@ import { DEFAULT_CLIENT_OPTIONS, LibvirtClient, type LibvirtClientOptions } from
 import type { DomainMetadata } from "./xml/domain.ts";
 import { readFeatures, readGuestCpus, readHostCpu, readMachineTypes, readTopology } from "./xml/capabilities.ts";
 import { ExitTracker } from "./stop-reason.ts";
+import { isPausedForCapture } from "./backups.ts";
 import { EventFeed } from "./events.ts";
 import { LibvirtGuestAgents } from "./guest-agents.ts";
 import { HealthChecker } from "./health.ts";
@@ -92,7 +93,8 @@ export class LibvirtDriver implements Driver {
     );
     const isOurs = ({ clusterId, nodeId }: DomainMetadata): boolean =>
       clusterId === options.clusterId && (nodeId === undefined || options.owns?.(nodeId) !== false);
-    const inventory = new Inventory(client, isOurs, log);
+    const migrationDir = options.migrationDir ?? "/run/libvirt/roost";
+    const inventory = new Inventory(client, isOurs, (ref) => isPausedForCapture(migrationDir, ref), log);
     const signs = new ExitTracker(() => performance.now());
     this.feed = new EventFeed(inventory, signs, log);
     this.counter = new SessionCounter(options.maxSessions ?? 64);
@@ -116,7 +118,7 @@ export class LibvirtDriver implements Driver {
       defined: new Map(),
       pushed: new Map(),
       arriving: new Set(),
-      migrationDir: options.migrationDir ?? "/run/libvirt/roost",
+      migrationDir,
       startTimeoutMs: options.startTimeoutMs ?? 60_000,
       destroyTimeoutMs: options.destroyTimeoutMs ?? 30_000,
       emulatorPath,

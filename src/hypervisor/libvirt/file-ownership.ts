@@ -3,7 +3,9 @@
  * migration or failover, the old domain stops while the VM is running on another node, which on NFS would then lose write access. So roost
  * chowns writable files itself, permanently.
  */
-import { chown } from "node:fs/promises";
+import { randomBytes } from "node:crypto";
+import { chown, mkdir } from "node:fs/promises";
+import { join } from "node:path";
 import type { DomainSpec } from "../driver.ts";
 import { tpmSocket } from "../process/tpm.ts";
 import type { LibvirtDriverContext } from "./context.ts";
@@ -42,4 +44,17 @@ export async function prepareHost(context: LibvirtDriverContext, spec: DomainSpe
   const owner = await qemuOwner(client);
   const tpm = spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationDir, spec) };
   return { kvm, emulatorPath, arch, owner, isHandedOver: await chownForQemu(owner, spec), ...tpm };
+}
+
+/**
+ * Creates a directory for one socket.
+ * @param owner the user that QEMU runs as; null for the daemon itself, which is root
+ */
+export async function createSocketDir(context: Pick<LibvirtDriverContext, "migrationDir">, owner: Owner | null): Promise<string> {
+  const dir = context.migrationDir;
+  await mkdir(dir, { recursive: true, mode: 0o711 });
+  const place = join(dir, randomBytes(3).toString("base64url"));
+  await mkdir(place, { mode: 0o700 });
+  if (owner !== null && owner.uid !== 0) await chown(place, owner.uid, owner.gid);
+  return place;
 }

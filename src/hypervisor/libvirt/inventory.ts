@@ -4,7 +4,6 @@
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import type { DiskIoError } from "../../model/storage/io-errors.ts";
 import { VM_LIMITS } from "../../model/vm/vm.ts";
 import type { DomainRef, DomainState, DomainStatus } from "../driver.ts";
 import { isStopped } from "../process/kill.ts";
@@ -29,13 +28,15 @@ interface CachedDomain {
 export class Inventory {
   private readonly client: LibvirtClient;
   private readonly isOurs: (mark: DomainMetadata) => boolean;
+  private readonly isPausedForCapture: (ref: DomainRef) => boolean;
   private readonly log: Logger;
   /** By domain UUID. Ids are unique only while the daemon runs, so they are forgotten at a reconnect. */
   private readonly known = new Map<string, CachedDomain>();
 
-  constructor(client: LibvirtClient, isOurs: (mark: DomainMetadata) => boolean, log: Logger) {
+  constructor(client: LibvirtClient, isOurs: (mark: DomainMetadata) => boolean, isPausedForCapture: (ref: DomainRef) => boolean, log: Logger) {
     this.client = client;
     this.isOurs = isOurs;
+    this.isPausedForCapture = isPausedForCapture;
     this.log = log;
   }
 
@@ -149,7 +150,7 @@ export class Inventory {
       const { vmId, generation, clusterId, name } = mark;
       const isPaused = state === constants.VIR_DOMAIN_PAUSED;
       const isStill = await isStopped({ uuid: vmId, processMark: processMark(mark) });
-      const stoppedBy = isStill ? (isPaused ? "freeze" : "signal") : isPaused ? await this.stoppedBy(dom, reason) : null;
+      const stoppedBy = isStill ? (isPaused ? "freeze" : "signal") : isPaused ? await this.stoppedBy(dom, mark, reason) : null;
       return { vmId, generation, clusterId, name, state: toDomainState(state), ...(stoppedBy === null ? {} : { stoppedBy }) };
     } catch (error) {
       if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) return null;
@@ -158,7 +159,8 @@ export class Inventory {
   }
 
   /** Null if a user paused it. */
-  private async stoppedBy(dom: NonnullDomain, reason: number): Promise<"migration" | "start" | "freeze" | DiskIoError | null> {
+  private async stoppedBy(dom: NonnullDomain, ref: DomainRef, reason: number): Promise<NonNullable<DomainStatus["stoppedBy"]> | null> {
+    if (reason === constants.VIR_DOMAIN_PAUSED_USER && this.isPausedForCapture(ref)) return "capture";
     if (reason === constants.VIR_DOMAIN_PAUSED_STARTING_UP) return "start";
     if (reason === constants.VIR_DOMAIN_PAUSED_MIGRATION) return "migration";
     // A pause through libvirt has a different reason. The keeper goes directly to QEMU.

@@ -12,8 +12,7 @@
  * the daemon) exits, a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
  */
 import { once } from "node:events";
-import { randomBytes } from "node:crypto";
-import { chmod, chown, mkdir, rm } from "node:fs/promises";
+import { chmod, rm } from "node:fs/promises";
 import { createConnection, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
@@ -22,10 +21,11 @@ import { parseJsonFields } from "../../base/text/input-shape.ts";
 import type { DomainRef, DomainSpec, OutgoingMigration, IncomingMigration, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../driver-helpers.ts";
 import { stopTpm, startTpm } from "../process/tpm.ts";
+import { endCurrentBackup } from "./backups.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { domainName } from "./domain-mark.ts";
 import { buildMigratedXml } from "./xml/migrated.ts";
-import { prepareHost } from "./file-ownership.ts";
+import { createSocketDir, prepareHost } from "./file-ownership.ts";
 import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
 
 /**
@@ -54,6 +54,7 @@ export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef):
   const { client, inventory } = context;
   const dom = await inventory.find(ref);
   if (dom === null) throw noSuchDomain(ref);
+  await endCurrentBackup(context, dom);
   const begun = await client.call("DOMAIN_MIGRATE_BEGIN3_PARAMS", { dom, params: [], flags: FLAGS });
   const offer = encodeHandshake({ xml: begun.xml, cookie: begun.cookie_out });
   let over = false;
@@ -196,19 +197,6 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
     // The socket is connected, or no longer needed.
     await rm(place, { recursive: true, force: true });
   }
-}
-
-/**
- * Creates a directory for one socket.
- * @param owner the user that QEMU runs as; null for the daemon itself, which is root
- */
-async function createSocketDir(context: LibvirtDriverContext, owner: { uid: number; gid: number } | null): Promise<string> {
-  const dir = context.migrationDir;
-  await mkdir(dir, { recursive: true, mode: 0o711 });
-  const place = join(dir, randomBytes(3).toString("base64url"));
-  await mkdir(place, { mode: 0o700 });
-  if (owner !== null && owner.uid !== 0) await chown(place, owner.uid, owner.gid);
-  return place;
 }
 
 async function listen(path: string, taken: (socket: Socket) => void): Promise<Server> {

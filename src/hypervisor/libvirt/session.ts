@@ -21,6 +21,9 @@ import type {
   SaveOptions,
   Session,
 } from "../driver.ts";
+import type { AttachedDisk, BackupDisk, StartedBackup } from "../backups.ts";
+import type { BitmapChange } from "../../model/storage/bitmaps.ts";
+import * as backups from "./backups.ts";
 import { FIRMWARE_FILES } from "../firmware.ts";
 import { killStopped, findProcesses } from "../process/kill.ts";
 import { requireValidSpec } from "../validate-spec.ts";
@@ -76,6 +79,7 @@ export class LibvirtSession implements Session {
       throw new RoostError({ kind: "precondition", reason: `domain ${refKey(ref)} is running`, legal: ["shutdown", "destroy"] });
     }
     this.context.defined.delete(refKey(ref));
+    await backups.clearCapturePause(this.context.migrationDir, ref);
     await stopTpm(this.context.migrationDir, ref);
   }
 
@@ -202,6 +206,7 @@ export class LibvirtSession implements Session {
 
   async pause(ref: DomainRef): Promise<void> {
     const dom = await this.require(ref);
+    await backups.clearCapturePause(this.context.migrationDir, ref);
     await this.context.client.call("DOMAIN_SUSPEND", { dom });
   }
 
@@ -219,6 +224,7 @@ export class LibvirtSession implements Session {
       if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
       if ((await this.context.inventory.status(dom))?.state !== "running") throw error;
     }
+    await backups.clearCapturePause(this.context.migrationDir, ref);
   }
 
   async state(ref: DomainRef): Promise<DomainStatus | null> {
@@ -269,16 +275,51 @@ export class LibvirtSession implements Session {
   }
 
   async unplug(ref: DomainRef, device: DeviceName): Promise<void> {
-    await unplug(this.context, await this.require(ref), device);
+    const dom = await this.require(ref);
+    if ("disk" in device) await backups.endCurrentBackup(this.context, dom);
+    await unplug(this.context, dom, device);
   }
 
   async grow(ref: DomainRef, disk: { target: string; sizeBytes: number }): Promise<void> {
-    await grow(this.context, await this.require(ref), disk);
+    const dom = await this.require(ref);
+    await backups.endCurrentBackup(this.context, dom);
+    await grow(this.context, dom, disk);
   }
 
   async detachedDisks(ref: DomainRef): Promise<DetachedDisk[]> {
     const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
     return qemu === undefined ? [] : await findDetachedDisks(await this.definition(ref), qemu.pid);
+  }
+
+  async inspectDisks(ref: DomainRef, disks: readonly Pick<BackupDisk, "target" | "source">[]): Promise<AttachedDisk[]> {
+    const detached = (await this.detachedDisks(ref)).map(({ target }) => target);
+    return await backups.inspectDisks(this.context, await this.require(ref), disks, detached);
+  }
+
+  async changeBitmaps(ref: DomainRef, target: string, change: BitmapChange): Promise<void> {
+    await backups.changeBitmaps(this.context, await this.require(ref), target, change);
+  }
+
+  async pauseForCapture(ref: DomainRef): Promise<void> {
+    const dom = await this.require(ref);
+    if ((await this.context.inventory.status(dom))?.state === "paused") return;
+    await backups.markCapturePause(this.context.migrationDir, ref);
+    await this.context.client.call("DOMAIN_SUSPEND", { dom });
+  }
+
+  async beginBackup(ref: DomainRef, disks: readonly BackupDisk[]): Promise<StartedBackup> {
+    return await backups.beginBackup(this.context, await this.require(ref), disks);
+  }
+
+  async currentBackup(ref: DomainRef): Promise<string | null> {
+    this.requireOpen();
+    const dom = await this.context.inventory.find(ref);
+    return dom === null ? null : await backups.currentBackup(this.context, dom);
+  }
+
+  async endBackup(ref: DomainRef, id: string): Promise<void> {
+    this.requireOpen();
+    await backups.endBackup(this.context, await this.context.inventory.find(ref), id);
   }
 
   listUnmanaged(): Promise<UnmanagedDomain[]> {

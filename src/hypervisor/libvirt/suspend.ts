@@ -6,6 +6,7 @@ import { constants as fs, type FileHandle, open } from "node:fs/promises";
 import { RoostError } from "../../base/errors.ts";
 import type { DomainRef, DomainSpec, SavedDomain, SaveOptions } from "../driver.ts";
 import { invalidImageError } from "../driver-helpers.ts";
+import { endCurrentBackup } from "./backups.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { domainName } from "./domain-mark.ts";
 import { awaitPerform, pollProgress } from "./migration.ts";
@@ -25,6 +26,7 @@ const HEADER = { magic: "LibvirtQemudSave", bytes: 92, dataLengthAt: 20, cookieO
 export async function save(context: LibvirtDriverContext, dom: NonnullDomain, path: string, options: SaveOptions): Promise<void> {
   const { client } = context;
   options.signal.throwIfAborted();
+  await endCurrentBackup(context, dom);
   // libvirt resumes a guest that it paused itself if the save fails or the daemon restarts, even if the file is complete by then.
   await client.call("DOMAIN_SUSPEND", { dom });
   const args = { dom, to: path, dxml: null, flags: constants.VIR_DOMAIN_SAVE_PAUSED };

@@ -26,6 +26,7 @@ import type {
   Session,
 } from "../driver.ts";
 import { definedStatus, invalidImageError, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
+import { SimulatedBackups } from "./backups.ts";
 import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from "./capabilities.ts";
 import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
 import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
@@ -66,6 +67,7 @@ export class SimulatedDriver implements Driver {
   /** How often each operation has changed something, by `OPERATION VM`. */
   private readonly effects = new Map<string, number>();
   private readonly listeners = new Set<(event: DomainEvent) => void>();
+  private readonly backups = new SimulatedBackups();
   private readonly faults: FaultInjector;
   /** What the listeners believe to run; the difference to the store becomes events. */
   private readonly reported = new Map<string, StoredDomain>();
@@ -214,6 +216,7 @@ export class SimulatedDriver implements Driver {
       this.effects.set(key, (this.effects.get(key) ?? 0) + 1);
     };
     return {
+      ...this.backups.sessionPart({ run, require: (ref) => this.require(ref), pause: (ref) => this.change(ref, "paused", "capture") }),
       list: () => run("list", null, null, () => this.list()),
       define: (spec) =>
         run("define", spec, null, () => {
@@ -296,11 +299,12 @@ export class SimulatedDriver implements Driver {
       unplug: (ref, device) =>
         run("unplug", ref, null, async () => {
           await this.alter(ref, (domain) => withoutDevice(domain, device));
+          if ("disk" in device) this.backups.end(ref);
           count("unplug", ref);
         }),
       grow: (ref) =>
         run("grow", ref, null, async () => {
-          await this.require(ref);
+          this.backups.end(await this.require(ref));
           count("grow", ref);
         }),
       listUnmanaged: () => Promise.resolve([]),
@@ -352,6 +356,7 @@ export class SimulatedDriver implements Driver {
   private async migrateOut(ref: DomainRef): Promise<OutgoingMigration> {
     const { vmId, generation, memoryMib, state } = await this.require(ref);
     if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
+    this.backups.end(ref);
     const words = { vmId, generation, totalBytes: memoryMib * STREAM_BYTES_PER_MIB };
     let over = false;
     return {
@@ -444,7 +449,8 @@ export class SimulatedDriver implements Driver {
   private async change(ref: DomainRef, state: StoredDomain["state"], by?: DomainStatus["stoppedBy"]): Promise<boolean> {
     const domain = await this.require(ref);
     if (domain.incoming === true) throw precondition(`domain ${refKey(ref)} is still migrating to this node`);
-    if (domain.state === state || (domain.state === "shutting-down" && state === "running")) return false;
+    const takesOverPause = domain.stoppedBy === "capture" && by === undefined;
+    if ((domain.state === state && !takesOverPause) || (domain.state === "shutting-down" && state === "running")) return false;
     const { stoppedBy: _, ...rest } = domain;
     const changed: StoredDomain = { ...rest, state, ...(by === undefined ? {} : { stoppedBy: by }) };
     if (!(await this.store.update(changed))) throw noSuchDomain(ref);
@@ -481,6 +487,7 @@ export class SimulatedDriver implements Driver {
   private async remove(domain: StoredDomain, cause: DomainEnd["cause"], detail = ""): Promise<void> {
     this.powerOffs.get(domain.vmId)?.();
     this.powerOffs.delete(domain.vmId);
+    this.backups.end(domain);
     await this.store.remove(domain.vmId);
     this.reported.delete(domain.vmId);
     this.emit({ kind: "gone", cause, detail, vmId: domain.vmId, generation: domain.generation });

@@ -148,6 +148,8 @@ export const VM_COMMANDS = {
   "guest.addresses": command({ vmId: text, generation: wholeNumber, addresses: list(object({ mac: text, ip: text })) }),
   /** Allows freezing the guest's file systems. Whichever node has the VM after `forMs` thaws them. */
   "guest.quiesce": command({ vmId: text, forMs: wholeNumber }),
+  /** The same from the VM's node, which need not be a voter, for a snapshot or backup. */
+  "guest.quiesce-own": command({ vmId: text, generation: wholeNumber, forMs: wholeNumber }, { level: 5 }),
   /** From the VM's node: the file systems are thawed. `index` is that of the quiesce command. */
   "guest.unquiesced": command({ vmId: text, generation: wholeNumber, index: wholeNumber, why: oneOf("asked", "expired", "failed") }),
   /** The backoff before the VM's next start has elapsed, or an operator is skipping it. */

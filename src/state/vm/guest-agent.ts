@@ -33,6 +33,10 @@ export function quiesce(tx: Transaction, { vmId, forMs }: Command<"guest.quiesce
   return put(tx, { ...vm, guest: { ...vm.guest, quiesced } }, `freezing its file systems for up to ${formatDuration(forMs)}`);
 }
 
+export function quiesceOwn(tx: Transaction, command: Command<"guest.quiesce-own">): CommandResult {
+  return quiesce(tx, { type: "guest.quiesce", vmId: requireReportedVm(tx, command).id, forMs: command.forMs });
+}
+
 const THAW_REASONS = { asked: "on request", expired: "because the time limit was reached", failed: "because freezing them failed" };
 
 export function recordThaw(tx: Transaction, command: Command<"guest.unquiesced">): CommandResult {

@@ -1,8 +1,10 @@
 /** Serves a volume over NBD with qemu-nbd, so that no other code has to understand its format. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { rm } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { connect } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { unavailable } from "../../base/errors.ts";
 import { cleanEnvironment, lastOutputLine, type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
@@ -12,6 +14,8 @@ import type { VolumeLocation } from "../pool.ts";
 export interface ExportOptions {
   socketPath: string;
   writable?: boolean;
+  /** Takes no image lock, so it keeps nobody from writing. The caller must find out whether anybody did. */
+  unlocked?: boolean;
   /** A dirty bitmap of the image, offered as the context `qemu:dirty-bitmap:NAME`. */
   bitmap?: string | undefined;
   signal?: AbortSignal | undefined;
@@ -30,15 +34,19 @@ const EXIT_TIMEOUT_MS = 30_000;
  * Resolves once the export accepts connections. It holds QEMU's image lock until it is closed or the agent exits.
  * @throws RoostError `unavailable` with qemu-nbd's reason, for example if a guest has the volume open
  */
-export async function exportVolume(volume: VolumeLocation, { socketPath, writable, bitmap, signal }: ExportOptions): Promise<VolumeExport> {
+export async function exportVolume(volume: VolumeLocation, options: ExportOptions): Promise<VolumeExport> {
+  const { socketPath, writable, unlocked, bitmap, signal } = options;
   await rm(socketPath, { force: true });
   const args = [
-    ...["--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk", `--format=${volume.format}`],
+    ...["--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk"],
     ...(writable === true ? ["--discard=unmap", "--detect-zeroes=unmap"] : ["--read-only"]),
     ...(bitmap === undefined ? [] : [`--bitmap=${bitmap}`]),
+    ...(unlocked === true && volume.kind === "file"
+      ? ["--image-opts", `driver=${volume.format},file.driver=file,file.locking=off,file.filename=${volume.path.replaceAll(",", ",,")}`]
+      : [`--format=${volume.format}`, "--", formatDiskAddress(volume)]),
   ];
   // A server that outlived a killed agent would keep the VM from starting.
-  const server = spawn("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args, "--", formatDiskAddress(volume)], {
+  const server = spawn("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args], {
     cwd: "/",
     env: cleanEnvironment(),
     stdio: ["ignore", "ignore", "pipe"],
@@ -67,6 +75,19 @@ export async function exportVolume(volume: VolumeLocation, { socketPath, writabl
     throw error;
   }
   return { address: { kind: "nbd", socketPath, exportName: "disk" }, close };
+}
+
+/** Serves a volume read-only and without a lock, on a socket in a private temporary directory. */
+export async function exportUnlocked(volume: VolumeLocation, bitmap: string | undefined): Promise<VolumeExport> {
+  const dir = await mkdtemp(join(tmpdir(), "roost-nbd-"));
+  const removeDir = (): Promise<void> => rm(dir, { recursive: true, force: true }).catch(() => {});
+  try {
+    const served = await exportVolume(volume, { socketPath: join(dir, "nbd"), unlocked: true, bitmap });
+    return { address: served.address, close: () => served.close().then(removeDir) };
+  } catch (error) {
+    await removeDir();
+    throw error;
+  }
 }
 
 /** Returns the size that a guest sees, and about how much space a copy takes. */

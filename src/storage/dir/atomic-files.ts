@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { nullIfMissing } from "../../base/errors.ts";
 import { errorCode } from "./errors.ts";
-import type { FilePart } from "../pool.ts";
+import type { FilePart, ScratchUsage } from "../pool.ts";
 
 const TEMP_PREFIX = ".roost-tmp.";
 /** Temporary files that this process is working on. Any others from this node are left over from a crash. */
@@ -38,6 +38,18 @@ export async function sweepTemps(dir: string, nodeId: string): Promise<void> {
     if (!name.startsWith(`${TEMP_PREFIX}${nodeId}.`) || active.has(path)) continue;
     await unlinkIfExists(path);
   }
+}
+
+export async function listTemps(dir: string): Promise<ScratchUsage[]> {
+  const found: ScratchUsage[] = [];
+  for (const name of await readdir(dir)) {
+    if (!name.startsWith(TEMP_PREFIX)) continue;
+    const isInUse = active.has(join(dir, name));
+    const file = await nullIfMissing(stat(join(dir, name)));
+    const [nodeId = ""] = name.slice(TEMP_PREFIX.length).split(".");
+    if (file !== null) found.push({ name, nodeId, allocatedBytes: file.blocks * 512, isInUse });
+  }
+  return found;
 }
 
 /**

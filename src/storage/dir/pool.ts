@@ -14,8 +14,10 @@ import { formatDiskAddress, formatNbdUri, type FileAddress, type NbdAddress } fr
 import type { RawFile } from "../../model/storage/raw-files.ts";
 import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
 import { measureExport } from "../copy/export.ts";
+import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
 import { type PoolDir, DirDownloads } from "./downloads.ts";
+import { DirFiles } from "./files.ts";
 import { FileGuard } from "./io-timeout.ts";
 import { errorCode, toPoolError } from "./errors.ts";
 import { removeTemp, createTemp, publish, sweepTemps, syncPath, unlinkIfExists } from "./atomic-files.ts";
@@ -73,6 +75,7 @@ export class DirPool implements StoragePool {
   readonly marks: GenerationMarks;
   readonly downloads: DirDownloads;
   readonly uploads: DirUploads;
+  readonly files: DirFiles;
   readonly #nodeId: string;
   readonly #viewer: MarkerContext;
   readonly #limits: PoolLimits;
@@ -106,6 +109,7 @@ export class DirPool implements StoragePool {
     };
     this.downloads = new DirDownloads(dir);
     this.uploads = new DirUploads(dir);
+    this.files = new DirFiles(dir, this.#guard, pool);
   }
 
   static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {
@@ -337,6 +341,7 @@ export class DirPool implements StoragePool {
       }
       const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
       if (options?.compare === true) await requireEqual(source.path, temp, limit);
+      if (usable.hasBitmaps === true && want.format === "qcow2") await removeBitmaps(temp, "all");
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       // Without that extension the format is probed from the content, which a guest may have written.
       if (want.format !== "raw" || name.endsWith(".raw")) return;
@@ -478,11 +483,13 @@ export class DirPool implements StoragePool {
     checkFileName(name);
     const work = `opening ${name}`;
     const found = await this.#withPool(work, () => this.#find(name));
-    const { format } = requireUsableImage(name, found.header, want.format);
+    const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format);
     const location = { kind: "file" as const, path: found.path, format };
     if (!want.exclusive) return location;
     await this.#requireUnused(found.path, "anyone", work, options);
     await this.#withPool(work, async () => requireNoOverlay(location, await resolveFiles(this.pool.path, this.#rawFiles()), work));
+    // A broken bitmap prevents resizing, but must not prevent a start.
+    if (hasBitmaps === true) await removeBitmaps(found.path, "broken").catch(() => {});
     return location;
   }
 

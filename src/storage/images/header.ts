@@ -12,11 +12,12 @@ import { rejectNonImage, rejectText, rejectTruncated, SAMPLE_BYTES } from "./val
 import type { CallOptions, VolumeFormat, VolumeLocation } from "../pool.ts";
 
 export type ImageHeader =
-  | { format: VolumeFormat; sizeBytes: number; trouble: string | null }
+  | { format: VolumeFormat; sizeBytes: number; trouble: string | null; hasBitmaps?: true }
   /** A format that roost does not use for volumes, such as `vmdk`. */
   | { format: "foreign"; name: string };
 
 const HEADER_BYTES = 104;
+const AUTOCLEAR_BITMAPS = 1n;
 const INCOMPATIBLE_CORRUPT = 1n << 1n;
 const INCOMPATIBLE_DATA_FILE = 1n << 2n;
 
@@ -71,7 +72,8 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
   else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "it uses an external data file";
   else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
   else if (sizeBytes > MAX_DISK_BYTES) trouble = "its header declares a size over 1024 TiB";
-  return { format: "qcow2", sizeBytes, trouble };
+  const hasBitmaps = version >= 3 && (bytes.readBigUInt64BE(88) & AUTOCLEAR_BITMAPS) !== 0n;
+  return { format: "qcow2", sizeBytes, trouble, ...(hasBitmaps && { hasBitmaps }) };
 }
 
 /** Opens a local image to import. Throws `denied` if the API may not read it, `not-found`, or `invalid` if it is not a regular file. */
@@ -140,7 +142,7 @@ export function requireUsableImage(
   name: string,
   header: ImageHeader,
   format: VolumeFormat | null,
-): { format: VolumeFormat; sizeBytes: number } {
+): { format: VolumeFormat; sizeBytes: number; hasBitmaps?: true } {
   const actual = header.format === "foreign" ? header.name : header.format;
   // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
   const convert = `if you trust its source, convert it with \`qemu-img convert -f ${actual === "vhd" ? "vpc" : actual} -O qcow2 FILE NEW_FILE\``;

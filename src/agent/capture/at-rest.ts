@@ -1,0 +1,64 @@
+/** Captures volumes that no guest is writing to. They are read in place and without a lock, so that the VM can start at any time. */
+import { asRoostError } from "../../base/errors.ts";
+import type { Bitmap, BitmapChange } from "../../model/storage/bitmaps.ts";
+import { requireUnlocked } from "../../storage/dir/image-locks.ts";
+import { changeBitmaps, readBitmaps } from "../../storage/images/bitmaps.ts";
+import { planBitmaps } from "./checkpoints.ts";
+import { type CaptureContext, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
+import type { PlannedSource, Source } from "./sources.ts";
+import { type Pools, requirePool } from "../vms/disks/disks.ts";
+
+const LOCK_CHECK_TIMEOUT_MS = 30_000;
+
+export async function captureAtRest(context: CaptureContext, source: Source): Promise<InstantDisk> {
+  const { disk, location } = source;
+  context.signal.throwIfAborted();
+  if (location.kind !== "file") return await readInPlace(context, source, null);
+  // The state may say that the VM is stopped while a process still has its disks.
+  await requireUnlocked(location.path, "writers", { work: `reading disk ${disk.target}`, timeoutMs: LOCK_CHECK_TIMEOUT_MS });
+  context.signal.throwIfAborted();
+  const isTracked = context.request.checkpoint !== undefined && location.format === "qcow2" && !disk.readonly;
+  const bitmaps = isTracked ? await readBitmaps(location.path) : null;
+  return await readInPlace(context, source, await trackChanges(context, source, bitmaps, (change) => changeBitmaps(location.path, change)));
+}
+
+export async function capturePlanned(context: CaptureContext, { disk, image }: PlannedSource, pools: Pools): Promise<InstantDisk> {
+  if (image !== null) return await readInPlace(context, image, null);
+  const sizeBytes = disk.sizeBytes ?? 0;
+  const pool = requirePool(pools, disk.pool, `disk ${disk.target}`);
+  const blank = await reserveScratch(context, pool);
+  await blank.createBlank(sizeBytes);
+  return { disk, sizeBytes, location: { kind: "file", path: blank.path, format: "raw" }, bitmap: null };
+}
+
+/** The capture fails if anything writes to the volume before it ends. */
+export async function readInPlace(context: CaptureContext, source: Source, bitmap: string | null): Promise<InstantDisk> {
+  const { disk, pool, name, location, sizeBytes } = source;
+  const readVersion = async (): Promise<string> => JSON.stringify((await pool.files?.version(name)) ?? null);
+  const before = await readVersion();
+  context.checks.push(async () => {
+    if ((await readVersion()) !== before) throw interruptedError(context.vm, `disk ${disk.target} was modified`);
+  });
+  return { disk, location, sizeBytes, bitmap };
+}
+
+/**
+ * Starts the requested checkpoint's bitmap and prunes old ones. Returns the bitmap with the changes since the earlier checkpoint, if any.
+ * @param bitmaps null if the disk cannot have any
+ */
+export async function trackChanges(
+  { request: { checkpoint }, vm, log }: CaptureContext,
+  { disk: { target }, pool, name, sizeBytes }: Source,
+  bitmaps: readonly Bitmap[] | null,
+  apply: (change: BitmapChange) => Promise<void>,
+): Promise<string | null> {
+  if (checkpoint === undefined || bitmaps === null) return null;
+  const version = await pool.files?.version(name);
+  const identity = { vmId: vm.id, target, reference: `${pool.pool.name}/${name}`, inode: version?.inode ?? "", sizeBytes };
+  const { since, ...change } = planBitmaps(checkpoint, identity, bitmaps);
+  // Without its bitmap, the next backup is merely slower.
+  await apply(change).catch((error: unknown) =>
+    log.warn("failed to start change tracking", { vm: vm.definition.name, target, reason: asRoostError(error).message }),
+  );
+  return since;
+}

@@ -1,0 +1,79 @@
+/** What the steps of a capture share. */
+import type { Clock } from "../../base/clock.ts";
+import { RoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Store } from "../../cluster/store.ts";
+import type { DomainRef } from "../../hypervisor/driver.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { exportUnlocked } from "../../storage/copy/export.ts";
+import { type ScratchFile, type StoragePool, unsupportedError } from "../../storage/pool.ts";
+import type { GuestManager } from "../guest-agents/guests.ts";
+import type { Hypervisor } from "../hypervisor.ts";
+import type { Pools } from "../vms/disks/disks.ts";
+import type { VmHold } from "../vms/executor.ts";
+import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
+
+export interface CaptureDeps {
+  nodeId: string;
+  store: Store;
+  pools: () => Promise<Pools>;
+  hypervisor: Pick<Hypervisor, "withSession">;
+  /** Null while the agent is working on the VM. */
+  holdVm: (ref: DomainRef) => VmHold | null;
+  /** Null if the hypervisor has no guest agents. */
+  guests: Pick<GuestManager, "get"> | null;
+  exportVolume: typeof exportUnlocked;
+  clock: Clock;
+  log: Logger;
+}
+
+export interface CaptureContext extends CaptureDeps {
+  request: CaptureRequest;
+  /** As it was when the capture began. */
+  vm: Vm;
+  /** Includes the request's signal. */
+  signal: AbortSignal;
+  fail: (error: RoostError) => void;
+  /** Runs when the capture ends, in reverse order. Its callbacks never reject. */
+  cleanup: AsyncDisposableStack;
+  /** Each of these must pass after the disks were read. */
+  checks: (() => Promise<void>)[];
+  /** Waits until no other capture of the VM is using its backup job or its volumes. */
+  takeTurn: () => Promise<void>;
+  /** Has backup jobs that nobody is reading ended in the background. */
+  endLeftovers: () => void;
+}
+
+/** Disks as they were at one instant, in any form. */
+export interface Instant extends Pick<Capture, "atMs" | "consistency"> {
+  disks: InstantDisk[];
+}
+
+export interface InstantDisk extends Omit<CapturedDisk, "changedContext"> {
+  /** The bitmap with the changes since the requested checkpoint. */
+  bitmap: string | null;
+}
+
+/** The file is deleted when the capture ends. */
+export async function reserveScratch({ cleanup }: CaptureContext, { files, pool }: StoragePool): Promise<ScratchFile> {
+  if (files === undefined) throw unsupportedError(pool, "creating scratch files");
+  return cleanup.adopt(await files.reserveScratch(), (file) => file.remove());
+}
+
+/** Ends early if the signal aborts. */
+export function delay(clock: Clock, delayMs: number, signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const wake = (): void => {
+      cancel();
+      signal.removeEventListener("abort", wake);
+      resolve();
+    };
+    const cancel = clock.after(signal.aborted ? 0 : delayMs, wake);
+    signal.addEventListener("abort", wake);
+  });
+}
+
+/** Another attempt may succeed. */
+export function interruptedError({ definition }: Vm, reason: string): RoostError {
+  return new RoostError({ kind: "conflict", reason: `reading the disks of VM ${definition.name} was interrupted: ${reason}` }, "try again");
+}

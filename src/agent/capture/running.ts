@@ -1,0 +1,260 @@
+/** Captures a running or paused VM: by reflink during a short pause, or through the hypervisor's backup job without one. */
+import { asRoostError, RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
+import type { BackupDisk, StartedBackup } from "../../hypervisor/backups.ts";
+import type { DomainRef, DomainStatus, Session } from "../../hypervisor/driver.ts";
+import type { Bitmap } from "../../model/storage/bitmaps.ts";
+import { isNvram } from "../../model/storage/nvram.ts";
+import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
+import type { CopyConsistency } from "../../model/storage/snapshot.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
+import type { VmHold } from "../vms/executor.ts";
+import { readInPlace, trackChanges } from "./at-rest.ts";
+import { type CaptureContext, delay, type Instant, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
+import type { Source } from "./sources.ts";
+
+const HOLD_RETRY_MS = 50;
+const WATCH_INTERVAL_MS = 500;
+/** How often a backup is begun again because the guest changed its UEFI or TPM state at that moment. */
+const MAX_BEGIN_ATTEMPTS = 5;
+const SCRATCH_HINT = "free up space in the pool (see `roost trash list`), or try again when the guest is writing less";
+
+/** A disk that the guest can write to. */
+interface LiveDisk extends Source {
+  isInSource: boolean;
+  bitmaps: Bitmap[] | null;
+}
+
+interface FileCopy {
+  source: Source;
+  from: string;
+  file: ScratchFile;
+}
+
+/** True if the guest is running or paused, and it is not being migrated, reconfigured or suspended. */
+export function isSteady(vm: Vm): boolean {
+  const isChanging = vm.migration !== undefined || vm.plugging !== undefined || vm.memoryImage !== undefined;
+  return (vm.state === "running" || vm.state === "paused") && !isChanging;
+}
+
+export class RunningCapture {
+  readonly #context: CaptureContext;
+  readonly #ref: DomainRef;
+
+  constructor(context: CaptureContext, ref: DomainRef) {
+    this.#context = context;
+    this.#ref = ref;
+  }
+
+  async capture(sources: readonly Source[]): Promise<Instant> {
+    const nvram = sources.filter(({ disk }) => isNvram(disk));
+    const writable = sources.filter(({ disk }) => !isNvram(disk) && !disk.readonly);
+    const live = await this.#inspect(writable);
+    const idle = sources.filter((source) => !nvram.includes(source) && !live.some(({ disk }) => disk === source.disk));
+    const instant = (await this.#canReflink(live)) ? await this.#reflink(live, nvram) : await this.#pull(live, nvram);
+    for (const source of idle) instant.disks.push(await readInPlace(this.#context, source, null));
+    return instant;
+  }
+
+  async #inspect(sources: readonly Source[]): Promise<LiveDisk[]> {
+    const wanted = sources.map(({ disk, location }) => ({ target: disk.target, source: location }));
+    const attached = await this.#call("inspecting disks", (session) => session.inspectDisks(this.#ref, wanted));
+    return sources.flatMap((source) => {
+      const found = attached.find(({ target }) => target === source.disk.target);
+      if (found === undefined) return [];
+      return { ...source, sizeBytes: found.sizeBytes ?? source.sizeBytes, isInSource: found.isInSource, bitmaps: found.bitmaps };
+    });
+  }
+
+  async #canReflink(live: readonly LiveDisk[]): Promise<boolean> {
+    const { request, vm } = this.#context;
+    // After an I/O error, QEMU may have been unable to flush the image.
+    if (request.checkpoint !== undefined || vm.diskTrouble !== undefined) return false;
+    for (const { pool, isInSource } of live) if (!isInSource || (await pool.files?.hasReflink()) !== true) return false;
+    return true;
+  }
+
+  async #reflink(live: readonly LiveDisk[], nvram: readonly Source[]): Promise<Instant> {
+    const { clock, request, vm } = this.#context;
+    const copies = await this.#planCopies([...live, ...nvram]);
+    // Otherwise the page cache would be written back during the pause. If this is slow, the pause is merely longer.
+    await Promise.allSettled(live.map(async ({ pool, name }) => await pool.files?.flush(name)));
+    const instant = await this.#atOneInstant(async (hold, status) => {
+      if (status.stoppedBy !== undefined) throw interruptedError(vm, "the hypervisor paused its guest");
+      const startMs = clock.monotonicMs();
+      const mustPause = status.state !== "paused";
+      try {
+        if (mustPause) await this.#call("pausing the guest", (session) => session.pauseForCapture(this.#ref));
+        for (const { source, from, file } of copies) await file.copyFrom(from, isNvram(source.disk) ? "copy" : "reflink");
+        // The keeper resumes a guest when it thaws it, and an operator can too.
+        if ((await this.#status())?.state !== "paused") throw interruptedError(vm, "its guest was resumed too early");
+      } finally {
+        // If this fails, the reconciler resumes the guest once that is safe.
+        if (mustPause) await hold.resume();
+      }
+      request.step("disks captured", mustPause ? `by reflink, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : "by reflink");
+    });
+    if (!(await this.#inspect(live)).every(({ isInSource }) => isInSource)) throw interruptedError(vm, "a disk was moved");
+    return { ...instant, disks: copies.map(toInstantDisk) };
+  }
+
+  async #pull(sources: readonly Source[], nvram: readonly Source[]): Promise<Instant> {
+    const context = this.#context;
+    await context.takeTurn();
+    await this.#endBackup(await this.#currentBackup());
+    // Another capture may have changed the bitmaps in the meantime.
+    const live = await this.#inspect(sources);
+    if (live.length !== sources.length) throw interruptedError(context.vm, "a disk was detached");
+    const disks: BackupDisk[] = [];
+    for (const source of live) disks.push(await this.#prepareDisk(source));
+    const copies = await this.#planCopies(nvram);
+    const started: { backup: StartedBackup | null; hadIoError: boolean } = { backup: null, hadIoError: false };
+    context.cleanup.defer(() => this.#finish(started.backup?.id ?? null, started.hadIoError));
+    const instant = await this.#atOneInstant(async (_hold, status) => {
+      started.hadIoError = hasIoError(status);
+      // The backup job does not cover UEFI and TPM state. If that is the same before and after the job began, it belongs to the same instant.
+      for (let attempt = 1; ; attempt++) {
+        for (const { from, file } of copies) await file.copyFrom(from, "copy");
+        if (disks.length > 0) started.backup = await this.#call("starting the backup job", (session) => session.beginBackup(this.#ref, disks));
+        if ((await Promise.all(copies.map(({ from, file }) => file.equals(from)))).every(Boolean)) return;
+        if (attempt === MAX_BEGIN_ATTEMPTS) throw interruptedError(context.vm, "its UEFI or TPM state keeps changing");
+        await this.#endBackup(started.backup?.id ?? null);
+      }
+    });
+    context.request.step("disks captured", "without pausing the guest");
+    const { backup, hadIoError } = started;
+    if (backup !== null) this.#watch(backup.id, new Set(live.map(({ pool }) => pool)), hadIoError);
+    const exported = live.map(({ disk, sizeBytes }, i) => ({ disk, sizeBytes, location: backup!.locations[i]!, bitmap: disks[i]!.bitmap }));
+    return { ...instant, disks: [...exported, ...copies.map(toInstantDisk)] };
+  }
+
+  /** The new bitmap starts a moment before the backup's instant, so it can only list too many blocks. */
+  async #prepareDisk(source: LiveDisk): Promise<BackupDisk> {
+    const { target } = source.disk;
+    const scratch = source.pool.files === undefined ? null : await reserveScratch(this.#context, source.pool);
+    const bitmap = await trackChanges(this.#context, source, source.isInSource ? source.bitmaps : null, (change) =>
+      this.#call("updating change tracking", (session) => session.changeBitmaps(this.#ref, target, change)),
+    );
+    return { target, source: source.location, scratchPath: scratch?.path ?? null, bitmap };
+  }
+
+  async #planCopies(sources: readonly Source[]): Promise<FileCopy[]> {
+    const copies: FileCopy[] = [];
+    for (const source of sources)
+      copies.push({ source, from: await source.pool.file(source.name), file: await reserveScratch(this.#context, source.pool) });
+    return copies;
+  }
+
+  /** Runs `work` while the guest's file systems are frozen, if possible, and while the agent does nothing else to the VM. */
+  async #atOneInstant(work: (hold: VmHold, status: DomainStatus) => Promise<void>): Promise<Omit<Instant, "disks">> {
+    const { vm, store, clock, signal, guests, request } = this.#context;
+    const run = (): Promise<number> =>
+      this.#withHold(signal, async (hold) => {
+        const now = store.view().vms.get(vm.id);
+        const isSame = now !== undefined && isSteady(now) && isDeepEqual(now.definition.disks, vm.definition.disks);
+        const status = isSame ? await this.#status() : null;
+        if (status?.state !== "running" && status?.state !== "paused") throw interruptedError(vm, "its state changed");
+        const atMs = clock.wallMs();
+        await work(hold, status);
+        return atMs;
+      });
+    if (guests === null) return { atMs: await run(), consistency: "crash" };
+    const { value: atMs, problem } = await guests.get(vm).whileQuiesced(run);
+    const consistency: CopyConsistency = problem === null ? "quiesced" : "crash";
+    request.step(problem === null ? "file systems quiesced" : "file systems not quiesced", problem ?? "");
+    return { atMs, consistency };
+  }
+
+  async #withHold<T>(signal: AbortSignal, work: (hold: VmHold) => Promise<T>): Promise<T> {
+    const { holdVm, clock } = this.#context;
+    for (;;) {
+      signal.throwIfAborted();
+      const hold = holdVm(this.#ref);
+      if (hold !== null) return await work(hold).finally(() => hold.release());
+      await delay(clock, HOLD_RETRY_MS, signal);
+    }
+  }
+
+  /** Fails the capture when its job ends, and before its scratch files take the space that the pool reserves for guests. */
+  #watch(id: string, pools: ReadonlySet<StoragePool>, hadIoError: boolean): void {
+    const { vm, clock, signal, checks, fail } = this.#context;
+    const findProblem = async (): Promise<RoostError | null> => {
+      if (!hadIoError && hasIoError(await this.#status()))
+        return new RoostError({ kind: "exhausted", reason: `VM ${vm.definition.name} could not write while its disks were being read` }, SCRATCH_HINT);
+      return (await this.#currentBackup()) === id ? null : interruptedError(vm, "it stopped, or another operation needed its disks");
+    };
+    checks.push(async () => {
+      const problem = await findProblem();
+      if (problem !== null) throw problem;
+    });
+    const poll = async (): Promise<void> => {
+      for (;;) {
+        await delay(clock, WATCH_INTERVAL_MS, signal);
+        if (signal.aborted) return;
+        // The job survives a restart of the hypervisor daemon.
+        const problem = (await findFullPool(pools)) ?? (await findProblem().catch(() => null));
+        if (problem !== null) return fail(problem);
+      }
+    };
+    void poll();
+  }
+
+  /** Ends the job, then resumes a guest that was paused because its scratch file could not grow. In the other order it would pause again. */
+  async #finish(id: string | null, hadIoError: boolean): Promise<void> {
+    const { vm, store, log, holdVm, endLeftovers } = this.#context;
+    // The call that begins a job can time out and still take effect.
+    if (id === null) return endLeftovers();
+    try {
+      await this.#endBackup(id);
+      if (hadIoError || !hasIoError(await this.#status())) return;
+      // Otherwise the reconciler resumes it some seconds later.
+      const hold = holdVm(this.#ref);
+      try {
+        const now = store.view().vms.get(vm.id);
+        const isWanted = now !== undefined && isSteady(now) && (now.diskTrouble !== undefined || !shouldStayPaused(now));
+        if (isWanted && hasIoError(await this.#status())) await hold?.resume();
+      } finally {
+        await hold?.release();
+      }
+    } catch (error) {
+      log.warn("failed to clean up after a backup job; will retry", { vm: vm.definition.name, reason: asRoostError(error).message });
+      endLeftovers();
+    }
+  }
+
+  #status(): Promise<DomainStatus | null> {
+    return this.#call("checking the domain", (session) => session.state(this.#ref));
+  }
+
+  #currentBackup(): Promise<string | null> {
+    return this.#call("checking the backup job", (session) => session.currentBackup(this.#ref));
+  }
+
+  async #endBackup(id: string | null): Promise<void> {
+    if (id !== null) await this.#call("ending the backup job", (session) => session.endBackup(this.#ref, id));
+  }
+
+  #call<T>(what: string, work: (session: Session) => Promise<T>): Promise<T> {
+    return this.#context.hypervisor.withSession((call) => call(what, work));
+  }
+}
+
+function toInstantDisk({ source: { disk, sizeBytes, location }, file }: FileCopy): InstantDisk {
+  return { disk, sizeBytes, location: { kind: "file", path: file.path, format: location.format }, bitmap: null };
+}
+
+function hasIoError(status: DomainStatus | null): boolean {
+  return typeof status?.stoppedBy === "object";
+}
+
+async function findFullPool(pools: Iterable<StoragePool>): Promise<RoostError | null> {
+  for (const pool of pools) {
+    const status = await pool.status();
+    if (!status.available || getSpaceLevel(status) !== "full") continue;
+    return new RoostError({ kind: "exhausted", reason: `out of scratch space: pool ${pool.pool.name} is ${formatPoolSpace(status)}` }, SCRATCH_HINT);
+  }
+  return null;
+}

@@ -1,0 +1,30 @@
+/** Reads and changes the dirty bitmaps of a qcow2 file that no guest has open. */
+import { runProgram } from "../../base/process/run.ts";
+import { BITMAP_PREFIX, type Bitmap, type BitmapChange } from "../../model/storage/bitmaps.ts";
+
+// These calls take no signal, because killing qemu-img would break the image's other bitmaps.
+const OPTIONS = { what: "updating change tracking", timeoutMs: 60_000, package: "qemu-utils" };
+
+interface ImageInfo {
+  "format-specific": { data: { compat: string; bitmaps?: { name: string; flags: string[] }[] } };
+}
+
+/** Returns roost's bitmaps, or null if the image is of version 2, which cannot store any. */
+export async function readBitmaps(path: string): Promise<Bitmap[] | null> {
+  const { stdout } = await runProgram("qemu-img", ["info", "--force-share", "--output=json", "-f", "qcow2", path], OPTIONS);
+  const { compat, bitmaps = [] } = (JSON.parse(stdout) as ImageInfo)["format-specific"].data;
+  if (compat === "0.10") return null;
+  return bitmaps
+    .filter(({ name }) => name.startsWith(BITMAP_PREFIX))
+    .map(({ name, flags }) => ({ name, isBroken: flags.includes("in-use") || !flags.includes("auto") }));
+}
+
+export async function changeBitmaps(path: string, { remove, add }: BitmapChange): Promise<void> {
+  for (const name of remove) await runProgram("qemu-img", ["bitmap", "--remove", "-f", "qcow2", path, name], OPTIONS);
+  for (const name of add) await runProgram("qemu-img", ["bitmap", "--add", "-f", "qcow2", path, name], OPTIONS);
+}
+
+export async function removeBitmaps(path: string, which: "all" | "broken"): Promise<void> {
+  const unwanted = ((await readBitmaps(path)) ?? []).filter(({ isBroken }) => isBroken || which === "all");
+  await changeBitmaps(path, { remove: unwanted.map(({ name }) => name), add: [] });
+}
