@@ -60,7 +60,11 @@ export function directSession(host: DirectHost, release: () => void): Session {
   // An empty list would be a false answer here.
   return composeSession(
     core,
-    { usage: { stats: unavailable }, adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable }, backups: { ...withoutBackups(unavailable), currentBackup: unavailable } },
+    {
+      usage: { stats: unavailable },
+      adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable },
+      backups: { ...withoutBackups(unavailable), currentBackup: unavailable },
+    },
     () => unavailable,
   );
 }

@@ -140,7 +140,8 @@ export class Captures {
     for (let view = await store.read({ timeoutMs: READ_TIMEOUT_MS }); ; view = store.view()) {
       signal.throwIfAborted();
       const vm = view.vms.get(vmId);
-      if (vm === undefined || vm.desired.deleted) throw new RoostError({ kind: "not-found", what: "vm", name: vm?.definition.name ?? vmId });
+      if (vm === undefined || vm.desired.deleted)
+        throw new RoostError({ kind: "not-found", what: "vm", name: vm?.definition.name ?? vmId });
       if (vm.claim !== null && vm.claim.nodeId !== nodeId) throw interruptedError(vm, "it is on another node now");
       if (vm.claim === null ? vm.migration === undefined : isSteady(vm)) return vm;
       await delay(clock, STEADY_POLL_MS, signal);

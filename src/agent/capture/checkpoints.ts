@@ -24,7 +24,8 @@ export interface BitmapPlan extends BitmapChange {
  */
 export function planBitmaps(checkpoint: NonNullable<CaptureRequest["checkpoint"]>, disk: DiskIdentity, has: readonly Bitmap[]): BitmapPlan {
   const prefix = `${BITMAP_PREFIX}${digest([checkpoint.series])}.`;
-  const toBitmapName = (name: string): string => prefix + digest([name, disk.vmId, disk.target, disk.reference, disk.inode, disk.sizeBytes]);
+  const toBitmapName = (name: string): string =>
+    prefix + digest([name, disk.vmId, disk.target, disk.reference, disk.inode, disk.sizeBytes]);
   const isIntact = (name: string): boolean => has.some((bitmap) => bitmap.name === name && !bitmap.isBroken);
   const next = toBitmapName(checkpoint.name);
   const since = checkpoint.since === null ? null : toBitmapName(checkpoint.since);

@@ -1,6 +1,6 @@
 /** What the steps of a capture share. */
 import type { Clock } from "../../base/clock.ts";
-import { RoostError } from "../../base/errors.ts";
+import type { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
@@ -9,6 +9,7 @@ import type { exportUnlocked } from "../../storage/copy/export.ts";
 import { type ScratchFile, type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import type { GuestManager } from "../guest-agents/guests.ts";
 import type { Hypervisor } from "../hypervisor.ts";
+import { InterruptedError } from "../jobs/handler.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { VmHold } from "../vms/executor.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
@@ -73,7 +74,6 @@ export function delay(clock: Clock, delayMs: number, signal: AbortSignal): Promi
   });
 }
 
-/** Another attempt may succeed. */
 export function interruptedError({ definition }: Vm, reason: string): RoostError {
-  return new RoostError({ kind: "conflict", reason: `reading the disks of VM ${definition.name} was interrupted: ${reason}` }, "try again");
+  return new InterruptedError(`reading the disks of VM ${definition.name} was interrupted: ${reason}`);
 }

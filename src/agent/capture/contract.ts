@@ -38,6 +38,6 @@ export interface Capture {
 /**
  * Calls `use` with the VM's disks, while its guest keeps running. The VM must be on this node. Rejects unless the capture stayed intact until `use`
  * resolved, so publish results only afterwards. Whatever happens, the guest is left neither paused nor frozen, and the scratch files are deleted.
- * It gives way to all other work on the VM, and then rejects with `conflict`: try again.
+ * It gives way to all other work on the VM, and then rejects with `InterruptedError`.
  */
 export type CaptureVm = <T>(request: CaptureRequest, use: (capture: Capture) => Promise<T>) => Promise<T>;

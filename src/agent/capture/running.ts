@@ -95,7 +95,10 @@ export class RunningCapture {
         // If this fails, the reconciler resumes the guest once that is safe.
         if (mustPause) await hold.resume();
       }
-      request.step("disks captured", mustPause ? `by reflink, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : "by reflink");
+      request.step(
+        "disks captured",
+        mustPause ? `by reflink, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : "by reflink",
+      );
     });
     if (!(await this.#inspect(live)).every(({ isInSource }) => isInSource)) throw interruptedError(vm, "a disk was moved");
     return { ...instant, disks: copies.map(toInstantDisk) };
@@ -118,7 +121,8 @@ export class RunningCapture {
       // The backup job does not cover UEFI and TPM state. If that is the same before and after the job began, it belongs to the same instant.
       for (let attempt = 1; ; attempt++) {
         for (const { from, file } of copies) await file.copyFrom(from, "copy");
-        if (disks.length > 0) started.backup = await this.#call("starting the backup job", (session) => session.beginBackup(this.#ref, disks));
+        if (disks.length > 0)
+          started.backup = await this.#call("starting the backup job", (session) => session.beginBackup(this.#ref, disks));
         if ((await Promise.all(copies.map(({ from, file }) => file.equals(from)))).every(Boolean)) return;
         if (attempt === MAX_BEGIN_ATTEMPTS) throw interruptedError(context.vm, "its UEFI or TPM state keeps changing");
         await this.#endBackup(started.backup?.id ?? null);
@@ -183,7 +187,10 @@ export class RunningCapture {
     const { vm, clock, signal, checks, fail } = this.#context;
     const findProblem = async (): Promise<RoostError | null> => {
       if (!hadIoError && hasIoError(await this.#status()))
-        return new RoostError({ kind: "exhausted", reason: `VM ${vm.definition.name} could not write while its disks were being read` }, SCRATCH_HINT);
+        return new RoostError(
+          { kind: "exhausted", reason: `VM ${vm.definition.name} could not write while its disks were being read` },
+          SCRATCH_HINT,
+        );
       return (await this.#currentBackup()) === id ? null : interruptedError(vm, "it stopped, or another operation needed its disks");
     };
     checks.push(async () => {
@@ -254,7 +261,10 @@ async function findFullPool(pools: Iterable<StoragePool>): Promise<RoostError | 
   for (const pool of pools) {
     const status = await pool.status();
     if (!status.available || getSpaceLevel(status) !== "full") continue;
-    return new RoostError({ kind: "exhausted", reason: `out of scratch space: pool ${pool.pool.name} is ${formatPoolSpace(status)}` }, SCRATCH_HINT);
+    return new RoostError(
+      { kind: "exhausted", reason: `out of scratch space: pool ${pool.pool.name} is ${formatPoolSpace(status)}` },
+      SCRATCH_HINT,
+    );
   }
   return null;
 }

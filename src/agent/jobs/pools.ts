@@ -43,7 +43,9 @@ function provisionedBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]
 }
 
 function snapshotBytes(view: View, pool: Pool, volumes: readonly VolumeInfo[]): number {
-  const files = new Set([...view.volumes.values()].flatMap((row) => (row.snapshotId !== undefined && row.pool === pool.name ? row.file : [])));
+  const files = new Set(
+    [...view.volumes.values()].flatMap((row) => (row.snapshotId !== undefined && row.pool === pool.name ? row.file : [])),
+  );
   return volumes.reduce((sum, { name, allocatedBytes }) => sum + (files.has(name) ? allocatedBytes : 0), 0);
 }
 

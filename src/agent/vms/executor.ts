@@ -99,7 +99,12 @@ export class Executor {
   /** Returns null if the VM is busy. */
   hold(ref: DomainRef): VmHold | null {
     if (this.#stopped || this.#active.has(ref.vmId) || this.#queue.has(ref.vmId)) return null;
-    const work: ActivePlan = { plan: { ...ref, goal: "hold", job: null, actions: [] }, run: null, abort: new AbortController(), next: null };
+    const work: ActivePlan = {
+      plan: { ...ref, goal: "hold", job: null, actions: [] },
+      run: null,
+      abort: new AbortController(),
+      next: null,
+    };
     const operations = new Operations(work.plan, this.#deps, work.abort.signal);
     this.#active.set(ref.vmId, work);
     return {

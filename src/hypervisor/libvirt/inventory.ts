@@ -33,7 +33,12 @@ export class Inventory {
   /** By domain UUID. Ids are unique only while the daemon runs, so they are forgotten at a reconnect. */
   private readonly known = new Map<string, CachedDomain>();
 
-  constructor(client: LibvirtClient, isOurs: (mark: DomainMetadata) => boolean, isPausedForCapture: (ref: DomainRef) => boolean, log: Logger) {
+  constructor(
+    client: LibvirtClient,
+    isOurs: (mark: DomainMetadata) => boolean,
+    isPausedForCapture: (ref: DomainRef) => boolean,
+    log: Logger,
+  ) {
     this.client = client;
     this.isOurs = isOurs;
     this.isPausedForCapture = isPausedForCapture;

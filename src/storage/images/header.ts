@@ -156,7 +156,7 @@ export function requireUsableImage(
         : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
     );
   if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
-  return { format: header.format, sizeBytes: header.sizeBytes };
+  return { format: header.format, sizeBytes: header.sizeBytes, ...(header.hasBitmaps === true && { hasBitmaps: true }) };
 }
 
 /** Identifies an image file. Throws `invalid`, using `name` in the message, if it is clearly not a disk or is one that roost cannot use. */
