@@ -11,6 +11,7 @@ import { describeShortfall, getToleranceGoal } from "../model/placement/toleranc
 import { getSettings } from "../model/placement/constraints.ts";
 import type { View } from "../model/view.ts";
 import { checkTolerance } from "../scheduler/tolerance/tolerance.ts";
+import { backupFindings } from "../tasks/backup-findings.ts";
 import type { CallContext } from "./context.ts";
 import { doctorService, failedFindings, guardianFindings } from "./services/cluster/doctor.ts";
 import { getQuorumStatus } from "./services/ha/ha.ts";
@@ -36,6 +37,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...certificateFindings(view, nowMs),
     ...secretsFindings(view),
     ...stateBackupProblems(view, nowMs),
+    ...backupFindings(view, nowMs),
   ];
 }
 

@@ -177,6 +177,11 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   BackupService: {
     ListBackups: inVdc(view("backup", "GET /backups")),
     GetBackup: inVdc(view("backup", "GET /backups/{backup}")),
+    CreateBackup: inVdc(operate("backup", "POST /vms/{vm}/backups")),
+    DeleteBackups: inVdc(operate("backup", "POST /backups/delete")),
+    VerifyBackups: inVdc(operate("backup", "POST /backups/verify")),
+    ScanBackupStore: operate("backup-store", "POST /backup-stores/{store}/scan"),
+    CollectBackupGarbage: operate("backup-store", "POST /backup-stores/{store}/gc"),
     GetBackupStoreSecrets: { right: null, about: "backup-store", nodes: "all" },
     GetBackupManifest: { right: null, about: "backup", nodes: "voters" },
   },

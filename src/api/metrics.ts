@@ -2,6 +2,7 @@
 import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
+import { getBackupTimes } from "../model/backup/backup.ts";
 import { latestStateBackup } from "../model/cluster/state-backup.ts";
 import type { Counters } from "../model/health/usage.ts";
 import { unmanagedUsage, isResponsive, type Node } from "../model/node/node.ts";
@@ -95,7 +96,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
-    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...schedulerMetrics(view)] : []),
+    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...backupMetrics(view), ...schedulerMetrics(view)] : []),
     counter("process_cpu_seconds_total", "CPU time used by the agent.", one(process.cpuSeconds)),
     gauge("process_resident_memory_bytes", "Resident memory of the agent.", one(process.memoryBytes)),
     gauge("process_start_time_seconds", "Start time of the agent, in seconds since the Unix epoch.", one(process.startedSeconds)),
@@ -249,6 +250,28 @@ function clusterMetrics(view: View): Metric[] {
         value: tasks.filter((task) => task.state === state).length,
       })),
     ),
+  ];
+}
+
+function backupMetrics(view: View): Metric[] {
+  const vms = [...view.vms.values()].map(({ id, definition }) => ({
+    labels: { vm: definition.name, vdc: getVdcName(definition) },
+    ...getBackupTimes(view, id),
+  }));
+  const times = (field: "backupAtMs" | "provenAtMs") =>
+    vms.flatMap(({ labels, [field]: atMs }) => (atMs === null ? [] : [{ labels, value: atMs / 1_000 }]));
+  const stores = [...view.backupStores.values()].map(({ id, name, usedBytes = 0 }) => {
+    const ids = [...(view.vmBackupsByStore.get(id) ?? [])];
+    const damaged = ids.filter((one) => view.vmBackups.get(one)?.damaged !== undefined).length;
+    return { labels: { store: name }, count: ids.length, damaged, usedBytes };
+  });
+  const byStore = (field: "count" | "damaged" | "usedBytes") => stores.map(({ labels, [field]: value }) => ({ labels, value }));
+  return [
+    gauge("roost_vm_backup_timestamp_seconds{vm,vdc}", "Time of the VM's newest intact backup.", times("backupAtMs")),
+    gauge("roost_vm_backup_test_timestamp_seconds{vm,vdc}", "Time of the VM's last restore test that passed.", times("provenAtMs")),
+    gauge("roost_backup_store_backups{store}", "Number of backups in the store.", byStore("count")),
+    gauge("roost_backup_store_damaged_backups{store}", "Number of backups that a verification found damaged.", byStore("damaged")),
+    gauge("roost_backup_store_used_bytes{store}", "Space that the store's backups take.", byStore("usedBytes")),
   ];
 }
 

@@ -9,7 +9,9 @@ import { poolSettings } from "../model/storage/pool.ts";
 import type { View } from "../model/view.ts";
 import { lint, findPolicyViolations } from "../scheduler/policy-lint.ts";
 import { validatePoolSettings } from "../storage/drivers.ts";
+import { findDueTime, validateCrons } from "../tasks/cron.ts";
 import type { CallContext } from "./context.ts";
+import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
 import { waitForNodes } from "./wait-for-nodes.ts";
 
 interface Hooks<Row> {
@@ -17,16 +19,25 @@ interface Hooks<Row> {
   validate?: (spec: Row, before: Row | undefined) => Violation[];
   /** Runs before a valid create or update is proposed. Returns warnings, and throws to refuse it. */
   admit?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<string[]>;
+  /** Runs after `admit`, and returns the spec to propose. */
+  complete?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<Row>;
   /** Waits after a create, so that the response can report what the nodes found. */
   settle?: (spec: Row, context: CallContext) => Promise<void>;
   /** Further fields of the message. */
-  extend?: (row: Row, view: View) => object;
+  extend?: (row: Row, view: View, nowMs: number) => object;
+  /** Fields that only the response to a create contains. */
+  reveal?: (row: Row, request: Record<string, unknown>, context: CallContext) => object;
 }
 
 /** A policy can have thousands of members, which would make the response too large. */
 const MAX_VIOLATIONS = 200;
 
 const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
+  backupSchedules: {
+    validate: validateCrons,
+    extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
+  },
+  backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
   networks: {
     settle: ({ id }, context) => waitForNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
   },
@@ -57,7 +68,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
 };
 
 export function getHooks(kind: ResourceKind): Hooks<ResourceRow> {
-  return (HOOKS[apiNames(kind).table as ResourceTable] ?? {}) as Hooks<ResourceRow>;
+  return (HOOKS[apiNames(kind).table as ResourceTable] ?? {}) as unknown as Hooks<ResourceRow>;
 }
 
 export function hasPool({ info }: Node, poolId: string): boolean {

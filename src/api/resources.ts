@@ -65,20 +65,20 @@ export const resourceService = Object.fromEntries(
 async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, request.consistency);
   const { rows, nextPageToken } = paginateByKey(listVisible(kind, view, context), qualifiedName, request);
-  return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view)), nextPageToken, read: info };
+  return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view, context)), nextPageToken, read: info };
 }
 
 async function get(kind: ResourceKind, { name, consistency }: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, consistency);
-  return { [apiNames(kind).field]: toMessage(kind, findVisible(kind, name, view, context), view), read: info };
+  return { [apiNames(kind).field]: toMessage(kind, findVisible(kind, name, view, context), view, context), read: info };
 }
 
 async function create(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
   const view = await readForWrite(kind, context);
   const repeated = findCachedResult(context, view, request.requestId);
-  if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
+  if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context, request);
   const spec = kind.toSpec(request as unknown as ResourceMessage, newSpecContext(view, context));
-  return await write(kind, { spec, before: undefined, view }, request.requestId, context);
+  return await write(kind, { spec, before: undefined, view }, request, context);
 }
 
 async function update(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
@@ -96,7 +96,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
     { ...current, ...changes },
     { ...newSpecContext(view, context), before, updated: new Set(Object.keys(changes)) },
   );
-  return await write(kind, { spec, before, view, ifRevision }, request.requestId, context);
+  return await write(kind, { spec, before, view, ifRevision }, request, context);
 }
 
 async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {
@@ -141,15 +141,16 @@ interface Write {
 
 async function write(
   kind: ResourceKind,
-  { spec, before, view, ifRevision }: Write,
-  requestId: string,
+  { spec: given, before, view, ifRevision }: Write,
+  request: WriteRequest,
   context: CallContext,
 ): Promise<object> {
   const hooks = getHooks(kind);
   // The applier validates the spec again. Doing it here too keeps invalid requests out of the log.
-  const violations = [...validateSpec(kind, spec, view, before), ...(hooks.validate?.(spec, before) ?? [])];
+  const violations = [...validateSpec(kind, given, view, before), ...(hooks.validate?.(given, before) ?? [])];
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
-  const warnings = (await hooks.admit?.(spec, before, view, context)) ?? [];
+  const warnings = (await hooks.admit?.(given, before, view, context)) ?? [];
+  const spec = (await hooks.complete?.(given, before, view, context)) ?? given;
   // A secret that the caller did not set is carried over from the row, where it is already encrypted.
   const stored = before === undefined ? [] : listSecrets(kind, before);
   const sealed = kind.mapSecrets?.(spec, (secret) =>
@@ -159,23 +160,24 @@ async function write(
   const { ids } = await propose(
     context,
     { type, kind: kind.name, spec: sealed ?? spec, ...(ifRevision !== undefined && { ifRevision }) },
-    requestId,
+    request.requestId,
   );
   if (before === undefined) await hooks.settle?.({ ...spec, ...(spec.id !== undefined && { id: ids?.[0] ?? spec.id }) }, context);
-  return respond(kind, ids?.[0], warnings, context);
+  return respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined);
 }
 
-function respond(kind: ResourceKind, key: string | undefined, warnings: string[], { store }: CallContext): object {
-  const view = store.view();
+/** @param creation the request, if it created the resource */
+function respond(kind: ResourceKind, key: string | undefined, warnings: string[], context: CallContext, creation?: WriteRequest): object {
+  const view = context.store.view();
   const row = listResources(kind, view).find((one) => resourceKey(one) === key);
   if (row === undefined)
     throw new RoostError({ kind: "conflict", reason: `the ${kindNoun(kind)} was saved, but someone has since deleted it` });
-  const message = toMessage(kind, row, view);
+  const message = { ...toMessage(kind, row, view, context), ...(creation && getHooks(kind).reveal?.(row, creation, context)) };
   return { [apiNames(kind).field]: message, warnings: [...warnings, ...(kind.warnings?.(message) ?? [])] };
 }
 
-function toMessage(kind: ResourceKind, row: ResourceRow, view: View): ResourceMessage {
-  return { ...kind.toMessage(row, view), ...getHooks(kind).extend?.(row, view) };
+function toMessage(kind: ResourceKind, row: ResourceRow, view: View, { nowMs }: CallContext): ResourceMessage {
+  return { ...kind.toMessage(row, view), ...getHooks(kind).extend?.(row, view, nowMs()) };
 }
 
 function listVisible(kind: ResourceKind, view: View, { identity }: CallContext): ResourceRow[] {

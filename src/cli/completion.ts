@@ -20,6 +20,7 @@ const ARGUMENT_KINDS: Record<string, CompletionKind> = {
   task: "tasks",
   volume: "volumes",
   image: "images",
+  backup: "backups",
   template: "templates",
 };
 

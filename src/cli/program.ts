@@ -8,7 +8,7 @@ import type { ResourceKind } from "../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../model/resources.ts";
 import { addAlertCommands, addReceiverVerbs } from "./commands/cluster/alert.ts";
 import { addAuditCommands } from "./commands/ha/run-audit.ts";
-import { addBackupCommands } from "./commands/backup/backup.ts";
+import { addBackupCommands, addBackupStoreVerbs, listBackups } from "./commands/backup/backup.ts";
 import { addClusterCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster/cluster.ts";
 import { addContextCommands } from "./commands/access/context.ts";
 import { addEventCommands } from "./commands/cluster/events.ts";
@@ -64,6 +64,7 @@ export interface ProgramOptions {
 
 /** Verbs of resource kinds beyond the standard ones. */
 const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
+  "backup-store": addBackupStoreVerbs,
   network: addNetworkVerbs,
   policy: addPolicyVerbs,
   pool: addPoolVerbs,
@@ -230,6 +231,7 @@ async function namesInCluster(session: Session, kind: string): Promise<string[]>
   if (kind === "nodes") return namesOf((await call("NodeService", "ListNodes", { consistency })).nodes);
   if (kind === "images") return namesOf(await listImages(session));
   if (kind === "templates") return namesOf(await listTemplates(session));
+  if (kind === "backups") return (await listBackups(session, {})).map(({ id }) => id);
   if (kind === "volumes") return namesOf(await listVolumes(session));
   if (kind === "zones") return namesOf((await call("PolicyService", "ListZones", { consistency })).zones);
   if (kind === "tasks") return (await call("TaskService", "ListTasks", { consistency, pageSize: 100 })).tasks.map(({ id }) => id);

@@ -64,7 +64,9 @@ export function addResourceCommands(program: RoostCommand, io: Io, kind: Resourc
     <Argument, Options>(run: (session: Session, kind: ResourceKind, argument: Argument, options: Options) => Promise<void>) =>
     (given: Argument, options: Options, command: RoostCommand) =>
       // Never send a secret to a non-voter: it is less trusted, and could record it.
-      withSession(io, command, (session) => run(session, kind, given, options), { votersOnly: givesSecret(kind, options as Values) });
+      withSession(io, command, (session) => run(session, kind, given, options), {
+        votersOnly: kind.shownOnce !== undefined || givesSecret(kind, options as Values),
+      });
 
   group
     .command("list")
@@ -181,6 +183,15 @@ export async function save(session: Session, kind: ResourceKind, verb: "Create" 
   if (isHumanFormat(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
   else await printValue(io, format, session.json(apiNames(kind).type)(resource));
   printWarnings(io, warnings);
+  printShownOnce(session, kind, resource);
+}
+
+/** Structured output already contains the secret. */
+function printShownOnce({ io, format }: Session, kind: ResourceKind, resource: ResourceMessage): void {
+  const secret = kind.shownOnce?.(resource);
+  if (secret === undefined || secret === null) return;
+  if (isHumanFormat(format)) io.out(`\n${secret.label}: ${secret.value}\n\n`);
+  printWarnings(io, [secret.warning]);
 }
 
 export function printWarnings(io: Io, warnings: readonly string[]): void {

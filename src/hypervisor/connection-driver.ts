@@ -1,6 +1,6 @@
 /**
- * The driver contract for network devices and backup managers, which have their own slots. A node's worker (src/agent/jobs/worker.ts) logs
- * in once per job, so `device.openSession` and `backup.openSession` limit the number of sessions. Every implementation passes
+ * The driver contract for network devices, which have their own slots. A node's worker (src/agent/jobs/worker.ts) logs
+ * in once per job, so `device.openSession` limits the number of sessions. Every implementation passes
  * test/contract/connection.ts.
  *
  * Rules: `apply` is idempotent. `undo` rolls back whatever this job created, even partially, and succeeds if there is nothing. Both throw
@@ -9,8 +9,8 @@
 import type { JobName } from "../model/task/task.ts";
 
 export interface ConnectionDriver {
-  readonly pool: "device" | "backup";
-  /** Name of the device or manager, the same on every node that reaches it. */
+  readonly pool: "device";
+  /** Name of the device, the same on every node that reaches it. */
   readonly name: string;
   /** Its name in settings: `nsx` in `nsx.device.openSession`. */
   readonly kind: string;

@@ -73,6 +73,7 @@ export interface Settings {
   "openSession.faststatechanges": "true" | "false";
   "device.openSession": number;
   "device.openSession.byvdc": "true" | "false";
+  "backup.timeoutMs": number;
   "backup.openSession": number;
   "backup.openSession.byvdc": "true" | "false";
   "bench.enabled": "true" | "false";
@@ -482,12 +483,26 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["true", "false"],
     about: "Apply device.openSession to each vdc separately. Requires devices that support vdcs.",
   },
-  "backup.openSession": { kind: "number", initial: 2, min: 1, max: 1_000, about: "Maximum number of concurrent jobs per backup manager." },
+  "backup.timeoutMs": {
+    kind: "number",
+    initial: 259_200_000,
+    min: 1_000,
+    max: 1_814_400_000,
+    level: LEVEL_5,
+    about: "Timeout for backing up one VM, and for scanning, verifying or collecting the garbage of a backup store.",
+  },
+  "backup.openSession": {
+    kind: "number",
+    initial: 2,
+    min: 1,
+    max: 1_000,
+    about: "Maximum number of concurrent backups and verifications per backup store.",
+  },
   "backup.openSession.byvdc": {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Apply backup.openSession to each vdc separately. Requires backup managers that support vdcs.",
+    about: "Apply backup.openSession to each vdc separately.",
   },
   "bench.enabled": {
     kind: "choice",

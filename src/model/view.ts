@@ -52,6 +52,8 @@ export interface View extends ResourceTables {
   /** Indexes: backup ids by VM id and by store id. */
   readonly vmBackupsByVm: ReadonlyMap<string, ReadonlySet<string>>;
   readonly vmBackupsByStore: ReadonlyMap<string, ReadonlySet<string>>;
+  /** Index: ids of the backups that are being deleted, by store id. */
+  readonly vmBackupsDeleting: ReadonlyMap<string, ReadonlySet<string>>;
   /** By VM id. */
   readonly vmBackupStatus: ReadonlyMap<string, VmBackupStatus>;
   /** The audit log, by revision. */
@@ -109,6 +111,7 @@ export const EMPTY_TABLES = {
   vmBackups: new Map<string, never>(),
   vmBackupsByVm: new Map<string, never>(),
   vmBackupsByStore: new Map<string, never>(),
+  vmBackupsDeleting: new Map<string, never>(),
   vmBackupStatus: new Map<string, never>(),
   audit: new Map<string, never>(),
   fencing: new Map<string, never>(),

@@ -4,6 +4,9 @@ import type { Membership } from "../model/cluster/membership.ts";
 import { defaultSettings } from "../model/settings.ts";
 import * as alert from "./cluster/alerts.ts";
 import * as backup from "./cluster/state-backup.ts";
+import * as vmBackup from "./backup/backups.ts";
+import * as backupSchedule from "./backup/schedules.ts";
+import * as backupStore from "./backup/store-tasks.ts";
 import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
 import * as certificates from "./node/certificates.ts";
@@ -147,6 +150,15 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "alert.change": alert.change,
   "alert.sent": alert.markSent,
   "backup.report": backup.report,
+  "vm-backup.create": vmBackup.create,
+  "vm-backup.delete": vmBackup.remove,
+  "vm-backup.verify": backupStore.verify,
+  "vm-backup.index": backupStore.updateIndex,
+  "backup-store.maintain": backupStore.maintain,
+  "backup-store.reassign": backupStore.reassign,
+  "backup-schedule.run": backupSchedule.run,
+  "backup-schedule.queue": backupSchedule.queue,
+  "backup-schedule.expire": backupSchedule.expire,
   "receiver.pause": alert.pause,
   "subscription.acknowledge": subscription.acknowledge,
   "provider.set": provider.set,
@@ -225,6 +237,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     moveBackgroundJobs(tx);
     settleVolumeCopies(tx);
     snapshot.settleSnapshots(tx);
+    vmBackup.settleBackups(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

@@ -26,6 +26,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "task.begin",
   "task.progress",
   "task.answer",
+  "vm-backup.index",
   "fence.report",
   "digest.report",
 ]);

@@ -16,6 +16,7 @@ import { LEVEL_4_COMMANDS } from "./level-4/commands.ts";
 import { POLICY_COMMANDS, VM_COMMANDS } from "./vm/commands.ts";
 import { POOL_COMMANDS, SNAPSHOT_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
 import { PROVIDER_COMMANDS, USER_COMMANDS } from "./access/commands.ts";
+import { VM_BACKUP_COMMANDS } from "./backup/commands.ts";
 import { TASK_COMMANDS } from "./tasks/commands.ts";
 import { RESOURCE_COMMANDS } from "./resource-commands.ts";
 
@@ -28,6 +29,7 @@ export const COMMANDS = {
   ...SNAPSHOT_COMMANDS,
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,
+  ...VM_BACKUP_COMMANDS,
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,
   ...TASK_COMMANDS,

@@ -16,6 +16,7 @@ import {
   validateSpec,
 } from "../model/resource.ts";
 import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import { forgetStore } from "./backup/store-tasks.ts";
 import { forgetReceiver } from "./cluster/alerts.ts";
 import { forgetPoolVolumes } from "./storage/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
@@ -26,6 +27,7 @@ import type { Transaction } from "./transaction.ts";
 
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
+  backupStores: forgetStore,
   pools: forgetPoolVolumes,
   receivers: forgetReceiver,
   vdcs: revokeVdcRoles,

@@ -51,6 +51,7 @@ export class State extends AllTables implements View {
   readonly userIdByName = this.users.idByName;
   readonly vmBackupsByVm = this.vmBackups.byVm;
   readonly vmBackupsByStore = this.vmBackups.byStore;
+  readonly vmBackupsDeleting = this.vmBackups.deletingByStore;
   /** A vdc's current usage. */
   readonly vdcUsage = (vdc: string): VdcUsage => sumUsage(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
   readonly policyIdByName = this.policies.idByName;

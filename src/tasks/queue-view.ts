@@ -1,6 +1,14 @@
 /** Describes the slot pools for display: which jobs hold slots, which are queued, and their expected wait. Pure. */
 import { parseLimitKey } from "../model/task/limit-settings.ts";
-import { computeConnection, findJobConnection, isSlotFree, getSlotPool, getJobSlot, type Connection } from "../model/task/limits.ts";
+import {
+  computeConnection,
+  findJobConnection,
+  isSlotFree,
+  getSlotPool,
+  getJobSlot,
+  storeConnection,
+  type Connection,
+} from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
 import { findJob, findPlaceJob } from "../model/task/flow.ts";
 import { getJobTarget } from "../model/task/target.ts";
@@ -12,7 +20,7 @@ import { inDispatchOrder, RoundRobin } from "./orchestrate.ts";
 export interface PoolView {
   key: string;
   kind: "compute" | "device" | "backup";
-  /** Name of the node, or of the device or backup manager. */
+  /** Name of the node, or of the device or backup store. */
   connection: string;
   /** Empty if the pool belongs to the connection as a whole. */
   vdc: string;
@@ -47,7 +55,7 @@ export interface JobLimit {
   why: string;
 }
 
-/** Lists the slot pools of nodes, devices and backup managers, sorted by key. Per-vdc pools (`byvdc`) appear only while in use. */
+/** Lists the slot pools of nodes, devices and backup stores, sorted by key. Per-vdc pools (`byvdc`) appear only while in use. */
 export function listSlotPools(view: View, atMs: number): PoolView[] {
   const pools = new Map<string, PoolView>();
   const add = (connection: Connection, vdc: string): PoolView => {
@@ -64,6 +72,8 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
     ];
     for (const connection of connections) if (!getSlotPool(view.cluster, connection, "").byVdc) add(connection, "");
   }
+  for (const { name } of view.backupStores.values())
+    if (!getSlotPool(view.cluster, storeConnection(name), "").byVdc) add(storeConnection(name), "");
   for (const ids of view.tasksByNode.values()) {
     for (const id of ids) {
       const task = view.tasks.get(id);

@@ -1,4 +1,4 @@
-/** The contract of drivers for devices and backup managers as a suite: whoever writes one runs it through this. */
+/** The contract of drivers for devices as a suite: whoever writes one runs it through this. */
 import t from "tap";
 import type { ConnectionDriver, ConnectionWork } from "../../src/hypervisor/connection-driver.ts";
 
@@ -13,7 +13,7 @@ export interface ConnectionHarness {
 export function testConnection(name: string, open: () => Promise<ConnectionHarness>): void {
   t.test(`${name} keeps the contract of connections`, async (t) => {
     const { driver, has, hang } = await open();
-    const job = driver.pool === "device" ? "configure-device" : "perform-backup";
+    const job = "configure-device" as const;
     const controller = new AbortController();
     const work = (vmId: string, taskId: string): ConnectionWork => ({
       job,

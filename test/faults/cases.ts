@@ -31,7 +31,10 @@ export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   restore: "TODO",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
-  backup: "its jobs go to backup managers: test/tasks/limits",
+  backup: "its data is in a backup store: test/agent/backups/jobs.test.ts",
+  "scan-backups": "its data is in a backup store: test/agent/backups/jobs.test.ts",
+  "verify-backups": "its data is in a backup store: test/agent/backups/jobs.test.ts",
+  "collect-garbage": "its data is in a backup store: test/agent/backups/jobs.test.ts",
 };
 
 const desire =

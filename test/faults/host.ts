@@ -210,6 +210,7 @@ class AgentProcess {
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),
       openVolume: () => Promise.reject(new Error("no volumes here")),
+      backupStores: { use: () => Promise.reject(new Error("no backups here")) },
       openBackupDisk: () => Promise.reject(new Error("no backups here")),
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       readImage: () => {

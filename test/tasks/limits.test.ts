@@ -105,17 +105,16 @@ t.test("=1 on one endpoint leaves the others alone", async (t) => {
   );
 });
 
-const MANAGER = { pool: "backup", name: "veeam-1", driver: "veeam", maxSessions: null, vdcs: false } as const;
 const DEVICE = { pool: "device", name: "nsx-1", driver: "nsx", maxSessions: null, vdcs: true } as const;
 
 t.test("saturating backup never delays compute", async (t) => {
   const ends = async (backups: number): Promise<number> => {
-    const factory = new Factory({ nodes: { n1: { ...KVM, connections: [MANAGER] } }, takesMs: { "perform-backup": 1_000 } });
+    const factory = new Factory({ nodes: { n1: KVM }, takesMs: { "perform-backup": 1_000 } });
     const running = factory.deploy("n1", "red", 6);
     await factory.run();
     factory.spans.length = 0;
     const fromMs = factory.nowMs;
-    for (const vmId of running.slice(0, backups)) factory.enqueue("backup", vmId, "veeam-1");
+    for (const vmId of running.slice(0, backups)) factory.enqueue("backup", vmId, "nas");
     factory.deploy("n1", "red", 4, "new");
     await factory.run();
     const { spans } = factory;

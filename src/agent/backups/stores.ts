@@ -1,6 +1,6 @@
 /** Opens backup stores by their rows, for this node's jobs, VMs and API. */
 import { denied, notFound, precondition } from "../../base/errors.ts";
-import { type BackupStoreRow, type BackupStoreSpec, formatStoreAddress, type StoreSecrets } from "../../model/backup/store.ts";
+import { type BackupStoreSpec, formatStoreAddress, type StoreSecrets } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
 import type { BackupManifest, BackupStore, OpenBackupStore } from "../../storage/backup/contract.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
@@ -18,27 +18,19 @@ export interface BackupStoresOptions {
 
 export type BackupDiskExport = OpenDisk & { lastError(): Promise<Error | null> };
 
-/** An open store has a worker thread, so its users share it, and the last one closes it. */
-interface SharedStore {
-  store: Promise<BackupStore>;
-  users: number;
-}
-
 export class BackupStores {
   readonly #options: BackupStoresOptions;
-  /** By id and revision, so that new credentials take effect at once. */
-  readonly #shared = new Map<string, SharedStore>();
 
   constructor(options: BackupStoresOptions) {
     this.#options = options;
   }
 
   async use<T>(storeId: string, work: (store: BackupStore) => Promise<T>): Promise<T> {
-    const { store, release } = await this.#acquire(storeId);
+    const store = await this.#openById(storeId);
     try {
       return await work(store);
     } finally {
-      await release();
+      await store.close();
     }
   }
 
@@ -52,13 +44,13 @@ export class BackupStores {
 
   /** Serves one disk of a backup read-only over NBD, until it is closed. */
   async openDisk(backupId: string, target: string, socketPath?: string): Promise<BackupDiskExport> {
-    const { store, release } = await this.#acquire(this.#getStoreId(backupId));
+    const store = await this.#openById(this.#getStoreId(backupId));
     try {
       const disk = await store.serve(backupId, target, socketPath ?? (await this.#options.newSocketPath()));
       const { location, sizeBytes } = disk;
-      return { location, sizeBytes, lastError: () => disk.lastError(), close: () => disk.close().then(release) };
+      return { location, sizeBytes, lastError: () => disk.lastError(), close: () => disk.close().then(() => store.close()) };
     } catch (thrown) {
-      await release();
+      await store.close();
       throw thrown;
     }
   }
@@ -76,32 +68,9 @@ export class BackupStores {
     return backup.storeId;
   }
 
-  async #acquire(storeId: string): Promise<{ store: BackupStore; release: () => Promise<void> }> {
+  async #openById(storeId: string): Promise<BackupStore> {
     const row = this.#options.view().backupStores.get(storeId);
     if (row === undefined) throw notFound("backup store", storeId);
-    const key = `${row.id} ${row.revision}`;
-    const shared = this.#shared.get(key) ?? { store: this.#openRow(row), users: 0 };
-    this.#shared.set(key, shared);
-    shared.users++;
-    let store: BackupStore;
-    try {
-      store = await shared.store;
-    } catch (thrown) {
-      if (this.#shared.get(key) === shared) this.#shared.delete(key);
-      throw thrown;
-    }
-    let isReleased = false;
-    const release = async (): Promise<void> => {
-      if (isReleased) return;
-      isReleased = true;
-      if (--shared.users > 0) return;
-      this.#shared.delete(key);
-      await store.close();
-    };
-    return { store, release };
-  }
-
-  async #openRow(row: BackupStoreRow): Promise<BackupStore> {
     return await this.#open(row, await this.#options.readSecrets(row));
   }
 

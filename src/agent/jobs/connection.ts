@@ -1,4 +1,4 @@
-/** Runs a job on a network device or a backup manager, in a session of its own. */
+/** Runs a job on a network device, in a session of its own. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { JOBS } from "../../model/task/definitions.ts";

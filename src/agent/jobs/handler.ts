@@ -1,4 +1,5 @@
 /** The contract between the worker and the handler of a job. */
+import type { BackupStores } from "../backups/stores.ts";
 import type { CaptureVm } from "../capture/contract.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { RoostError } from "../../base/errors.ts";
@@ -13,11 +14,12 @@ import type { Vm } from "../../model/vm/vm.ts";
 import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Pools } from "../vms/disks/disks.ts";
+import type { Command } from "../../state/commands.ts";
 
 /** What the node offers to every job. */
 export interface NodeServices {
   hypervisor: Pick<Hypervisor, "withSession">;
-  /** The drivers of network devices and backup managers. */
+  /** The drivers of network devices. */
   drivers: readonly ConnectionDriver[];
   /** Locates an image file that is stored on this node, outside its pools. */
   openHostImage: (path: string) => Promise<VolumeLocation>;
@@ -28,6 +30,7 @@ export interface NodeServices {
   openVolume: (volume: Volume, signal: AbortSignal) => Promise<OpenDisk>;
   /** Opens one disk of a backup. `lastError` explains a failed read. */
   openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
+  backupStores: Pick<BackupStores, "use">;
   clock: Clock;
   log: Logger;
 }
@@ -44,6 +47,8 @@ export interface JobContext extends NodeServices {
   progress: (progress: JobProgress) => void;
   /** Rejects unless this is still the job's current attempt. A node that has just restarted may be acting on an old state. */
   confirmAttempt: () => Promise<void>;
+  /** Proposes an idempotent command as this node, and retries it while the cluster is unavailable. */
+  report: (command: Command) => Promise<void>;
 }
 
 /** Both functions must be idempotent. `undo` must also cope with a `run` that stopped at any point, possibly on another node. */

@@ -1,6 +1,8 @@
 /** The table of job handlers. A job that is declared in src/model/task/worker-jobs.ts does not compile until it has a line here. */
 import { RoostError } from "../../base/errors.ts";
 import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
+import { performBackupJob } from "../backups/backup-job.ts";
+import { collectGarbageJob, scanBackupsJob, verifyBackupsJob } from "../backups/store-jobs.ts";
 import { checkDisksJob } from "./check-disks.ts";
 import { applyAtConnection, undoAtConnection } from "./connection.ts";
 import { copyVolumesJob } from "./copy-volumes.ts";
@@ -11,7 +13,10 @@ import { copyImageJob, removeVolumeJob } from "./volumes.ts";
 const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "configure-device": { run: applyAtConnection, undo: undoAtConnection },
   "unconfigure-device": { run: applyAtConnection, undo: null },
-  "perform-backup": { run: applyAtConnection, undo: undoAtConnection },
+  "perform-backup": performBackupJob,
+  "scan-backups": scanBackupsJob,
+  "verify-backups": verifyBackupsJob,
+  "collect-garbage": collectGarbageJob,
   "check-disks": checkDisksJob,
   "copy-image": copyImageJob,
   "copy-disks": copyDisksJob,

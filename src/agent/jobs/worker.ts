@@ -134,7 +134,9 @@ export class JobWorker {
         if (steps.length < TASK_LIMITS.stepsPerJob) steps.push({ atMs: this.#effects.clock.wallMs(), name, detail });
       },
       progress: (progress) => void (work.progress = progress),
-      confirmAttempt: () => this.#confirmAttempt(work),
+      // The cluster accepts progress only for the current attempt.
+      confirmAttempt: () => this.#retry(work, () => this.#reportProgress(work)),
+      report: (command) => this.#retry(work, async () => void (await this.#store.propose(command, { actor: `node:${this.#nodeId}` }))),
     });
     try {
       return await this.#withJobTimeout(work, done);
@@ -177,12 +179,12 @@ export class JobWorker {
     return () => cancel();
   }
 
-  /** The cluster accepts progress only for the current attempt. A leader election is no reason to give up a long job. */
-  async #confirmAttempt(work: ActiveJob): Promise<void> {
+  /** A leader election is no reason to give up a long job. */
+  async #retry(work: ActiveJob, propose: () => Promise<void>): Promise<void> {
     for (;;) {
       work.abort.signal.throwIfAborted();
       try {
-        return await this.#reportProgress(work);
+        return await propose();
       } catch (thrown) {
         if (!isRetryable(asRoostError(thrown).fault)) throw thrown;
         await new Promise<void>((resolve) => this.#effects.clock.after(REPORT_RETRY_MS, resolve));

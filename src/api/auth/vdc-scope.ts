@@ -205,6 +205,14 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
       const volume = view.volumes.get(command.volumeId);
       return [volume === undefined || (volume.image !== undefined && isPublicImage(volume)) ? null : volume.vdc];
     }
+    case "vm-backup.create":
+      return [toStoreScope(view, command.storeId, ofVm(command.vmId))];
+    case "vm-backup.delete":
+    case "vm-backup.verify":
+      return (command.backupIds ?? [""]).map((id) => {
+        const backup = view.vmBackups.get(id);
+        return backup === undefined || backup.foreign === true ? null : toStoreScope(view, backup.storeId, backup.vdc);
+      });
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
     case "resource.create":
@@ -217,6 +225,11 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     default:
       return [null];
   }
+}
+
+/** A vdc's own operators can work only in the backup stores that are shared with it. From the others they can only restore. */
+function toStoreScope(view: View, storeId: string, vdc: string | null): string | null {
+  return vdc !== null && view.backupStores.get(storeId)?.vdcs.includes(vdc) === true ? vdc : null;
 }
 
 /** An update that moves a resource to another vdc needs permission in both. */

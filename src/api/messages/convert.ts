@@ -23,6 +23,7 @@ import type { Failover as FailoverMessage, Setting as SettingMessage, Token as T
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
 import { formatDurationExact } from "../../base/units.ts";
+import { getBackupTimes } from "../../model/backup/backup.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -91,6 +92,7 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
   const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
+  const { backupAtMs, provenAtMs } = getBackupTimes(view, vm.id);
   return {
     id: vm.id,
     number: vm.number,
@@ -105,6 +107,8 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     nodeId: vm.claim?.nodeId ?? "",
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,
+    lastBackupAtMs: backupAtMs ?? 0,
+    lastRestoreTestAtMs: provenAtMs ?? 0,
     haEnabled: vm.underHa,
     machineType: vm.layout?.machineType ?? "",
     warnings: [...deviceWarnings(vm), ...vm.warnings],

@@ -13,6 +13,11 @@ type Presentation = string | readonly [title: string, severity: "warning" | "err
 const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "alert.began": ["Alert raised", "warning"],
   "alert.ended": "Alert resolved",
+  "backup.damaged": ["Backup % is damaged", "error"],
+  "backup.missing": ["Backups have disappeared from store %", "warning"],
+  "backup.repaired": "Backup % was repaired",
+  "backup-schedule.pruned": "Backup schedule % deleted old backups",
+  "backup-schedule.ran": "Backup schedule % ran",
   "cluster.backup": "Cluster state backup",
   "cluster.ca": "CA rotation",
   "cluster.diverged": ["The cluster state on % differs from that on the other nodes", "error"],

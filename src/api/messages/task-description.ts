@@ -62,6 +62,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   "power-on": "domain removed",
   "copy-image": "copy deleted",
   "copy-disks": "original disks still in use",
+  "perform-backup": "no backup was kept",
   pause: "VM unpaused",
   unpause: "VM paused again",
   save: "VM still running",
@@ -280,11 +281,14 @@ function describeRetry(task: Task): string {
 }
 
 /** The command that retries the task, or null if no single command does. */
-export function retryCommand({ action, copy, targetPool = "", object: { kind, name } }: Task): string | null {
+export function retryCommand({ action, connection, copy, targetPool = "", object: { kind, name } }: Task): string | null {
   if (copy !== undefined) return null;
   if (action === "move-disks") return formatDiskMoveCommand(name, targetPool, false);
   if (action === "reconfigure") return `roost vm restart ${name}`;
-  if (action === "copy-image" || action === "update-devices" || action === "backup") return null;
+  if (action === "backup") return `roost backup create ${name} --store ${connection}`;
+  if (action === "verify-backups") return null;
+  if (kind === "backup-store") return `roost backup store ${action === "scan-backups" ? "scan" : "gc"} ${name}`;
+  if (action === "copy-image" || action === "update-devices") return null;
   if (Object.hasOwn(VM_JOBS, action)) return `roost task start ${action} ${name}`;
   const verb = ACTION_VERBS[action] ?? action;
   const image = kind === "volume" ? parseImageName(name) : null;

@@ -215,8 +215,13 @@ async function writeDocument(
   dryRun: boolean,
 ): Promise<Outcome> {
   const { input } = document;
-  if (before === undefined)
-    return toOutcome(document, "created", (await writeResource(session, kind, "Create", { ...input, dryRun })).warnings);
+  if (before === undefined) {
+    const { resource, warnings } = await writeResource(session, kind, "Create", { ...input, dryRun });
+    const secret = kind.shownOnce?.(resource);
+    // At once, because a later document may fail.
+    if (secret) session.io.err(`${secret.label} of ${resource.name}: ${secret.value}\n${secret.warning}\n`);
+    return toOutcome(document, "created", warnings);
+  }
   // A field that the document omits is reset, unless it is a secret or cannot change.
   const fields = listFields(kind).filter(({ name, secret, immutable }) => name in input || (secret !== true && immutable !== true));
   const request = { ...input, updateMask: fields.map(({ name }) => name), ifRevision: before.revision, dryRun };

@@ -31,6 +31,7 @@ export interface NodeInfoSources {
   /** The public half of the node key. */
   publicKey: string;
   connections: readonly NodeConnection[];
+  backupStores: NonNullable<NodeInfo["backupStores"]>;
   /** The actual guardian, as the keeper reports it. A watchdog that is too slow, or a feed file that nothing reads, does not count. */
   keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes">>;
   /** The value of `--guardian`. */
@@ -112,6 +113,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
       ? previousHypervisorInfo(informants.before, probed)
       : toHypervisorInfo(capabilities, driver, probed, freezes === true)),
     ...(connections.length === 0 ? {} : { connections: [...connections] }),
+    ...(informants.backupStores.length === 0 ? {} : { backupStores: informants.backupStores }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
     ...(problems.length === 0 ? {} : { probeProblems: problems }),
     ...(await load.sample(probed.memoryMib)),

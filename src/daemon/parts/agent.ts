@@ -2,6 +2,7 @@
 import { realpath } from "node:fs/promises";
 import { join } from "node:path";
 import { Agent } from "../../agent/agent.ts";
+import { StoreMonitor } from "../../agent/backups/monitor.ts";
 import type { BackupStores } from "../../agent/backups/stores.ts";
 import { Captures } from "../../agent/capture/captures.ts";
 import type { GuestManager } from "../../agent/guest-agents/guests.ts";
@@ -28,6 +29,7 @@ import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import type { Pool } from "../../model/storage/pool.ts";
+import { readStoreId } from "../../storage/backup/header.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
@@ -80,6 +82,13 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
   const pools = new PoolManager(nodeId, replica, { known, folders, readSecrets, clock, log });
   const backupStores = openBackupStores(context, replica, folders);
+  const storeMonitor = new StoreMonitor({
+    store: replica,
+    readStoreId,
+    folders,
+    clock,
+    onChange: () => void report("backup store status"),
+  });
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
   const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
@@ -94,7 +103,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     clock,
     log: log.child("captures"),
   });
-  // roost has no drivers for network devices and backup managers yet.
+  // roost has no drivers for network devices yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
     hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
     drivers: [],
@@ -105,6 +114,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
 
     openVolume: () => Promise.reject(new Error("NOT WIRED: openVolume")),
 
+    backupStores,
     openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
 
     clock,
@@ -128,6 +138,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },
       publicKey: vault.own.publicKey,
       connections: jobs.connections(),
+      backupStores: storeMonitor.statuses(),
       keeper: () => keeper.client.list(),
       wantedGuardian: keeper.guardian,
       diskStuck: replica.diskStuck,
@@ -188,6 +199,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       if (identity.witness !== true) captures.start();
       stopping.onStop(() => jobs.stop());
       jobs.start();
+      if (identity.witness !== true) stopping.onStop(storeMonitor.start());
       stopping.onStop(() => probes.stop());
       probes.start();
       stopping.onStop(pruneSeeds(replica, seeds, agent.ready));

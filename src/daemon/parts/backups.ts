@@ -5,6 +5,7 @@ import { BackupStores } from "../../agent/backups/stores.ts";
 import { newId } from "../../base/ids.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import { readStoreSecrets } from "../../cluster/secrets/backup-secrets.ts";
+import { openBackupStore } from "../../storage/backup/store.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import type { PartContext } from "./context.ts";
 
@@ -13,7 +14,7 @@ export function openBackupStores({ config, identity, certificate, vault }: PartC
   return new BackupStores({
     nodeId: identity.nodeId,
     view: () => replica.view(),
-    open: () => Promise.reject(new Error("NOT WIRED: openBackupStore")),
+    open: openBackupStore,
     readSecrets: (store) => readStoreSecrets(vault, certificate.tls, replica.view(), store),
     folders,
     async newSocketPath() {

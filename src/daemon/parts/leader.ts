@@ -12,6 +12,8 @@ import { drainService } from "../../placing/drain.ts";
 import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
+import { backupScheduleService } from "../../tasks/backup-schedules.ts";
+import { backupStoreService } from "../../tasks/backup-stores.ts";
 import { imagesService } from "../../tasks/image-replication.ts";
 import { tasksService } from "../../tasks/loop.ts";
 import { trashService } from "../../tasks/trash-purge.ts";
@@ -38,6 +40,8 @@ export function startLeaderServices(
     shutdownService(replica, { clock, log, nodeId }),
     tasksService(replica, { clock }),
     trashService(replica, { clock }),
+    backupScheduleService(replica, { clock, newId }),
+    backupStoreService(replica, { clock }),
     imagesService(replica, { clock, newId }),
     fencerService({ nodeId, store: replica, source: replica, clock, log }),
   ];

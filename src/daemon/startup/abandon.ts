@@ -76,7 +76,17 @@ async function fetchState(client: RpcClient, data: string): Promise<State> {
 }
 
 /** Tables that roost fills automatically, and the cluster's own row. */
-const INTERNAL_TABLES: ReadonlySet<TableName> = new Set(["cluster", "nodes", "tasks", "history", "leases", "alerts", "backups"]);
+const INTERNAL_TABLES: ReadonlySet<TableName> = new Set([
+  "cluster",
+  "nodes",
+  "tasks",
+  "history",
+  "leases",
+  "alerts",
+  "backups",
+  "vmBackups",
+  "vmBackupStatus",
+]);
 /** For tables whose name would not be clear to a user. */
 const LABELS: Partial<Record<TableName, string>> = {
   tokens: "join tokens",

@@ -1,8 +1,9 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/035-backups.md). Pure. */
-import { type FieldSchemas, number, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { type FieldSchemas, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { indexBackupUsers } from "../storage/backup-dependencies.ts";
 import type { CopyConsistency } from "../storage/snapshot.ts";
 import type { View } from "../view.ts";
+import { isValidName } from "../vm/validate.ts";
 
 /** What the index takes from a manifest. */
 export interface BackupSummary {
@@ -32,7 +33,7 @@ export interface IndexEntry extends BackupSummary {
 export interface VmBackup extends IndexEntry {
   storeId: string;
   verifiedAtMs?: number;
-  /** The targets of the disks that have damaged or missing chunks. */
+  /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */
   damaged?: string[];
   /** The latest restore test. */
   test?: BackupTest;
@@ -55,14 +56,14 @@ export interface VmBackupStatus {
   failures?: Record<string, { atMs: number; taskId: string; message: string }>;
 }
 
-export const backupSummaryFields: FieldSchemas<BackupSummary> = {
-  atMs: number,
+export const backupSummaryFields = {
+  atMs: wholeNumber,
   consistency: oneOf("stopped", "quiesced", "crash"),
   sizeBytes: wholeNumber,
   addedBytes: wholeNumber,
-};
+} satisfies FieldSchemas<BackupSummary>;
 
-export const indexEntryFields: FieldSchemas<IndexEntry> = {
+export const indexEntryFields = {
   ...backupSummaryFields,
   id: text,
   vmId: text,
@@ -71,9 +72,36 @@ export const indexEntryFields: FieldSchemas<IndexEntry> = {
   schedule: optional(text),
   description: optional(text),
   foreign: optional(oneOf(true)),
-};
+} satisfies FieldSchemas<IndexEntry>;
 
 export const MAX_DESCRIPTION_LENGTH = 200;
+/** The most backups in one command. */
+export const MAX_BATCH = 200;
+
+const ID_PATTERN = /^[\w-]{1,64}$/;
+/** The start of the year 9999. */
+const MAX_TIMESTAMP_MS = 253_370_764_800_000;
+
+/** Entries come from a store that anyone may have written to, through a node that may be hostile. */
+export function isValidIndexEntry({
+  id,
+  vmId,
+  vmName,
+  vdc,
+  schedule = "none",
+  description = "",
+  atMs,
+  sizeBytes,
+  addedBytes,
+}: IndexEntry): boolean {
+  return (
+    [id, vmId].every((one) => ID_PATTERN.test(one)) &&
+    [vmName, vdc, schedule].every((name) => typeof name === "string" && isValidName(name)) &&
+    description.length <= MAX_DESCRIPTION_LENGTH &&
+    [atMs, sizeBytes, addedBytes].every((value) => Number.isSafeInteger(value) && value >= 0) &&
+    atMs <= MAX_TIMESTAMP_MS
+  );
+}
 
 /** Short enough to type. Its 48 bits come from the random start of a version 4 UUID. */
 export function toBackupId(uuid: string): string {

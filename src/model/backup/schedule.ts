@@ -2,6 +2,8 @@
 import { getVdcName } from "../access/vdc.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import { isOwnDisk } from "../storage/written-disks.ts";
+import type { VmBackup } from "./backup.ts";
 
 /** What a schedule can do periodically. */
 export const RUN_KINDS = ["backup", "verify", "test"] as const;
@@ -31,7 +33,7 @@ export interface BackupScheduleSpec {
 export interface BackupSchedule extends BackupScheduleSpec {
   /** When each kind of run last began, by the leader's clock. */
   lastRuns?: Partial<Record<RunKind, number>>;
-  /** Set while a run is queuing its backups in batches, in order of VM ids: the last VM that it has dealt with. */
+  /** Set while a run is queuing its backups in batches, in order of VM ids: the last VM that it has dealt with, or "" at first. */
   cursor?: string;
   createdAtMs: number;
   revision: number;
@@ -48,6 +50,11 @@ export function listScheduledVms({ vms }: Pick<View, "vms">, { vmIds, match }: B
   return [...vms.values()].filter((vm) => canBackUp(vm) && (named.has(vm.id) || matches(vm))).toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-export function canBackUp({ desired, homeNodeId, restoreTest }: Vm): boolean {
-  return !desired.deleted && homeNodeId !== null && restoreTest === undefined;
+export function canBackUp({ definition, desired, homeNodeId, restoreTest }: Vm): boolean {
+  return !desired.deleted && homeNodeId !== null && restoreTest === undefined && definition.disks.some(isOwnDisk);
+}
+
+/** True if the schedule's retention applies to the backup. */
+export function isScheduledBy({ storeId, schedule, foreign }: VmBackup, by: BackupScheduleSpec): boolean {
+  return foreign !== true && storeId === by.storeId && schedule === by.name;
 }

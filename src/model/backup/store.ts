@@ -8,6 +8,9 @@ export type StoreAddress =
   | { kind: "dir"; path: string }
   | { kind: "s3"; endpoint: string; region: string; bucket: string; prefix: string; accessKeyId: string };
 
+/** The actions of a store's own tasks. Each has one job of the same name. */
+export type StoreAction = "scan-backups" | "verify-backups" | "collect-garbage";
+
 export interface StoreSecrets {
   /** The encryption key. */
   key?: string;
@@ -32,8 +35,11 @@ export interface BackupStoreRow extends BackupStoreSpec {
   unreadable?: number;
   /** Measured by the last garbage collection, plus what backups have added since. */
   usedBytes?: number;
-  /** The store's latest task, if it failed. */
-  failure?: { atMs: number; taskId: string; message: string };
+  collectedAtMs?: number;
+  /** When a scan or garbage collection last failed or was cancelled. */
+  abortedAtMs?: number;
+  /** The last task that failed, until one with the same action succeeds. */
+  failure?: { action: string; taskId: string; message: string };
   createdAtMs: number;
   revision: number;
 }
@@ -48,9 +54,14 @@ export function checkStoreOnNode({ id }: BackupStoreSpec, { info }: Node): strin
   return info?.backupStores?.find(({ storeId }) => storeId === id)?.problem || null;
 }
 
+/** True if the node has reported that it sees the store's directory. A bucket cannot be checked without its secrets, so it counts as seen. */
+export function hasSeenStore({ id, address }: BackupStoreSpec, { info }: Node): boolean {
+  return address.kind !== "dir" || info?.backupStores?.some(({ storeId, problem }) => storeId === id && problem === "") === true;
+}
+
 /** The nodes that can work on the store, best first. Voters come first because they have its secrets anyway. */
 export function listStoreNodes({ nodes }: Pick<View, "nodes">, store: BackupStoreSpec): Node[] {
-  const rank = (node: Node): number => (node.role === "voter" ? 0 : 1);
+  const rank = (node: Node): number => (hasSeenStore(store, node) ? 0 : 2) + (node.role === "voter" ? 0 : 1);
   return [...nodes.values()]
     .filter((node) => isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null)
     .toSorted((a, b) => rank(a) - rank(b) || a.peerId - b.peerId);

@@ -27,7 +27,7 @@ export interface Cluster {
   settings: Settings;
   /** Per-vdc overrides of `settings`, by vdc name. */
   vdcSettings?: Record<string, VdcSettings>;
-  /** Concurrency limits per driver, device or backup manager kind, sorted by full name (src/model/task/limit-settings.ts). */
+  /** Concurrency limits per driver, device or backup store kind, sorted by full name (src/model/task/limit-settings.ts). */
   limits?: Record<string, string | number>;
   /** The longest `ha.claimMs` that an acknowledgement still in force may have granted. At least as long as the present setting. */
   longestClaimMs: number;

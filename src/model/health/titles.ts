@@ -1,4 +1,5 @@
 /** One-line titles for findings and alerts. They are derived from the code and subject, so stored alerts always get the current wording. */
+import { capitalize } from "../../base/text/case.ts";
 import type { View } from "../view.ts";
 import type { Problem } from "./alert.ts";
 import type { FindingCode } from "./doctor.ts";
@@ -15,6 +16,10 @@ interface TitleValues extends Problem {
 const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => string>> = {
   alarm: ({ subject }) => subject,
   backup: () => "The cluster state backup is overdue",
+  "backup-damaged": () => "Backups are damaged",
+  "backup-failed": () => "Backups have failed",
+  "backup-overdue": ({ subject }) => `Backups of ${subject.replace("backup ", "")} are overdue`,
+  "backup-store": ({ subject }) => `${capitalize(subject)} needs attention`,
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
   clock: ({ where }) => `The clock on ${where} is wrong`,
   command: ({ where }) => `The cluster could not apply a change sent by ${where}`,
@@ -27,6 +32,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,
   "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
   network: ({ name, where }) => `Network ${name} is not working on ${where}`,
+  "no-backup": () => "Some VMs have no backup",
   "no-guardian": ({ where }) => `VMs on ${where} cannot fail over automatically`,
   "no-leader": () => "The cluster has lost quorum",
   node: ({ where, isFenced }) => `Node ${where} ${isFenced ? "was fenced" : "is unreachable"}`,

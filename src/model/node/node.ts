@@ -193,7 +193,7 @@ export interface NodeInfo {
   /** `vdcs`: the driver supports vdcs. `devices`: it is a cloud driver that also manages network devices. */
   vdcs?: boolean;
   devices?: boolean;
-  /** Network devices and backup managers that this node has drivers for. */
+  /** Network devices that this node has drivers for. */
   connections?: NodeConnection[];
   /** The backup stores in directories that this node has checked. `problem` is empty if it can use the store. */
   backupStores?: { storeId: string; problem: string }[];
@@ -269,8 +269,8 @@ export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memory
 }
 
 export interface NodeConnection {
-  pool: "device" | "backup";
-  /** The same on every node that can reach the device or manager. */
+  pool: "device";
+  /** The same on every node that can reach the device. */
   name: string;
   driver: string;
   maxSessions: number | null;
@@ -340,7 +340,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   connections: optional(
     list(
       objectSchema<NodeConnection>({
-        pool: oneOf("device", "backup"),
+        pool: oneOf("device"),
         name: text,
         driver: text,
         maxSessions: nullable(wholeNumber),

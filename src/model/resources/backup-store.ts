@@ -22,7 +22,8 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_REGION = "us-east-1";
-const MIN_KEY_LENGTH = 16;
+/** A key is not stretched, so it must be too long to guess. */
+const MIN_KEY_LENGTH = 32;
 
 export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, BackupStoreSpec> = {
   name: "backup-store",
@@ -83,7 +84,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
     const given = input.key.trim();
     if (given !== "" && given.length < MIN_KEY_LENGTH) throw invalid("key", `expected at least ${MIN_KEY_LENGTH} characters`);
     // Two random UUIDs have 244 random bits.
-    const key = given || before?.secrets.key || (input.encrypt ? `${newId()}${newId()}`.replaceAll("-", "") : "");
+    const key = given || before?.secrets.key || (input.encrypt ? `roost-backup-key-${(newId() + newId()).replaceAll("-", "")}` : "");
     const secretAccessKey = input.secretAccessKey.trim() || before?.secrets.secretAccessKey;
     return {
       id: before?.id ?? newId(),
@@ -119,7 +120,19 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       revision,
     };
   },
-  warnings: ({ problems }) => problems,
+  warnings: ({ problems, scannedAtMs }) => [
+    ...problems,
+    ...(scannedAtMs === 0 ? ["any backups in the store have not been imported yet; follow the scan with `roost task list --open`"] : []),
+  ],
+  shownOnce: ({ key }) =>
+    key === ""
+      ? null
+      : {
+          label: "Encryption key",
+          value: key,
+          warning:
+            "Save this key outside the cluster now. It is not shown again, and if the cluster is lost, the backups cannot be restored without it.",
+        },
   validate: (store, view, before) => [
     ...validateAddress(store),
     ...store.vdcs
@@ -200,6 +213,6 @@ export function listStoreProblems(view: View, store: BackupStoreRow): string[] {
       problem === null ? [] : [`${formatList(affected.map(({ name }) => name))} cannot use it: ${problem}`],
     ),
     ...(store.failure === undefined ? [] : [`task ${store.failure.taskId} failed: ${store.failure.message}`]),
-    ...(store.unreadable === undefined ? [] : [`${formatCount(store.unreadable, "backup")} cannot be read`]),
+    ...(store.unreadable ? [`${formatCount(store.unreadable, "backup")} cannot be read`] : []),
   ];
 }

@@ -90,7 +90,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       : []),
     ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
   ],
-  usedBy({ name }, { vms, trash, volumes, snapshots }) {
+  usedBy({ name }, { vmBackups, backupStores, backupSchedules, vms, trash, volumes, snapshots }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
@@ -100,6 +100,12 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       ...sortedRows(snapshots)
         .filter(({ vdc }) => vdc === name)
         .map(describeSnapshot),
+      // A new vdc of the same name would inherit these.
+      ...[...vmBackups.values()]
+        .filter(({ vdc, foreign }) => vdc === name && foreign !== true)
+        .map(({ vmName }) => `backups of VM ${vmName}`),
+      ...[...backupStores.values()].filter(({ vdcs }) => vdcs.includes(name)).map((store) => `backup store ${store.name}`),
+      ...[...backupSchedules.values()].filter(({ match }) => match?.vdc === name).map((schedule) => `backup schedule ${schedule.name}`),
       ...loose.filter(({ snapshotId = "" }) => !snapshots.has(snapshotId)).map(({ pool, file }) => `volume ${pool}/${file}`),
     ];
   },

@@ -8,7 +8,7 @@ export interface JobRule {
   limit: SettingKey | null;
   /** What its undo does. Null if it changes nothing or cannot be undone. */
   undo: string | null;
-  /** Whose slots it needs: those of the hypervisor, a network device or a backup manager. Null if it needs none. */
+  /** Whose slots it needs: those of the hypervisor, a network device or a backup store. Null if it needs none. */
   pool: PoolKind | null;
   /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
   takes: "configure" | "state-change" | "none";

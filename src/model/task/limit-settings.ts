@@ -1,6 +1,6 @@
 /**
- * The settings of concurrency limits: the general value, and with a prefix the one for a kind of driver, device or backup manager:
- * `vcd.openSession`, `nsx.device.openSession`, `veeam.backup.openSession.byvdc`.
+ * The settings of concurrency limits: the general value, and with a prefix the one for a kind of driver, device or backup store:
+ * `vcd.openSession`, `nsx.device.openSession`, `nas.backup.openSession.byvdc`.
  */
 import type { Cluster } from "../cluster/cluster.ts";
 import type { Node } from "../node/node.ts";

@@ -1,5 +1,5 @@
 /**
- * Concurrency limits per connection: a node's hypervisor or cloud endpoint, a network device or a backup manager. Determines which slot pool a job
+ * Concurrency limits per connection: a node's hypervisor or cloud endpoint, a network device or a backup store. Determines which slot pool a job
  * uses and its size. Shared by the orchestrator, the appliers and `roost limits`.
  */
 import { findPlaceJob } from "./flow.ts";
@@ -24,7 +24,7 @@ export interface Slot {
 /** Where a job of a pool goes. */
 export interface Connection {
   pool: PoolKind;
-  /** Of the node, device or manager. */
+  /** Of the node, device or backup store. */
   id: string;
   driver: string;
   /** The driver's session limit, if it reports one. */
@@ -41,11 +41,17 @@ export function findJobConnection(task: Task, job: Job, node: Node): Connection 
   if (pool === null) return null;
   if (pool === "compute")
     return task.action === "recover" ? { ...computeConnection(node), vdcs: false, recovery: true } : computeConnection(node);
+  if (pool === "backup") return storeConnection(task.connection ?? "");
   const found = node.info?.connections?.find((one) => one.pool === pool && one.name === task.connection);
   if (found === undefined) return null;
   // Compute and network operations share one pool if they use the same endpoint.
-  if (pool === "device" && node.info?.devices === true && found.driver === node.info.driver) return computeConnection(node);
+  if (node.info?.devices === true && found.driver === node.info.driver) return computeConnection(node);
   return { pool, id: found.name, driver: found.driver, sessions: found.maxSessions, vdcs: found.vdcs };
+}
+
+/** All nodes share a store's slots. Its name is also the prefix of its own limit: `nas.backup.openSession`. */
+export function storeConnection(name: string): Connection {
+  return { pool: "backup", id: name, driver: name, sessions: null, vdcs: true };
 }
 
 export function computeConnection(node: Node): Connection {

@@ -2,6 +2,7 @@
  * A task is an operation on one object, stored as a tree of jobs. The replicated state is the queue: the leader's
  * orchestrator dispatches jobs, and agents run them and report the results. definitions.ts defines each action and job.
  */
+import type { StoreAction } from "../backup/store.ts";
 import type { CopyAction, VolumeCopy } from "../storage/volume-copy.ts";
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
@@ -25,9 +26,10 @@ export type TaskAction =
   | "reconfigure"
   /** Moves a stopped VM's disks to another pool. */
   | "move-disks"
-  /** Operations on network devices and backup managers, which have their own slot pools. */
+  /** Operations on network devices and backup stores, which have their own slot pools. */
   | "update-devices"
   | "backup"
+  | StoreAction
   /** Imports an image file as a volume. */
   | "import-volume"
   /** Copies an image from one node to another. */
@@ -193,7 +195,7 @@ export interface Task {
   targetPool?: string;
   /** For a `CopyAction`: what it copies, and where to. */
   copy?: VolumeCopy;
-  /** The device or backup manager that its jobs of such a kind go to; null: none. */
+  /** The name of the network device or backup store that its jobs go to; null: none. */
   connection: string | null;
   jobs: Job[];
   /** Set when cancellation is requested. `by` names the user or the superseding task. */

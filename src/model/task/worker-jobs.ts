@@ -11,8 +11,10 @@ import {
   type Infer,
   wholeNumber,
 } from "../../base/schema.ts";
+import { backupSummaryFields } from "../backup/backup.ts";
 import { volumeMetadataSchema } from "../storage/volume.ts";
 import type { JobRule } from "./job-rule.ts";
+import type { Task } from "./task.ts";
 
 interface JobDeclaration extends JobRule {
   params: SchemaNode;
@@ -62,11 +64,29 @@ export const WORKER_JOBS = {
   "unconfigure-device": { ...ON_DEVICE, onFailure: "retry" },
   "perform-backup": {
     ...BACKGROUND,
-    limit: "vm.configureTimeoutMs",
+    limit: "backup.timeoutMs",
     undo: "delete the unfinished backup",
     pool: "backup",
     takes: "configure",
+    params: object({ backupId: text, storeId: text, schedule: optional(text), description: optional(text) }),
+    result: object(backupSummaryFields),
   },
+  /** It checks the store's backups that match all of its parameters. */
+  "verify-backups": {
+    ...DEFAULTS,
+    limit: "backup.timeoutMs",
+    pool: "backup",
+    takes: "configure",
+    params: object({ backupIds: optional(list(text)), schedule: optional(text), damaged: optional(oneOf(true)) }),
+    result: object({ checkedBytes: wholeNumber }),
+  },
+  /** These two take no slot, so that they never wait for the backups that are filling the store. */
+  "scan-backups": {
+    ...DEFAULTS,
+    limit: "backup.timeoutMs",
+    result: object({ added: wholeNumber, removed: wholeNumber, unreadable: wholeNumber }),
+  },
+  "collect-garbage": { ...DEFAULTS, limit: "backup.timeoutMs", result: object({ freedBytes: wholeNumber, usedBytes: wholeNumber }) },
   "copy-image": {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
@@ -102,6 +122,11 @@ export function isWorkerJob(name: string): name is WorkerJob {
 
 export function isVmJob(name: string): name is VmJob {
   return Object.hasOwn(VM_JOBS, name);
+}
+
+/** Undefined unless the task backs up a VM. */
+export function getBackupParams({ action, jobs }: Task): JobParams<"perform-backup"> | undefined {
+  return action === "backup" ? (jobs[0]?.params as JobParams<"perform-backup"> | undefined) : undefined;
 }
 
 /** Maps each of `VM_JOBS` to a value. */

@@ -1,7 +1,26 @@
 /** Appliers for VM backups. */
-import { notFound, precondition } from "../../base/errors.ts";
-import type { BackupTest, VmBackup } from "../../model/backup/backup.ts";
+import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes } from "../../base/units.ts";
+import {
+  type BackupTest,
+  indexBackupUses,
+  listVmBackups,
+  MAX_BATCH,
+  MAX_DESCRIPTION_LENGTH,
+  type VmBackup,
+} from "../../model/backup/backup.ts";
+import type { BackupStoreRow } from "../../model/backup/store.ts";
+import { checkRestored } from "../../model/storage/backup-dependencies.ts";
+import type { Task } from "../../model/task/task.ts";
+import { getBackupParams, type JobParams, type JobResult } from "../../model/task/worker-jobs.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { getVmSource } from "../storage/copy-sources.ts";
+import { enqueue } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { emitBackupEvent, onStoreTaskEnded, queueStoreTask, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
 
 /** Returns a backup that a task or VM may start to use. It may be damaged, since its other disks can still be restored. */
 export function requireBackup(tx: Transaction, id: string): VmBackup {
@@ -17,4 +36,84 @@ export function recordBackupTest(tx: Transaction, backupId: string, test: Backup
   tx.put("vmBackups", backupId, { ...backup, test });
   if (test.passed && tx.get("vms", backup.vmId) !== undefined)
     tx.put("vmBackupStatus", backup.vmId, { ...tx.get("vmBackupStatus", backup.vmId), provenAtMs: test.atMs });
+}
+
+export function create(tx: Transaction, { vmId, storeId, backupId, description }: Command<"vm-backup.create">): CommandResult {
+  if (description.length > MAX_DESCRIPTION_LENGTH) throw invalid("description", `expected at most ${MAX_DESCRIPTION_LENGTH} characters`);
+  const task = queueBackup(tx, tx.requireVm(vmId), requireStore(tx, storeId), { backupId, ...(description !== "" && { description }) });
+  return { ids: [backupId], taskIds: [task.id] };
+}
+
+/** Writes nothing if it throws. */
+export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, params: Omit<JobParams<"perform-backup">, "storeId">): Task {
+  // It checks that the VM has disks that can be copied.
+  getVmSource(tx, vm.id);
+  const incomplete = checkRestored(tx.state, vm);
+  if (incomplete !== null) throw incomplete;
+  if (tx.get("vmBackups", params.backupId) !== undefined) throw new RoostError({ kind: "exists", what: "backup", name: params.backupId });
+  const cause = params.schedule === undefined ? "asked" : `schedule ${params.schedule}`;
+  return enqueue(tx, { action: "backup", vm, cause, connection: store.name, params: { ...params, storeId: store.id } });
+}
+
+/** The rows stay until a garbage collection has deleted the manifests, so that no crash leaves a backup in the store that was meant to go. */
+export function remove(tx: Transaction, { backupIds }: Command<"vm-backup.delete">): CommandResult {
+  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+  const uses = indexBackupUses(tx.state);
+  const storeIds = new Set<string>();
+  for (const id of backupIds) {
+    const backup = tx.get("vmBackups", id);
+    if (backup === undefined) throw notFound("backup", id);
+    const users = uses.get(id);
+    if (users !== undefined) throw precondition(`backup ${id} is in use by ${formatList(users)}`, "delete it when it is no longer in use");
+    storeIds.add(backup.storeId);
+    if (backup.deleting === true) continue;
+    tx.put("vmBackups", id, { ...backup, deleting: true });
+    emitBackupEvent(tx, "backup.deleted", backup, "deleted");
+  }
+  const tasks = [...storeIds].map((id) =>
+    queueStoreTask(tx, requireStore(tx, id), { action: "collect-garbage", cause: "deleted backups" }),
+  );
+  return { taskIds: tasks.map(({ id }) => id) };
+}
+
+/** Runs after every command, so that it sees each way in which a task can end or a VM can go. It must not throw. */
+export function settleBackups(tx: Transaction): void {
+  for (const change of tx.changes()) {
+    if (change.table === "vms" && change.row === null && tx.get("vmBackupStatus", change.key) !== undefined)
+      tx.put("vmBackupStatus", change.key, null);
+    if (change.table !== "tasks" || change.row?.endedRevision !== tx.index) continue;
+    if (change.row.object.kind === "backup-store") onStoreTaskEnded(tx, change.row);
+    if (change.row.action === "backup") onBackupEnded(tx, change.row);
+  }
+}
+
+function onBackupEnded(tx: Transaction, task: Task): void {
+  const params = getBackupParams(task);
+  const store = tx.get("backupStores", params?.storeId ?? "");
+  if (params === undefined || store === undefined) return;
+  const result = task.jobs[0]?.result as JobResult<"perform-backup"> | undefined;
+  if (task.state === "done" && result !== undefined) addBackup(tx, task, store, params, result);
+  const vmId = task.object.id;
+  if (task.state === "cancelled" || tx.get("vms", vmId) === undefined) return;
+  const { failures: { [store.id]: previous, ...others } = {}, ...status } = tx.get("vmBackupStatus", vmId) ?? {};
+  if (task.state === "done" && previous === undefined) return;
+  const failure = { atMs: tx.atMs, taskId: task.id, message: task.error?.message ?? "" };
+  tx.put("vmBackupStatus", vmId, { ...status, failures: task.state === "done" ? others : { ...others, [store.id]: failure } });
+}
+
+function addBackup(
+  tx: Transaction,
+  { object, vdc, createdAtMs }: Task,
+  store: BackupStoreRow,
+  { backupId: id, ...options }: JobParams<"perform-backup">,
+  { atMs: capturedAtMs, consistency, sizeBytes, addedBytes }: JobResult<"perform-backup">,
+): void {
+  // By a clock that is behind, the newest backup would look like the oldest, and expire at once.
+  const atMs = Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs));
+  const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
+  tx.put("vmBackups", id, backup);
+  tx.put("backupStores", store.id, { ...store, usedBytes: (store.usedBytes ?? 0) + addedBytes });
+  emitBackupEvent(tx, "backup.created", backup, `added ${formatBytes(addedBytes)} to store ${store.name}`);
+  if (listVmBackups(tx.state, object.id).some(({ storeId, damaged }) => storeId === store.id && damaged !== undefined))
+    tryQueueStoreTask(tx, store, { action: "verify-backups", cause: "a new backup may have repaired damage", params: { damaged: true } });
 }

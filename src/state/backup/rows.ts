@@ -7,16 +7,19 @@ type Index = Map<string, Set<string>>;
 export class VmBackupRows extends Table<VmBackup> {
   readonly byVm: Index = new Map();
   readonly byStore: Index = new Map();
+  readonly deletingByStore: Index = new Map();
 
   override write(key: string, row: VmBackup | null): void {
     const before = this.get(key);
     if (before !== undefined) {
       remove(this.byVm, before.vmId, key);
       remove(this.byStore, before.storeId, key);
+      remove(this.deletingByStore, before.storeId, key);
     }
     if (row !== null) {
       add(this.byVm, row.vmId, key);
       add(this.byStore, row.storeId, key);
+      if (row.deleting === true) add(this.deletingByStore, row.storeId, key);
     }
     super.write(key, row);
   }

@@ -1,6 +1,7 @@
 /** The task queue. Every task is created and changed here, so that each change passes the reducer and emits its events. */
 import { formatNoun, RoostError } from "../../base/errors.ts";
 import { volumeReference, type Volume } from "../../model/storage/volume.ts";
+import type { BackupStoreRow } from "../../model/backup/store.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
 import {
@@ -21,7 +22,7 @@ import { reduce, type TaskEvent } from "./reduce.ts";
 import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
 
 /** What a task can be about. A new kind of object is added here. */
-type TaskSubject = { vm: Vm } | { volume: Volume };
+type TaskSubject = { vm: Vm } | { volume: Volume } | { store: BackupStoreRow; vdc: string };
 
 export type NewTask = TaskSubject & {
   action: TaskAction;
@@ -29,7 +30,7 @@ export type NewTask = TaskSubject & {
   cause: string;
   /** As in the task. */
   restarts?: true;
-  /** Device or backup manager. */
+  /** Device or backup store. */
   connection?: string;
   /** For a migration: the target. For a task about a volume: the node that does it. */
   targetNodeId?: string;
@@ -48,6 +49,7 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
     const { id, definition } = about.vm;
     return { object: { kind: "vm", id, name: definition.name }, vdc: getVdcName(definition) };
   }
+  if ("store" in about) return { object: { kind: "backup-store", id: about.store.id, name: about.store.name }, vdc: about.vdc };
   return { object: { kind: "volume", id: about.volume.id, name: volumeReference(about.volume) }, vdc: about.volume.vdc };
 }
 

@@ -75,6 +75,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "vm.configureTimeoutMs": { ...vms, advanced, label: "Disk setup timeout" },
   "vm.operationTimeoutMs": { ...vms, advanced, label: "Operation timeout" },
   "volume.importTimeoutMs": { ...vms, advanced, label: "Image import timeout" },
+  "backup.timeoutMs": { ...vms, label: "Backup timeout" },
 
   "transfer.maxMibps": { ...migration, label: "Transfer bandwidth limit per node", zero: "Unlimited" },
   "transfer.network": { ...migration, label: "Migration network" },
@@ -110,7 +111,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "ha.openSession": { ...concurrency, label: "Concurrent failovers per node" },
   "device.openSession": { ...concurrency, label: "Concurrent jobs per network device" },
   "device.openSession.byvdc": { ...concurrency, label: "Separate device limit for each vdc", choices: YES_NO },
-  "backup.openSession": { ...concurrency, label: "Concurrent jobs per backup manager" },
+  "backup.openSession": { ...concurrency, label: "Concurrent jobs per backup store" },
   "backup.openSession.byvdc": { ...concurrency, label: "Separate backup limit for each vdc", choices: YES_NO },
 };
 

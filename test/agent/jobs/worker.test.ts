@@ -1,4 +1,4 @@
-/** Jobs of devices and backup managers through the real orchestrator and worker, on simulated drivers. */
+/** Jobs of devices through the real orchestrator and worker, on a simulated driver. */
 import t from "tap";
 import { systemClock, type Clock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -10,16 +10,14 @@ import { testConnection } from "../../contract/connection.ts";
 import { Factory } from "../../support/cluster/task-engine.ts";
 import { SimulatedConnection } from "../../support/fakes/connection-driver.ts";
 
-for (const pool of ["device", "backup"] as const) {
-  testConnection(`the simulated ${pool}`, async () => {
-    const driver = new SimulatedConnection(pool, "one");
-    return { driver, has: (vmId) => Promise.resolve(driver.entries.has(vmId)), hang: () => driver.faults.push("never") };
-  });
-}
+testConnection("the simulated device", async () => {
+  const driver = new SimulatedConnection("one");
+  return { driver, has: (vmId) => Promise.resolve(driver.entries.has(vmId)), hang: () => driver.faults.push("never") };
+});
 
-/** Six VMs run; the worker serves one device and one manager. Time stands still unless the test moves it. */
+/** Six VMs run; the worker serves one device. Time stands still unless the test moves it. */
 async function served(settings: Record<string, string | number> = {}) {
-  const drivers = [new SimulatedConnection("device", "edge", "nsx"), new SimulatedConnection("backup", "vault", "veeam")] as const;
+  const drivers = [new SimulatedConnection("edge", "nsx")] as const;
   const timers: { atMs: number; run: () => void }[] = [];
   let nowMs = 0;
   const clock: Clock = {
@@ -32,6 +30,7 @@ async function served(settings: Record<string, string | number> = {}) {
     pools: () => Promise.resolve(new Map()),
     captureVm: () => Promise.reject(new Error("no disks to capture here")),
     openVolume: () => Promise.reject(new Error("no volumes here")),
+    backupStores: { use: () => Promise.reject(new Error("no backups here")) },
     openBackupDisk: () => Promise.reject(new Error("no backups here")),
     openHostImage: () => Promise.reject(new Error("no images here")),
     readImage: () => {
@@ -69,31 +68,23 @@ async function served(settings: Record<string, string | number> = {}) {
     }
   };
   const task = (n: number): Task => [...factory.store.state.tasks.values()].toSorted((a, b) => a.number - b.number)[6 + n]!;
-  return { device: drivers[0], backup: drivers[1], factory, vms, worker, settle, task, another: made.bind(null, factory.store) };
+  return { device: drivers[0], factory, vms, worker, settle, task, another: made.bind(null, factory.store) };
 }
 
-t.test("device and backup: each its own slots, done at the driver once", async (t) => {
-  const { device, backup, factory, vms, worker, settle, task } = await served({ "nsx.device.openSession": 3 });
+t.test("a device has its own slots, and a job is done at the driver once", async (t) => {
+  const { device, factory, vms, worker, settle, task } = await served({ "nsx.device.openSession": 3 });
   t.same(
     worker.connections().map(({ pool, name, driver }) => [pool, name, driver]),
-    [
-      ["device", "edge", "nsx"],
-      ["backup", "vault", "veeam"],
-    ],
+    [["device", "edge", "nsx"]],
   );
   device.hold();
-  backup.hold();
   for (const vmId of vms) factory.enqueue("update-devices", vmId, "edge");
-  for (const vmId of vms) factory.enqueue("backup", vmId, "vault");
   await settle();
   t.equal(device.sessions(), 3);
-  t.equal(backup.sessions(), 2, "a backup does not wait for the other tasks of its VM");
   device.release();
-  backup.release();
   await settle();
   t.match(task(0), { state: "done", jobs: [{ steps: [{ name: "device asked", detail: "edge" }] }] });
   t.same([device.effects, device.most, device.sessions()], [6, 3, 0]);
-  t.same([backup.effects, backup.most, backup.sessions()], [6, 2, 0]);
   worker.stop();
 });
 
@@ -156,29 +147,4 @@ t.test("an agent that dies in the middle: the next does it again, and the effect
   t.match(task(0), { state: "done", jobs: [{ attempt: 1 }] });
   t.equal(device.effects, 1);
   next.stop();
-});
-
-t.test("a background job stops on the node that its VM leaves, and completes on the next", async (t) => {
-  const { backup, factory, vms, worker, settle, task, another } = await served();
-  const vmId = vms[0]!;
-  const atTarget = new SimulatedConnection("backup", "vault", "veeam");
-  const target = another("n2", [atTarget]);
-  target.start();
-  backup.hold();
-  factory.enqueue("backup", vmId, "vault");
-  await settle();
-  factory.do({ type: "vm.desire", vmId, action: "pause", nodeId: null });
-  await settle();
-  factory.do({ type: "vm.desire", vmId, action: "unpause", nodeId: null });
-  await settle();
-  t.same([task(1).state, task(2).state, backup.sessions()], ["done", "done", 1], "the VM's other tasks do not wait");
-
-  const { generation } = factory.store.state.vms.get(vmId)!;
-  factory.do({ type: "vm.migrate", vmId, nodeId: "n2", generation, why: "" });
-  factory.do({ type: "vm.report", vmId, nodeId: "n1", generation, observed: { kind: "handed-over", generation: generation + 1 } });
-  await settle();
-  t.same([backup.sessions(), backup.effects, atTarget.effects], [0, 0, 1]);
-  t.match(task(0), { state: "done", jobs: [{ nodeId: "n2", attempt: 2 }] });
-  worker.stop();
-  target.stop();
 });

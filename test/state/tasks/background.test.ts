@@ -8,11 +8,9 @@ import { Transaction } from "../../../src/state/transaction.ts";
 import { listJobCandidates } from "../../../src/tasks/candidates.ts";
 import { CommandLog } from "../log.ts";
 
-const connections = [{ pool: "backup" as const, name: "vault", driver: "simulated", maxSessions: null, vdcs: false }];
-
 /** VM `v` is running on n1, where its backup has been sent. */
 function setUp() {
-  const log = CommandLog.withNodes(3, { actions: ["migrate"], level: PROGRAM_LEVEL, connections });
+  const log = CommandLog.withNodes(3, { actions: ["migrate"], level: PROGRAM_LEVEL });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL }, { term: 1 });
   log.running("v", "n1");
   const addBackup = (): string => {
@@ -31,7 +29,10 @@ function setUp() {
     t.same(log.ok({ type: "task.dispatch", sends }, { term: log.term, actor: "orchestrator" }), {});
     return sends.map(({ nodeId }) => nodeId);
   };
-  const answer = ({ path, attempt, nodeId, generation }: Job, result: object = {}): [Command, { origin: string }] => [
+  const answer = (
+    { path, attempt, nodeId, generation }: Job,
+    result: object = { atMs: 0, consistency: "crash", sizeBytes: 1, addedBytes: 1 },
+  ): [Command, { origin: string }] => [
     { type: "task.answer", taskId: id, path, attempt, nodeId: nodeId!, generation, outcome: { ok: true }, steps: [], result },
     { origin: nodeId! },
   ];

@@ -23,7 +23,7 @@ export interface Span {
   vdc: string;
   node: string;
   pool: PoolKind;
-  /** Of the device or backup manager; empty for a hypervisor. */
+  /** Of the device or backup store; empty for a hypervisor. */
   connection: string;
   fromMs: number;
   toMs: number;

@@ -1,11 +1,11 @@
-/** A simulated network device or backup manager: what it has for each VM, how often each effect happened, and faults at its edges. */
+/** A simulated network device: what it has for each VM, how often each effect happened, and faults at its edges. */
 import { RoostError } from "../../../src/base/errors.ts";
 import type { ConnectionDriver, ConnectionSession, ConnectionWork } from "../../../src/hypervisor/connection-driver.ts";
 
 export type Edge = "before" | "after" | "never";
 
 export class SimulatedConnection implements ConnectionDriver {
-  readonly pool;
+  readonly pool = "device" as const;
   readonly name: string;
   readonly kind: string;
   readonly maxSessions: number | null = null;
@@ -21,8 +21,7 @@ export class SimulatedConnection implements ConnectionDriver {
   readonly #waits: (() => void)[] = [];
   #slow = false;
 
-  constructor(pool: "device" | "backup", name: string, kind = "simulated") {
-    this.pool = pool;
+  constructor(name: string, kind = "simulated") {
     this.name = name;
     this.kind = kind;
   }

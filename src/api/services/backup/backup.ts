@@ -1,15 +1,17 @@
 /** Backups of VMs. */
-import { denied, notFound } from "../../../base/errors.ts";
+import { denied, invalid, notFound } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { decryptStoreSecrets } from "../../../cluster/secrets/backup-secrets.ts";
 import type { Backup } from "../../../gen/roost/v1/backup.ts";
-import { indexBackupUses, type VmBackup } from "../../../model/backup/backup.ts";
+import { indexBackupUses, MAX_BATCH, toBackupId, type VmBackup } from "../../../model/backup/backup.ts";
 import { needsStore } from "../../../model/backup/store.ts";
 import { chooseStore } from "../../../model/resources/backup-schedule.ts";
 import type { View } from "../../../model/view.ts";
-import { unfiltered } from "../../auth/vdc-scope.ts";
-import { type CallContext, readState } from "../../context.ts";
-import { paginateByKey } from "../../lookup.ts";
+import type { Command } from "../../../state/commands.ts";
+import type { CommandResult } from "../../../state/outcome.ts";
+import { unfiltered, visibleVdcs } from "../../auth/vdc-scope.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
+import { findVm, paginateByKey, type Purpose } from "../../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
@@ -42,6 +44,30 @@ function toPageKey({ atMs, id }: VmBackup): string {
   return `${2e15 - Math.round(atMs)} ${id}`;
 }
 
+function findBackups(view: View, texts: readonly string[], purpose: Purpose): VmBackup[] {
+  if (texts.length === 0 || texts.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+  return [...new Set(texts.map((text) => findBackup(view, text, purpose)))];
+}
+
+/** A retried request gets its first result, even if its names no longer resolve. */
+async function proposeOnce(context: CallContext, requestId: string, toCommand: (view: View) => Command): Promise<CommandResult> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  return findCachedResult(context, view, requestId) ?? (await propose(context, toCommand(view), requestId));
+}
+
+async function maintainStore(
+  action: Command<"backup-store.maintain">["action"],
+  { store, requestId }: { store: string; requestId: string },
+  context: CallContext,
+): Promise<{ taskId: string }> {
+  const { taskIds } = await proposeOnce(context, requestId, (view) => ({
+    type: "backup-store.maintain",
+    storeId: chooseStore(view, store).id,
+    action,
+  }));
+  return { taskId: taskIds?.[0] ?? "" };
+}
+
 export const backupService: ServiceMethods<"BackupService", CallContext> = {
   async ListBackups(request, context) {
     const { view, info } = await readState(context, request.consistency);
@@ -58,6 +84,39 @@ export const backupService: ServiceMethods<"BackupService", CallContext> = {
     const { view, info } = await readState(context, request.consistency);
     return { backup: toBackup(view, findBackup(view, request.backup)), read: info };
   },
+
+  async CreateBackup({ vm, store, description, requestId }, context) {
+    const { ids, taskIds } = await proposeOnce(context, requestId, (view) => ({
+      type: "vm-backup.create",
+      vmId: findVm(view, vm).id,
+      storeId: chooseStore(view, store).id,
+      backupId: toBackupId(context.newId()),
+      description,
+    }));
+    return { backupId: ids?.[0] ?? "", taskId: taskIds?.[0] ?? "" };
+  },
+
+  async DeleteBackups({ backups, requestId }, context) {
+    const { taskIds = [] } = await proposeOnce(context, requestId, (view) => ({
+      type: "vm-backup.delete",
+      backupIds: findBackups(view, backups, "destroy").map(({ id }) => id),
+    }));
+    return { taskIds: visibleVdcs(context.identity) === null ? taskIds : [] };
+  },
+
+  async VerifyBackups({ backups, store, requestId }, context) {
+    const { taskIds } = await proposeOnce(context, requestId, (view) => {
+      if (backups.length === 0) return { type: "vm-backup.verify", storeId: chooseStore(view, store).id };
+      const found = findBackups(view, backups, "use");
+      const { storeId } = found[0]!;
+      if (found.some((backup) => backup.storeId !== storeId)) throw invalid("backups", "expected backups from a single store");
+      return { type: "vm-backup.verify", storeId, backupIds: found.map(({ id }) => id) };
+    });
+    return { taskId: taskIds?.[0] ?? "" };
+  },
+
+  ScanBackupStore: (request, context) => maintainStore("scan-backups", request, context),
+  CollectBackupGarbage: (request, context) => maintainStore("collect-garbage", request, context),
 
   async GetBackupStoreSecrets({ storeId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

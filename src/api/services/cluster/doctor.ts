@@ -15,6 +15,7 @@ import { listRemedies } from "../../../model/health/remedy.ts";
 import { formatProblemTitle } from "../../../model/health/titles.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
+import { backupFindings, backupHints } from "../../../tasks/backup-findings.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { type CallContext, readState } from "../../context.ts";
 
@@ -32,7 +33,7 @@ interface ClusterInspection {
   clocks: NodeClock[];
 }
 
-export function toFinding(view: View, problem: Problem): FindingMessage {
+export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about } = problem;
   const title = formatProblemTitle(view, problem);
   return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
@@ -62,7 +63,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
     // These come from the state alone and need no confirmation.
-    findings.push(...unprotectedFindings(look.view));
+    findings.push(...unprotectedFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
@@ -75,6 +76,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => toFinding(look.view, finding)),
+      hints: backupHints(look.view, findings).map((hint) => ({ ...toFinding(look.view, hint), severity: "info" })),
       checkedNodes,
       unreachableNodes,
       // A node that could not be inspected may still have the problem.

@@ -1,26 +1,97 @@
-/** roost backup: list and show. The subcommands `store` and `schedule` are resource kinds. */
+/** roost backup. Its subcommands `store` and `schedule` are resource kinds. */
+import { invalid } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
-import { formatBytes } from "../../../base/units.ts";
+import { formatCount } from "../../../base/text/plural.ts";
+import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
-import type { Session } from "../../client/session.ts";
+import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import { MAX_BATCH } from "../../../model/backup/backup.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { findAll, forEachItem, forEachRow, type Session, showEach } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
-import type { Io } from "../../io.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { type Io, isDryRun, statePainter } from "../../io.ts";
+import type { Column } from "../../output/format.ts";
+import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
+import { addBatchCommand, isBySelector, type Selection, selectVms } from "../vm/select.ts";
 
-export function addBackupCommands(program: RoostCommand, _io: Io): void {
-  const backup = program.command("backup").description("Back up VMs, and manage backup stores and schedules.");
+const STORE = ["--store <name>", "Backup store, if there are several"] as const;
+
+const colorState = statePainter({ ok: "green", damaged: "red" });
+
+const CONSISTENCY: Readonly<Record<Backup__Output["consistency"], string>> = {
+  stopped: "the VM was stopped",
+  quiesced: "the guest agent had frozen the file systems",
+  crash: "crash-consistent, as after a power failure",
+};
+
+export function addBackupCommands(program: RoostCommand, io: Io): void {
+  const backup = program.command("backup").description("Back up VMs, and manage backup stores and schedules. See `roost docs backups`.");
+
+  addBatchCommand(backup, "create")
+    .summary("Back up VMs")
+    .description("Back up VMs while they keep running. Only the blocks that have changed since the last backup are read.")
+    .option(...STORE)
+    .option("--description <text>", "Note to keep with the backup")
+    .option(...WAIT)
+    .addHelpText("after", "\nExamples:\n  roost backup create web1 --wait\n  roost backup create -l app=db --store offsite")
+    .sessionAction(create);
+
   backup
-    .command("list")
+    .command("list [vm]")
     .alias("ls")
     .description("List backups, newest first")
-    .sessionAction(async (session) =>
-      session.printList("Backup", await listBackups(session, {}), [
-        { header: "ID", cell: ({ id }) => id },
-        { header: "VM", cell: ({ vm }) => vm },
-        { header: "CREATED", cell: ({ createdAtMs }) => formatTime(createdAtMs) },
-        { header: "SIZE", cell: ({ sizeBytes }) => formatBytes(sizeBytes), right: true },
-      ]),
+    .option("--store <name>", "Show only the backups in this store")
+    .option("--damaged", "Show only damaged backups")
+    .sessionAction(async (session, vm: string | undefined, { store = "", damaged = false }: { store?: string; damaged?: boolean }) =>
+      session.printList("Backup", await listBackups(session, { vm: vm ?? "", store, damaged }), listColumns(io)),
     );
+
+  backup
+    .command("show <backup...>")
+    .summary("Show the details of backups")
+    .description("Show the details of backups. The name of a VM stands for its newest intact backup.")
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, {
+        find: (name) => getBackup(session, name),
+        json: session.json("Backup"),
+        text: (one) => formatBackup(io, one),
+      }),
+    );
+
+  backup
+    .command("verify [backup...]")
+    .summary("Check backups for damaged data")
+    .description("Read backups in full and compare their data with its checksums. The name of a VM stands for its newest intact backup.")
+    .option("--all", "Verify all backups in a store")
+    .option(...STORE)
+    .option(...WAIT)
+    .sessionAction(verify);
+
+  backup
+    .command("delete <backup...>")
+    .alias("rm")
+    .description("Delete backups by ID, and free their space")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(remove);
+}
+
+export function addBackupStoreVerbs(group: RoostCommand): void {
+  const add = (verb: string, method: "ScanBackupStore" | "CollectBackupGarbage", description: string): RoostCommand =>
+    group
+      .command(`${verb} <backup-store>`)
+      .description(description)
+      .option(...WAIT)
+      .sessionAction(async (session, store: string, { wait = false }: { wait?: boolean }) => {
+        const response = await session.call("BackupService", method, { store, requestId: session.io.newId() });
+        const outcome = await followStoreTask(session, { id: response.taskId, name: store }, wait);
+        if (session.isStructured) await session.print(session.json(`${method}Response`)(response));
+        else session.io.out(`${store}: ${outcome}\n`);
+      });
+  add("scan", "ScanBackupStore", "Update the list of backups from a store's contents");
+  add("gc", "CollectBackupGarbage", "Free the space that no backup needs");
 }
 
 export function listBackups(
@@ -31,4 +102,151 @@ export function listBackups(
     (pageToken) => call("BackupService", "ListBackups", { ...filter, consistency, pageToken }),
     ({ backups }) => backups,
   );
+}
+
+export async function getBackup({ call, consistency }: Session, text: string): Promise<Backup__Output> {
+  const { backup } = await call("BackupService", "GetBackup", { backup: text, consistency });
+  if (backup === null) throw new Error("the response contains no backup");
+  return backup;
+}
+
+/** Returns what to print about the task: its last step once it is done, and otherwise how to follow it. */
+async function followStoreTask(session: Session, task: { id: string; name: string }, wait: boolean): Promise<string> {
+  if (!wait || isDryRun(session.io)) return `started; follow it with \`roost task watch ${task.id}\``;
+  await followTask(session, task, { onward: false });
+  const step = (await session.call("TaskService", "GetTask", { task: task.id })).task?.jobs[0]?.steps.at(-1);
+  return step === undefined ? "done" : `${step.name} (${step.detail})`;
+}
+
+async function create(
+  session: Session,
+  names: string[],
+  options: Selection & { store?: string; description?: string; wait?: boolean },
+): Promise<void> {
+  const { io } = session;
+  const { store = "", description = "", wait = false } = options;
+  const hasDisks = ({ homeNode, definition }: Vm__Output): boolean => homeNode !== "" && definition?.disks.length !== 0;
+  const selected = await selectVms(session, names, options);
+  const vms = selected.filter((vm) => !isBySelector(options) || hasDisks(vm));
+  for (const { name } of selected.filter((vm) => !vms.includes(vm))) io.err(`${name}: skipped, because it has no disks yet\n`);
+  const started: { vm: string; backupId: string; taskId: string }[] = [];
+  try {
+    await forEachRow(io, vms, async ({ id, name }) => {
+      const { backupId, taskId } = await session.call("BackupService", "CreateBackup", {
+        vm: id,
+        store,
+        description,
+        requestId: io.newId(),
+      });
+      if (wait) await followTask(session, { id: taskId, name }, { onward: false });
+      started.push({ vm: name, backupId, taskId });
+      if (session.isStructured) return;
+      if (!wait || isDryRun(io)) return io.out(`${name}: creating backup ${backupId}; follow it with \`roost task watch ${taskId}\`\n`);
+      const backup = await getBackup(session, backupId);
+      io.out(
+        `${name}: created backup ${backupId} (${formatBytes(backup.sizeBytes)}, ${formatBytes(backup.addedBytes)} added to ${backup.store})\n`,
+      );
+    });
+  } finally {
+    if (session.isStructured) await session.print(started.toSorted((a, b) => (a.vm < b.vm ? -1 : 1)));
+  }
+}
+
+function findBackups(session: Session, texts: string[], destroys: boolean): Promise<(Backup__Output & { name: string })[]> {
+  const find = async (text: string) => {
+    const backup = await getBackup(session, text);
+    if (destroys && !backup.id.startsWith(text))
+      throw invalid("", `${text} is a VM, not the ID of a backup`, `list its backups with \`roost backup list ${text}\``);
+    return { ...backup, name: backup.id };
+  };
+  return findAll(session.io, texts, { what: "backup", find, destroys });
+}
+
+/** Splits the ids into what one request can take. */
+function toBatches(backups: readonly Backup__Output[]): { store: string; backups: string[] }[] {
+  return [...Map.groupBy(backups, ({ store }) => store)].flatMap(([store, inStore]) =>
+    Array.from({ length: Math.ceil(inStore.length / MAX_BATCH) }, (_, n) => ({
+      store,
+      backups: inStore.slice(n * MAX_BATCH, (n + 1) * MAX_BATCH).map(({ id }) => id),
+    })),
+  );
+}
+
+async function verify(session: Session, names: string[], options: { all?: boolean; store?: string; wait?: boolean }): Promise<void> {
+  const { io } = session;
+  const { all = false, store = "", wait = false } = options;
+  if (all === names.length > 0) throw invalid("", "expected either backups or `--all`", "list the backups with `roost backup list`");
+  const requests = all ? [{ store, backups: [] }] : toBatches(await findBackups(session, names, false));
+  const taskIds: string[] = [];
+  await forEachItem(io, Object.keys(requests), async (at) => {
+    const request = requests[Number(at)]!;
+    const { taskId } = await session.call("BackupService", "VerifyBackups", { ...request, requestId: io.newId() });
+    taskIds.push(taskId);
+    const name = request.store || "all backups";
+    const outcome = await followStoreTask(session, { id: taskId, name }, wait);
+    if (!session.isStructured) io.out(`${name}: ${outcome}\n`);
+  });
+  if (session.isStructured) await session.print({ taskIds });
+}
+
+async function remove(session: Session, texts: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }): Promise<void> {
+  const { io } = session;
+  const found = await findBackups(session, texts, true);
+  const losses = found.map(
+    ({ id, vm, createdAtMs }) => `Backup ${id} of VM ${vm} from ${formatTime(createdAtMs)} will be deleted permanently.`,
+  );
+  const ids = new Set(found.map(({ id }) => id));
+  for (const { vm, vmId, vmExists } of new Map(found.map((backup) => [backup.vmId, backup])).values()) {
+    const left = yes ? null : (await listBackups(session, { vm: vmId })).filter(({ id, state }) => state === "ok" && !ids.has(id));
+    if (left?.length === 0) losses.push(`VM ${vm}${vmExists ? "" : " no longer exists, and"} will have no intact backup left.`);
+  }
+  await confirm(io, losses, `Delete ${formatCount(found.length, "backup")}?`, yes);
+  for (const { store, backups } of toBatches(found)) {
+    const { taskIds } = await session.call("BackupService", "DeleteBackups", { backups, requestId: io.newId() });
+    for (const id of wait ? taskIds : []) await followTask(session, { id, name: store }, { onward: false });
+    for (const id of backups) io.out(`${id}: deleted\n`);
+  }
+}
+
+function formatVmName({ vm, vmExists, foreign }: Backup__Output): string {
+  return vmExists ? vm : `${vm} (${foreign ? "other cluster" : "deleted"})`;
+}
+
+function listColumns(io: Io): Column<Backup__Output>[] {
+  const ago = (atMs: number): string => `${formatDuration(Math.max(0, io.nowMs() - atMs))} ago`;
+  return [
+    { header: "ID", cell: ({ id }) => id },
+    { header: "VM", cell: formatVmName },
+    { header: "CREATED", cell: ({ createdAtMs }) => formatTime(createdAtMs) },
+    { header: "SIZE", cell: ({ sizeBytes }) => formatBytes(sizeBytes), right: true },
+    { header: "ADDED", cell: ({ addedBytes }) => formatBytes(addedBytes), right: true },
+    { header: "STORE", cell: ({ store }) => store },
+    { header: "SCHEDULE", cell: ({ schedule }) => schedule },
+    { header: "STATE", cell: ({ state }) => colorState(io, state) },
+    { header: "TEST", cell: ({ test }) => (test === null ? "" : test.passed ? "passed" : "failed") },
+    { header: "VERIFIED", cell: ({ verifiedAtMs }) => (verifiedAtMs === 0 ? "never" : ago(verifiedAtMs)), wide: true },
+    { header: "CONSISTENCY", cell: ({ consistency }) => consistency, wide: true },
+    { header: "VDC", cell: ({ vdc }) => vdc, wide: true },
+    { header: "DESCRIPTION", cell: ({ description }) => description, wide: true },
+  ];
+}
+
+function formatBackup(io: Io, backup: Backup__Output): string {
+  const { state, damagedDisks, schedule, test } = backup;
+  return formatFields([
+    ["Backup", backup.id],
+    ["VM", formatVmName(backup)],
+    ["Created", formatTime(backup.createdAtMs)],
+    ["Description", backup.description],
+    ["State", colorState(io, state)],
+    ["Damaged disks", damagedDisks.join(", ")],
+    ["Consistency", CONSISTENCY[backup.consistency]],
+    ["Size", `${formatBytes(backup.sizeBytes)}; it added ${formatBytes(backup.addedBytes)} to the store`],
+    ["Store", backup.store],
+    ["Retention", schedule === "" || backup.foreign ? "kept until you delete it" : `by schedule ${schedule}`],
+    ["Verified", formatTime(backup.verifiedAtMs) || "never"],
+    ["Restore test", test === null ? "never" : `${test.passed ? "passed" : "failed"} at ${formatTime(test.atMs)}: ${test.message}`],
+    ["Used by", backup.usedBy.join(", ")],
+    ["VDC", backup.vdc],
+  ]);
 }

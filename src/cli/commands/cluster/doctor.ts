@@ -33,6 +33,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(formatFinding(io, finding));
+          for (const { message, hint } of answer.hints) io.err(`${colorize(io, "cyan", "hint:", "err")} ${message}; ${hint}\n`);
           for (const { node, reason } of unreachableNodes)
             io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
           io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}

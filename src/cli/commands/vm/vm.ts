@@ -43,7 +43,8 @@ function formatState(io: Io, vm: FetchedVm): string {
 
 const STALE_NOTE = "state is out of date: the VM is frozen or stopped while its node has no quorum";
 
-function columns(io: Io): Column<VmWithUsage>[] {
+/** The backup columns take up space only once they have something to show. */
+function columns(io: Io, hasBackups: boolean): Column<VmWithUsage>[] {
   return [
     { header: "NAME", cell: (vm) => vm.name },
     { header: "STATE", cell: (vm) => formatState(io, vm) },
@@ -54,12 +55,18 @@ function columns(io: Io): Column<VmWithUsage>[] {
     { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
     { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatBytes(usage.memoryBytes) : "-"), right: true, wide: true },
     { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
+    { header: "BACKUP", cell: (vm) => formatAge(io, vm.lastBackupAtMs) || "none", right: true, wide: !hasBackups },
+    { header: "TESTED", cell: (vm) => formatAge(io, vm.lastRestoreTestAtMs) || "never", right: true, wide: !hasBackups },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
     { header: "LABELS", cell: (vm) => formatPairs(vm.definition?.labels ?? {}), wide: true },
     { header: "AGE", cell: (vm) => formatDuration(io.nowMs() - vm.createdAtMs), right: true },
     { header: "NOTE", cell: vmNote },
   ];
+}
+
+function formatAge(io: Io, atMs: number): string {
+  return atMs === 0 ? "" : `${formatDuration(Math.max(0, io.nowMs() - atMs))} ago`;
 }
 
 function primaryAddress({ addresses }: Vm__Output): string {
@@ -166,6 +173,8 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
       ["Guest agent", formatGuest(vm)],
       ["Quiesced", formatQuiesced(vm)],
       ["HA", formatHa(vm)],
+      ["Last backup", formatAge(io, vm.lastBackupAtMs) || "none"],
+      ["Restore tested", formatAge(io, vm.lastRestoreTestAtMs) || (vm.lastBackupAtMs === 0 ? "" : "never")],
       ["CPUs", formatCpu(vm)],
       ["Description", (definition?.description ?? "").replaceAll(/\s+/g, " ").trim()],
       ["VDC", definition?.vdc ?? ""],
@@ -215,7 +224,8 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
       const labels = [...(options.selector ?? []), ...(options.label ?? [])];
       const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
       const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
-      await session.printList("Vm", shown, columns(io));
+      const hasBackups = vms.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
+      await session.printList("Vm", shown, columns(io, hasBackups));
     });
 
   vm.command("show <vm...>")

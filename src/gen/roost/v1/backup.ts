@@ -6,6 +6,16 @@ export interface BackupService {
   /** Lists backups, newest first. */
   ListBackups: Rpc<ListBackupsRequest__Output, ListBackupsResponse__Output>;
   GetBackup: Rpc<GetBackupRequest__Output, GetBackupResponse__Output>;
+  /** Starts a task that backs up a VM. A running VM keeps running. */
+  CreateBackup: Rpc<CreateBackupRequest__Output, CreateBackupResponse__Output>;
+  /** Permanently deletes backups, all or none, and starts the tasks that free their space. Fails while a task or VM uses one of them. */
+  DeleteBackups: Rpc<DeleteBackupsRequest__Output, DeleteBackupsResponse__Output>;
+  /** Starts a task that reads backups in full and marks the damaged ones. The task fails if it finds damage. */
+  VerifyBackups: Rpc<VerifyBackupsRequest__Output, VerifyBackupsResponse__Output>;
+  /** Starts a task that updates the list of backups from a store's contents. */
+  ScanBackupStore: Rpc<ScanBackupStoreRequest__Output, ScanBackupStoreResponse__Output>;
+  /** Starts a task that deletes the data in a store that no backup needs. */
+  CollectBackupGarbage: Rpc<CollectBackupGarbageRequest__Output, CollectBackupGarbageResponse__Output>;
   /** Returns a store's decrypted secrets to the agent of a node that is using the store. No user can call it. */
   GetBackupStoreSecrets: Rpc<GetBackupStoreSecretsRequest__Output, GetBackupStoreSecretsResponse__Output>;
   /** Returns a backup's manifest to a voter that cannot reach the store itself. No user can call it. */
@@ -157,6 +167,71 @@ export interface GetBackupResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type GetBackupResponse = Sent<GetBackupResponse__Output>;
+
+export interface CreateBackupRequest__Output {
+  vm: string;
+  /** Defaults to the only store that the caller can use. */
+  store: string;
+  description: string;
+  requestId: string;
+}
+export type CreateBackupRequest = Sent<CreateBackupRequest__Output>;
+
+export interface CreateBackupResponse__Output {
+  /** The backup exists once the task is done. */
+  backupId: string;
+  taskId: string;
+}
+export type CreateBackupResponse = Sent<CreateBackupResponse__Output>;
+
+export interface DeleteBackupsRequest__Output {
+  /** Required. The ids of up to 200 backups. */
+  backups: string[];
+  requestId: string;
+}
+export type DeleteBackupsRequest = Sent<DeleteBackupsRequest__Output>;
+
+export interface DeleteBackupsResponse__Output {
+  /** One for each store. Empty for tenants, who cannot see the tasks of a store. */
+  taskIds: string[];
+}
+export type DeleteBackupsResponse = Sent<DeleteBackupsResponse__Output>;
+
+export interface VerifyBackupsRequest__Output {
+  /** Up to 200 backups in one store. If it is empty, all backups in `store` are verified. */
+  backups: string[];
+  /** Defaults to the only store. */
+  store: string;
+  requestId: string;
+}
+export type VerifyBackupsRequest = Sent<VerifyBackupsRequest__Output>;
+
+export interface VerifyBackupsResponse__Output {
+  taskId: string;
+}
+export type VerifyBackupsResponse = Sent<VerifyBackupsResponse__Output>;
+
+export interface ScanBackupStoreRequest__Output {
+  store: string;
+  requestId: string;
+}
+export type ScanBackupStoreRequest = Sent<ScanBackupStoreRequest__Output>;
+
+export interface ScanBackupStoreResponse__Output {
+  taskId: string;
+}
+export type ScanBackupStoreResponse = Sent<ScanBackupStoreResponse__Output>;
+
+export interface CollectBackupGarbageRequest__Output {
+  store: string;
+  requestId: string;
+}
+export type CollectBackupGarbageRequest = Sent<CollectBackupGarbageRequest__Output>;
+
+export interface CollectBackupGarbageResponse__Output {
+  taskId: string;
+}
+export type CollectBackupGarbageResponse = Sent<CollectBackupGarbageResponse__Output>;
 
 export interface GetBackupStoreSecretsRequest__Output {
   storeId: string;

@@ -18,14 +18,16 @@ export interface DiagnoseResponse__Output {
   revision: number;
   /** Ids of open alerts whose problem is gone. The leader resolves them at its next checks. */
   resolvedAlerts: string[];
+  /** Recommendations with the severity `info`. They raise no alerts, and do not affect the cluster's health. */
+  hints: Finding__Output[];
 }
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
 
 export interface Finding__Output {
   /** The kind of problem, such as node-down, lost-volume or pool-room. Stable and machine-readable. */
   code: string;
-  /** One of: error, warning. */
-  severity: "error" | "warning";
+  /** One of: error, warning, info. */
+  severity: "error" | "warning" | "info";
   /** The node or pool concerned, or `cluster`. */
   location: string;
   /** What the finding is about, such as `vm web1`. */

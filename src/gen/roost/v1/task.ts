@@ -223,7 +223,7 @@ export interface LimitPool__Output {
   key: string;
   /** One of: compute, device, backup. */
   kind: "compute" | "device" | "backup";
-  /** Name of the node, or of the device or backup manager. */
+  /** Name of the node, or of the device or backup store. */
   connection: string;
   /** Empty for the limit of the whole connection. */
   vdc: string;

@@ -268,6 +268,10 @@ export interface Vm__Output {
   startedAtMs: number;
   /** Set if the request has `with_ha`, and in the dry run of a create. `ha_enabled` only says that HA is enabled. */
   ha: HaVerdict__Output | null;
+  /** When its newest intact backup was captured; 0 if it has none. */
+  lastBackupAtMs: number;
+  /** When a restore test of one of its backups last passed; 0 if never. */
+  lastRestoreTestAtMs: number;
 }
 export type Vm = Sent<Vm__Output>;
 

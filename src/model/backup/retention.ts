@@ -1,0 +1,34 @@
+/** Decides which of a VM's scheduled backups to delete. Only the leader calls it, because time zone rules can differ between nodes. Pure. */
+import { compareBackups, isIntact, type VmBackup } from "./backup.ts";
+import type { Retention } from "./schedule.ts";
+
+/** A calendar day. `number` counts days from 1970-01-01, and `month` counts months from the year 0. */
+export interface LocalDay {
+  number: number;
+  month: number;
+}
+
+/** 1970-01-01 was a Thursday, and weeks start on Monday. */
+const DAYS_SINCE_MONDAY = 3;
+
+/**
+ * Returns the backups that no rule keeps. Each rule keeps the newest backup of its last N periods that have one, so nothing expires while a VM
+ * is not being backed up. The rules are applied to the intact backups, and again to all: a damaged backup never displaces an intact one, and
+ * stays for its normal time, since the next backup may heal it.
+ */
+export function listExpired(backups: readonly VmBackup[], keep: Retention, toDay: (atMs: number) => LocalDay): VmBackup[] {
+  if (Object.values(keep).every((count) => count === 0)) return [];
+  const all = backups.filter(({ deleting }) => deleting !== true).toSorted(compareBackups);
+  const dated = all.map((backup, position) => {
+    const { number, month } = toDay(backup.atMs);
+    return { backup, last: position, daily: number, weekly: Math.floor((number + DAYS_SINCE_MONDAY) / 7), monthly: month };
+  });
+  const kept = new Set<VmBackup>();
+  for (const candidates of [dated, dated.filter(({ backup }) => isIntact(backup))]) {
+    for (const rule of ["last", "daily", "weekly", "monthly"] as const) {
+      const periods = [...Map.groupBy(candidates, (one) => one[rule]).values()];
+      for (const [newest] of periods.slice(0, keep[rule])) kept.add(newest!.backup);
+    }
+  }
+  return all.filter((backup) => !kept.has(backup));
+}

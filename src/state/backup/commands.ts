@@ -1,0 +1,38 @@
+/** Commands for VM backups, their stores and their schedules. */
+import { flag, list, nullable, number, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { indexEntryFields } from "../../model/backup/backup.ts";
+import { RUN_KINDS } from "../../model/backup/schedule.ts";
+import { command } from "../define-command.ts";
+
+const BY_USER = { level: 5 };
+const BY_LEADER = { level: 5, byLeader: true };
+const newBackup = { vmId: text, backupId: text };
+
+export const VM_BACKUP_COMMANDS = {
+  "vm-backup.create": command({ ...newBackup, storeId: text, description: text }, BY_USER),
+  "vm-backup.delete": command({ backupIds: list(text) }, BY_USER),
+  /** Without `backupIds`: all backups in the store. */
+  "vm-backup.verify": command({ storeId: text, backupIds: optional(list(text)) }, BY_USER),
+  /** What a store's task has found or done so far, from the node that runs it. There may be too much for the job's result. */
+  "vm-backup.index": command(
+    {
+      taskId: text,
+      attempt: wholeNumber,
+      nodeId: text,
+      added: optional(list(object(indexEntryFields))),
+      removed: optional(list(text)),
+      /** `damaged`: the targets of the affected disks; null if the backup is intact. */
+      verified: optional(list(object({ id: text, damaged: nullable(list(text)) }))),
+    },
+    BY_USER,
+  ),
+  "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage") }, BY_USER),
+  /** Gives a store's task to a node that can reach the store. */
+  "backup-store.reassign": command({ taskId: text }, BY_LEADER),
+  /** Refused unless `lastRunMs` is when this kind of run last began. */
+  "backup-schedule.run": command({ scheduleId: text, kind: oneOf(...RUN_KINDS), lastRunMs: nullable(number) }, BY_LEADER),
+  /** Queues the next backups of a run. Refused unless `cursor` is the schedule's. */
+  "backup-schedule.queue": command({ scheduleId: text, cursor: text, backups: list(object(newBackup)), isLast: flag }, BY_LEADER),
+  /** Deletes backups that the retention of the schedule at this revision no longer keeps. */
+  "backup-schedule.expire": command({ scheduleId: text, revision: wholeNumber, backupIds: list(text) }, BY_LEADER),
+};

@@ -1,0 +1,172 @@
+/** A store's own tasks: scans, verifications and garbage collections. They run one at a time, on any node that can reach the store. */
+import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { indexBackupUses, isValidIndexEntry, MAX_BATCH, type VmBackup } from "../../model/backup/backup.ts";
+import { type BackupStoreRow, listStoreNodes, type StoreAction } from "../../model/backup/store.ts";
+import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
+import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import type { Command } from "../commands.ts";
+import { requireOwnNode } from "../node/transitions.ts";
+import type { CommandResult } from "../outcome.ts";
+import { enqueue, requireTask, updateTask } from "../tasks/queue.ts";
+import type { Transaction } from "../transaction.ts";
+
+/** Half of a store's queue, so that verifications cannot keep deletions out of it. */
+const MAX_VERIFICATIONS = 8;
+/** More than a VM can have. */
+const MAX_DAMAGED_DISKS = 64;
+const MAX_TARGET_LENGTH = 32;
+
+export function requireStore(tx: Transaction, id: string): BackupStoreRow {
+  const store = tx.get("backupStores", id);
+  if (store === undefined) throw notFound("backup store", id);
+  return store;
+}
+
+interface StoreTask {
+  action: StoreAction;
+  cause: string;
+  params?: JobParams<"verify-backups">;
+  /** The vdc whose tenants can see the task. By default none can. */
+  vdc?: string;
+}
+
+/** Returns the waiting task that will do the same, or a new one. @throws RoostError if no node can reach the store, or its queue is full */
+export function queueStoreTask(tx: Transaction, store: BackupStoreRow, { action, cause, params = {}, vdc = "" }: StoreTask): Task {
+  const open = tx.listOpenTasks(store.id).filter((task) => task.action === action);
+  const same = open.find((task) => task.state === "waiting" && isDeepEqual(task.jobs[0]?.params, params));
+  if (same !== undefined) return same;
+  if (open.length >= MAX_VERIFICATIONS)
+    throw new RoostError(
+      { kind: "exhausted", reason: `backup store ${store.name} has too many unfinished verifications (${open.length})` },
+      "try again when they have finished",
+    );
+  return enqueue(tx, { action, store, vdc, cause, params, connection: store.name, targetNodeId: chooseNode(tx, store) });
+}
+
+/** For work that a later task would catch up on. Does nothing if the store cannot take the task now. */
+export function tryQueueStoreTask(tx: Transaction, store: BackupStoreRow, task: StoreTask): void {
+  try {
+    queueStoreTask(tx, store, task);
+  } catch (thrown) {
+    if (!(thrown instanceof RoostError)) throw thrown;
+  }
+}
+
+function chooseNode(tx: Transaction, store: BackupStoreRow): string {
+  const [node] = listStoreNodes(tx.state, store);
+  if (node !== undefined) return node.id;
+  throw precondition(`no node can reach backup store ${store.name}`, `see why with \`roost backup store show ${store.name}\``);
+}
+
+export function maintain(tx: Transaction, { storeId, action }: Command<"backup-store.maintain">): CommandResult {
+  const cause = tx.envelope.actor.startsWith("user:") ? "asked" : "routine maintenance";
+  return { ids: [storeId], taskIds: [queueStoreTask(tx, requireStore(tx, storeId), { action, cause }).id] };
+}
+
+export function verify(tx: Transaction, { storeId, backupIds }: Command<"vm-backup.verify">): CommandResult {
+  const store = requireStore(tx, storeId);
+  if (backupIds === undefined) return { taskIds: [queueStoreTask(tx, store, { action: "verify-backups", cause: "asked" }).id] };
+  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+  const vdcs = new Set(
+    backupIds.map((id) => {
+      const backup = tx.get("vmBackups", id);
+      if (backup?.storeId !== storeId) throw notFound("backup", id);
+      return backup.foreign === true ? "" : backup.vdc;
+    }),
+  );
+  const [vdc = ""] = vdcs.size === 1 ? vdcs : [];
+  return { taskIds: [queueStoreTask(tx, store, { action: "verify-backups", cause: "asked", params: { backupIds }, vdc }).id] };
+}
+
+export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reassign">): CommandResult {
+  const task = requireTask(tx, taskId);
+  const targetNodeId = chooseNode(tx, requireStore(tx, task.object.id));
+  if (FINISHED_STATES.has(task.state) || targetNodeId === task.targetNodeId) return {};
+  const recalled = task.jobs.filter(isDispatched).reduce((row, { path }) => updateTask(tx, row, { kind: "recalled", path }), task);
+  tx.put("tasks", taskId, { ...recalled, targetNodeId });
+  return { taskIds: [taskId] };
+}
+
+/** Each kind of task can make only its own kind of change, and only in its own store. */
+export function updateIndex(tx: Transaction, command: Command<"vm-backup.index">): CommandResult {
+  const { taskId, attempt, nodeId, added = [], removed = [], verified = [] } = command;
+  const node = requireOwnNode(tx, nodeId);
+  const { action, object, jobs } = requireTask(tx, taskId);
+  const store = requireStore(tx, object.id);
+  if (!jobs.some((job) => job.state === "sent" && job.nodeId === nodeId && job.attempt === attempt))
+    throw precondition(`attempt ${attempt} of task ${taskId} is not running on node ${node.name}`);
+  if (added.length + removed.length + verified.length > MAX_BATCH) throw invalid("", `expected at most ${MAX_BATCH} backups`);
+  const findOwn = (id: string): VmBackup[] => [tx.get("vmBackups", id) ?? []].flat().filter(({ storeId }) => storeId === store.id);
+  if (action === "scan-backups") {
+    for (const entry of added.filter(isValidIndexEntry)) {
+      const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
+      const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
+      const row = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
+      if (tx.get("vmBackups", id) === undefined) tx.put("vmBackups", id, row);
+    }
+    forgetMissing(tx, store, removed.flatMap(findOwn));
+  }
+  if (action === "collect-garbage")
+    for (const { id, deleting } of removed.flatMap(findOwn)) if (deleting === true) tx.put("vmBackups", id, null);
+  if (action === "verify-backups")
+    for (const { id, damaged } of verified) for (const backup of findOwn(id)) recordVerification(tx, backup, damaged);
+  return {};
+}
+
+function forgetMissing(tx: Transaction, store: BackupStoreRow, backups: readonly VmBackup[]): void {
+  if (backups.length === 0) return;
+  const uses = indexBackupUses(tx.state);
+  // A VM that still reads from the backup needs the row to find its store.
+  for (const backup of backups) tx.put("vmBackups", backup.id, uses.has(backup.id) ? { ...backup, damaged: [] } : null);
+  const message = `${formatCount(backups.length, "backup")} no longer in the store: ${formatList(backups.map(({ id }) => id))}`;
+  tx.emit("backup.missing", store.id, store.name, message);
+}
+
+function recordVerification(tx: Transaction, { damaged: before, ...backup }: VmBackup, found: readonly string[] | null): void {
+  const damaged = found?.slice(0, MAX_DAMAGED_DISKS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
+  tx.put("vmBackups", backup.id, { ...backup, verifiedAtMs: tx.atMs, ...(damaged !== undefined && { damaged }) });
+  if (before !== undefined && damaged === undefined) emitBackupEvent(tx, "backup.repaired", backup, "is intact again");
+  if (before === undefined && damaged !== undefined)
+    emitBackupEvent(tx, "backup.damaged", backup, damaged.length === 0 ? "cannot be read" : `has damaged data on ${damaged.join(", ")}`);
+}
+
+export function emitBackupEvent(
+  tx: Transaction,
+  kind: `backup.${"created" | "deleted" | "damaged" | "repaired"}`,
+  { id, vmName, vdc, foreign }: VmBackup,
+  what: string,
+): void {
+  tx.emit(kind, id, id, `backup of VM ${vmName} ${what}`);
+  if (foreign !== true) tx.events.at(-1)!.vdc = vdc;
+}
+
+export function onStoreTaskEnded(tx: Transaction, { id, action, object, state, error, jobs }: Task): void {
+  const row = tx.get("backupStores", object.id);
+  if (row === undefined) return;
+  const store = { ...row };
+  const result = jobs[0]?.result;
+  // Damage that a verification finds is recorded with the backups, and is no failure of the store.
+  const isFailure = state === "failed" && !(action === "verify-backups" && error?.code === "damaged");
+  if (isFailure) store.failure = { action, taskId: id, message: error?.message ?? "" };
+  else if (state !== "cancelled" && store.failure?.action === action) delete store.failure;
+  if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
+  if (state === "done" && action === "scan-backups") {
+    const { unreadable = 0 } = (result ?? {}) as Partial<JobResult<"scan-backups">>;
+    Object.assign(store, { scannedAtMs: tx.atMs, unreadable });
+  }
+  if (state === "done" && action === "collect-garbage") {
+    const { usedBytes = 0 } = (result ?? {}) as Partial<JobResult<"collect-garbage">>;
+    Object.assign(store, { collectedAtMs: tx.atMs, usedBytes });
+  }
+  tx.put("backupStores", store.id, store);
+}
+
+/** Deletes no data. Adding the store again brings its backups back. */
+export function forgetStore(tx: Transaction, { id }: BackupStoreRow): void {
+  const error = { code: "lost", message: "the backup store was deleted", hint: "" };
+  for (const task of tx.listOpenTasks(id)) updateTask(tx, task, { kind: "abandoned", error });
+  for (const backupId of [...(tx.state.vmBackupsByStore.get(id) ?? [])].toSorted()) tx.put("vmBackups", backupId, null);
+}
