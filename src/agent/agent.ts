@@ -27,6 +27,7 @@ import { findResumableVms } from "./vms/disks/resume-after-io-error.ts";
 import { ReconcileCache } from "./vms/reconcile-cache.ts";
 import { sendMigration } from "./migration/source.ts";
 import { receiveMigration } from "./migration/target.ts";
+import type { Tunnels } from "./transfer/transport.ts";
 import { buildDomainSpec, type VmVolumes } from "./vms/operations.ts";
 import { isStillWanted, isUnguarded, jobId, planCancel, reconcile, SHUTDOWN_RETRY_MS } from "./vms/reconcile.ts";
 import { listDispatchedJobs } from "./vms/pending-jobs.ts";
@@ -61,6 +62,7 @@ export interface AgentDeps {
   isHostShuttingDown: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
   identity: () => TlsIdentity;
+  transport: Tunnels;
   clock: Clock;
   log: Logger;
 }
@@ -242,6 +244,7 @@ export class Agent {
           !this.#hello.isDue &&
           executor?.runExclusive({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
         prepareIncoming: (vm, signal) => volumes.prepareIncoming(vm, signal),
+        transport: this.#deps.transport,
         nicsUp: this.#deps.nicsUp,
         spec: (vm, ref, attachments) => buildDomainSpec(vm, ref, attachments, place),
         log: this.#log,
@@ -466,8 +469,8 @@ export class Agent {
         keeper,
         volumes,
         push: (session, vm, ref, signal) => {
-          const { identity } = this.#deps;
-          const source = { nodeId, view: () => store.view(), identity, serialLogPath, propose: this.#propose, log: this.#log };
+          const { identity, transport } = this.#deps;
+          const source = { nodeId, view: () => store.view(), identity, transport, serialLogPath, propose: this.#propose, log: this.#log };
           return sendMigration(source, session, vm, ref, signal);
         },
         cache: this.#cache,

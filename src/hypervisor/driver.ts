@@ -139,7 +139,7 @@ interface LiveMigration {
    * @param spec has the domain's generation on this node. Its volumes are shared with the source, and are never created here.
    * @param offer from the source's `OutgoingMigration`
    */
-  migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration>;
+  migrateIn(spec: DomainSpec, offer: Uint8Array, options?: IncomingOptions): Promise<IncomingMigration>;
 }
 
 interface Suspension {
@@ -218,12 +218,12 @@ export interface UnmanagedDefinition {
 }
 
 /**
- * A live migration has two sides, each handled by that node's driver. They exchange opaque messages, and the hypervisors exchange a byte
- * stream. The caller transports both, and has authenticated the peer node:
+ * A live migration has two sides, each handled by that node's driver. They exchange opaque messages, and the hypervisors talk over
+ * Unix sockets. The caller transports both, and has authenticated the peer node:
  *
  *     source                          target
- *     migrateOut → offer         →    migrateIn → ticket, stream
- *     push(ticket, stream)       ⇄    stream
+ *     migrateOut → offer         →    migrateIn → ticket, socket
+ *     push(ticket, channel)      ⇄    socket
  *     receipt                    →    complete(receipt)
  *     (the cluster decides the owner)
  *     destroy                         resume
@@ -234,18 +234,29 @@ export interface UnmanagedDefinition {
 export interface OutgoingMigration {
   readonly offer: Uint8Array;
   /**
-   * Sends the domain's memory through `stream`, leaves the domain paused, and returns the receipt for the target's `complete`. On failure or
+   * Sends the domain's memory through the channel, leaves the domain paused, and returns the receipt for the target's `complete`. On failure or
    * abort, the domain keeps running here. If libvirt cannot tell how far it got, the domain is paused and needs `resume`.
    */
-  push(ticket: Uint8Array, stream: Duplex, options: PushOptions): Promise<Uint8Array>;
+  push(ticket: Uint8Array, openChannel: OpenChannel, options: PushOptions): Promise<Uint8Array>;
   /** Aborts the migration, in any state. A domain that `push` has paused stays paused. */
   close(): Promise<void>;
 }
 
+/**
+ * Opens a Unix socket whose connections reach a socket on the target, and returns its path. The driver proposes a path that its hypervisor
+ * may use, and names the user that connects (null for the agent's). The caller closes the socket when the migration is over.
+ */
+export type OpenChannel = (place: { socketPath: string; owner: { uid: number; gid: number } | null }) => Promise<string>;
+
+export interface IncomingOptions {
+  /** How many connections carry memory in parallel. Default: 1. */
+  streams?: number;
+}
+
 export interface IncomingMigration {
   readonly ticket: Uint8Array;
-  /** Where the source's stream goes. */
-  readonly stream: Duplex;
+  /** Where the source's channel leads. It accepts connections until `complete` or `close`. */
+  readonly socketPath: string;
   /** Waits until the complete domain is here, paused. If this fails, nothing of it is left. */
   complete(receipt: Uint8Array): Promise<void>;
   /** Destroys an incomplete incoming domain. A complete one is left as it is. */

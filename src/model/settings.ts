@@ -54,6 +54,8 @@ export interface Settings {
   "vm.migrateDowntimeMs": number;
   /** 0: no limit. */
   "vm.migrateMibps": number;
+  /** 0: automatic. */
+  "vm.migrateStreams": number;
   /** 0: no limit. */
   "transfer.maxMibps": number;
   /** An IPv4 CIDR, or "" for the nodes' own addresses. */
@@ -366,6 +368,15 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 0,
     max: 100_000,
     about: "Bandwidth limit for each live migration. 0 means no limit.",
+  },
+  "vm.migrateStreams": {
+    kind: "number",
+    initial: 0,
+    min: 0,
+    max: 4,
+    among: [0, 1, 2, 3, 4],
+    level: LEVEL_5,
+    about: "Number of parallel connections for each live migration. 0 chooses by the size of the VM and the number of cores of both nodes.",
   },
   "transfer.maxMibps": {
     kind: "number",

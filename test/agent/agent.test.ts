@@ -1,7 +1,7 @@
 import t from "tap";
 import { initialKeeperState } from "../../src/agent/keeper/machine.ts";
 import { RoostError } from "../../src/base/errors.ts";
-import { MigrationSink } from "../../src/hypervisor/simulated/migration.ts";
+import { openMigrationSink } from "../../src/hypervisor/simulated/migration.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { oneNode } from "../support/cluster/one-node.ts";
 
@@ -95,7 +95,9 @@ t.test("a push that ends when its migration is long over stops nobody; a pause b
   const signal = new AbortController().signal;
   const options = { signal, bandwidthMibPerSecond: null, downtimeMs: 1, generation: 9, progress: () => {} };
   const resumed = new Promise<void>((resolve) => void driver.watch(({ kind }) => kind === "resumed" && resolve()));
-  await emigration.push(emigration.offer, new MigrationSink(), options);
+  const sink = await openMigrationSink();
+  t.teardown(() => sink.close());
+  await emigration.push(emigration.offer, () => Promise.resolve(sink.socketPath), options);
   await resumed;
   t.strictSame(await domains(), [`${ID}/1 running`]);
   t.equal(confirmed(), before + 1, "with the keeper's word that the claim holds");

@@ -1,5 +1,6 @@
 /** The part of a driver's contract that takes two hypervisors: live migration, both halves, taken back and aborted. */
-import { Duplex } from "node:stream";
+import { once } from "node:events";
+import { createServer, type Socket } from "node:net";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import type {
@@ -9,9 +10,11 @@ import type {
   Driver,
   OutgoingMigration,
   IncomingMigration,
+  OpenChannel,
   PushOptions,
   Session,
 } from "../../src/hypervisor/driver.ts";
+import { createTestCa, issueIdentity, openTransport } from "../support/cluster/transports.ts";
 import { suspendContract } from "./suspend.ts";
 
 export interface MigrationHarness {
@@ -35,12 +38,15 @@ function options(signal: AbortSignal, seen: number[] = []): PushOptions {
   return { signal, bandwidthMibPerSecond: null, downtimeMs: 300, generation: 2, progress: ({ sentBytes }) => void seen.push(sentBytes) };
 }
 
-/** A stream whose other end takes nothing. */
-function stuck(): { stream: Duplex; written: Promise<void> } {
-  let begun: () => void = () => {};
-  const written = new Promise<void>((resolve) => (begun = resolve));
-  const stream = new Duplex({ read: () => {}, write: () => begun() });
-  return { stream, written };
+/** A channel whose other end takes nothing. */
+function stuck(): { channel: OpenChannel; connected: Promise<Socket> } {
+  const { promise: connected, resolve } = Promise.withResolvers<Socket>();
+  const channel: OpenChannel = async ({ socketPath }) => {
+    const server = createServer({ pauseOnConnect: true }, (socket) => (server.close(), resolve(socket)));
+    await once(server.listen(socketPath), "listening");
+    return socketPath;
+  };
+  return { channel, connected };
 }
 
 async function faultKind(promise: Promise<unknown>): Promise<string> {
@@ -84,13 +90,23 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
     const begin = async (
       here: DomainRef,
       there: DomainSpec,
+      streams = 1,
     ): Promise<{ emigration: OutgoingMigration; immigration: IncomingMigration }> => {
       const emigration = await out.migrateOut(here);
-      return { emigration, immigration: await into.migrateIn(there, emigration.offer) };
+      return { emigration, immigration: await into.migrateIn(there, emigration.offer, { streams }) };
     };
-    const whole = async (here: DomainRef, there: DomainSpec, seen: number[] = []): Promise<IncomingMigration> => {
-      const { emigration, immigration } = await begin(here, there);
-      const receipt = await emigration.push(immigration.ticket, immigration.stream, options(still(), seen));
+    const ca = await createTestCa();
+    const near = openTransport(t, await issueIdentity(ca, { kind: "node", nodeId: "source" }));
+    const far = openTransport(t, await issueIdentity(ca, { kind: "node", nodeId: "target" }));
+    const tunnel =
+      ({ socketPath }: IncomingMigration, streams: number, signal: AbortSignal): OpenChannel =>
+      async (place) => {
+        const { ticket } = await far.offer(socketPath, { peerId: "source", streams, signal });
+        return (await near.connect(ticket, { ...place, peerId: "target" })).socketPath;
+      };
+    const whole = async (here: DomainRef, there: DomainSpec, seen: number[] = [], streams = 1): Promise<IncomingMigration> => {
+      const { emigration, immigration } = await begin(here, there, streams);
+      const receipt = await emigration.push(immigration.ticket, tunnel(immigration, streams, still()), options(still(), seen));
       await immigration.complete(receipt);
       await emigration.close();
       return immigration;
@@ -125,6 +141,25 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       t.notOk((await into.list()).some((status) => status.vmId === there.vmId));
     });
 
+    await t.test("memory can travel over parallel connections, and losing them costs only the migration", async (t) => {
+      const { here, there } = await running();
+      const { emigration, immigration } = await begin(here, there, 3);
+      const cut = new AbortController();
+      near.limitBandwidth(0.05);
+      const progress: PushOptions["progress"] = ({ sentBytes }) => void (sentBytes > 0 && cut.abort());
+      await faultKind(emigration.push(immigration.ticket, tunnel(immigration, 3, cut.signal), { ...options(still()), progress }));
+      near.limitBandwidth(0);
+      await immigration.close();
+      t.equal(await stateOf(out, here), "running");
+
+      const again = { ...there, generation: 9 };
+      await whole(here, again, [], 3);
+      await out.destroy(here);
+      await into.resume(again);
+      if (harness.lives !== null) t.equal((await harness.lives(again)).boots, 0);
+      await into.destroy(again);
+    });
+
     await t.test("a finished push can be taken back", async (t) => {
       const { here, there } = await running();
       const immigration = await whole(here, there);
@@ -146,10 +181,10 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       const { here, there } = await running();
       const { emigration, immigration } = await begin(here, there);
       const abort = new AbortController();
-      const { stream, written } = stuck();
-      const pushing = emigration.push(immigration.ticket, stream, options(abort.signal));
+      const { channel, connected } = stuck();
+      const pushing = emigration.push(immigration.ticket, channel, options(abort.signal));
       pushing.catch(() => {});
-      await written;
+      const stream = await connected;
       abort.abort(new RoostError({ kind: "conflict", reason: "no longer wanted" }));
       t.equal(await faultKind(pushing), "conflict");
       stream.destroy();
@@ -166,10 +201,10 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
     await t.test("a stream that breaks costs the migration, not the guest", async (t) => {
       const { here, there } = await running();
       const { emigration, immigration } = await begin(here, there);
-      const { stream, written } = stuck();
-      const pushing = emigration.push(immigration.ticket, stream, options(still()));
+      const { channel, connected } = stuck();
+      const pushing = emigration.push(immigration.ticket, channel, options(still()));
       pushing.catch(() => {});
-      await written;
+      const stream = await connected;
       stream.destroy();
       await faultKind(pushing);
       await immigration.close();

@@ -28,6 +28,7 @@ import { tasksService } from "../../src/tasks/loop.ts";
 import type { Replica } from "./consensus.ts";
 import { MemoryPool, type Shelf } from "./memory-pool.ts";
 import type { World } from "./world.ts";
+import { NO_TUNNELS } from "../support/cluster/transports.ts";
 
 const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
@@ -240,6 +241,7 @@ class AgentProcess {
           waitForWrites: () => Promise.resolve(),
         },
         identity: () => ({ ca: "", cert: "", key: "" }),
+        transport: NO_TUNNELS,
         nodeInfo: () => Promise.resolve(this.#info()),
         serialLogPath: () => null,
         isHostShuttingDown: () => Promise.resolve(false),

@@ -1,34 +1,39 @@
 /**
- * The migration protocol: JSON messages and hypervisor bytes share one ordered HTTP/2 stream on the API's TLS port. The end of
- * the stream tells each agent that its peer is gone.
+ * The control messages of a live migration, as JSON on one HTTP/2 stream on the API's TLS port. The end of the stream tells each agent that
+ * its peer is gone. The guest's memory goes through a tunnel (agent/transfer).
  */
-import { Duplex } from "node:stream";
+import type { Duplex } from "node:stream";
 import { asRoostError, type ErrorInfo, RoostError } from "../../base/errors.ts";
 import { frameMessage, MessageReader } from "../../base/rpc/grpc-call.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
+import type { Settings } from "../../model/settings.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Tunnels } from "../transfer/transport.ts";
 
 /** Looks like a gRPC method. Only nodes may call it. */
 export const MIGRATION_METHOD = "/roost.agent.Migration/Immigrate";
 
 /** Largest message: a definition and a cookie, or a console's last output, in base64. */
 const MAX_MESSAGE_BYTES = 2 ** 20;
-const CHUNK_BYTES = 256 * 1024;
 const MAX_QUEUED_MESSAGES = 16;
 
-const FRAME_KIND = { word: 0, bytes: 1, bytesEnd: 2 } as const;
+/** The first byte of a frame that holds a message. */
+const MESSAGE_FRAME = 0;
 
 /** The messages of each side, in order. `over` and `failed` may come at any time. */
 export type WireMessage =
-  | { say: "offer"; vmId: string; generation: number; offer: string }
-  | { say: "ticket"; ticket: string }
+  /** `streams`: how many parallel connections the source would like. Level 4 does not send it, and has no tunnels. */
+  | { say: "offer"; vmId: string; generation: number; offer: string; streams?: number }
+  /** `ticket` is for the hypervisor driver, and `tunnel` for the transport. */
+  | { say: "ticket"; ticket: string; tunnel?: string | undefined }
   /** With the last output on its serial console. Versions before level 4 do not send it. */
   | { say: "receipt"; receipt: string; printed?: string }
   | { say: "complete" }
   | { say: "failed"; fault: ErrorInfo };
 
 export class MigrationWire {
-  /** The bytes between the two hypervisors. */
-  readonly body: Duplex;
+  /** For legacy-relay.ts. */
+  readonly legacy: { stream: Duplex; writeFrame(kind: number, payload: Buffer): boolean; onFrame?(kind: number, payload: Buffer): void };
   /** Aborted when either side closes the connection. */
   readonly closed: AbortSignal;
   readonly #stream: Duplex;
@@ -40,18 +45,11 @@ export class MigrationWire {
     this.#stream = stream;
     this.closed = this.#closed.signal;
     const reader = new MessageReader(MAX_MESSAGE_BYTES);
-    this.body = new Duplex({
-      allowHalfOpen: true,
-      read: () => void stream.resume(),
-      write: (chunk: Uint8Array, _encoding, done) => this.#writeFrame(FRAME_KIND.bytes, chunk, done),
-      final: (done) => this.#writeFrame(FRAME_KIND.bytesEnd, new Uint8Array(0), done),
-    });
-    this.body.on("error", () => {}); // readers and writers get the error
+    this.legacy = { stream, writeFrame: (kind, payload) => this.#writeFrame(kind, payload) };
     const lost = (reason: string): void => {
       if (this.closed.aborted) return;
       this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
       this.#wake();
-      this.body.destroy(asRoostError(this.closed.reason));
     };
     stream.on("data", (chunk: Buffer) => {
       const messages = reader.push(chunk);
@@ -68,7 +66,7 @@ export class MigrationWire {
   }
 
   send(word: WireMessage): void {
-    if (!this.closed.aborted) this.#writeFrame(FRAME_KIND.word, Buffer.from(JSON.stringify(word)), () => {});
+    this.#writeFrame(MESSAGE_FRAME, Buffer.from(JSON.stringify(word)));
   }
 
   /** Returns the next message, which must be `expected`. Throws the peer's error, `unavailable` if it is gone, or `timeout`. */
@@ -83,7 +81,6 @@ export class MigrationWire {
   close(reason = "closed by this node"): void {
     if (!this.closed.aborted) this.#closed.abort(new RoostError({ kind: "unavailable", reason }));
     this.#wake();
-    this.body.destroy();
     // Flush the last message. If the peer does not read it, the connection is destroyed.
     this.#stream.end();
     setTimeout(() => this.#stream.destroy(), 1_000).unref();
@@ -100,12 +97,8 @@ export class MigrationWire {
 
   #onFrame(message: Buffer): string | null {
     const rest = message.subarray(1);
-    if (message[0] === FRAME_KIND.bytes) {
-      if (!this.body.push(rest)) this.#stream.pause();
-      return null;
-    }
-    if (message[0] === FRAME_KIND.bytesEnd) {
-      this.body.push(null);
+    if (message[0] !== MESSAGE_FRAME) {
+      this.legacy.onFrame?.(message[0] ?? 0, rest);
       return null;
     }
     if (this.#inbox.length >= MAX_QUEUED_MESSAGES) return "the other node sent a message that is too long";
@@ -118,19 +111,16 @@ export class MigrationWire {
     return null;
   }
 
-  #writeFrame(kind: number, payload: Uint8Array, done: (error?: Error | null) => void): void {
-    if (this.closed.aborted) return done(asRoostError(this.closed.reason));
-    const parts = Math.max(1, Math.ceil(payload.length / CHUNK_BYTES));
-    for (let i = 0; i < parts; i++) {
-      const part = kind === FRAME_KIND.word ? payload : payload.subarray(i * CHUNK_BYTES, (i + 1) * CHUNK_BYTES);
-      const message = Buffer.allocUnsafe(1 + part.length);
-      message[0] = kind;
-      message.set(part, 1);
-      if (kind === FRAME_KIND.word || i === parts - 1) {
-        this.#stream.write(frameMessage(message), (error) => done(error));
-        return;
-      }
-      this.#stream.write(frameMessage(message));
-    }
+  /** False if the caller should wait for the stream to drain. */
+  #writeFrame(kind: number, payload: Buffer): boolean {
+    return !this.closed.aborted && this.#stream.write(frameMessage(Buffer.concat([Buffer.of(kind), payload])));
   }
+}
+
+/** Smaller guests are copied within seconds over one connection. */
+const MIN_PARALLEL_MIB = 4_096;
+
+/** How many connections this node would use for a VM's memory. */
+export function chooseStreams(settings: Settings, vm: Vm, { maxStreams }: Pick<Tunnels, "maxStreams">): number {
+  return settings["vm.migrateStreams"] || (vm.definition.memoryMib >= MIN_PARALLEL_MIB ? maxStreams : 1);
 }

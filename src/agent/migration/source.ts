@@ -1,18 +1,20 @@
-/** The source side of a live migration: connects to the target's agent, and has the driver send the guest over that connection. */
+/** The source side of a live migration: connects to the target's agent, and has the driver send the guest through a tunnel. */
 import http2 from "node:http2";
 import type { IncomingHttpHeaders } from "node:http2";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
-import type { DomainRef, PushProgress, Session } from "../../hypervisor/driver.ts";
+import type { DomainRef, OpenChannel, PushProgress, Session } from "../../hypervisor/driver.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { findMigrationJob } from "../../model/task/flow.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readBacklog } from "../vms/console/serial-output.ts";
-import { MIGRATION_METHOD, MigrationWire } from "./protocol.ts";
+import type { Tunnels } from "../transfer/transport.ts";
+import { relayToTarget } from "./legacy-relay.ts";
+import { chooseStreams, MIGRATION_METHOD, MigrationWire } from "./protocol.ts";
 import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { Command } from "../../state/commands.ts";
 
@@ -20,6 +22,7 @@ export interface SourceDeps {
   nodeId: string;
   view(): View;
   identity(): TlsIdentity;
+  transport: Tunnels;
   serialLogPath(vm: Vm): string | null;
   /** Reports progress. */
   propose(command: Command<"task.progress">): Promise<unknown>;
@@ -64,15 +67,25 @@ export async function sendMigration(
     wire.close();
     connection.close();
   };
+  const tunnelLost = new AbortController();
+  // Tunnels close with the wire, so they outlast the push, and the last bytes in flight still arrive.
+  const openTunnel =
+    (ticket: string): OpenChannel =>
+    async (place) => {
+      const { socketPath, closed } = await deps.transport.connect(ticket, { ...place, peerId: target.id, signal: wire.closed });
+      closed.addEventListener("abort", () => tunnelLost.abort(closed.reason));
+      return socketPath;
+    };
   try {
     const startedMs = performance.now();
     const emigration = await session.migrateOut(ref);
     try {
-      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer) });
-      const { ticket } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);
-      const ended = AbortSignal.any([signal, wire.closed, late]);
+      const streams = chooseStreams(settings, vm, deps.transport);
+      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams });
+      const { ticket, tunnel } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);
+      const ended = AbortSignal.any([signal, wire.closed, late, tunnelLost.signal]);
       const bandwidth = settings["vm.migrateMibps"];
-      const receipt = await emigration.push(fromBase64(ticket), wire.body, {
+      const receipt = await emigration.push(fromBase64(ticket), tunnel === undefined ? relayToTarget(wire) : openTunnel(tunnel), {
         signal: ended,
         bandwidthMibPerSecond: bandwidth === 0 ? null : bandwidth,
         downtimeMs: settings["vm.migrateDowntimeMs"],

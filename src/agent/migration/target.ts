@@ -1,7 +1,6 @@
 /** The target side of a live migration. The source agent starts it, and it lasts while the cluster state lists the migration. */
 import { once } from "node:events";
 import { appendFile } from "node:fs/promises";
-import { pipeline } from "node:stream/promises";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -11,7 +10,9 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { NicUpHook } from "../networks/nic-scripts.ts";
-import { MigrationWire } from "./protocol.ts";
+import type { Tunnels } from "../transfer/transport.ts";
+import { relayFromSource } from "./legacy-relay.ts";
+import { chooseStreams, MigrationWire } from "./protocol.ts";
 
 export interface TargetDeps {
   nodeId: string;
@@ -24,6 +25,7 @@ export interface TargetDeps {
   ): boolean;
   prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
+  transport: Tunnels;
   nicsUp?: NicUpHook | undefined;
   log: Logger;
 }
@@ -41,7 +43,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     wire.close();
   };
   try {
-    const { vmId, generation, offer } = await wire.receive("offer", OFFER_TIMEOUT_MS);
+    const { vmId, generation, offer, streams: wantedStreams } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     const vm = view.vms.get(vmId);
     const { migration } = vm ?? {};
@@ -53,22 +55,22 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     if (!wanted) throw new RoostError({ kind: "conflict", reason: "no migration of this VM to this node is in progress" });
     const ref = { vmId, generation };
     const log = deps.log.child("migration", { vmId, from: caller });
-    const timeoutMs = getSettings(view)["vm.migrateTimeoutMs"];
+    const settings = getSettings(view);
+    const timeoutMs = settings["vm.migrateTimeoutMs"];
+    const streams = Math.max(1, Math.min(Math.trunc(Number(wantedStreams)) || 1, chooseStreams(settings, vm, deps.transport)));
     const taken = deps.runExclusive(ref, async ({ session, signal, register }) => {
       try {
         await register();
         const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal);
         const spec = deps.spec(vm, ref, attachments);
-        const immigration = await session.migrateIn(spec, Buffer.from(offer, "base64"));
+        const immigration = await session.migrateIn(spec, Buffer.from(offer, "base64"), { streams });
         const ended = AbortSignal.any([signal, wire.closed]);
         try {
           await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);
-          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64") });
-          // QEMU detects the end of the data itself, and may close the stream first. `complete` says whether everything has arrived.
-          const carried = Promise.allSettled([
-            pipeline(wire.body, immigration.stream, { end: true, signal: ended }),
-            pipeline(immigration.stream, wire.body, { end: false, signal: ended }),
-          ]);
+          let tunnel: string | undefined;
+          if (wantedStreams === undefined) relayFromSource(wire, immigration.socketPath);
+          else tunnel = (await deps.transport.offer(immigration.socketPath, { peerId: caller, streams, signal: wire.closed })).ticket;
+          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64"), tunnel });
           const { receipt, printed = "" } = await abortable(wire.receive("receipt", timeoutMs), ended);
           // Written before the guest prints here, so that an open console continues where it left off.
           if (spec.serialLogPath !== null) {
@@ -82,7 +84,6 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           log.info("VM received; waiting for the handover");
           // The wait ends when the VM's row says which node owns it. If the source has failed, the next pass notices.
           if (!ended.aborted) await once(ended, "abort");
-          await carried;
         } finally {
           await immigration.close();
         }

@@ -96,15 +96,15 @@ export class RunRecorder {
       migrateOut: async (ref) => {
         const emigration = await session.migrateOut(ref);
         return overlay(emigration, {
-          push: async (ticket, stream, options) => {
-            const receipt = await emigration.push(ticket, stream, options);
+          push: async (ticket, openChannel, options) => {
+            const receipt = await emigration.push(ticket, openChannel, options);
             await this.#onMigratedOut(ref, options.generation);
             return receipt;
           },
         });
       },
-      migrateIn: async (spec, offer) => {
-        const immigration = await session.migrateIn(spec, offer);
+      migrateIn: async (spec, offer, options) => {
+        const immigration = await session.migrateIn(spec, offer, options);
         return overlay(immigration, {
           complete: async (receipt) => {
             await immigration.complete(receipt);

@@ -9,8 +9,8 @@ export interface Peer {
 
 /** What a thread can be asked to do until it is told to close. */
 export type Role =
-  /** Accepts the peer's TLS connections that name `key`, and connects each one to `socketPath`. */
-  | ({ kind: "serve"; key: string; host: string; port: number; socketPath: string } & Peer)
+  /** Accepts the peer's TLS connections that name `key`, and connects each one to `socketPath`. `acknowledges`: the peer runs `spread`. */
+  | ({ kind: "serve"; key: string; host: string; port: number; socketPath: string; acknowledges: boolean } & Peer)
   /** Listens at `socketPath`, and carries each connection to the peer's `serve`. */
   | ({ kind: "dial"; key: string; host: string; port: number; socketPath: string } & Peer)
   /** Listens at `socketPath`, and deals its connections to `targets` in turn. Node cannot pass a connection to another thread. */

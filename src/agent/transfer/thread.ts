@@ -8,6 +8,7 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { connect as connectTls, createSecureContext, type SecureContext, TLSSocket } from "node:tls";
 import { parentPort, workerData } from "node:worker_threads";
+import { SerialQueue } from "../../base/async/serial-queue.ts";
 import { systemClock } from "../../base/clock.ts";
 import { asRoostError, assert } from "../../base/errors.ts";
 import { joinHostPort } from "../../base/host-port.ts";
@@ -20,7 +21,8 @@ import { Pump, splice } from "./pump.ts";
 const HEARTBEAT_MS = 1_000;
 /** Counted in ticks rather than in time, so that a stall of this thread is not blamed on the peer. */
 const MAX_MISSED_HEARTBEATS = 6;
-const HEARTBEAT = Buffer.of(0);
+/** A heartbeat or an acknowledgement. */
+const SIGNAL = Buffer.of(0);
 /** Each carried connection has two. This bounds the memory that a peer can tie up. */
 const MAX_SOCKETS = 64;
 
@@ -134,7 +136,9 @@ function accept(raw: Socket, offers: ReadonlyMap<string, Offer>): void {
       offer.isClaimed = true;
       exchangeHeartbeats(socket, offer.scope);
     } else if (socket.servername === `${offer.key}.data` && offer.isClaimed) {
-      splice(new Pump(socket), new Pump(connectLocal(offer.socketPath, offer.scope), limiter));
+      const local = connectLocal(offer.socketPath, offer.scope);
+      if (offer.acknowledges) local.once("connect", () => socket.write(SIGNAL));
+      splice(new Pump(socket), new Pump(local, limiter));
     } else {
       socket.destroy();
     }
@@ -170,10 +174,26 @@ async function dial(role: RoleOf<"dial">, scope: Scope): Promise<void> {
   });
 }
 
+/** Connections arrive in the order in which they were opened, because QEMU before 8.0 takes the first one for its main channel. */
 async function spread({ socketPath, targets }: RoleOf<"spread">, scope: Scope): Promise<void> {
   let count = 0;
-  const connectNext = (): Socket => connectLocal(targets[count++ % targets.length] ?? "", scope);
-  await listenLocal(socketPath, scope, (local) => splice(new Pump(local), new Pump(connectNext())));
+  const queue = new SerialQueue();
+  const forward = (local: Socket, done: () => void): void => {
+    const lane = connectLocal(targets[count++ % targets.length] ?? "", scope);
+    const abandon = (): void => {
+      for (const socket of [local, lane]) socket.destroy();
+      done();
+    };
+    lane.once("end", abandon).once("close", abandon);
+    lane.once("data", (first: Buffer) => {
+      if (local.destroyed) return abandon();
+      lane.off("end", abandon).off("close", abandon);
+      local.write(first.subarray(SIGNAL.length));
+      splice(new Pump(local), new Pump(lane));
+      done();
+    });
+  };
+  await listenLocal(socketPath, scope, (local) => void queue.run(() => new Promise<void>((done) => forward(local, done))));
 }
 
 function exchangeHeartbeats(socket: Socket, scope: Scope): void {
@@ -182,7 +202,7 @@ function exchangeHeartbeats(socket: Socket, scope: Scope): void {
     missed = socket.bytesRead > seenBytes ? 0 : missed + 1;
     seenBytes = socket.bytesRead;
     if (missed > MAX_MISSED_HEARTBEATS) scope.close("the other node stopped responding");
-    else socket.write(HEARTBEAT);
+    else socket.write(SIGNAL);
   };
   const timer = setInterval(tick, HEARTBEAT_MS);
   scope.defer(() => clearInterval(timer));

@@ -34,7 +34,7 @@ interface HostPort {
 export interface OfferOptions {
   /** The only node that may connect. */
   peerId: string;
-  /** Over how many threads to spread the connections, at most `Transport.maxStreams`. Default: 1. */
+  /** Over how many threads to spread the connections, if there are that many. With more than one, connections arrive in order. Default: 1. */
   streams?: number;
   /** Closes the offer. */
   signal?: AbortSignal | undefined;
@@ -43,7 +43,7 @@ export interface OfferOptions {
 export interface ConnectOptions {
   /** The node that made the offer. */
   peerId: string;
-  /** Where to listen, in a directory that is closed to other users. Default: a new path that only the agent's user can reach. */
+  /** Where to listen, in a directory that no other user can write to. Default: a new path that only the agent's user can reach. */
   socketPath?: string | undefined;
   /** Who may connect instead of the agent's user, such as QEMU's user. */
   owner?: { uid: number; gid: number } | null | undefined;
@@ -93,12 +93,11 @@ export class Transport {
     const end = this.#track(peerId, signal);
     const serve = async (): Promise<string> => {
       const key = randomBytes(16).toString("hex");
-      const createRole = (index: number) =>
-        ({ kind: "serve", key, host: listen.host, port: listen.port && listen.port + index, socketPath, peerId, identity }) as const;
-      const port = await end.add(this.#pool.assign(createRole));
+      const role = { kind: "serve", key, host: listen.host, socketPath, acknowledges: streams > 1, peerId, identity } as const;
+      const port = await end.add(this.#pool.assign((index) => ({ ...role, port: listen.port === 0 ? 0 : listen.port + index })));
       return `${key}@${joinHostPort(advertise.host, port + advertise.port - listen.port)}`;
     };
-    const lanes = await end.setUp(() => Promise.all(Array.from({ length: Math.min(streams, this.maxStreams) }, serve)));
+    const lanes = await end.setUp(() => Promise.all(Array.from({ length: Math.min(streams, TRANSFER_PORT_COUNT) }, serve)));
     return { ticket: lanes.join(" "), closed: end.closed, close: () => end.close() };
   }
 

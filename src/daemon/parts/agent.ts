@@ -167,6 +167,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       nicsUp: createNicUpHook(join(config.data, "nic-scripts")),
       isHostShuttingDown: () => isHostShuttingDown(),
       identity: () => certificate.tls,
+      transport: needs.transport,
       clock,
       log,
     },

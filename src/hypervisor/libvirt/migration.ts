@@ -1,31 +1,29 @@
 /**
  * Live migration with version 3 of libvirt's protocol. Its five phases are driven one by one, so that the cluster can make its decision
  * between the end of the transfer and the resume. The two libvirtds never talk to each other, and QEMU never listens on the network. Each
- * side connects over a unix socket to this process, which relays the bytes.
+ * side uses a Unix socket, and the caller carries the connections between them.
  *
  *     source: BEGIN → definition, cookie        target: PREPARE → QEMU waits on its socket
- *     source: PERFORM to our socket                     (bytes)
+ *     source: PERFORM to the channel                    (bytes)
  *     source: paused                            target: FINISH with PAUSED → complete, paused
  *     source: DESTROY                           target: RESUME
  *
  * CONFIRM, the fifth phase, is used only to roll back a finished migration: it resumes the source. If the controlling process (this one, or
  * the daemon) exits, a finished migration stays paused (qemuMigrationAnyConnectionClosed, qemuProcessRecoverMigrationOut, libvirt 9.0).
  */
-import { once } from "node:events";
-import { chmod, rm } from "node:fs/promises";
-import { createConnection, createServer, type Server, type Socket } from "node:net";
+import { chmod, chown, lstat, rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { Duplex } from "node:stream";
 import { RoostError, asRoostError, unavailable, precondition, invalid } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
-import type { DomainRef, DomainSpec, OutgoingMigration, IncomingMigration, PushOptions } from "../driver.ts";
+import type { DomainRef, DomainSpec, OutgoingMigration, IncomingMigration, IncomingOptions, OpenChannel, PushOptions } from "../driver.ts";
 import { noSuchDomain, refKey } from "../driver-helpers.ts";
+import { killEmulator } from "../process/kill.ts";
 import { stopTpm, startTpm } from "../process/tpm.ts";
 import { endCurrentBackup } from "./backups.ts";
 import type { LibvirtDriverContext } from "./context.ts";
-import { domainName } from "./domain-mark.ts";
+import { domainName, processMark } from "./domain-mark.ts";
 import { buildMigratedXml } from "./xml/migrated.ts";
-import { createSocketDir, prepareHost } from "./file-ownership.ts";
+import { createSocketDir, prepareHost, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
 
 /**
@@ -42,13 +40,13 @@ const FLAGS =
 /** PERFORM has no time limit here. The caller's signal ends it. */
 const PUSH_TIMEOUT_MS = 2 ** 31 - 1;
 const COMPLETE_TIMEOUT_MS = 60_000;
-const CONNECT_TIMEOUT_MS = 10_000;
 /** Counted from the abort request. */
 const ABORT_TIMEOUT_MS = 15_000;
 const ABORT_RETRY_MS = 250;
 const PROGRESS_MS = 250;
 /** The size of sun_path, minus its terminator. */
 const UNIX_PATH_MAX = 107;
+const MAX_STREAMS = 16;
 
 export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef): Promise<OutgoingMigration> {
   const { client, inventory } = context;
@@ -60,9 +58,9 @@ export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef):
   let over = false;
   return {
     offer,
-    push: async (ticket, stream, options) => {
+    push: async (ticket, openChannel, options) => {
       if (over) throw precondition("the migration was aborted");
-      return await push(context, ref, dom, decodeHandshake(ticket).cookie, stream, options);
+      return await push(context, ref, dom, decodeHandshake(ticket), openChannel, options);
     },
     close: () => {
       // Without CHANGE_PROTECTION a BEGIN leaves nothing behind, and a migration that has ended has cleaned up.
@@ -76,27 +74,24 @@ async function push(
   context: LibvirtDriverContext,
   ref: DomainRef,
   dom: NonnullDomain,
-  cookieIn: Uint8Array,
-  stream: Duplex,
+  { cookie, streams = 1 }: Handshake,
+  openChannel: OpenChannel,
   { signal, bandwidthMibPerSecond, downtimeMs, progress }: PushOptions,
 ): Promise<Uint8Array> {
   const { client } = context;
   signal.throwIfAborted();
   const place = await createSocketDir(context, null);
-  const path = join(place, "out");
-  let sent: Promise<void> = Promise.resolve();
-  const server = await listen(path, (socket) => {
-    server.close();
-    sent = relay(socket, stream);
-    sent.catch(() => {}); // reported below, unless QEMU's own error is more specific
-  });
   try {
+    // libvirt opens a single connection for QEMU. For parallel ones, QEMU connects by itself.
+    const owner = streams > 1 ? await qemuOwner(client) : null;
+    if (owner !== null) await chmod(place, 0o711);
+    const path = await openChannel({ socketPath: getSocketPath(place, "m", dom.name), owner: owner?.uid === 0 ? null : owner });
     // QEMU goes on until the rest can be sent within this time.
     await client.call("DOMAIN_MIGRATE_SET_MAX_DOWNTIME", { dom, downtime: BigInt(downtimeMs), flags: 0 });
-    const params = [stringParam("migrate_uri", `unix://${path}`)];
+    const params = [stringParam("migrate_uri", `unix://${path}`), ...parallelParams(streams)];
     if (bandwidthMibPerSecond !== null)
       params.push({ field: "bandwidth", value: { type: constants.VIR_TYPED_PARAM_ULLONG, value: BigInt(bandwidthMibPerSecond) } });
-    const args = { dom, dconnuri: null, params, cookie_in: cookieIn, flags: FLAGS };
+    const args = { dom, dconnuri: null, params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) };
     const performing = client.call("DOMAIN_MIGRATE_PERFORM3_PARAMS", args, { timeoutMs: PUSH_TIMEOUT_MS });
     // Recorded even if the caller has given up, because only a migration that is known to have finished can be rolled back.
     performing.then(
@@ -106,14 +101,11 @@ async function push(
     const stop = pollProgress(context, dom, performing, progress);
     try {
       const { cookie_out } = await awaitPerform(context, dom, performing, signal);
-      // The receipt must not arrive before the bytes.
-      await sent;
       return encodeHandshake({ xml: "", cookie: cookie_out });
     } finally {
       stop();
     }
   } finally {
-    server.close();
     await rm(place, { recursive: true, force: true });
   }
 }
@@ -129,7 +121,12 @@ export async function rollbackMigration(context: LibvirtDriverContext, ref: Doma
   return true;
 }
 
-export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+export async function migrateIn(
+  context: LibvirtDriverContext,
+  spec: DomainSpec,
+  offer: Uint8Array,
+  { streams = 1 }: IncomingOptions,
+): Promise<IncomingMigration> {
   const { client, inventory, arriving, startTimeoutMs, migrationDir } = context;
   const other = await inventory.lookup(spec.vmId);
   if (other !== null) throw precondition(`this VM is already running as domain ${other.name}`);
@@ -139,8 +136,8 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
   const { owner } = host;
   const place = await createSocketDir(context, owner);
   const name = domainName(spec, spec.name);
-  // libvirt's AppArmor profile allows the domain's QEMU to listen at a socket with this name (virt-aa-helper.c).
-  const path = join(place, `m.tunnelmigrate.dest.${name}`);
+  const path = getSocketPath(place, "m", name);
+  const removeSockets = (): Promise<void> => rm(place, { recursive: true, force: true });
   const mark = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
   const finish = async (cookieIn: Uint8Array, cancelled: 0 | 1): Promise<void> => {
     const params = [stringParam("destination_name", name)];
@@ -152,7 +149,9 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
     if (stage !== "incoming") return;
     stage = "over";
     arriving.delete(refKey(spec));
-    stream?.destroy();
+    await removeSockets();
+    // If parallel connections break, QEMU 7.2 waits for them forever, and FINISH waits for QEMU.
+    if (streams > 1) await killEmulator({ uuid: spec.vmId, processMark: processMark(spec) }).catch(() => {}); // FINISH then times out
     // This always returns an error, which only describes the migration's outcome.
     await finish(new Uint8Array(0), 1).catch(() => {});
     const left = await inventory.find(spec);
@@ -160,7 +159,6 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
     await stopTpm(migrationDir, spec);
     inventory.forget(mark);
   };
-  let stream: Socket | null = null;
   try {
     if (path.length > UNIX_PATH_MAX) throw invalid("migrationFolder", `${path} is too long for a socket path`);
     inventory.expect(mark);
@@ -169,14 +167,15 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
       stringParam("destination_name", name),
       stringParam("destination_xml", dom_xml),
       stringParam("migrate_uri", `unix://${path}`),
+      ...parallelParams(streams),
     ];
-    const args = { params, cookie_in: cookie, flags: FLAGS };
+    const args = { params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) };
     await startTpm(migrationDir, spec, owner);
     const prepared = await client.call("DOMAIN_MIGRATE_PREPARE3_PARAMS", args, { timeoutMs: startTimeoutMs });
-    stream = await connect(path);
+    await sealSocketDir(place, [path]);
     return {
-      ticket: encodeHandshake({ xml: "", cookie: prepared.cookie_out }),
-      stream,
+      ticket: encodeHandshake({ xml: "", cookie: prepared.cookie_out, streams }),
+      socketPath: path,
       complete: async (receipt) => {
         if (stage !== "incoming") throw precondition("the migration was aborted");
         try {
@@ -187,63 +186,35 @@ export async function migrateIn(context: LibvirtDriverContext, spec: DomainSpec,
           await close();
           throw error;
         }
+        await removeSockets();
       },
       close,
     };
   } catch (error) {
     await close();
     throw error;
-  } finally {
-    // The socket is connected, or no longer needed.
-    await rm(place, { recursive: true, force: true });
   }
 }
 
-async function listen(path: string, taken: (socket: Socket) => void): Promise<Server> {
-  const server = createServer(taken);
-  server.maxConnections = 1;
-  await once(server.listen(path), "listening");
-  server.on("error", () => {}); // if nothing connects, PERFORM reports it
-  await chmod(path, 0o600);
-  return server;
-}
-
-async function connect(path: string): Promise<Socket> {
-  const deadlineMs = performance.now() + CONNECT_TIMEOUT_MS;
-  for (;;) {
-    const socket = createConnection({ path });
-    const error = await once(socket, "connect").then(
-      () => null,
-      (thrown: Error) => thrown,
-    );
-    if (error === null) return socket;
-    if (performance.now() > deadlineMs) throw unavailable(`QEMU is not listening on ${path}: ${error.message}`);
-    await new Promise((resolve) => setTimeout(resolve, 20));
+/** Takes the directory back once QEMU listens. A compromised QEMU could otherwise point the other node's connections at any socket on the host. */
+async function sealSocketDir(place: string, paths: readonly string[]): Promise<void> {
+  if (process.getuid?.() === 0) await chown(place, 0, 0);
+  for (const path of paths) {
+    if ((await lstat(path).catch(() => null))?.isSocket() !== true) throw unavailable(`QEMU is not listening on ${path}`);
   }
 }
 
-/**
- * Relays bytes between QEMU and the stream in both directions, and resolves when QEMU's are all sent. The peer may close first, because the
- * data is self-delimiting.
- */
-function relay(socket: Socket, stream: Duplex): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const fail = (error: Error): void => {
-      socket.destroy();
-      reject(error);
-    };
-    socket.on("error", fail);
-    stream.on("error", fail);
-    stream.once("close", () => {
-      socket.destroy();
-      resolve();
-    });
-    stream.on("data", (chunk: Uint8Array) => {
-      if (!socket.destroyed) socket.write(chunk);
-    });
-    socket.once("end", () => stream.end(() => resolve()));
-    socket.pipe(stream, { end: false });
-  });
+/** libvirt's AppArmor profile allows a domain's QEMU to use sockets with such a name (virt-aa-helper.c). `prefix` is one letter. */
+function getSocketPath(place: string, prefix: string, domain: string): string {
+  return join(place, `${prefix}.tunnelmigrate.dest.${domain}`);
+}
+
+function parallelFlag(streams: number): number {
+  return streams > 1 ? constants.VIR_MIGRATE_PARALLEL : 0;
+}
+
+function parallelParams(streams: number): TypedParam[] {
+  return streams > 1 ? [{ field: "parallel.connections", value: { type: constants.VIR_TYPED_PARAM_INT, value: streams } }] : [];
 }
 
 /** Polls the migration's progress until it finishes. */
@@ -313,14 +284,17 @@ function stringParam(field: string, value: string): TypedParam {
 interface Handshake {
   xml: string;
   cookie: Uint8Array;
+  /** In a ticket: how many parallel connections the target expects. */
+  streams?: number;
 }
 
-function encodeHandshake({ xml, cookie }: Handshake): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify({ libvirt: 1, xml, cookie: Buffer.from(cookie).toString("base64") }));
+function encodeHandshake({ xml, cookie, streams }: Handshake): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ libvirt: 1, xml, cookie: Buffer.from(cookie).toString("base64"), streams }));
 }
 
 function decodeHandshake(bytes: Uint8Array): Handshake {
-  const { libvirt, xml, cookie } = parseJsonFields(new TextDecoder().decode(bytes));
-  if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string") return { xml, cookie: Buffer.from(cookie, "base64") };
+  const { libvirt, xml, cookie, streams } = parseJsonFields(new TextDecoder().decode(bytes));
+  if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string")
+    return { xml, cookie: Buffer.from(cookie, "base64"), streams: Math.min(Math.trunc(Number(streams)) || 1, MAX_STREAMS) };
   throw new RoostError({ kind: "unsupported", what: "migration between libvirt and another hypervisor driver" });
 }

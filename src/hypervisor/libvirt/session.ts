@@ -17,6 +17,7 @@ import type {
   UnmanagedDefinition,
   UnmanagedDomain,
   IncomingMigration,
+  IncomingOptions,
   SavedDomain,
   SaveOptions,
   Session,
@@ -337,10 +338,10 @@ export class LibvirtSession implements Session {
     return migrateOut(this.context, ref);
   }
 
-  async migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+  async migrateIn(spec: DomainSpec, offer: Uint8Array, options: IncomingOptions = {}): Promise<IncomingMigration> {
     this.requireOpen();
     requireValidSpec(spec, this.context.clusterId, await validateFiles(spec));
-    return await migrateIn(this.context, spec, offer);
+    return await migrateIn(this.context, spec, offer, options);
   }
 
   logout(): Promise<void> {

@@ -122,6 +122,11 @@ export async function killStopped(mark: DomainMark): Promise<void> {
   for (const process of await findProcesses(mark)) if (processes.isStopped(process)) trySignal(process.pid, "SIGKILL");
 }
 
+/** For an emulator that holds nothing of value, and may be too stuck to respond to the daemon. */
+export async function killEmulator(mark: DomainMark): Promise<void> {
+  for (const process of await findProcesses(mark)) trySignal(process.pid, "SIGKILL");
+}
+
 /** Does nothing if the process has exited, because its pid may have been reused. */
 export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): void {
   if (processes.isSame(process)) trySignal(process.pid, name);

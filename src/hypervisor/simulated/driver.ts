@@ -2,7 +2,6 @@
  * The simulated driver. It is deterministic, takes its clock as a dependency, and lets tests inject faults. Its domains are in a DomainStore,
  * in memory or in files. It follows the same contract as the real drivers, and passes the same suite.
  */
-import type { Duplex } from "node:stream";
 import type { Clock } from "../../base/clock.ts";
 import { RoostError, asRoostError, precondition, unavailable, invalid } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -22,7 +21,6 @@ import type {
   OutgoingMigration,
   IncomingMigration,
   KillRecipe,
-  PushOptions,
   Session,
 } from "../driver.ts";
 import { definedStatus, invalidImageError, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
@@ -30,7 +28,7 @@ import { SimulatedBackups } from "./backups.ts";
 import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from "./capabilities.ts";
 import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
 import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
-import { decodeHandshake, encodeHandshake, MigrationSink, pushBytes } from "./migration.ts";
+import { decodeHandshake, encodeHandshake, openMigrationSink, pushBytes } from "./migration.ts";
 import { type DomainStore, MemoryDomainStore, type StoredDomain, storedDomain } from "./store.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { type ImageFiles, REAL_IMAGE_FILES } from "./memory-images.ts";
@@ -361,11 +359,11 @@ export class SimulatedDriver implements Driver {
     let over = false;
     return {
       offer: encodeHandshake(words),
-      push: async (ticket: Uint8Array, stream: Duplex, options: PushOptions) => {
+      push: async (ticket, openChannel, options) => {
         if (over) throw precondition("the migration was aborted");
         decodeHandshake(ticket);
         await this.applyFault("push", ref);
-        await pushBytes(stream, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
+        await pushBytes(openChannel, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
         await this.exclusive(() => this.change(ref, "paused", "migration"));
         return encodeHandshake(words);
       },
@@ -388,12 +386,12 @@ export class SimulatedDriver implements Driver {
     this.reported.set(vmId, domain);
     this.emit({ kind: "started", vmId, generation });
     this.emit({ kind: "paused", vmId, generation });
-    const stream = new MigrationSink();
+    const sink = await openMigrationSink();
     let stage: "incoming" | "complete" | "over" = "incoming";
     const close = async (): Promise<void> => {
       if (stage !== "incoming") return;
       stage = "over";
-      stream.destroy();
+      sink.close();
       await this.exclusive(async () => {
         const left = await this.find(spec);
         if (left !== null) await this.remove(left, "destroyed");
@@ -404,7 +402,8 @@ export class SimulatedDriver implements Driver {
       try {
         await this.applyFault("complete", spec);
         if ((await this.find(spec)) === null) throw noSuchDomain(spec);
-        await stream.waitForAll(decodeHandshake(receipt).totalBytes, this.clock);
+        sink.requireBytes(decodeHandshake(receipt).totalBytes);
+        sink.close();
         if (!(await this.exclusive(() => this.store.update(domain)))) throw noSuchDomain(spec);
         stage = "complete";
       } catch (error) {
@@ -412,7 +411,7 @@ export class SimulatedDriver implements Driver {
         throw error;
       }
     };
-    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), stream, complete, close };
+    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), socketPath: sink.socketPath, complete, close };
   }
 
   /** Pauses the guest, as a hypervisor does when a disk has failed. */

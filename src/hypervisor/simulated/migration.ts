@@ -1,23 +1,26 @@
 /** Both parts of a simulated live migration. Its stream carries one KiB for each MiB of the guest, so that tests can see that the stream is used. */
-import { Duplex } from "node:stream";
+import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { connect, createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import { formatBytes } from "../../base/units.ts";
-import type { DomainRef, PushOptions } from "../driver.ts";
+import type { DomainRef, OpenChannel, PushOptions } from "../driver.ts";
 
 const STEPS = 16;
-/** The receipt comes when everything is sent. The last bytes may arrive this much later. */
-const DRAIN_TIMEOUT_MS = 10_000;
 
 /** Sends `totalBytes` in steps of `stepMs`; fails with the signal's reason or the stream's error. */
 export async function pushBytes(
-  stream: Duplex,
+  openChannel: OpenChannel,
   totalBytes: number,
   stepMs: number,
   clock: Clock,
   { signal, progress }: PushOptions,
 ): Promise<void> {
+  const stream = connect(await openChannel({ socketPath: newSocketPath(), owner: null }));
   const chunk = new Uint8Array(Math.ceil(totalBytes / STEPS));
   let broken: Error | null = null;
   let stop: (error: Error) => void = () => {};
@@ -29,9 +32,9 @@ export async function pushBytes(
   };
   const onAbort = (): void => fail(asRoostError(signal.reason));
   const onClose = (): void => fail(unavailable("the migration stream was closed"));
-  stream.on("error", fail);
+  stream.on("error", () => {}); // `close` follows
   stream.on("close", onClose);
-  stream.resume(); // the peer sends nothing
+  const confirmed = new Promise((resolve) => stream.once("data", resolve));
   signal.addEventListener("abort", onAbort, { once: true });
   if (signal.aborted) onAbort();
   try {
@@ -42,56 +45,47 @@ export async function pushBytes(
       sentBytes += part.length;
       progress({ sentBytes, leftBytes: totalBytes - sentBytes });
     }
-    stream.off("close", onClose); // the peer may close as soon as the stream ends
-    await Promise.race([failed, new Promise<void>((resolve) => stream.end(resolve))]);
+    // Like QEMU's return path, the target's answer confirms that everything has arrived.
+    stream.end();
+    await Promise.race([confirmed, failed]);
   } finally {
-    stream.off("close", onClose);
+    stream.destroy();
     signal.removeEventListener("abort", onAbort);
   }
 }
 
-/** Reads the stream and answers nothing. */
-export class MigrationSink extends Duplex {
-  #bytes = 0;
-  #ended = false;
-  #check: () => void = () => {};
+export interface MigrationSink {
+  socketPath: string;
+  requireBytes(totalBytes: number): void;
+  close(): void;
+}
 
-  constructor() {
-    super({ emitClose: true });
-  }
+/** Counts what arrives, and confirms its end. */
+export async function openMigrationSink(): Promise<MigrationSink> {
+  const socketPath = newSocketPath();
+  const sockets: Socket[] = [];
+  let bytes = 0;
+  const server = createServer({ allowHalfOpen: true }, (socket) => {
+    sockets.push(socket);
+    socket.on("error", () => {}); // bytes are missing then
+    socket.on("data", (chunk: Buffer) => (bytes += chunk.length));
+    socket.once("end", () => socket.end("ok"));
+  });
+  await once(server.listen(socketPath).unref(), "listening");
+  return {
+    socketPath,
+    requireBytes(totalBytes) {
+      if (bytes !== totalBytes) throw unavailable(`received only ${formatBytes(bytes)} of ${formatBytes(totalBytes)} of guest memory`);
+    },
+    close() {
+      server.close();
+      for (const socket of sockets) socket.destroy();
+    },
+  };
+}
 
-  override _read(): void {}
-
-  override _write(chunk: Uint8Array, _encoding: string, done: () => void): void {
-    this.#bytes += chunk.length;
-    done();
-  }
-
-  override _final(done: () => void): void {
-    this.#ended = true;
-    this.#check();
-    done();
-  }
-
-  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
-    this.#check();
-    done(error);
-  }
-
-  /** Resolves when `totalBytes` have arrived and the stream has ended. */
-  async waitForAll(totalBytes: number, clock: Clock): Promise<void> {
-    if (!this.#ended && !this.destroyed) {
-      await new Promise<void>((resolve) => {
-        const cancel = clock.after(DRAIN_TIMEOUT_MS, resolve);
-        this.#check = (): void => {
-          cancel();
-          resolve();
-        };
-      });
-    }
-    if (this.#bytes !== totalBytes)
-      throw unavailable(`received only ${formatBytes(this.#bytes)} of ${formatBytes(totalBytes)} of guest memory`);
-  }
+function newSocketPath(): string {
+  return join(tmpdir(), `roost-migration-${randomUUID().slice(-12)}`);
 }
 
 /** The message that the two sides exchange. */

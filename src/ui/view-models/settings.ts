@@ -77,6 +77,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "volume.importTimeoutMs": { ...vms, advanced, label: "Image import timeout" },
   "backup.timeoutMs": { ...vms, label: "Backup timeout" },
 
+  "vm.migrateStreams": { ...migration, label: "Parallel migration connections", zero: "Automatic" },
   "transfer.maxMibps": { ...migration, label: "Transfer bandwidth limit per node", zero: "Unlimited" },
   "transfer.network": { ...migration, label: "Migration network" },
   "vm.migrateMibps": { ...migration, label: "Migration bandwidth limit", zero: "Unlimited" },

@@ -2,7 +2,6 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Duplex } from "node:stream";
 import t from "tap";
 import { readRecords } from "../../../src/agent/runs/log.ts";
 import { RunRecorder } from "../../../src/agent/runs/recorder.ts";
@@ -151,7 +150,7 @@ await t.test("what was pushed to another node does not run here, whatever a list
   await over.start(ref(1), { paused: false });
   const emigration = await over.migrateOut(ref(1));
   const options = { signal: new AbortController().signal, bandwidthMibPerSecond: null, downtimeMs: 300, generation: 2, progress: () => {} };
-  await emigration.push(new Uint8Array(), new Duplex(), options);
+  await emigration.push(new Uint8Array(), () => Promise.resolve(""), options);
   t.match(await over.list(), [{ state: "running" }]);
   t.match((await recorder.runs()).runs, [{ ended: "live migrated", movedTo: 2 }]);
   t.same(await ops(recorder), ["agent", "begin 1", "runs 1", "end 1"]);
@@ -167,7 +166,7 @@ await t.test("what arrived whole is known to have, also by the agent that comes 
     await session.define(incoming);
     await session.start(incoming, { paused: true });
     const done = (): Promise<void> => Promise.resolve();
-    return { ticket: new Uint8Array(), stream: new Duplex(), complete: done, close: done };
+    return { ticket: new Uint8Array(), socketPath: "", complete: done, close: done };
   };
   plain.login = () => Promise.resolve(session);
   const first = await open(plain);

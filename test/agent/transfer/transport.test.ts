@@ -44,13 +44,20 @@ t.test("several connections carry their bytes intact in both directions, up to e
   t.ok(received.every((data, index) => data.equals(sent[index]!)));
 });
 
-t.test("streams are spread over threads", async (t) => {
-  const [x, y] = [openTransport(t, await identify("x"), { threads: 3 }), openTransport(t, await identify("y"), { threads: 2 })];
-  const offer = await x.offer(await listen(t, x, echo), { peerId: "y", streams: 8 });
+t.test("streams are spread over threads, and their connections arrive in order", async (t) => {
+  const [x, y] = [openTransport(t, await identify("x"), { threads: 2 }), openTransport(t, await identify("y"), { threads: 2 })];
+  let count = 0;
+  const greet = (socket: Socket): void => void (socket.write(Buffer.of(count++)), echo(socket));
+  const offer = await x.offer(await listen(t, x, greet), { peerId: "y", streams: 3 });
   t.equal(new Set(offer.ticket.split(" ").map(getPort)).size, 2);
   const tunnel = await y.connect(offer.ticket, { peerId: "x" });
-  const data = randomBytes(3 * MIB);
-  t.ok((await Promise.all([1, 2, 3].map(() => exchange(tunnel.socketPath, data)))).every((back) => back.equals(data)));
+  const data = randomBytes(2 * MIB);
+  const received = await Promise.all(Array.from({ length: 8 }, () => exchange(tunnel.socketPath, data)));
+  t.same(
+    received.map(([position]) => position),
+    [0, 1, 2, 3, 4, 5, 6, 7],
+  );
+  t.ok(received.every((back) => back.subarray(1).equals(data)));
 });
 
 t.test("a reader that stalls holds back the writer, and then gets everything", async (t) => {

@@ -15,6 +15,7 @@ import type { Vm, VmState } from "../../../src/model/vm/vm.ts";
 import { nodeInfo } from "../../sim/ha/node-info.ts";
 import { MemoryStore } from "./memory-store.ts";
 import { startOrchestrator } from "./orchestrator.ts";
+import { NO_TUNNELS } from "./transports.ts";
 
 /** How much faster the agent's time runs, so that its pauses cost tests little. */
 const AGENT_SPEED = 8;
@@ -137,6 +138,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
         serialLogPath: () => null,
         isHostShuttingDown: () => Promise.resolve(tuned.hostEnds),
         identity: () => ({ ca: "", cert: "", key: "" }),
+        transport: NO_TUNNELS,
       },
     );
     agents.push(agent);

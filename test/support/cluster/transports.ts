@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Transport } from "../../../src/agent/transfer/transport.ts";
+import { Transport, type Tunnels } from "../../../src/agent/transfer/transport.ts";
 import type { TlsIdentity } from "../../../src/base/rpc/rpc.ts";
 import {
   buildChain,
@@ -13,6 +13,11 @@ import {
   createKeyAndRequest,
   issueCertificate,
 } from "../../../src/cluster/certificates/ca.ts";
+
+const refuse = (): Promise<never> => Promise.reject(new Error("this test has no transport"));
+
+/** For agents that never talk to another. */
+export const NO_TUNNELS: Tunnels = { offer: refuse, connect: refuse, newSocketPath: refuse, maxStreams: 1 };
 
 export function createTestCa(): Promise<Ca> {
   return createCa({ clusterId: "test", nowMs: Date.now(), serial: randomBytes(16) });
