@@ -1,6 +1,6 @@
 /**
  * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, imports an image, creates a VM,
- * and fails it over. Leaves the cluster running.
+ * fails it over, and restores it from a backup. Leaves the cluster running.
  *
  *   ./scripts/quickstart                   run the demo (replaces an existing lab)
  *   ./scripts/quickstart --guest debian    use a Debian guest, even without KVM
@@ -25,7 +25,7 @@ import { ensurePackages, LAB_PACKAGES } from "./packages.ts";
 
 const HELP = `Usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
 
-Build roost, start a three-node cluster on this machine, and fail a VM over to another node.
+Build roost, start a three-node cluster on this machine, fail a VM over to another node, and restore it from a backup.
 
   --guest IMAGE   Guest to run (default: debian if KVM works, otherwise tiny)
                     tiny: a minimal Linux that boots in seconds, even without KVM
@@ -99,6 +99,16 @@ async function quickstart(steps: Steps): Promise<void> {
   say("Review the failover timeline, and check that the cluster can survive another failure:");
   await roost("ha", "show");
   await roost("vm", "list");
+
+  say("Create a backup store in a directory that all hosts share, and back up the running VM:");
+  await roost("backup", "store", "create", "vault", "--path", join(lab.sharedDir, "backups"));
+  await roost("backup", "create", "web1", "--wait");
+  if (isReal) {
+    say("Delete the file in the guest, restore the VM, and read the file again:");
+    await roost(...login, "rm note; sync; ls note || true");
+    await roost("restore", "web1", "--yes", "--wait");
+    await roost(...login, "cat note");
+  }
 
   say("Open the web UI:");
   await roost("ui");

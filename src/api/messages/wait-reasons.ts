@@ -25,7 +25,7 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
 }
 
 function describeUnreachable(view: View, node: Node, nowMs: number): string {
-  const silent = `a heartbeat (unreachable for ${formatSeconds(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))})`;
+  const silent = `a heartbeat (unreachable for ${formatWait(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))})`;
   const holds = [...(view.claimsByNode.get(node.id) ?? [])].some((id) => view.vms.get(id)?.claim?.deadline === true);
   const hasNoDeadlines = node.info?.keeperCannotKill === true;
   if (!holds && !hasNoDeadlines) return `${silent}; none of its VMs can fail over automatically`;
@@ -36,8 +36,8 @@ function describeUnreachable(view: View, node: Node, nowMs: number): string {
       : "";
   const endMs = hasNoDeadlines ? null : (node.silence?.claimsEndMs ?? null);
   if (endMs === null) return `${silent}; ${checkExpirable(node) ?? "the leader has not yet determined when its claims expire"}${fence}`;
-  if (endMs > nowMs) return `${silent}; its claims expire in ${formatSeconds(endMs - nowMs)}${fence}`;
-  return `${silent}; its claims expired ${formatSeconds(nowMs - endMs)} ago, and it will be marked as fenced shortly, unless the leader changes first${fence}`;
+  if (endMs > nowMs) return `${silent}; its claims expire in ${formatWait(endMs - nowMs)}${fence}`;
+  return `${silent}; its claims expired ${formatWait(nowMs - endMs)} ago, and it will be marked as fenced shortly, unless the leader changes first${fence}`;
 }
 
 export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
@@ -48,7 +48,7 @@ export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
       return node === undefined ? "" : `${node.name}: ${describeNodeWait(view, node, nowMs) || "a report of which VMs are running"}`;
     case "pending":
     case "recovering": {
-      if (vm.retryAtMs > nowMs) return `the next start attempt in ${formatSeconds(vm.retryAtMs - nowMs)}`;
+      if (vm.retryAtMs > nowMs) return `the next start attempt in ${formatWait(vm.retryAtMs - nowMs)}`;
       const [first] = vm.pendingReasons;
       if (first === undefined) return "the next scheduler run";
       const longest = formatDuration(getSettings(view)["scheduler.retryMs"]);
@@ -75,6 +75,6 @@ export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
   }
 }
 
-function formatSeconds(ms: number): string {
+function formatWait(ms: number): string {
   return ms < 60_000 ? `${(Math.max(0, ms) / 1000).toFixed(1)}s` : formatDuration(ms);
 }

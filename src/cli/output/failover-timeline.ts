@@ -3,7 +3,7 @@ import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime } from "./time.ts";
 
-function formatSeconds(ms: number): string {
+function formatOffset(ms: number): string {
   return `+${(ms / 1000).toFixed(2)}s`;
 }
 
@@ -20,24 +20,24 @@ export function formatTimeline(io: Io, failover: Failover__Output): string {
   ];
   // A release or a fence may come before the node was suspected.
   const known = steps.filter(([at], i) => i === 0 || at > 0).toSorted(([a], [b]) => a - b);
-  const rows = known.map(([at, text]) => `  ${formatSeconds(at - begin).padStart(9)}  ${text}\n`).join("");
+  const rows = known.map(([at, text]) => `  ${formatOffset(at - begin).padStart(9)}  ${text}\n`).join("");
   const verdict = failover.budgetMs === 0 ? formatSinceProof(failover) : formatBudget(io, failover);
   const arrow = failover.toNode === "" ? `${failover.fromNode} → ?` : `${failover.fromNode} → ${failover.toNode}`;
   return `${colorize(io, "bold", failover.vmName)}  ${formatTime(begin)}  ${arrow}  ${verdict}\n${rows}`;
 }
 
 function formatBudget(io: Io, { lastHeartbeatMs, startedMs, budgetMs }: Failover__Output): string {
-  if (startedMs === 0) return `not started yet; the budget is ${formatSeconds(budgetMs).slice(1)} from the last heartbeat`;
+  if (startedMs === 0) return `not started yet; the budget is ${formatOffset(budgetMs).slice(1)} from the last heartbeat`;
   const tookMs = startedMs - lastHeartbeatMs;
-  const text = `started after ${formatSeconds(tookMs).slice(1)} (budget ${formatSeconds(budgetMs).slice(1)})`;
+  const text = `started after ${formatOffset(tookMs).slice(1)} (budget ${formatOffset(budgetMs).slice(1)})`;
   return tookMs <= budgetMs
     ? colorize(io, "green", text)
-    : colorize(io, "yellow", `${text}, ${formatSeconds(tookMs - budgetMs).slice(1)} over budget`);
+    : colorize(io, "yellow", `${text}, ${formatOffset(tookMs - budgetMs).slice(1)} over budget`);
 }
 
 /** Manual fencing has no budget, so only the time after the operator's confirmation is reported. */
 function formatSinceProof({ proofMs, startedMs }: Failover__Output): string {
   return startedMs === 0
     ? "not started yet (fenced manually, so no budget applies)"
-    : `started ${formatSeconds(startedMs - proofMs).slice(1)} after manual fencing (no budget applies)`;
+    : `started ${formatOffset(startedMs - proofMs).slice(1)} after manual fencing (no budget applies)`;
 }
