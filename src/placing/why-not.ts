@@ -340,7 +340,9 @@ function readinessChange(node: Node): Pick<SuggestedChange, "text" | "remedy"> {
         remedy: remedy("node undrain", [node.name]),
       };
     default:
-      return { text: `bring ${node.name} back online; it is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}` };
+      return {
+        text: `bring ${node.name} back online; it is ${formatNodeState(node.state)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`,
+      };
   }
 }
 

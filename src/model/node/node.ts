@@ -99,7 +99,7 @@ export interface DrainBlock {
 }
 
 /** The state in a sentence: `not ready`, `in maintenance`. */
-export function formatNodeState({ state }: Pick<Node, "state">): string {
+export function formatNodeState(state: string): string {
   return state === "maintenance" ? "in maintenance" : state.replace("-", " ");
 }
 export const drainBlockSchema = objectSchema<DrainBlock>({ vmId: text, name: text, reasons: list(text) });

@@ -120,7 +120,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
         ? rejection("node-not-ready", node, "witness nodes do not run VMs")
         : node.state === "ready"
           ? null
-          : rejection("node-not-ready", node, `node is ${formatNodeState(node)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
+          : rejection("node-not-ready", node, `node is ${formatNodeState(node.state)}${node.stateWhy === "" ? "" : ` (${node.stateWhy})`}`),
   },
   {
     code: "witness",

@@ -346,7 +346,7 @@ export function enable(tx: Transaction, command: Command<"node.enable">): Comman
     throw new RoostError({ kind: "precondition", reason: `cannot enable node ${node.name}: ${node.stateWhy}` });
   if (!isDisabled && !isInUse) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} is ${formatNodeState(node)}`, legal: [] },
+      { kind: "precondition", reason: `node ${node.name} is ${formatNodeState(node.state)}`, legal: [] },
       node.drain === undefined
         ? `only a ${command.enabled ? "disabled" : "ready"} node can be ${command.enabled ? "enabled" : "disabled"}`
         : `return it to service with \`roost node undrain ${node.name}\``,

@@ -93,7 +93,8 @@ t.test("a rollback replaces disks, UEFI state and configuration at once, and can
   const id = request(log, rollback("s1"));
   dispatch(log, id);
   t.same([vmFiles(log), log.vm("v").definition.cpus], [before, 2], "nothing changes during the copy");
-  for (const command of [desire("start"), desire("delete"), rollback("s1")]) t.match(log.refused(command), { reason: /waiting for its disks/ });
+  for (const command of [desire("start"), desire("delete"), rollback("s1")])
+    t.match(log.refused(command), { reason: /waiting for its disks/ });
   answer(log, id);
   t.match(log.vm("v"), { state: "stopped", definition: { name: "renamed", cpus: 1 }, nextDefinition: undefined, written: { vda: 0 } });
   t.equal(log.volume("v").id, volumeId, "the volume keeps its id");
@@ -176,8 +177,8 @@ t.test("a rollback cannot exceed the quota, by its disks or by its configuration
   run(log, snapshot("s1"));
   stop(log);
   change(log, { cpus: 1 });
-  log.ok({ type: "vdc.update", name: "shop", quota: { cpus: 1 } });
+  log.ok({ type: "vdc.change", name: "shop", quota: { cpus: 1 } });
   t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(CPUs/ });
-  log.ok({ type: "vdc.update", name: "shop", quota: { cpus: null, diskBytes: 2 } });
+  log.ok({ type: "vdc.change", name: "shop", quota: { cpus: null, diskBytes: 2 } });
   t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(disk/ });
 });

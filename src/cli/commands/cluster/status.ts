@@ -8,7 +8,7 @@ import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io, statePainter } from "../../io.ts";
 import { formatFields } from "../../output/table.ts";
 import { formatTaskLine } from "../../output/task.ts";
-import { formatNodeState } from "../node/state.ts";
+import { formatNodeState } from "../../../model/node/node.ts";
 import { formatShutdown } from "./shutdown.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 

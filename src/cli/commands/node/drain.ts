@@ -10,7 +10,7 @@ import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
-import { formatNodeState } from "./state.ts";
+import { formatNodeState } from "../../../model/node/node.ts";
 import { addNodeBatchCommand, changeNodes, getNode, selectNodes } from "./select.ts";
 import type { Selection } from "../vm/select.ts";
 

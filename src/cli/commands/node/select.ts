@@ -7,7 +7,7 @@ import { findAll, forEachRow, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
 import type { Selection } from "../vm/select.ts";
-import { formatNodeState } from "./state.ts";
+import { formatNodeState } from "../../../model/node/node.ts";
 
 export const NODE_SELECTOR = ["-l, --selector <key=value...>", "Select the nodes that have all these labels"] as const;
 
