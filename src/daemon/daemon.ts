@@ -28,6 +28,7 @@ import { openHypervisor } from "./parts/hypervisor.ts";
 import { startKeeper } from "./parts/keeper.ts";
 import { startLeaderServices } from "./parts/leader.ts";
 import { startNetworks } from "./parts/networks.ts";
+import { startRestoreLoop } from "./parts/restores.ts";
 import { maintainNodeKey, openVault, purgeClearText } from "./parts/secrets.ts";
 import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
@@ -108,6 +109,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   // The cluster's work, which only the leader does.
   startLeaderServices(context, replica, boots);
   startAlerts(context, api);
+  startRestoreLoop(context, api);
 
   // Reactions to what the cluster decides about this node.
   startCertificateRenewal(context, replica, ready);

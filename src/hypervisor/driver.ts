@@ -14,7 +14,7 @@ import type { NodeConfig } from "../model/node/config.ts";
 import type { Logger } from "../base/log.ts";
 import type { MachineLayout } from "../model/vm/machine-layout.ts";
 import type { CpuTopology, NotReadyReason } from "../model/node/node.ts";
-import type { DiskAddress } from "../model/storage/disk.ts";
+import type { DiskAddress, NbdAddress } from "../model/storage/disk.ts";
 import type { DiskIoError } from "../model/storage/io-errors.ts";
 import type { Counters } from "../model/health/usage.ts";
 import type { CpuDefinition, Firmware } from "../model/vm/vm.ts";
@@ -66,7 +66,7 @@ export interface Driver {
 }
 
 /** One session, as callers see it. All calls throw RoostError. */
-export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & Adoption & DiskBackups;
+export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & BackedDisks & Adoption & DiskBackups;
 
 /** What every driver implements. */
 export interface CoreSession {
@@ -105,6 +105,7 @@ export interface SessionParts {
   suspension: Suspension;
   pinning: CpuPinning;
   usage: UsageStats;
+  backedDisks: BackedDisks;
   adoption: Adoption;
   backups: DiskBackups;
 }
@@ -171,6 +172,27 @@ interface CpuPinning {
   /** Restricts the domain's `vcpus` vCPUs and its emulator threads to these logical CPUs. */
   confine(ref: DomainRef, to: { vcpus: number; cpus: readonly number[] }): Promise<void>;
 }
+
+interface BackedDisks {
+  /**
+   * Where to serve an NBD export for one of the domain's disks, so that the domain may connect to it. The path stays the same while the domain
+   * runs. `owner` must own the socket. Null if the hypervisor reads no disks.
+   */
+  findExportSocket(domain: DomainRef & { name: string }, target: string): Promise<ExportSocket | null>;
+  /** Starts copying the disk's `backing` into its file, in the background. The domain drops the backing when it has all blocks. */
+  startPull(ref: DomainRef, target: string): Promise<void>;
+  getPull(ref: DomainRef, target: string): Promise<PullStatus>;
+}
+
+export interface ExportSocket {
+  path: string;
+  owner: { uid: number; gid: number } | null;
+}
+
+export type PullStatus =
+  | { state: "running"; doneBytes: number; totalBytes: number }
+  /** `idle`: not started, or failed. `done`: the file is complete and flushed. `closed`: the domain does not have the file open. */
+  | { state: "idle" | "done" | "closed" };
 
 interface UsageStats {
   /** Cumulative usage of the running domains. Domains that are busy are omitted. */
@@ -353,6 +375,8 @@ export type Attachments = Pick<DomainSpec, "boot" | "disks" | "firmware" | "tpm"
 /** How a disk is attached, as the pool says. */
 export interface DiskAttachment {
   source: DiskAddress & { format: "raw" | "qcow2" };
+  /** Supplies the blocks that a qcow2 `source` does not have yet. */
+  backing?: NbdAddress;
   target: string;
   bus: "virtio" | "sata" | "scsi" | "ide";
   device: "disk" | "cdrom";

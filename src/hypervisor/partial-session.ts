@@ -14,6 +14,11 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...(suspension ?? { save: suspend, abortSave: suspend, isSaved: suspend, restore: suspend }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
+    ...(parts.backedDisks ?? {
+      findExportSocket: () => Promise.resolve(null),
+      startPull: refuse("live restore"),
+      getPull: () => Promise.resolve({ state: "closed" }),
+    }),
     ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("adopting a VM") }),
     ...(parts.backups ?? withoutBackups(refuse("reading the disks of a running VM"))),
   };
@@ -62,6 +67,7 @@ export function directSession(host: DirectHost, release: () => void): Session {
     core,
     {
       usage: { stats: unavailable },
+      backedDisks: { findExportSocket: unavailable, startPull: unavailable, getPull: unavailable },
       adoption: { listUnmanaged: unavailable, describeUnmanaged: unavailable },
       backups: { ...withoutBackups(unavailable), currentBackup: unavailable },
     },

@@ -21,6 +21,8 @@ import * as removal from "./node/removal.ts";
 import * as policy from "./vm/policies.ts";
 import * as pool from "./storage/pools.ts";
 import * as recovery from "./cluster/recovery.ts";
+import * as attachments from "./restore/attach.ts";
+import * as restore from "./restore/restore.ts";
 import * as secrets from "./cluster/secrets.ts";
 import * as shutdown from "./cluster/shutdown.ts";
 import * as snapshot from "./storage/snapshots.ts";
@@ -141,6 +143,11 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.report": vm.report,
   "vm.retry": vm.retry,
   "vm.replace-disks": disks.replaceDisks,
+  "restore.start": restore.start,
+  "restore.resume": restore.resume,
+  "restore.fail-test": restore.failTest,
+  "restore.attach": attachments.attach,
+  "restore.detach": attachments.detach,
   "task.start": task.start,
   "task.cancel": task.cancel,
   "task.dispatch": task.dispatch,
@@ -236,6 +243,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
     settleVolumeCopies(tx);
+    restore.settleRestores(tx);
     snapshot.settleSnapshots(tx);
     vmBackup.settleBackups(tx);
     requireQuotas(tx);

@@ -19,6 +19,7 @@ import { PROVIDER_COMMANDS, USER_COMMANDS } from "./access/commands.ts";
 import { VM_BACKUP_COMMANDS } from "./backup/commands.ts";
 import { TASK_COMMANDS } from "./tasks/commands.ts";
 import { RESOURCE_COMMANDS } from "./resource-commands.ts";
+import { RESTORE_COMMANDS } from "./restore/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -30,6 +31,7 @@ export const COMMANDS = {
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,
   ...VM_BACKUP_COMMANDS,
+  ...RESTORE_COMMANDS,
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,
   ...TASK_COMMANDS,

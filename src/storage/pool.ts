@@ -15,7 +15,7 @@ import type { GenerationMarks } from "./generation-marks.ts";
 import type { HostDirs } from "./dir/allowed-paths.ts";
 import { invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node/node.ts";
-import type { DiskAddress } from "../model/storage/disk.ts";
+import type { DiskAddress, NbdAddress } from "../model/storage/disk.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import type { RawFile } from "../model/storage/raw-files.ts";
 
@@ -28,6 +28,8 @@ export interface StoragePool {
   readonly uploads?: Uploads;
   /** Absent if the pool's volumes are not files. */
   readonly files?: PoolFiles;
+  /** Absent if the pool cannot hold them, which rules out live restores. */
+  readonly overlays?: Overlays;
   /** The state of the pool as this node sees it. Never rejects; `problem` says what is wrong. */
   status(): Promise<PoolStatus>;
   /** All volumes, by name. Throws `exhausted` if there are more than `MAX_LISTED_VOLUMES`. */
@@ -122,6 +124,19 @@ export interface AttachRequest {
   exclusive: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
+  /** The caller supplies the blocks that an overlay lacks. Otherwise an overlay is refused, because they would read as zeros. */
+  hasBacking?: boolean;
+}
+
+/** qcow2 volumes that start empty, and read their missing blocks from an NBD export. */
+export interface Overlays {
+  /** `label` names the export's data in the file, for people. The data of `spaceFor` must fit in the pool. Throws `exists`. */
+  create(name: string, want: { sizeBytes: number; label: string; spaceFor: NbdAddress | null }, options?: CreateVolumeOptions): Promise<VolumeInfo>;
+  /**
+   * Copies in the missing blocks, which makes it an ordinary volume. Progress is in percent, and what an interrupted call copied is kept.
+   * Throws `conflict` while the volume is open.
+   */
+  fill(name: string, backing: NbdAddress, options: CreateVolumeOptions): Promise<void>;
 }
 
 /** A chunk of a file in transit. */

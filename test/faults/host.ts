@@ -29,6 +29,7 @@ import type { Replica } from "./consensus.ts";
 import { MemoryPool, type Shelf } from "./memory-pool.ts";
 import type { World } from "./world.ts";
 import { NO_TUNNELS } from "../support/cluster/transports.ts";
+import { NO_RESTORES } from "../support/fakes/restores.ts";
 
 const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
@@ -213,6 +214,7 @@ class AgentProcess {
       openVolume: () => Promise.reject(new Error("no volumes here")),
       backupStores: { use: () => Promise.reject(new Error("no backups here")) },
       openBackupDisk: () => Promise.reject(new Error("no backups here")),
+      restores: NO_RESTORES,
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       readImage: () => {
         throw new Error("no other node has images here");

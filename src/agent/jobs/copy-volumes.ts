@@ -6,10 +6,12 @@ import type { CopyConsistency } from "../../model/storage/snapshot.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
-import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
-import type { StoragePool } from "../../storage/pool.ts";
+import type { OpenDisk, ReadableDisk } from "../../storage/copy/disk-reader.ts";
+import { type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import { requirePool } from "../vms/disks/disks.ts";
-import { InterruptedError, type JobContext, type JobHandler } from "./handler.ts";
+import { InterruptedError, type JobContext, type JobHandler, requireVm } from "./handler.ts";
+import { exportAddress } from "../restore/exports.ts";
+import { fillVolume } from "./finish-restore.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -57,7 +59,9 @@ async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets:
       });
     case "volumes":
       for (const target of targets) {
-        const source = await context.openVolume(requireVolume(context, target.from), signal);
+        const volume = requireVolume(context, target.from);
+        if ((volume.nodeId ?? context.job.nodeId) === context.job.nodeId) await fillVolume(context, volume.id);
+        const source = await context.openVolume(volume, signal);
         await fill(context, target, source).finally(() => source.close());
       }
       return "stopped";
@@ -65,7 +69,7 @@ async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets:
       for (const target of targets) {
         const source = await context.openBackupDisk(origin.backupId, target.from);
         try {
-          await fill(context, target, source);
+          await (target.volume.backing === undefined ? fill : createOverlay)(context, target, source);
         } catch (error) {
           // qemu-img sees only an I/O error.
           throw (await source.lastError()) ?? error;
@@ -87,6 +91,19 @@ async function fill({ signal, step, progress }: JobContext, target: Target, sour
     { signal, progress: (done, total) => progress({ what: `copying ${what}`, done, total, unit: "bytes" }) },
   );
   step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}`);
+  target.sizeBytes = sizeBytes;
+}
+
+/** For a live restore. The data must fit in the pool, unless this is a test, which never fetches it. */
+async function createOverlay(context: JobContext, target: Target, source: OpenDisk): Promise<void> {
+  const { pool, volume } = target;
+  const { signal } = context;
+  if (pool.overlays === undefined) throw unsupportedError(pool.pool, "a live restore");
+  const { sizeBytes } = source;
+  const label = `${volume.backing?.backupId}/${target.from}`;
+  const spaceFor = requireVm(context).restoreTest === undefined ? exportAddress(source) : null;
+  await pool.overlays.create(volume.file, { sizeBytes, label, spaceFor }, { signal });
+  context.step(STEPS.diskMade, `${target.from} in pool ${volume.pool}, backed by the backup`);
   target.sizeBytes = sizeBytes;
 }
 

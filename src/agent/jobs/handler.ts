@@ -15,6 +15,8 @@ import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { Command } from "../../state/commands.ts";
+import type { DomainRef } from "../../hypervisor/driver.ts";
+import type { BackupExports } from "../restore/exports.ts";
 
 /** What the node offers to every job. */
 export interface NodeServices {
@@ -31,6 +33,12 @@ export interface NodeServices {
   /** Opens one disk of a backup. `lastError` explains a failed read. */
   openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   backupStores: Pick<BackupStores, "use">;
+  restores: {
+    exports: Pick<BackupExports, "open" | "openAttached">;
+    /** The end of the VM's serial console log. */
+    readConsole: (vm: Vm) => Promise<string>;
+    isGuestAgentRunning: (ref: DomainRef) => Promise<boolean>;
+  };
   clock: Clock;
   log: Logger;
 }
@@ -69,4 +77,10 @@ export function requireVm({ task, view }: JobContext): Vm {
   const vm = view().vms.get(task.object.id);
   if (vm === undefined) throw new RoostError({ kind: "not-found", what: "vm", name: task.object.name });
   return vm;
+}
+
+/** Waits between two polls. Rejects if the job has been aborted. */
+export async function pause({ clock, signal }: JobContext, delayMs: number): Promise<void> {
+  await new Promise<void>((resolve) => clock.after(delayMs, resolve));
+  signal.throwIfAborted();
 }

@@ -9,6 +9,9 @@ import { copyVolumesJob } from "./copy-volumes.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 import { copyImageJob, removeVolumeJob } from "./volumes.ts";
+import { attachBackupJob, detachBackupJob } from "./backup-disks.ts";
+import { finishRestoreJob } from "./finish-restore.ts";
+import { testBackupJob } from "./test-backup.ts";
 
 const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "configure-device": { run: applyAtConnection, undo: undoAtConnection },
@@ -21,6 +24,10 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "copy-image": copyImageJob,
   "copy-disks": copyDisksJob,
   "copy-volumes": copyVolumesJob,
+  "finish-restore": finishRestoreJob,
+  "test-backup": testBackupJob,
+  "attach-backup": attachBackupJob,
+  "detach-backup": detachBackupJob,
   "remove-volume": removeVolumeJob,
 };
 

@@ -161,10 +161,16 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     return definition === undefined ? null : getVdcName(definition);
   };
   const ofSnapshot = (id: string): string | null => view.snapshots.get(id)?.vdc ?? null;
+  const ofBackup = (id: string): string | null => {
+    const backup = view.vmBackups.get(id);
+    return backup === undefined || backup.foreign === true ? null : backup.vdc;
+  };
   switch (command.type) {
     case "vm.create":
       return command.vms.map(({ definition }) => getVdcName(definition));
     case "guest.quiesce":
+    case "restore.detach":
+    case "restore.resume":
     case "task.start":
     case "vm.change":
     case "vm.desire":
@@ -174,6 +180,12 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "vm.suspend":
     case "vm.undelete":
       return [ofVm(command.vmId)];
+    case "restore.attach":
+      return [ofBackup(command.backupId), ofVm(command.vmId)];
+    case "restore.start": {
+      const { backupId, into, config } = command;
+      return [ofBackup(backupId), into.kind === "vm" ? ofVm(into.vmId) : getVdcName(config.definition)];
+    }
     case "trash.purge":
       return [...command.vmIds.map(ofVm), ...(command.snapshotIds ?? []).map(ofSnapshot)];
     case "snapshot.create":
@@ -279,6 +291,13 @@ function requestedDefinitions(view: View, command: Command): VmDefinition[] {
     if (config === null || source === undefined) return [];
     const disks = config.definition.disks.filter((disk) => !isOwnDisk(disk) && disk.device !== "cdrom");
     return [addedByChange(view, { vmId: source.id, definition: { ...config.definition, disks } })];
+  }
+  if (command.type === "restore.start") {
+    const { into, config } = command;
+    if (into.kind === "volume" || (into.kind === "vm" && into.targets !== undefined)) return [];
+    // Own disks come from the backup, and not from their sources.
+    const definition = { ...config.definition, disks: config.definition.disks.filter((disk) => !isOwnDisk(disk)) };
+    return [addedByChange(view, { type: "vm.change", vmId: into.vmId, definition })];
   }
   if (command.type === "vm.replace-disks") {
     // The disks are copied again, and the source name may belong to another tenant by now.

@@ -24,6 +24,7 @@ import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/backup.ts";
+import { listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -129,6 +130,10 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     hasGuestAgent: vm.guest?.addresses !== undefined,
     quiescedBy: vm.guest?.quiesced?.owner ?? "",
     quiescedUntilMs: quiescedUntilMs(vm.guest),
+    backupDisks: [
+      ...listRestoringDisks(view, vm).map(({ target, backupId, disk }) => ({ target, backup: backupId, disk, state: "restoring" as const })),
+      ...(vm.backupDisks ?? []).map(({ target, backupId, disk }) => ({ target, backup: backupId, disk, state: "attached" as const })),
+    ],
   };
 }
 

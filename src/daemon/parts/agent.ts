@@ -43,6 +43,8 @@ import { openBackupStores } from "./backups.ts";
 import { checkHypervisor } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
+import { BackupExports } from "../../agent/restore/exports.ts";
+import { createRestoreServices } from "./restores.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -89,6 +91,13 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     clock,
     onChange: () => void report("backup store status"),
   });
+  const exports: BackupExports = new BackupExports(nodeId, {
+    view: () => replica.view(),
+    hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
+    openBackupDisk: (...disk) => backupStores.openDisk(...disk),
+    clock,
+    log: log.child("restores"),
+  });
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
   const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
@@ -107,6 +116,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
     hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
     drivers: [],
+    restores: createRestoreServices(exports, driver, serialLogs),
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
     readImage: (volume, from, signal) => readImage(replica.view(), certificate.tls, volume, from, signal),
@@ -160,6 +170,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       volumes: createVmVolumes(context, replica, pools, {
         waitForImages: (vm, signal) => waitForImages(replica, nodeId, vm, signal),
         releaseDisks: (vm) => captures.releaseDisks(vm.id),
+        exports,
         createSeed: (vm) => seeds.create(replica.view(), nodeId, vm),
       }),
       nodeInfo: describe,
@@ -192,6 +203,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     run,
     report,
     start() {
+      stopping.onStop(() => exports.stop());
+      exports.start();
       stopping.onStop(() => agent.stop());
       agent.start();
       stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
@@ -225,6 +238,7 @@ function refreshSeeds({ identity: { nodeId }, log }: PartContext, replica: Repli
 }
 
 interface DiskSources {
+  exports: BackupExports;
   /** Resolves when the node has the source images of the VM's disks. */
   waitForImages: (vm: Vm, signal: AbortSignal | undefined) => Promise<void>;
   /** Ends captures of the stopped VM. */
@@ -241,9 +255,10 @@ function createVmVolumes(
 ): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
     await releaseDisks(vm);
-    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), options);
-    const seed = options.only === undefined ? await createSeed(vm) : null;
-    return seed === null ? prepared : { ...prepared, disks: [...prepared.disks, seed] };
+    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), { ...options, backings: await exports.openBackings(vm) });
+    if (options.only !== undefined) return prepared;
+    const seed = await createSeed(vm);
+    return { ...prepared, disks: [...prepared.disks, ...(seed === null ? [] : [seed]), ...(await exports.openAllAttached(vm))] };
   };
   return {
     async prepare(vm, call) {
@@ -259,7 +274,7 @@ function createVmVolumes(
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
-    poolsHealthy: (vm) => poolsHealthy(vm, pools.byName),
+    poolsHealthy: async (vm) => exports.isServing(vm) && (await poolsHealthy(vm, pools.byName)),
     waitForWrites: waitForPendingWrites,
   };
 }

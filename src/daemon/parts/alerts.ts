@@ -2,28 +2,16 @@
 import { watchForLeader } from "../../alerts/no-leader.ts";
 import { sendNotification } from "../../alerts/send.ts";
 import { alertsService } from "../../alerts/service.ts";
-import type { CallContext, ServerContext } from "../../api/context.ts";
-import { localRootIdentity } from "../../api/auth/authenticate.ts";
+import type { ServerContext } from "../../api/context.ts";
 import { inspectProblems, listProblems } from "../../api/alert-sources.ts";
 import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { PartContext } from "./context.ts";
+import { createRootContexts } from "./root-context.ts";
 
-const INSPECT_TIMEOUT_MS = 60_000;
-
-export function startAlerts({ vault, stopping, components, clock, log }: PartContext, server: ServerContext): void {
+export function startAlerts(context: PartContext, server: ServerContext): void {
+  const { vault, stopping, components, clock, log } = context;
   const { store, hooks, nodeId, newId } = server;
-  const ending = new AbortController();
-  stopping.onStop(() => ending.abort());
-  /** A call context with the permissions of this node's root. */
-  const call = (): CallContext => ({
-    ...server,
-    identity: localRootIdentity(store.view(), nodeId),
-    from: "",
-    fingerprint: () => "",
-    reauthenticate: () => {},
-    deadlineMs: clock.wallMs() + INSPECT_TIMEOUT_MS,
-    signal: ending.signal,
-  });
+  const call = createRootContexts(context, server);
   const service = alertsService({
     store,
     vault,

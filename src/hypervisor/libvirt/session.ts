@@ -13,7 +13,9 @@ import type {
   DomainSpec,
   DomainStats,
   DomainStatus,
+  ExportSocket,
   OutgoingMigration,
+  PullStatus,
   UnmanagedDefinition,
   UnmanagedDomain,
   IncomingMigration,
@@ -43,6 +45,7 @@ import { stopTpm, startTpm } from "../process/tpm.ts";
 import { migrateOut, migrateIn, rollbackMigration } from "./migration.ts";
 import type { DetachedDisk } from "../../model/storage/detached-disks.ts";
 import { findDetachedDisks } from "./detached-disks.ts";
+import { findExportSocket, getPull, startPull } from "./block-pull.ts";
 import { prepareHost } from "./file-ownership.ts";
 import { abortSave, isSaved, NO_TIMEOUT_MS, prepareRestore, save } from "./suspend.ts";
 
@@ -285,6 +288,19 @@ export class LibvirtSession implements Session {
     const dom = await this.require(ref);
     await backups.endCurrentBackup(this.context, dom);
     await grow(this.context, dom, disk);
+  }
+
+  findExportSocket(domain: DomainRef & { name: string }, target: string): Promise<ExportSocket> {
+    this.requireOpen();
+    return findExportSocket(this.context, domain, target);
+  }
+
+  async startPull(ref: DomainRef, target: string): Promise<void> {
+    await startPull(this.context, await this.require(ref), target);
+  }
+
+  async getPull(ref: DomainRef, target: string): Promise<PullStatus> {
+    return await getPull(this.context, await this.require(ref), target);
   }
 
   async detachedDisks(ref: DomainRef): Promise<DetachedDisk[]> {

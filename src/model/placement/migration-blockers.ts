@@ -8,6 +8,7 @@ import { formatVmState, isStoppedBySignal, STOPPED_BY_SIGNAL } from "../vm/lifec
 import { findLocalPool } from "./constraints.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import { checkIndependentOfBackups } from "../storage/backup-dependencies.ts";
 
 export interface MigrationBlocker {
   /** Codes in addition to those of a placement. */
@@ -36,6 +37,8 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
   if (vm.claim === null || !isLiveMigratable(view, vm) || vm.desired.power !== "on" || vm.desired.deleted)
     return { code: "not-running", detail: `VM ${name} is ${formatVmState(vm.state)}; live migration requires a running VM` };
   if (vm.memoryImage !== undefined) return { code: "under-way", detail: `VM ${name} is being suspended` };
+  const restoring = checkIndependentOfBackups(view, vm);
+  if (restoring !== null) return { code: "under-way", detail: restoring.message };
   if (vm.detachedDevices !== undefined) {
     const detail = `the guest OS of VM ${name} has detached ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };

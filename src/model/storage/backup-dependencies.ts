@@ -66,3 +66,11 @@ export function checkIndependentOfBackups(view: Volumes, vm: Vm): RoostError | n
   if (vm.backupDisks === undefined) return checkRestored(view, vm);
   return precondition(`VM ${name} has a backup attached`, `detach it with \`roost backup detach ${name}\``);
 }
+
+/** What to do after the blocks of a live restore could not be fetched. */
+export function formatResumeHint(name: string, isDamaged: boolean): string {
+  const next = isDamaged
+    ? `to continue with zeros in place of the damaged data, stop the VM and run \`roost restore ${name} --resume --skip-damaged\``
+    : `fix the cause, then wait for the automatic retry or run \`roost restore ${name} --resume\``;
+  return `everything that the guest has written is kept; ${next}`;
+}

@@ -2,8 +2,9 @@
 import { precondition, RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { volumeName } from "./volume.ts";
-import type { MachineLayout } from "../vm/machine-layout.ts";
-import type { Vm, VmDefinition } from "../vm/vm.ts";
+import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
+import { type MachineLayout, machineLayoutSchema } from "../vm/machine-layout.ts";
+import { type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
 
 /** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
 export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
@@ -11,9 +12,17 @@ export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
 }
 
 /** Everything besides its disks that is needed to rebuild a VM. */
-export interface VmConfig extends Machine {
+export interface VmConfig extends Machine, Pick<Vm, "instanceId"> {
   definition: VmDefinition;
 }
+
+export const vmConfigSchema = objectSchema<VmConfig>({
+  definition: vmDefinitionSchema,
+  hardware: optional(text),
+  singleSocket: optional(oneOf(true)),
+  layout: optional(machineLayoutSchema),
+  instanceId: optional(text),
+});
 
 /**
  * The state of a guest's file systems in a copy. `stopped`: no guest was using the disks. `quiesced`: the guest agent had flushed and frozen
@@ -55,7 +64,7 @@ export interface Snapshot {
 
 /** The configuration that the VM is running with, or would start with if it is stopped. */
 export function toVmConfig(vm: Vm): VmConfig {
-  return { definition: vm.definition, ...toMachine(vm) };
+  return { definition: vm.definition, ...toMachine(vm), ...(vm.instanceId !== undefined && { instanceId: vm.instanceId }) };
 }
 
 export function toMachine({ hardware, singleSocket, layout }: Machine): Machine {

@@ -34,6 +34,10 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   clone: job("copy-volumes"),
   rollback: job("copy-volumes"),
   restore: job("copy-volumes"),
+  "finish-restore": job("finish-restore"),
+  "test-backup": job("test-backup"),
+  "attach-backup": job("attach-backup"),
+  "detach-backup": job("detach-backup"),
   ...mapVmJobs(job),
 };
 

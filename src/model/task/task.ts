@@ -36,6 +36,11 @@ export type TaskAction =
   | "copy-image"
   | "delete-volume"
   | CopyAction
+  /** Fetches the remaining blocks of a live restore. */
+  | "finish-restore"
+  | "test-backup"
+  | "attach-backup"
+  | "detach-backup"
   | VmJob;
 
 export type JobName = HypervisorJob | WorkerJob;

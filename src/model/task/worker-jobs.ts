@@ -108,6 +108,20 @@ export const WORKER_JOBS = {
     /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. */
     result: object({ consistency: oneOf("stopped", "quiesced", "crash"), sizes: list(nullable(wholeNumber)) }),
   },
+  "finish-restore": {
+    ...BACKGROUND,
+    limit: "volume.importTimeoutMs",
+    params: object({ skipDamaged: optional(oneOf(true)) }),
+    result: object({ volumeIds: list(text) }),
+  },
+  "test-backup": {
+    ...BACKGROUND,
+    limit: "volume.importTimeoutMs",
+    params: object({ pattern: optional(text), timeoutMs: wholeNumber }),
+    result: object({ proof: text }),
+  },
+  "attach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
+  "detach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
 } as const satisfies Record<string, JobDeclaration>;
 

@@ -287,7 +287,12 @@ export interface Vm {
   pendingUnplugs?: string[];
   /** Disks and NICs of the definition that the running guest has released. Ends with the claim. */
   detachedDevices?: string[];
-  /** Disks of backups that are attached read-only. They are not part of the definition, so no snapshot, clone or backup includes them. */
+  /** For a VM that was restored in place of another: the cloud-init instance id that its guest knows. Absent: its own id. */
+  instanceId?: string;
+  /**
+   * Disks of backups that are attached read-only, until its claim ends. They are not part of the definition, so no snapshot, clone or backup
+   * includes them.
+   */
   backupDisks?: { target: string; backupId: string; disk: string }[];
   /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
   restoreTest?: { backupId: string; taskId: string; deadlineMs: number };

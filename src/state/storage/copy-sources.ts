@@ -8,6 +8,7 @@ import { diskVolumeId, type Volume, volumeName, volumeNodeId, volumeReference } 
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
+import { checkRestored } from "../../model/storage/backup-dependencies.ts";
 
 export interface CopySource {
   origin: CopyOrigin;
@@ -34,6 +35,8 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   const { definition } = vm;
   const { name } = definition;
   if (vm.desired.deleted) throw precondition(`VM ${name} is being deleted`);
+  const incomplete = checkRestored(tx.state, vm);
+  if (incomplete !== null) throw incomplete;
   const own = definition.disks.filter(isOwnDisk);
   if (own.length === 0)
     throw precondition(`VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);

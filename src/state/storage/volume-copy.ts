@@ -105,8 +105,11 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const wanted = create ?? config?.definition ?? withDisksOf(source, tx.requireVm(vmId).definition, available);
   const copies: DiskCopy[] = [];
   const copyDisk = (disk: DiskDefinition, from: SourceDisk, pool: string, replaces: string | undefined): string => {
-    const format = source.origin.kind === "backup" && source.origin.live === true && !isNvram(disk) ? "qcow2" : disk.format;
-    const { id } = planVolume(tx, { ...source, vdc }, { ...from, pool, format }, `${vmId}/${disk.target}/copy`);
+    const { origin } = source;
+    const isOverlay = origin.kind === "backup" && origin.live === true && !isNvram(disk);
+    const fields = isOverlay ? { backing: { backupId: origin.backupId, disk: from.from } } : {};
+    const format = isOverlay ? "qcow2" : disk.format;
+    const { id } = planVolume(tx, { ...source, vdc }, { ...from, pool, format }, `${vmId}/${disk.target}/copy`, fields);
     copies.push({ volumeId: id, from: from.from, target: disk.target, ...(replaces !== undefined && { replaces }) });
     return id;
   };
@@ -305,10 +308,17 @@ function startCopy(
   const uses: ResourceUse[] = [
     ...disks.flatMap(({ volumeId, replaces }) => [volumeId, replaces ?? []].flat()).map(use("volume", "exclusive")),
     ...(origin.kind === "volumes" ? disks.map(({ from }) => from) : []).map(use("volume", "shared")),
+    ...listBackupsRead(tx, origin, disks).map(use("backup", "shared")),
     ...(destination.kind === "vm" ? [destination.vmId] : []).map(use("vm", "exclusive")),
   ];
   const about = subject ?? { vm: vm as Vm };
   return enqueue(tx, { action, ...about, cause, ...(vm === undefined && { targetNodeId }), uses, copy: { origin, destination, disks } }).id;
+}
+
+/** A source volume that an unfinished live restore left behind is completed from its backup first. */
+function listBackupsRead(tx: Transaction, origin: CopySource["origin"], disks: readonly DiskCopy[]): string[] {
+  if (origin.kind === "backup") return [origin.backupId];
+  return origin.kind === "vm" ? [] : [...new Set(disks.flatMap(({ from }) => tx.get("volumes", from)?.backing?.backupId ?? []))];
 }
 
 function chooseNode(tx: Transaction, pools: ReadonlySet<string>, wish: { required: string } | { preferred: (string | null)[] }): string {

@@ -86,7 +86,7 @@ function describeClaimEnd(tx: Transaction, proof: Proof): string {
 
 function applyRelease(tx: Transaction, vm: Vm, afterwards: ReleaseOutcome): Vm {
   assert(vm.claim !== null, `vm ${vm.id}: no claim ends`);
-  const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, renews, ...ended } = vm;
+  const { mayStillObey: _, pendingUnplugs: _pending, detachedDevices: _detached, backupDisks: _backups, renews, ...ended } = vm;
   // A failed node may have created disks without reporting it.
   if (afterwards.to === "recover") setVolumesPrepared(tx, vm, true);
   const unclaimed = endClaim(

@@ -1,8 +1,7 @@
 /** Version 1 of the store's layout (docs/reference/backup-format.md). Everything that is read from a store is untrusted. */
 import { list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
-import type { VmConfig } from "../../model/storage/snapshot.ts";
+import { vmConfigSchema } from "../../model/storage/snapshot.ts";
 import { isValidLayout, machineLayoutSchema } from "../../model/vm/machine-layout.ts";
-import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 import type { BackupDisk, BackupManifest } from "./contract.ts";
 
 export const FORMAT_VERSION = 1;
@@ -63,12 +62,7 @@ export const manifestSchema = objectSchema<StoredManifest>({
   id: text,
   clusterId: text,
   vmId: text,
-  config: objectSchema<VmConfig>({
-    definition: vmDefinitionSchema,
-    hardware: optional(text),
-    singleSocket: optional(oneOf(true)),
-    layout: optional(machineLayoutSchema),
-  }),
+  config: vmConfigSchema,
   atMs: number,
   consistency: oneOf("stopped", "quiesced", "crash"),
   schedule: nullable(text),

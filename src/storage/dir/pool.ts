@@ -18,6 +18,7 @@ import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
 import { type PoolDir, DirDownloads } from "./downloads.ts";
 import { DirFiles } from "./files.ts";
+import { createOverlays } from "./backed-volumes.ts";
 import { FileGuard } from "./io-timeout.ts";
 import { errorCode, toPoolError } from "./errors.ts";
 import { removeTemp, createTemp, publish, sweepTemps, syncPath, unlinkIfExists } from "./atomic-files.ts";
@@ -31,7 +32,9 @@ import { readMount, checkMounted } from "./mount.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import { requireNoOverlay } from "./overlays.ts";
 import {
+  type AttachRequest,
   type CallOptions,
+  type Overlays,
   checkSize,
   type DeleteOptions,
   MAX_LISTED_VOLUMES,
@@ -76,6 +79,7 @@ export class DirPool implements StoragePool {
   readonly downloads: DirDownloads;
   readonly uploads: DirUploads;
   readonly files: DirFiles;
+  readonly overlays: Overlays;
   readonly #nodeId: string;
   readonly #viewer: MarkerContext;
   readonly #limits: PoolLimits;
@@ -110,6 +114,7 @@ export class DirPool implements StoragePool {
     this.downloads = new DirDownloads(dir);
     this.uploads = new DirUploads(dir);
     this.files = new DirFiles(dir, this.#guard, pool);
+    this.overlays = createOverlays(this, dir, (...args) => this.#createAtomically(...args), options.limits);
   }
 
   static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {
@@ -477,13 +482,13 @@ export class DirPool implements StoragePool {
 
   async attach(
     name: string,
-    want: { format: VolumeFormat | null; exclusive: boolean },
+    want: AttachRequest,
     options?: CallOptions,
   ): Promise<FileAddress & { format: VolumeFormat }> {
     checkFileName(name);
     const work = `opening ${name}`;
     const found = await this.#withPool(work, () => this.#find(name));
-    const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format);
+    const { format, hasBitmaps } = requireUsableImage(name, found.header, want.format, want.hasBacking);
     const location = { kind: "file" as const, path: found.path, format };
     if (!want.exclusive) return location;
     await this.#requireUnused(found.path, "anyone", work, options);

@@ -12,7 +12,7 @@ import { rejectNonImage, rejectText, rejectTruncated, SAMPLE_BYTES } from "./val
 import type { CallOptions, VolumeFormat, VolumeLocation } from "../pool.ts";
 
 export type ImageHeader =
-  | { format: VolumeFormat; sizeBytes: number; trouble: string | null; hasBitmaps?: true }
+  | { format: VolumeFormat; sizeBytes: number; trouble: string | null; hasBacking?: true; hasBitmaps?: true }
   /** A format that roost does not use for volumes, such as `vmdk`. */
   | { format: "foreign"; name: string };
 
@@ -67,11 +67,11 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
   const sizeBytes = Number(bytes.readBigUInt64BE(24));
   let trouble: string | null = null;
   if (version !== 2 && version !== 3) trouble = `qcow2 version ${version} is not supported`;
-  else if (bytes.readBigUInt64BE(8) !== 0n) trouble = "it has a backing file";
   else if (bytes.readUInt32BE(32) !== 0) trouble = "it is encrypted";
   else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "it uses an external data file";
   else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
   else if (sizeBytes > MAX_DISK_BYTES) trouble = "its header declares a size over 1024 TiB";
+  if (trouble === null && bytes.readBigUInt64BE(8) !== 0n) return { format: "qcow2", sizeBytes, trouble: "it has a backing file", hasBacking: true };
   const hasBitmaps = version >= 3 && (bytes.readBigUInt64BE(88) & AUTOCLEAR_BITMAPS) !== 0n;
   return { format: "qcow2", sizeBytes, trouble, ...(hasBitmaps && { hasBitmaps }) };
 }
@@ -142,6 +142,7 @@ export function requireUsableImage(
   name: string,
   header: ImageHeader,
   format: VolumeFormat | null,
+  mayHaveBacking = false,
 ): { format: VolumeFormat; sizeBytes: number; hasBitmaps?: true } {
   const actual = header.format === "foreign" ? header.name : header.format;
   // Without -f qemu-img would probe the format. It also copies in every file that the header names, hence the condition.
@@ -155,7 +156,7 @@ export function requireUsableImage(
         ? "set format: raw"
         : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
     );
-  if (header.trouble !== null) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
+  if (header.trouble !== null && !(mayHaveBacking && header.hasBacking === true)) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
   return { format: header.format, sizeBytes: header.sizeBytes, ...(header.hasBitmaps === true && { hasBitmaps: true }) };
 }
 

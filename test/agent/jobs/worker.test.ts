@@ -9,6 +9,7 @@ import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { testConnection } from "../../contract/connection.ts";
 import { Factory } from "../../support/cluster/task-engine.ts";
 import { SimulatedConnection } from "../../support/fakes/connection-driver.ts";
+import { NO_RESTORES } from "../../support/fakes/restores.ts";
 
 testConnection("the simulated device", async () => {
   const driver = new SimulatedConnection("one");
@@ -32,6 +33,7 @@ async function served(settings: Record<string, string | number> = {}) {
     openVolume: () => Promise.reject(new Error("no volumes here")),
     backupStores: { use: () => Promise.reject(new Error("no backups here")) },
     openBackupDisk: () => Promise.reject(new Error("no backups here")),
+    restores: NO_RESTORES,
     openHostImage: () => Promise.reject(new Error("no images here")),
     readImage: () => {
       throw new Error("none");

@@ -18,7 +18,7 @@ export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<V
   const { context = {}, name, nics } = definition;
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
   const files = SEED_FORMATS[context.format ?? "nocloud"].files({
-    instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
+    instanceId: `${vm.instanceId ?? id}${context.reruns === undefined ? "" : `-${context.reruns}`}`,
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
     nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),

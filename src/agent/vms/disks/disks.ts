@@ -8,7 +8,7 @@ import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/u
 import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
-import { formatDiskAddress, getCacheMode } from "../../../model/storage/disk.ts";
+import { formatDiskAddress, getCacheMode, type NbdAddress } from "../../../model/storage/disk.ts";
 import { listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
 import { getSpaceLevel, poolLocation } from "../../../model/storage/pool.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../../model/storage/volume.ts";
@@ -42,6 +42,8 @@ export type PrepareOptions = VolumeCall & {
   arriving?: boolean;
   /** The target of the only disk to prepare, for a running VM. By default, all disks are prepared. */
   only?: string;
+  /** The exports that supply the missing blocks of disks that are being restored, by target. */
+  backings?: ReadonlyMap<string, NbdAddress>;
   /** Times the pools' fences. Absent: the system clock. */
   clock?: Clock;
 };
@@ -121,8 +123,9 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     };
     if (missing.has(step)) await createVolume(step, record, options);
     const source = await attachVolume(step, holder, marks.get(step.pool), options);
-    // Only now is it certain that nothing has it open.
-    if (small.has(step)) await growVolume(step, options);
+    const backing = options?.backings?.get(step.disk.target);
+    // Only now is it certain that nothing has it open. A disk that is being restored grows at a later start.
+    if (small.has(step) && backing === undefined) await growVolume(step, options);
     if (isNvram(step.disk)) {
       Object.assign(nvrams, nvramAttachment(definition, step.disk, source));
       continue;
@@ -130,6 +133,7 @@ export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: P
     const { target, bus, device, readonly, shareable } = step.disk;
     disks.push({
       source,
+      ...(backing !== undefined && { backing }),
       target,
       bus,
       device,
@@ -408,7 +412,7 @@ async function attachVolume(
   const { disk, pool, name } = step;
   try {
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
-    return await pool.attach(name, { format: disk.format, exclusive, holder }, options);
+    return await pool.attach(name, { format: disk.format, exclusive, holder, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) }, options);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "precondition")
       throw new DiskLostError(error.fault, error.hint, { cause: error });

@@ -13,6 +13,7 @@ import { unfiltered, visibleVdcs } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { findVm, paginateByKey, type Purpose } from "../../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
+import { restoreMethods } from "./restore.ts";
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
   const { id, vmId, vdc, consistency, sizeBytes, addedBytes, damaged, schedule = "", description = "", verifiedAtMs = 0 } = backup;
@@ -117,6 +118,7 @@ export const backupService: ServiceMethods<"BackupService", CallContext> = {
 
   ScanBackupStore: (request, context) => maintainStore("scan-backups", request, context),
   CollectBackupGarbage: (request, context) => maintainStore("collect-garbage", request, context),
+  ...restoreMethods,
 
   async GetBackupStoreSecrets({ storeId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -312,17 +312,20 @@ export function isReadonly({ readonly, device }: DiskAttachment): boolean {
 function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<string, unknown> {
   const cache = attachment.cache === "default" ? {} : { "@_cache": attachment.cache };
   const readonly = isReadonly(attachment);
+  const { source, backing } = attachment;
+  // Pause the guest on an I/O error or a full disk instead of passing it the error. The problem is then visible, and the guest can resume.
+  // An attached backup is not worth pausing a guest for.
+  const onError = source.kind === "nbd" ? "report" : "stop";
   // Return discarded and zeroed blocks to the pool.
   const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
   return {
-    "@_type": attachment.source.kind,
+    "@_type": source.kind === "nbd" ? "network" : source.kind,
     "@_device": attachment.device,
-    // Pause the guest on an I/O error or a full disk instead of passing it the error. The problem is then visible, and the guest can resume.
-    driver: { "@_name": "qemu", "@_type": attachment.source.format, ...cache, "@_error_policy": "stop", ...givesBack },
-    ...sourceXml(attachment.source, isHandedOver && !readonly),
+    driver: { "@_name": "qemu", "@_type": source.format, ...cache, "@_error_policy": onError, ...givesBack },
+    ...sourceXml(source, isHandedOver && !readonly),
     // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the
     // check.
-    backingStore: {},
+    backingStore: backing === undefined ? {} : { "@_type": "network", format: { "@_type": "raw" }, ...sourceXml(backing, false), backingStore: {} },
     target: { "@_dev": attachment.target, "@_bus": attachment.bus },
     // On other buses QEMU makes up a serial number, by which guests may have mounted the disk.
     ...(attachment.bus === "virtio" ? { serial: diskSerial(attachment.target) } : {}),

@@ -1,0 +1,27 @@
+/** What restores and tests of backups need from the rest of the agent. */
+import type { NodeServices } from "../../agent/jobs/handler.ts";
+import type { BackupExports } from "../../agent/restore/exports.ts";
+import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
+import { streamSerialOutput } from "../../agent/vms/console/serial-output.ts";
+import type { Driver } from "../../hypervisor/driver.ts";
+import type { ServerContext } from "../../api/context.ts";
+import { restoreService } from "../../api/services/backup/restore-loop.ts";
+import { runWhileLeading } from "../../cluster/leadership.ts";
+import type { PartContext } from "./context.ts";
+import { createRootContexts } from "./root-context.ts";
+
+export function createRestoreServices(exports: BackupExports, { guestAgents }: Driver, serialLogs: SerialLogs): NodeServices["restores"] {
+  return {
+    exports,
+    async readConsole(vm) {
+      const output = streamSerialOutput(serialLogs.path(vm), { follow: false, after: new Uint8Array() }, new AbortController().signal);
+      return Buffer.concat(await Array.fromAsync(output)).toString();
+    },
+    isGuestAgentRunning: async (ref) => (await guestAgents?.addresses(ref).catch(() => undefined)) !== undefined,
+  };
+}
+
+export function startRestoreLoop(context: PartContext, server: ServerContext): void {
+  const { stopping, clock, log, components } = context;
+  stopping.onStop(runWhileLeading(server.store, [restoreService(createRootContexts(context, server))], { clock, log, components }));
+}

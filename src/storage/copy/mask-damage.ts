@@ -1,0 +1,52 @@
+/** The last resort for a damaged backup: a view of its disk in which the unreadable parts are zeros. */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { runProgram } from "../../base/process/run.ts";
+import { formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
+import { CHUNK_BYTES } from "../backup/format.ts";
+import { exportVolume } from "./export.ts";
+import { NbdClient } from "./nbd-client.ts";
+
+interface MaskOptions {
+  /** Called after a failed read. False if the data may still be there, which rejects. */
+  isDamage: () => Promise<boolean>;
+  signal: AbortSignal;
+}
+
+/** Reads the whole export, and calls `use` with one that has no unreadable parts. Returns how many bytes were masked. */
+export async function withDamageMasked(source: NbdAddress, options: MaskOptions, use: (masked: NbdAddress) => Promise<void>): Promise<number> {
+  const { signal } = options;
+  const damaged = await findDamage(source, options);
+  const dir = await mkdtemp(join(tmpdir(), "roost-"));
+  try {
+    const path = join(dir, "mask.qcow2");
+    const run = { what: "masking damaged data", signal, package: "qemu-utils" };
+    await runProgram("qemu-img", ["create", "-q", "-f", "qcow2", "-b", formatNbdUri(source), "-F", "raw", path], run);
+    const input = damaged.map(({ offset, length }) => `write -q -z ${offset} ${length}\n`).join("");
+    await runProgram("qemu-io", ["-f", "qcow2", path], { ...run, input, maxBytes: Infinity });
+    const masked = await exportVolume({ kind: "file", path, format: "qcow2" }, { socketPath: join(dir, "nbd"), signal });
+    await use(masked.address).finally(() => masked.close());
+    return damaged.reduce((sum, { length }) => sum + length, 0);
+  } finally {
+    await rm(dir, { recursive: true, force: true });
+  }
+}
+
+async function findDamage(source: NbdAddress, { isDamage, signal }: MaskOptions): Promise<{ offset: number; length: number }[]> {
+  using client = await NbdClient.connect(source, "base:allocation", signal);
+  const buffer = Buffer.alloc(CHUNK_BYTES);
+  const damaged = [];
+  for (let offset = 0; offset < client.sizeBytes; offset += CHUNK_BYTES) {
+    const length = Math.min(CHUNK_BYTES, client.sizeBytes - offset);
+    try {
+      await client.read(offset, buffer.subarray(0, length));
+    } catch (error) {
+      // After a lost connection every read fails, whatever the data.
+      await client.listExtents(offset, offset + length).next();
+      if (!(await isDamage())) throw error;
+      damaged.push({ offset, length });
+    }
+  }
+  return damaged;
+}
