@@ -58,6 +58,7 @@ const ROOT: Overview = {
         pool: "Manage storage pools",
         volume: "Manage storage volumes",
         backup: "Back up VMs, and manage stores and schedules",
+        restore: "Restore VMs and disks from backups",
         network: "Manage virtual networks",
         firewall: "Manage firewalls for VMs",
         "port-forward": "Forward ports from the nodes to VMs",

@@ -8,6 +8,7 @@ import type { ResourceKind } from "../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../model/resources.ts";
 import { addAlertCommands, addReceiverVerbs } from "./commands/cluster/alert.ts";
 import { addAuditCommands } from "./commands/ha/run-audit.ts";
+import { addRestoreCommand } from "./commands/backup/restore.ts";
 import { addBackupCommands, addBackupStoreVerbs, listBackups } from "./commands/backup/backup.ts";
 import { addClusterCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster/cluster.ts";
 import { addContextCommands } from "./commands/access/context.ts";
@@ -103,6 +104,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addLimitCommands(program, io);
   addManifestCommands(program, io);
   addBackupCommands(program, io);
+  addRestoreCommand(program);
   for (const kind of RESOURCE_KINDS) {
     const group = addResourceCommands(program, io, kind);
     EXTRA_VERBS[kind.name]?.(group, io, kind);

@@ -24,7 +24,7 @@ import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage } from "../../gen/roost/v1/vm.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/backup.ts";
-import { listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
+import { describeBackupUse, listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -112,7 +112,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     lastRestoreTestAtMs: provenAtMs ?? 0,
     haEnabled: vm.underHa,
     machineType: vm.layout?.machineType ?? "",
-    warnings: [...deviceWarnings(vm), ...vm.warnings],
+    warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...vm.warnings],
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
     desired: vm.desired.deleted ? "deleted" : vm.desired.power,
     createdAtMs: vm.createdAtMs,

@@ -140,7 +140,7 @@ export async function findAll<T extends { id: string; name: string }>(
 }
 
 /** Processes the items concurrently, printing failures without stopping. The first failure sets the exit code. */
-export async function forEachItem(io: Io, items: string[], act: (item: string) => Promise<void>): Promise<void> {
+export async function forEachItem(io: Io, items: string[], act: (item: string) => Promise<void>, concurrency = CONCURRENCY): Promise<void> {
   const unique = [...new Set(items)];
   const codes: number[] = unique.map(() => EXIT.ok);
   let next = 0;
@@ -155,16 +155,17 @@ export async function forEachItem(io: Io, items: string[], act: (item: string) =
       }
     }
   };
-  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, unique.length) }, worker));
+  await Promise.all(Array.from({ length: Math.min(concurrency, unique.length) }, worker));
   const failed = codes.find((code) => code !== EXIT.ok);
   if (failed !== undefined) throw new Exit(failed);
 }
 
 /** Like `forEachItem`, for the objects that `findAll` returns. */
-export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>): Promise<void> {
+export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>, concurrency = CONCURRENCY): Promise<void> {
   const byName = new Map(rows.map((row) => [row.name, row]));
-  await forEachItem(io, [...byName.keys()], async (name) => {
+  const actOnName = async (name: string): Promise<void> => {
     const row = byName.get(name);
     if (row !== undefined) await act(row);
-  });
+  };
+  await forEachItem(io, [...byName.keys()], actOnName, concurrency);
 }

@@ -251,7 +251,7 @@ function createVmVolumes(
   context: PartContext,
   replica: Replica,
   pools: PoolManager,
-  { waitForImages, releaseDisks, createSeed }: DiskSources,
+  { waitForImages, releaseDisks, createSeed, exports }: DiskSources,
 ): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
     await releaseDisks(vm);

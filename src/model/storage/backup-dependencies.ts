@@ -3,6 +3,7 @@ import { precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { type BackupDiskRef, findAttachedVolume, listVmsWithTrashed, volumeName } from "./volume.ts";
+import type { Task } from "../task/task.ts";
 
 type Volumes = Pick<View, "volumes">;
 
@@ -65,6 +66,25 @@ export function checkIndependentOfBackups(view: Volumes, vm: Vm): RoostError | n
   const { name } = vm.definition;
   if (vm.backupDisks === undefined) return checkRestored(view, vm);
   return precondition(`VM ${name} has a backup attached`, `detach it with \`roost backup detach ${name}\``);
+}
+
+/** The latest attempt to fetch the VM's remaining blocks, if it failed. */
+export function findFailedPull({ tasks }: Pick<View, "tasks">, vmId: string): Task | undefined {
+  const ended = [...tasks.values()].filter(({ action, object, endedAtMs }) => action === "finish-restore" && object.id === vmId && endedAtMs !== null);
+  const last = ended.toSorted((a, b) => b.number - a.number)[0];
+  return last?.state === "failed" ? last : undefined;
+}
+
+/** Warnings for a VM that reads from backups. */
+export function describeBackupUse(view: Pick<View, "volumes" | "tasks">, vm: Vm): string[] {
+  if (vm.restoreTest !== undefined) return [`temporary copy: it is deleted when the test of backup ${vm.restoreTest.backupId} ends`];
+  const restoring = listRestoringDisks(view, vm).map(({ target, backupId }) => `restoring: ${target} still needs backup ${backupId}`);
+  const error = restoring.length === 0 ? null : findFailedPull(view, vm.id)?.error;
+  return [
+    ...(error ? [`restore failed: ${error.message}; ${error.hint}`] : []),
+    ...restoring,
+    ...(vm.backupDisks ?? []).map(({ target, backupId, disk }) => `backup attached: ${target} is disk ${disk} of backup ${backupId}`),
+  ];
 }
 
 /** What to do after the blocks of a live restore could not be fetched. */

@@ -68,7 +68,7 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
   const task = enqueue(tx, { action: "test-backup", vm, cause: source.label, params, uses: [useBackup(backupId)] });
   const deadlineMs = tx.atMs + timeoutMs + TEST_START_MS;
   tx.putVm({ ...vm, restoreTest: { backupId, taskId: task.id, deadlineMs } });
-  return { ids: [vmId], taskIds: [task.id] };
+  return { ids: [vmId, backupId], taskIds: [task.id] };
 }
 
 function toCopySource({ backupId, config, disks, live }: Command<"restore.start">, vdc: string): CopySource {

@@ -13,12 +13,14 @@ import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validate.ts";
 import type { Vm, VmDefinition } from "../../../model/vm/vm.ts";
+import { simulateCommand } from "../../../placing/what-if.ts";
 import type { Command } from "../../../state/commands.ts";
 import type { RestoreTarget } from "../../../state/restore/commands.ts";
 import type { BackupManifest } from "../../../storage/backup/contract.ts";
-import { unfiltered } from "../../auth/vdc-scope.ts";
+import { actorName } from "../../auth/authenticate.ts";
+import { requireInVdcs, unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
-import { findNode, findVm } from "../../lookup.ts";
+import { asState, findNode, findVm } from "../../lookup.ts";
 import { findBackup, readBackupManifest } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
 
@@ -30,6 +32,10 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
     const first = findCachedResult(context, view, request.requestId);
     if (first !== null) return { id: first.ids?.[0] ?? "", task: first.taskIds?.[0] ?? "" };
     const { command, warnings } = await planRestore(context, view, request);
+    if (request.validateOnly) {
+      requireAcceptable(context, view, command);
+      return { warnings };
+    }
     const { ids, taskIds } = await propose(context, command, request.requestId);
     return { id: ids?.[0] ?? "", task: taskIds?.[0] ?? "", warnings };
   },
@@ -44,8 +50,8 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
   async TestBackup(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, request.requestId);
-    const { taskIds } = first ?? (await propose(context, await planTest(context, view, request), request.requestId));
-    return { task: taskIds?.[0] ?? "" };
+    const { ids, taskIds } = first ?? (await propose(context, await planTest(context, view, request), request.requestId));
+    return { task: taskIds?.[0] ?? "", backupId: ids?.[1] ?? "" };
   },
 
   async AttachBackup(request, context) {
@@ -66,6 +72,18 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
     return { tasks: taskIds };
   },
 };
+
+/** Applies the command to a copy of the state in which the VM to be replaced has stopped. */
+function requireAcceptable({ identity, nowMs }: CallContext, view: View, command: Command<"restore.start">): void {
+  requireInVdcs(identity, view, { command, what: "RestoreBackup" });
+  const state = asState(unfiltered(view)).copy();
+  const vm = command.into.kind === "vm" ? state.vms.get(command.into.vmId) : undefined;
+  if (vm !== undefined && vm.state !== "suspended") {
+    const { migration: _, ...rest } = vm;
+    state.write({ table: "vms", key: vm.id, row: { ...rest, state: "stopped", claim: null } });
+  }
+  simulateCommand(state, command, { actor: actorName(identity), atMs: nowMs() });
+}
 
 function listDataDisks({ disks }: BackupManifest): string[] {
   return disks.filter((disk) => !isNvram(disk)).map(({ target }) => target);

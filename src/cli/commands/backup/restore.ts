@@ -1,0 +1,237 @@
+/** `roost restore`. */
+import { invalid, notFound, precondition } from "../../../base/errors.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
+import { parseKeyValue } from "../../../base/text/option-values.ts";
+import { formatCount } from "../../../base/text/plural.ts";
+import type { Backup__Output, RestoreBackupRequest, RestoreBackupResponse__Output } from "../../../gen/roost/v1/backup.ts";
+import type { Task__Output } from "../../../gen/roost/v1/task.ts";
+import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import { trashSnapshotName } from "../../../model/storage/snapshot.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { forEachRow, type Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { FieldOption } from "../../flag-names.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { isDryRun } from "../../io.ts";
+import { formatTime } from "../../output/time.ts";
+import { printWarnings } from "../storage/snapshot.ts";
+import { findVm, listAllVms } from "../vm/select.ts";
+import { listBackups } from "./backup.ts";
+
+interface Options {
+  backup?: string;
+  as?: string;
+  disk?: string[];
+  asVolume?: string;
+  pool?: string;
+  node?: string;
+  start?: boolean;
+  live?: boolean;
+  mapPool?: string[];
+  mapNetwork?: string[];
+  skipMissing?: boolean;
+  all?: boolean;
+  store?: string;
+  resume?: boolean;
+  skipDamaged?: boolean;
+  yes?: boolean;
+  wait?: boolean;
+}
+
+/** More would only compete for the store's bandwidth. */
+const CONCURRENT_RESTORES = 4;
+/** `--all` always waits, and one large VM can take hours. */
+const ALL_WAIT_MS = 24 * 3_600_000;
+
+export function addRestoreCommand(program: RoostCommand): void {
+  program
+    .command("restore [vm]")
+    .description(
+      "Restore a VM from its newest backup. If the VM exists, it is stopped, and what is replaced goes to the trash (see `roost docs restore`).",
+    )
+    .option("--backup <id>", "Restore this backup instead of the newest")
+    .addOption(new FieldOption("name", "--as <name>", "Restore it as a new VM, and leave the original alone"))
+    .option("--disk <disk...>", "Restore only these disks, such as vda")
+    .addOption(new FieldOption("volume", "--as-volume <name>", "With --disk, restore the disk as a new volume"))
+    .option("--pool <pool>", "Put all restored disks in this pool")
+    .option("--node <node>", "Restore on this node")
+    .option("--start", "Start the VM afterwards; a VM that was running is started again anyway")
+    .option("--live", "Start the VM at once, and fetch its data in the background")
+    .addOption(new FieldOption("pool_map", "--map-pool <old=new...>", "Use another pool in place of one in the backup"))
+    .addOption(new FieldOption("network_map", "--map-network <old=new...>", "Use another network, bridge:NAME or none for a NIC"))
+    .option("--skip-missing", "Leave out disks that the backup does not contain")
+    .option("--all", "Restore every VM in the store that does not exist, and wait")
+    .option("--store <store>", "Use only the backups in this store")
+    .option("--resume", "Retry fetching the data of a live restore now")
+    .option("--skip-damaged", "With --resume, use zeros in place of damaged data")
+    .option(...YES)
+    .option(...WAIT)
+    .addHelpText(
+      "after",
+      `
+Examples:
+  roost restore web1 --live
+  roost restore web1 --backup 3f9a1c --as web1-old --wait
+  roost restore db1 --disk vdb --as-volume db-data
+  roost restore --all --store nas --start`,
+    )
+    .sessionAction(async (session, name: string | undefined, options: Options) => {
+      if (options.skipDamaged === true && options.resume !== true) throw invalid("--skip-damaged", "requires `--resume`");
+      if (options.all === true) return await restoreAll(session, name, options);
+      if (name === undefined) throw invalid("", "expected the name of a VM, or `--all`", "list the backups with `roost backup list`");
+      await (options.resume === true ? resume : restoreOne)(session, name, options);
+    });
+}
+
+function toRequest(options: Options): RestoreBackupRequest {
+  const { as: name = "", disk: disks = [], asVolume: volume = "", pool = "", node = "" } = options;
+  const { start = false, live = false, skipMissing = false, mapPool = [], mapNetwork = [] } = options;
+  const poolMap = Object.fromEntries(mapPool.map((pair) => parseKeyValue("--map-pool", pair)));
+  const networkMap = Object.fromEntries(mapNetwork.map((pair) => parseKeyValue("--map-network", pair)));
+  return { name, disks, volume, pool, node, start, live, skipMissing, poolMap, networkMap };
+}
+
+/** A VM's own backups come before those of earlier VMs with its name, and intact ones before damaged ones. */
+function chooseNewest(backups: readonly Backup__Output[]): Backup__Output | undefined {
+  const usable = backups.filter(({ state }) => state !== "deleting");
+  const own = usable.some(({ vmExists }) => vmExists) ? usable.filter(({ vmExists }) => vmExists) : usable;
+  return own.find(({ state }) => state === "ok") ?? own[0];
+}
+
+async function findBackupOfVm(session: Session, vm: string, { backup: id, store = "" }: Options): Promise<Backup__Output> {
+  const backups = await listBackups(session, { vm, store });
+  const matches = backups.filter((backup) => backup.id.startsWith(id ?? ""));
+  if (id !== undefined && matches.length > 1) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
+  const backup = chooseNewest(matches);
+  if (backup === undefined)
+    throw notFound(id === undefined ? "backup of VM" : `backup of VM ${vm}`, id ?? vm, "list the backups with `roost backup list`");
+  const newer = matches.find(({ state, createdAtMs }) => state === "damaged" && createdAtMs > backup.createdAtMs);
+  if (newer !== undefined) printWarnings(session.io, [`the newer backup ${newer.id} is damaged, so an older one is used`]);
+  return backup;
+}
+
+async function restoreOne(session: Session, text: string, options: Options): Promise<void> {
+  const { io, call } = session;
+  const { wait = false } = options;
+  const backup = await findBackupOfVm(session, text, options);
+  const request = { ...toRequest(options), backup: backup.id };
+  const newName = options.as ?? options.asVolume;
+  const name = newName ?? backup.vm;
+  const existing = newName === undefined ? await findVm(session, backup.vmExists ? backup.vmId : name) : null;
+  // A name that belongs to no VM can still be a prefix of another VM's id.
+  const vm = existing?.name === name ? existing : null;
+  if (vm !== null && !(await prepareReplacement(session, vm, backup, options))) return;
+  const start = request.start === true || vm?.desired === "on";
+  const response = await call("BackupService", "RestoreBackup", { ...request, replace: vm !== null, start, requestId: io.newId() }).catch(
+    (error: unknown) => {
+      if (vm?.desired === "on") io.err(`VM ${name} is stopped. Start it with \`roost vm start ${name}\`.\n`);
+      throw error;
+    },
+  );
+  printWarnings(io, response.warnings);
+  if (wait) await followRestore(session, name, response, options.asVolume === undefined ? ["deploy", "finish-restore"] : []);
+  if (session.isStructured) return await session.print(session.json("RestoreBackupResponse")(response));
+  const from = describeBackup(backup);
+  io.out(`${name}: ${wait ? `restored from ${from}` : `restoring from ${from}; follow it with \`roost task watch ${response.task}\``}\n`);
+  if (vm !== null) io.err(`To undo it, run \`roost snapshot rollback ${name} ${trashSnapshotName(response.task)}\`.\n`);
+}
+
+function describeBackup({ id, createdAtMs }: Backup__Output): string {
+  return `backup ${id} (${formatTime(createdAtMs)})`;
+}
+
+/** Asks for confirmation and stops the VM. Returns false in a dry run that cannot go further, because the VM keeps running. */
+async function prepareReplacement(session: Session, vm: Vm__Output, backup: Backup__Output, options: Options): Promise<boolean> {
+  const { io, call } = session;
+  // Nobody should have to confirm, or lose a running VM, for a restore that is going to be refused.
+  const start = options.start === true || vm.desired === "on";
+  await call("BackupService", "RestoreBackup", { ...toRequest(options), backup: backup.id, replace: true, start, validateOnly: true });
+  const isStopped = vm.state === "stopped" || vm.state === "failed";
+  const what = options.disk === undefined ? "The disks and configuration" : `Disk ${options.disk.join(", ")}`;
+  // Disks that stay in use deserve a clean shutdown. A VM that is replaced completely may well be unable to do one.
+  const force = options.disk === undefined;
+  const losses = [
+    `${what} of VM ${vm.name} will be replaced with ${describeBackup(backup)}. What is replaced goes to the trash.`,
+    ...(isStopped ? [] : [`VM ${vm.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
+  ];
+  await confirm(io, losses, "Restore?", options.yes === true);
+  if (isStopped) return true;
+  const { task } = await call("VmService", "ShutdownVm", { vm: vm.id, force, requestId: io.newId() });
+  if (task !== "") await followTask(session, { id: task, name: vm.name }, { onward: false });
+  return !isDryRun(io);
+}
+
+function listTasks({ call }: Session, filter: { vm?: string; states?: string[] }): Promise<Task__Output[]> {
+  return fetchAllPages(
+    (pageToken) => call("TaskService", "ListTasks", { ...filter, pageToken }),
+    ({ tasks }) => tasks,
+  );
+}
+
+/** @param next the actions of the tasks that the restore starts when it ends, which are followed too */
+async function followRestore(
+  session: Session,
+  name: string,
+  { id, task }: Pick<RestoreBackupResponse__Output, "id" | "task">,
+  next: readonly string[],
+): Promise<void> {
+  await followTask(session, { id: task, name }, { onward: false });
+  if (next.length === 0 || isDryRun(session.io)) return;
+  const oldestFirst = (await listTasks(session, { vm: id })).toReversed();
+  const later = oldestFirst.slice(oldestFirst.findIndex((one) => one.id === task) + 1);
+  for (const action of next) {
+    const found = later.find((one) => one.action === action);
+    if (found !== undefined) await followTask(session, { id: found.id, name }, { onward: true });
+  }
+}
+
+async function resume(session: Session, vm: string, { skipDamaged = false, yes = false, wait = false }: Options): Promise<void> {
+  const { io, call } = session;
+  const losses = skipDamaged ? [`The parts of VM ${vm} that its backup cannot supply will be replaced with zeros.`] : [];
+  await confirm(io, losses, "Continue? This cannot be undone.", yes);
+  const response = await call("BackupService", "ResumeRestore", { vm, skipDamaged, requestId: io.newId() });
+  if (wait) await followTask(session, { id: response.task, name: vm }, { onward: false });
+  if (session.isStructured) return await session.print(session.json("ResumeRestoreResponse")(response));
+  io.out(`${vm}: ${wait ? "restored" : `restoring; follow it with \`roost task watch ${response.task}\``}\n`);
+  if (skipDamaged) io.err(`Check the guest's file systems. \`roost task show ${response.task}\` shows how much was skipped.\n`);
+}
+
+/** Never replaces a VM, so repeating it continues where it stopped. */
+async function restoreAll(caller: Session, name: string | undefined, options: Options): Promise<void> {
+  const { store = "", yes = false } = options;
+  if ([name, options.backup, options.as, options.disk, options.asVolume, options.resume].some((value) => value !== undefined))
+    throw invalid("--all", "cannot be combined with a VM, `--backup`, `--as`, `--disk`, `--as-volume` or `--resume`");
+  const session = { ...caller, waitMs: Math.max(caller.waitMs, ALL_WAIT_MS) };
+  const { io, call } = session;
+  // A store that was just added is still being scanned, and an interrupted run leaves restores behind.
+  for (const task of await listTasks(session, { states: ["open"] }))
+    if (task.action === "restore" || task.action === "scan-store")
+      await followTask(session, { id: task.id, name: task.objectName }, { onward: false }).catch(() => io.signal.throwIfAborted());
+  const backups = await listBackups(session, { store });
+  if (backups.length === 0) throw precondition("no backups found", "list the stores with `roost backup store list`");
+  const taken = new Set((await listAllVms(session, {})).map((vm) => vm.name));
+  const newest = [...Map.groupBy(backups, ({ vmId }) => vmId).values()].flatMap((ofVm) => chooseNewest(ofVm) ?? []);
+  // Of several VMs that had the same name, only the last one is wanted.
+  const byName = Map.groupBy(newest, ({ vm }) => vm);
+  const wanted = [...byName].flatMap(([vm, [backup]]) => (backup === undefined || taken.has(vm) ? [] : { name: vm, backup }));
+  const rows = wanted.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  const plan = rows.map((row) => `VM ${row.name} in vdc ${row.backup.vdc}: ${describeBackup(row.backup)}`);
+  await confirm(io, plan, `Restore ${formatCount(rows.length, "VM")}?`, yes);
+  const restored: object[] = [];
+  try {
+    const restore = async ({ name, backup }: (typeof rows)[number]): Promise<void> => {
+      const response = await call("BackupService", "RestoreBackup", { ...toRequest(options), backup: backup.id, requestId: io.newId() });
+      printWarnings(io, response.warnings.map((warning) => `${name}: ${warning}`));
+      await followRestore(session, name, response, []);
+      restored.push(session.json("RestoreBackupResponse")(response));
+      const rest = options.live === true ? "started; its data is being fetched" : "restored";
+      if (!session.isStructured) io.out(`${name}: ${rest} from ${describeBackup(backup)}\n`);
+    };
+    await forEachRow(io, rows, restore, CONCURRENT_RESTORES);
+  } finally {
+    const failed = rows.length - restored.length;
+    const rest = failed === 0 ? "" : ` ${failed} failed; run the command again to retry.`;
+    if (session.isStructured) await session.print(restored);
+    else io.out(`Restored ${formatCount(restored.length, "VM")}; ${byName.size - rows.length} already existed.${rest}\n`);
+  }
+}

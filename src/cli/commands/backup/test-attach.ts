@@ -1,0 +1,83 @@
+/** `roost backup test`, `attach` and `detach`. */
+import { invalid } from "../../../base/errors.ts";
+import { parseDuration } from "../../../base/units.ts";
+import { BOOT_TIMEOUT_MS } from "../../../model/storage/backup-test.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { forEachItem, type Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { isDryRun } from "../../io.ts";
+
+interface TestOptions {
+  pattern?: string;
+  bootTimeout?: string;
+  pool?: string;
+  node?: string;
+  wait?: boolean;
+}
+
+export function addTestAndAttach(backup: RoostCommand): void {
+  backup
+    .command("test <backup...>")
+    .summary("Check that backups boot")
+    .description(
+      "Boot a temporary copy of a backup without a network, and record whether its guest agent responds or it shows a login prompt. A VM's name stands for its newest backup.",
+    )
+    .option("--pattern <text>", "Wait for this text on the serial console instead")
+    .option("--boot-timeout <duration>", "How long the guest may take to boot (default: 10m)")
+    .option("--pool <pool>", "Keep what the copy writes in this pool")
+    .option("--node <node>", "Run the copy on this node")
+    .option(...WAIT)
+    .sessionAction(test);
+
+  backup
+    .command("attach <backup> [disk]")
+    .summary("Attach a backup's disk to a VM, read-only")
+    .description(
+      "Attach a disk of a backup to a VM, read-only, to fetch single files. It stays attached until the VM stops. A VM's name stands for its newest backup.",
+    )
+    .requiredOption("--to <vm>", "The VM that gets the disk")
+    .option(...WAIT)
+    .sessionAction(async (session, id: string, disk: string | undefined, { to: vm, wait = false }: { to: string; wait?: boolean }) => {
+      const { io, call } = session;
+      const response = await call("BackupService", "AttachBackup", { backup: id, disk: disk ?? "", vm, requestId: io.newId() });
+      const { task, target, guestPath } = response;
+      if (wait && task !== "") await followTask(session, { id: task, name: vm }, { onward: false });
+      if (session.isStructured) return await session.print(session.json("AttachBackupResponse")(response));
+      io.out(`${vm}: ${wait || task === "" ? "attached" : `attaching (task ${task})`} as ${target}; in the guest it is ${guestPath}\n`);
+    });
+
+  backup
+    .command("detach <vm> [disk...]")
+    .summary("Detach backups from a VM")
+    .description("Detach the disks of backups from a VM; by default all of them. Unmount them in the guest first.")
+    .option(...WAIT)
+    .sessionAction(async (session, vm: string, targets: string[], { wait = false }: { wait?: boolean }) => {
+      const { io, call } = session;
+      const response = await call("BackupService", "DetachBackup", { vm, targets, requestId: io.newId() });
+      for (const id of wait ? response.tasks : []) await followTask(session, { id, name: vm }, { onward: false });
+      if (session.isStructured) return await session.print(session.json("DetachBackupResponse")(response));
+      io.out(`${vm}: ${wait || response.tasks.length === 0 ? "detached" : `detaching (task ${response.tasks.join(", ")})`}\n`);
+    });
+}
+
+async function test(session: Session, names: string[], { pattern = "", bootTimeout, pool = "", node = "", wait = false }: TestOptions) {
+  const { io, call } = session;
+  const parsed = bootTimeout === undefined ? ({ ok: true, value: BOOT_TIMEOUT_MS.usual } as const) : parseDuration(bootTimeout);
+  if (!parsed.ok) throw invalid("--boot-timeout", `expected ${parsed.expected}`);
+  const bootTimeoutMs = parsed.value;
+  const responses: object[] = [];
+  try {
+    await forEachItem(io, names, async (name) => {
+      const response = await call("BackupService", "TestBackup", { backup: name, pattern, bootTimeoutMs, pool, node, requestId: io.newId() });
+      const { task, backupId } = response;
+      responses.push(session.json("TestBackupResponse")(response));
+      if (wait) await followTask({ ...session, waitMs: session.waitMs + bootTimeoutMs }, { id: task, name }, { onward: false });
+      if (session.isStructured || isDryRun(io)) return;
+      if (!wait) return io.out(`${name}: testing backup ${backupId}; follow it with \`roost task watch ${task}\`\n`);
+      const { backup } = await call("BackupService", "GetBackup", { backup: backupId });
+      io.out(`${name}: backup ${backupId} passed the test: ${backup?.test?.message ?? ""}\n`);
+    });
+  } finally {
+    if (session.isStructured) await session.print(responses);
+  }
+}
