@@ -14,11 +14,7 @@ export function composeSession(core: CoreSession, parts: Partial<SessionParts> =
     ...(suspension ?? { save: suspend, abortSave: suspend, isSaved: suspend, restore: suspend }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
-    ...(parts.backedDisks ?? {
-      findExportSocket: () => Promise.resolve(null),
-      startPull: refuse("live restore"),
-      getPull: () => Promise.resolve({ state: "closed" }),
-    }),
+    ...(parts.backedDisks ?? WITHOUT_OPEN_DISKS),
     ...(adoption ?? { listUnmanaged: () => Promise.resolve([]), describeUnmanaged: refuse("adopting a VM") }),
     ...(parts.backups ?? withoutBackups(refuse("reading the disks of a running VM"))),
   };
@@ -28,6 +24,13 @@ function withoutBackups(refuse: () => Promise<never>): SessionParts["backups"] {
   const refused = { inspectDisks: refuse, changeBitmaps: refuse, pauseForCapture: refuse, beginBackup: refuse, endBackup: refuse };
   return { ...refused, currentBackup: () => Promise.resolve(null) };
 }
+
+/** For a hypervisor that never opens a disk, so a live restore can fill the volume directly. */
+export const WITHOUT_OPEN_DISKS: SessionParts["backedDisks"] = {
+  findExportSocket: () => Promise.resolve(null),
+  startPull: unsupported("live restore"),
+  getPull: () => Promise.resolve({ state: "closed" }),
+};
 
 function unsupported(what: string): () => Promise<never> {
   return () => Promise.reject(new RoostError({ kind: "unsupported", what: `${what} on this node's hypervisor` }));

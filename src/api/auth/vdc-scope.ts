@@ -297,7 +297,7 @@ function requestedDefinitions(view: View, command: Command): VmDefinition[] {
     if (into.kind === "volume" || (into.kind === "vm" && into.targets !== undefined)) return [];
     // Own disks come from the backup, and not from their sources.
     const definition = { ...config.definition, disks: config.definition.disks.filter((disk) => !isOwnDisk(disk)) };
-    return [addedByChange(view, { type: "vm.change", vmId: into.vmId, definition })];
+    return [addedByChange(view, { vmId: into.vmId, definition })];
   }
   if (command.type === "vm.replace-disks") {
     // The disks are copied again, and the source name may belong to another tenant by now.

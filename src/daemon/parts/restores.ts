@@ -1,4 +1,5 @@
 /** What restores and tests of backups need from the rest of the agent. */
+import { text } from "node:stream/consumers";
 import type { NodeServices } from "../../agent/jobs/handler.ts";
 import type { BackupExports } from "../../agent/restore/exports.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
@@ -15,7 +16,7 @@ export function createRestoreServices(exports: BackupExports, { guestAgents }: D
     exports,
     async readConsole(vm) {
       const output = streamSerialOutput(serialLogs.path(vm), { follow: false, after: new Uint8Array() }, new AbortController().signal);
-      return Buffer.concat(await Array.fromAsync(output)).toString();
+      return await text(output);
     },
     isGuestAgentRunning: async (ref) => (await guestAgents?.addresses(ref).catch(() => undefined)) !== undefined,
   };

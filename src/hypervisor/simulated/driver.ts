@@ -7,7 +7,7 @@ import { RoostError, asRoostError, precondition, unavailable, invalid } from "..
 import type { Logger } from "../../base/log.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import type { DiskIoError } from "../../model/storage/io-errors.ts";
-import { directSession } from "../partial-session.ts";
+import { directSession, WITHOUT_OPEN_DISKS } from "../partial-session.ts";
 import type {
   Capabilities,
   DomainEnd,
@@ -215,6 +215,7 @@ export class SimulatedDriver implements Driver {
     };
     return {
       ...this.backups.sessionPart({ run, require: (ref) => this.require(ref), pause: (ref) => this.change(ref, "paused", "capture") }),
+      ...WITHOUT_OPEN_DISKS,
       list: () => run("list", null, null, () => this.list()),
       define: (spec) =>
         run("define", spec, null, () => {

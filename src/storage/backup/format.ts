@@ -1,7 +1,7 @@
 /** Version 1 of the store's layout (docs/reference/backup-format.md). Everything that is read from a store is untrusted. */
-import { list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { list, nullable, number, objectSchema, oneOf, text, wholeNumber } from "../../base/schema.ts";
 import { vmConfigSchema } from "../../model/storage/snapshot.ts";
-import { isValidLayout, machineLayoutSchema } from "../../model/vm/machine-layout.ts";
+import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import type { BackupDisk, BackupManifest } from "./contract.ts";
 
 export const FORMAT_VERSION = 1;

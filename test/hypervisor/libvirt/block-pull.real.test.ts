@@ -36,7 +36,7 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
   const session = await driver.login();
   t.teardown(() => session.logout());
   const pool = await openPool(
-    { id: CLUSTER, name: "local", kind: "dir", path: join(root, "pool"), shared: false, revision: 1 },
+    { id: CLUSTER, name: "local", kind: "dir", path: join(root, "pool"), shared: false, createdAtMs: 0, revision: 1 },
     { nodeId: "n1", mayInitialise: true },
   );
   const content = Buffer.concat([guestDisk(), randomBytes(8 * MIB), Buffer.alloc(8 * MIB), randomBytes(MIB)]);
@@ -100,7 +100,7 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
   const attached = await serve("vdy");
   await session.plug(ref, { disk: { ...disk, target: "vdy", readonly: true, source: { ...attached.address, format: "raw" } } });
   t.same((await session.devices(ref)).disks, ["vda", "vdy"], "an export can be hot-plugged");
-  await t.rejects(pool.overlays!.fill("stopped.qcow2", served.address, {}), { fault: { kind: "conflict" } });
+  await t.rejects(pool.overlays!.fill("stopped.qcow2", served.address, {}), /is locked/);
   await kill();
   await t.rejects(read("stopped.qcow2"), /has a backing file/, "an incomplete volume cannot be used by itself");
   const percents: number[] = [];

@@ -14,11 +14,12 @@ import { SEED_FORMATS, type SeedNic } from "./formats.ts";
 const SEED_TARGET = "vdz";
 
 /** File contents by name. */
-export function seedFiles(view: View, nodeId: string, { id, definition }: Pick<Vm, "id" | "definition">): Map<string, string> {
+export function seedFiles(view: View, nodeId: string, vm: Pick<Vm, "id" | "instanceId" | "definition">): Map<string, string> {
+  const { definition, instanceId: id = vm.id } = vm;
   const { context = {}, name, nics } = definition;
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(resolveSettings(view.cluster)["vm.sshKeys"])])];
   const files = SEED_FORMATS[context.format ?? "nocloud"].files({
-    instanceId: `${vm.instanceId ?? id}${context.reruns === undefined ? "" : `-${context.reruns}`}`,
+    instanceId: context.reruns === undefined ? id : `${id}-${context.reruns}`,
     hostname: context.hostname ?? name,
     sshKeys: context.user === undefined ? sshKeys : [],
     nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),

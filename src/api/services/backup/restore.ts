@@ -76,13 +76,15 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
 /** Applies the command to a copy of the state in which the VM to be replaced has stopped. */
 function requireAcceptable({ identity, nowMs }: CallContext, view: View, command: Command<"restore.start">): void {
   requireInVdcs(identity, view, { command, what: "RestoreBackup" });
-  const state = asState(unfiltered(view)).copy();
-  const vm = command.into.kind === "vm" ? state.vms.get(command.into.vmId) : undefined;
-  if (vm !== undefined && vm.state !== "suspended") {
-    const { migration: _, ...rest } = vm;
-    state.write({ table: "vms", key: vm.id, row: { ...rest, state: "stopped", claim: null } });
+  const caller = { actor: actorName(identity), atMs: nowMs() };
+  let state = asState(unfiltered(view));
+  if (command.into.kind === "vm") {
+    const { vmId } = command.into;
+    ({ state } = simulateCommand(state, { type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, caller));
+    const { migration: _, ...vm } = findVm(state, vmId);
+    state.write({ table: "vms", key: vmId, row: { ...vm, state: "stopped", claim: null } });
   }
-  simulateCommand(state, command, { actor: actorName(identity), atMs: nowMs() });
+  simulateCommand(state, command, caller);
 }
 
 function listDataDisks({ disks }: BackupManifest): string[] {

@@ -15,6 +15,7 @@ import type { Column } from "../../output/format.ts";
 import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
 import { addBatchCommand, isBySelector, type Selection, selectVms } from "../vm/select.ts";
+import { addTestAndAttach } from "./test-attach.ts";
 
 const STORE = ["--store <name>", "Backup store, if there are several"] as const;
 
@@ -76,6 +77,8 @@ export function addBackupCommands(program: RoostCommand, io: Io): void {
     .option(...YES)
     .option(...WAIT)
     .sessionAction(remove);
+
+  addTestAndAttach(backup);
 }
 
 export function addBackupStoreVerbs(group: RoostCommand): void {

@@ -14,7 +14,7 @@ import { FieldOption } from "../../flag-names.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { isDryRun } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { printWarnings } from "../storage/snapshot.ts";
+import { printWarnings } from "../../resource.ts";
 import { findVm, listAllVms } from "../vm/select.ts";
 import { listBackups } from "./backup.ts";
 
@@ -205,7 +205,7 @@ async function restoreAll(caller: Session, name: string | undefined, options: Op
   const { io, call } = session;
   // A store that was just added is still being scanned, and an interrupted run leaves restores behind.
   for (const task of await listTasks(session, { states: ["open"] }))
-    if (task.action === "restore" || task.action === "scan-store")
+    if (task.action === "restore" || task.action === "scan-backups")
       await followTask(session, { id: task.id, name: task.objectName }, { onward: false }).catch(() => io.signal.throwIfAborted());
   const backups = await listBackups(session, { store });
   if (backups.length === 0) throw precondition("no backups found", "list the stores with `roost backup store list`");

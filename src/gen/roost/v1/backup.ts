@@ -20,6 +20,15 @@ export interface BackupService {
   GetBackupStoreSecrets: Rpc<GetBackupStoreSecretsRequest__Output, GetBackupStoreSecretsResponse__Output>;
   /** Returns a backup's manifest to a voter that cannot reach the store itself. No user can call it. */
   GetBackupManifest: Rpc<GetBackupManifestRequest__Output, GetBackupManifestResponse__Output>;
+  /** Restores a backup over its VM, as a new VM or as a new volume. Whatever it replaces goes to the trash as a snapshot. */
+  RestoreBackup: Rpc<RestoreBackupRequest__Output, RestoreBackupResponse__Output>;
+  /** Fetches the remaining data of a live restore now. The cluster also retries by itself. */
+  ResumeRestore: Rpc<ResumeRestoreRequest__Output, ResumeRestoreResponse__Output>;
+  /** Boots a temporary copy of a backup without a network, records the result on the backup, and deletes the copy. */
+  TestBackup: Rpc<TestBackupRequest__Output, TestBackupResponse__Output>;
+  /** Attaches one disk of a backup to a VM, read-only and without copying it. It stays attached until the VM stops. */
+  AttachBackup: Rpc<AttachBackupRequest__Output, AttachBackupResponse__Output>;
+  DetachBackup: Rpc<DetachBackupRequest__Output, DetachBackupResponse__Output>;
 }
 
 /** All disks and the configuration of a VM at one instant. It depends on no other backup, and outlives its VM. */
@@ -252,3 +261,111 @@ export interface GetBackupManifestResponse__Output {
   json: string;
 }
 export type GetBackupManifestResponse = Sent<GetBackupManifestResponse__Output>;
+
+export interface RestoreBackupRequest__Output {
+  /** Required. An id, a unique prefix of an id, or the name of a VM for its newest intact backup. */
+  backup: string;
+  /** Restores it as a new VM with this name. If empty, the backup's own VM is replaced, or created again if it no longer exists. */
+  name: string;
+  /** Confirms that an existing VM is to be replaced. It must be stopped. */
+  replace: boolean;
+  /** Restores only these disks of an existing VM, which keeps its configuration. */
+  disks: string[];
+  /** Restores the one disk in `disks` as a new standalone volume with this name. */
+  volume: string;
+  /** The pool for all restored disks. */
+  pool: string;
+  /** The node that restores it, and that keeps the disks of a local pool. */
+  node: string;
+  start: boolean;
+  /** Starts the VM at once, and fetches its data in the background. Its disks become qcow2 volumes. */
+  live: boolean;
+  /** Pools to use instead of those in the backup. One that is neither mapped nor exists is replaced with the default pool. */
+  poolMap: { [key: string]: string };
+  /** Networks to use instead of the networks and bridges in the backup: a name, `bridge:NAME`, or `none` to remove the NIC. One that is neither mapped nor exists is replaced with the default network. */
+  networkMap: { [key: string]: string };
+  /** Leaves out the writable disks that the backup does not contain. Otherwise they are an error. */
+  skipMissing: boolean;
+  requestId: string;
+  /** Change nothing, and check whether the restore would be accepted once the VM is stopped. */
+  validateOnly: boolean;
+}
+export type RestoreBackupRequest = Sent<RestoreBackupRequest__Output>;
+
+export interface RestoreBackupResponse__Output {
+  /** The id of the VM or volume. */
+  id: string;
+  task: string;
+  /** What had to be changed for this cluster. */
+  warnings: string[];
+}
+export type RestoreBackupResponse = Sent<RestoreBackupResponse__Output>;
+
+export interface ResumeRestoreRequest__Output {
+  /** Required. */
+  vm: string;
+  /** Uses zeros in place of damaged data. The VM must be stopped. */
+  skipDamaged: boolean;
+  requestId: string;
+}
+export type ResumeRestoreRequest = Sent<ResumeRestoreRequest__Output>;
+
+export interface ResumeRestoreResponse__Output {
+  task: string;
+}
+export type ResumeRestoreResponse = Sent<ResumeRestoreResponse__Output>;
+
+export interface TestBackupRequest__Output {
+  /** Required. An id, a unique prefix of an id, or the name of a VM for its newest intact backup. */
+  backup: string;
+  /** Literal text that the guest must print on its serial console. Defaults to the VM's label backup-test-pattern. Without either, a response from the guest agent or a login prompt passes the test. */
+  pattern: string;
+  /** How long the guest may take to boot. Defaults to 10 minutes. */
+  bootTimeoutMs: number;
+  pool: string;
+  node: string;
+  requestId: string;
+}
+export type TestBackupRequest = Sent<TestBackupRequest__Output>;
+
+export interface TestBackupResponse__Output {
+  /** The task succeeds if the test passes. */
+  task: string;
+  backupId: string;
+}
+export type TestBackupResponse = Sent<TestBackupResponse__Output>;
+
+export interface AttachBackupRequest__Output {
+  /** Required. An id, a unique prefix of an id, or the name of a VM for its newest intact backup. */
+  backup: string;
+  /** The disk's name in the backup, such as vda. Defaults to its first disk. */
+  disk: string;
+  /** Required. A VM in the backup's vdc. */
+  vm: string;
+  requestId: string;
+}
+export type AttachBackupRequest = Sent<AttachBackupRequest__Output>;
+
+export interface AttachBackupResponse__Output {
+  /** The disk's name in the VM. */
+  target: string;
+  /** Where a Linux guest finds it. */
+  guestPath: string;
+  /** Empty if the VM is stopped. */
+  task: string;
+}
+export type AttachBackupResponse = Sent<AttachBackupResponse__Output>;
+
+export interface DetachBackupRequest__Output {
+  /** Required. */
+  vm: string;
+  /** Their names in the VM. Defaults to all. */
+  targets: string[];
+  requestId: string;
+}
+export type DetachBackupRequest = Sent<DetachBackupRequest__Output>;
+
+export interface DetachBackupResponse__Output {
+  tasks: string[];
+}
+export type DetachBackupResponse = Sent<DetachBackupResponse__Output>;

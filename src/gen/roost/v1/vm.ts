@@ -272,8 +272,21 @@ export interface Vm__Output {
   lastBackupAtMs: number;
   /** When a restore test of one of its backups last passed; 0 if never. */
   lastRestoreTestAtMs: number;
+  /** Its disks that are read from a backup. */
+  backupDisks: BackupDisk__Output[];
 }
 export type Vm = Sent<Vm__Output>;
+
+export interface BackupDisk__Output {
+  /** The disk's name in the VM. */
+  target: string;
+  backup: string;
+  /** The disk's name in the backup. */
+  disk: string;
+  /** One of: restoring, attached. `restoring`: a live restore has not fetched all of its data yet. */
+  state: "restoring" | "attached";
+}
+export type BackupDisk = Sent<BackupDisk__Output>;
 
 /** Whether a VM would restart on another node, without an operator, if its node failed now. */
 export interface HaVerdict__Output {
