@@ -66,7 +66,16 @@ export interface Driver {
 }
 
 /** One session, as callers see it. All calls throw RoostError. */
-export type Session = CoreSession & Consoles & Hotplug & LiveMigration & Suspension & CpuPinning & UsageStats & BackedDisks & Adoption & DiskBackups;
+export type Session = CoreSession &
+  Consoles &
+  Hotplug &
+  LiveMigration &
+  Suspension &
+  CpuPinning &
+  UsageStats &
+  BackedDisks &
+  Adoption &
+  DiskBackups;
 
 /** What every driver implements. */
 export interface CoreSession {

@@ -131,7 +131,11 @@ export interface AttachRequest {
 /** qcow2 volumes that start empty, and read their missing blocks from an NBD export. */
 export interface Overlays {
   /** `label` names the export's data in the file, for people. The data of `spaceFor` must fit in the pool. Throws `exists`. */
-  create(name: string, want: { sizeBytes: number; label: string; spaceFor: NbdAddress | null }, options?: CreateVolumeOptions): Promise<VolumeInfo>;
+  create(
+    name: string,
+    want: { sizeBytes: number; label: string; spaceFor: NbdAddress | null },
+    options?: CreateVolumeOptions,
+  ): Promise<VolumeInfo>;
   /**
    * Copies in the missing blocks, which makes it an ordinary volume. Progress is in percent, and what an interrupted call copied is kept.
    * Throws `conflict` while the volume is open.

@@ -26,10 +26,16 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   const store = join(lab.sharedDir, "store");
   // Incompressible, so that its chunk is the only large one in the store.
   const data = Buffer.concat([Buffer.from(`${MARKER}\n`), randomBytes(MIB)], MIB);
-  await writeFile(join(lab.sharedDir, "web.img"), Buffer.concat([Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES), data], 8 * MIB));
+  await writeFile(
+    join(lab.sharedDir, "web.img"),
+    Buffer.concat([Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES), data], 8 * MIB),
+  );
   await writeFile(join(lab.base, "store.key"), KEY);
   await node.must(["mkdir", store]);
-  await run("vm create -f - --wait", "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: shared, source: shared/web.img, format: raw, bus: ide}]\n");
+  await run(
+    "vm create -f - --wait",
+    "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: shared, source: shared/web.img, format: raw, bus: ide}]\n",
+  );
   const { lastN } = await cluster.waitForMarks(node, "web");
   await run(`backup store create nas --path ${store} --key-file ${join(lab.base, "store.key")}`);
   await run("backup create web --wait");
@@ -117,7 +123,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   await t.test("attach", async (t) => {
     const { key, definition } = await loginGuest(lab);
     await run("vm create -f - --wait", definition("helper"));
-    const ssh = (command: string) => cluster.roost(["vm", "ssh", "helper", "--", "-i", key, command]);
+    const ssh = (command: string) => cluster.roost(["vm", "ssh", "helper", "-i", key, "--", command]);
     await waitFor("SSH", async () => (await ssh("true")).code === 0, SOON_MS, { everyMs: 1_000 });
     t.match(await run("backup attach web hda --to helper --wait"), /attached as vdy/);
     const read = async (): Promise<boolean> => (await ssh("dd if=/dev/vdb bs=512 skip=2048 count=1 | head -n 1")).stdout.includes(MARKER);

@@ -72,7 +72,10 @@ export async function fillVolume(context: JobContext, volumeId: string, skipDama
   const { overlays } = pool;
   if (overlays === undefined) throw unsupportedError(pool.pool, "a live restore");
   const fill = (backing: NbdAddress): Promise<void> =>
-    overlays.fill(volume.file, backing, { signal, progress: (done, total) => progress({ what: `restoring ${disk}`, done, total, unit: "percent" }) });
+    overlays.fill(volume.file, backing, {
+      signal,
+      progress: (done, total) => progress({ what: `restoring ${disk}`, done, total, unit: "percent" }),
+    });
   const source = await context.openBackupDisk(backupId, disk);
   try {
     if (!skipDamaged) return await fill(exportAddress(source));

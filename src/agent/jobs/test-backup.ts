@@ -22,7 +22,8 @@ export const testBackupJob: JobHandler<"test-backup"> = {
       if (hasGuestPrinted(output, text)) return { proof: `the console printed ${JSON.stringify(text)}` };
       const lastLine = findLastLine(output);
       const seen = lastLine === null ? "" : `; its last console line was ${JSON.stringify(lastLine)}`;
-      if (vm.claim === null) throw precondition(`the copy is ${formatVmState(vm.state)}${vm.reason === null ? "" : ` (${vm.reason})`}${seen}`);
+      if (vm.claim === null)
+        throw precondition(`the copy is ${formatVmState(vm.state)}${vm.reason === null ? "" : ` (${vm.reason})`}${seen}`);
       if (vm.diskTrouble !== undefined) throw (await findReadError(context, vm)) ?? precondition(`the copy was paused: ${vm.reason ?? ""}`);
       if (pattern === undefined && (await restores.isGuestAgentRunning({ vmId: vm.id, generation: job.generation })))
         return { proof: "the guest agent responded" };

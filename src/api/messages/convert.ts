@@ -131,7 +131,12 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     quiescedBy: vm.guest?.quiesced?.owner ?? "",
     quiescedUntilMs: quiescedUntilMs(vm.guest),
     backupDisks: [
-      ...listRestoringDisks(view, vm).map(({ target, backupId, disk }) => ({ target, backup: backupId, disk, state: "restoring" as const })),
+      ...listRestoringDisks(view, vm).map(({ target, backupId, disk }) => ({
+        target,
+        backup: backupId,
+        disk,
+        state: "restoring" as const,
+      })),
       ...(vm.backupDisks ?? []).map(({ target, backupId, disk }) => ({ target, backup: backupId, disk, state: "attached" as const })),
     ],
   };

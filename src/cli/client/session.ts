@@ -161,7 +161,12 @@ export async function forEachItem(io: Io, items: string[], act: (item: string) =
 }
 
 /** Like `forEachItem`, for the objects that `findAll` returns. */
-export async function forEachRow<T extends { name: string }>(io: Io, rows: readonly T[], act: (row: T) => Promise<void>, concurrency = CONCURRENCY): Promise<void> {
+export async function forEachRow<T extends { name: string }>(
+  io: Io,
+  rows: readonly T[],
+  act: (row: T) => Promise<void>,
+  concurrency = CONCURRENCY,
+): Promise<void> {
   const byName = new Map(rows.map((row) => [row.name, row]));
   const actOnName = async (name: string): Promise<void> => {
     const row = byName.get(name);

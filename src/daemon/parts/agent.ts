@@ -255,7 +255,10 @@ function createVmVolumes(
 ): VmVolumes {
   const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
     await releaseDisks(vm);
-    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), { ...options, backings: await exports.openBackings(vm) });
+    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), {
+      ...options,
+      backings: await exports.openBackings(vm),
+    });
     if (options.only !== undefined) return prepared;
     const seed = await createSeed(vm);
     return { ...prepared, disks: [...prepared.disks, ...(seed === null ? [] : [seed]), ...(await exports.openAllAttached(vm))] };

@@ -42,7 +42,11 @@ export async function getPull({ client }: Calls, dom: NonnullDomain, target: str
   return { state: "done" };
 }
 
-async function readDisk(client: Calls["client"], dom: NonnullDomain, target: string): Promise<{ node: string; hasBacking: boolean } | null> {
+async function readDisk(
+  client: Calls["client"],
+  dom: NonnullDomain,
+  target: string,
+): Promise<{ node: string; hasBacking: boolean } | null> {
   const { xml } = await client.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 });
   const disk = childElements(findChild(parseDomain(xml), "devices")).find((one) => tagName(one) === "disk" && diskTarget(one) === target);
   if (disk === undefined) return null;

@@ -70,7 +70,9 @@ export function checkIndependentOfBackups(view: Volumes, vm: Vm): RoostError | n
 
 /** The latest attempt to fetch the VM's remaining blocks, if it failed. */
 export function findFailedPull({ tasks }: Pick<View, "tasks">, vmId: string): Task | undefined {
-  const ended = [...tasks.values()].filter(({ action, object, endedAtMs }) => action === "finish-restore" && object.id === vmId && endedAtMs !== null);
+  const ended = [...tasks.values()].filter(
+    ({ action, object, endedAtMs }) => action === "finish-restore" && object.id === vmId && endedAtMs !== null,
+  );
   const last = ended.toSorted((a, b) => b.number - a.number)[0];
   return last?.state === "failed" ? last : undefined;
 }

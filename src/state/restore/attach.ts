@@ -29,7 +29,10 @@ export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"resto
   const taken = [...attached, ...listDefinitions(vm).flatMap(({ disks }) => disks)].map(({ target }) => target);
   const target = same?.target ?? TARGETS.find((one) => !taken.includes(one));
   if (target === undefined)
-    throw new RoostError({ kind: "exhausted", reason: `VM ${name} has too many backups attached` }, `detach them with \`roost backup detach ${name}\``);
+    throw new RoostError(
+      { kind: "exhausted", reason: `VM ${name} has too many backups attached` },
+      `detach them with \`roost backup detach ${name}\``,
+    );
   if (same !== undefined) return { ids: [vmId, target], taskIds: tx.listOpenTasks(vmId).map(({ id }) => id) };
   tx.putVm({ ...vm, backupDisks: [...attached, { target, backupId, disk }] });
   tx.emit("vm.disk", vmId, name, `disk ${disk} of backup ${backupId} attached as ${target}`);
@@ -45,7 +48,8 @@ export function detach(tx: Transaction, { vmId, targets }: Command<"restore.deta
     throw precondition(`VM ${vm.definition.name} has no backup attached${unknown === undefined ? "" : ` as ${unknown}`}`);
   const chosen = attached.filter((target) => targets.length === 0 || targets.includes(target));
   if (vm.claim === null) for (const target of chosen) removeAttachment(tx, vmId, target);
-  const tasks = vm.claim === null ? [] : chosen.map((target) => enqueue(tx, { action: "detach-backup", vm, cause: "asked", params: { target } }));
+  const tasks =
+    vm.claim === null ? [] : chosen.map((target) => enqueue(tx, { action: "detach-backup", vm, cause: "asked", params: { target } }));
   return { ids: [vmId], taskIds: tasks.map(({ id }) => id) };
 }
 

@@ -30,7 +30,11 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
   const { backupId, config, into, pool, live } = command;
   const backup = requireBackup(tx, backupId);
   const source = toCopySource(command, backup.foreign === true ? getVdcName(config.definition) : backup.vdc);
-  const read = selectDisks(source.disks, into.kind === "volume" ? [into.target] : into.kind === "vm" ? into.targets : undefined, source.label);
+  const read = selectDisks(
+    source.disks,
+    into.kind === "volume" ? [into.target] : into.kind === "vm" ? into.targets : undefined,
+    source.label,
+  );
   const damaged = read.find(({ target }) => backup.damaged?.includes(target));
   // A live restore lets the guest read everything else, and a test reports the damage itself.
   if (damaged !== undefined && !live)
@@ -49,7 +53,8 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
 
   const { vmId } = into;
   // An explicit node is enough for a VM that stays stopped, so that its definition can be corrected afterwards.
-  const nodeId = command.nodeId !== undefined && !command.start ? command.nodeId : chooseRestoreNode(tx, previewVm(tx, command, vmId), nodes);
+  const nodeId =
+    command.nodeId !== undefined && !command.start ? command.nodeId : chooseRestoreNode(tx, previewVm(tx, command, vmId), nodes);
   const request = { action: "restore", source, vmId, pool, nodeId, start: command.start } as const;
   if (into.kind === "vm") {
     // It would only delay the restore, by fetching blocks for disks that are about to be replaced.
@@ -124,7 +129,13 @@ export function resume(tx: Transaction, { vmId, skipDamaged = false }: Command<"
 function enqueuePull(tx: Transaction, vm: Vm, skipDamaged: boolean): Task {
   const backupIds = [...new Set(vm.definition.disks.flatMap(({ volumeId = "" }) => tx.get("volumes", volumeId)?.backing?.backupId ?? []))];
   const params = skipDamaged ? { skipDamaged } : {};
-  return enqueue(tx, { action: "finish-restore", vm, cause: `from backup ${backupIds.join(", ")}`, params, uses: backupIds.map(useBackup) });
+  return enqueue(tx, {
+    action: "finish-restore",
+    vm,
+    cause: `from backup ${backupIds.join(", ")}`,
+    params,
+    uses: backupIds.map(useBackup),
+  });
 }
 
 export function failTest(tx: Transaction, { backupId, taskId, message }: Command<"restore.fail-test">): CommandResult {

@@ -15,7 +15,11 @@ interface MaskOptions {
 }
 
 /** Reads the whole export, and calls `use` with one that has no unreadable parts. Returns how many bytes were masked. */
-export async function withDamageMasked(source: NbdAddress, options: MaskOptions, use: (masked: NbdAddress) => Promise<void>): Promise<number> {
+export async function withDamageMasked(
+  source: NbdAddress,
+  options: MaskOptions,
+  use: (masked: NbdAddress) => Promise<void>,
+): Promise<number> {
   const { signal } = options;
   const damaged = await findDamage(source, options);
   const dir = await mkdtemp(join(tmpdir(), "roost-"));

@@ -480,11 +480,7 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async attach(
-    name: string,
-    want: AttachRequest,
-    options?: CallOptions,
-  ): Promise<FileAddress & { format: VolumeFormat }> {
+  async attach(name: string, want: AttachRequest, options?: CallOptions): Promise<FileAddress & { format: VolumeFormat }> {
     checkFileName(name);
     const work = `opening ${name}`;
     const found = await this.#withPool(work, () => this.#find(name));

@@ -71,7 +71,8 @@ function readQcow2(bytes: Buffer, bytesRead: number): ImageHeader {
   else if ((features & INCOMPATIBLE_DATA_FILE) !== 0n) trouble = "it uses an external data file";
   else if ((features & INCOMPATIBLE_CORRUPT) !== 0n) trouble = "it is marked as corrupt";
   else if (sizeBytes > MAX_DISK_BYTES) trouble = "its header declares a size over 1024 TiB";
-  if (trouble === null && bytes.readBigUInt64BE(8) !== 0n) return { format: "qcow2", sizeBytes, trouble: "it has a backing file", hasBacking: true };
+  if (trouble === null && bytes.readBigUInt64BE(8) !== 0n)
+    return { format: "qcow2", sizeBytes, trouble: "it has a backing file", hasBacking: true };
   const hasBitmaps = version >= 3 && (bytes.readBigUInt64BE(88) & AUTOCLEAR_BITMAPS) !== 0n;
   return { format: "qcow2", sizeBytes, trouble, ...(hasBitmaps && { hasBitmaps }) };
 }
@@ -156,7 +157,8 @@ export function requireUsableImage(
         ? "set format: raw"
         : "set format: qcow2; or, if it is a raw disk and the guest wrote the qcow2 header, rename the file to end in .raw",
     );
-  if (header.trouble !== null && !(mayHaveBacking && header.hasBacking === true)) throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
+  if (header.trouble !== null && !(mayHaveBacking && header.hasBacking === true))
+    throw invalid("name", `${name} cannot be used: ${header.trouble}`, convert);
   return { format: header.format, sizeBytes: header.sizeBytes, ...(header.hasBitmaps === true && { hasBitmaps: true }) };
 }
 

@@ -412,7 +412,11 @@ async function attachVolume(
   const { disk, pool, name } = step;
   try {
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
-    return await pool.attach(name, { format: disk.format, exclusive, holder, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) }, options);
+    return await pool.attach(
+      name,
+      { format: disk.format, exclusive, holder, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) },
+      options,
+    );
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "precondition")
       throw new DiskLostError(error.fault, error.hint, { cause: error });

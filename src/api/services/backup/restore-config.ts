@@ -115,7 +115,8 @@ class Adapter {
     if (Object.hasOwn(poolMap, name)) return poolMap[name] ?? name;
     if (this.#view.poolIdByName.has(name)) return name;
     const pool = this.#request.pool ?? preferredPool(this.#view);
-    if (pool === null) throw precondition(`pool ${name} does not exist`, `choose another one with \`--pool\` or \`--map-pool ${name}=POOL\``);
+    if (pool === null)
+      throw precondition(`pool ${name} does not exist`, `choose another one with \`--pool\` or \`--map-pool ${name}=POOL\``);
     this.warnings.add(`pool ${name} does not exist, so the VM uses pool ${pool}`);
     return pool;
   }
@@ -154,7 +155,8 @@ class Adapter {
       return null;
     }
     const what = `disk ${target}${isOwnDisk(disk) ? "" : ` (${source}, ${shareable === true ? "shared" : "used in place"})`}`;
-    if (!skipMissing) throw precondition(`backup ${manifest.id} does not contain ${what}`, "restore the VM without it by passing `--skip-missing`");
+    if (!skipMissing)
+      throw precondition(`backup ${manifest.id} does not contain ${what}`, "restore the VM without it by passing `--skip-missing`");
     this.warnings.add(`${what} is not part of the backup, and was left out`);
     return null;
   }
@@ -169,7 +171,8 @@ class Adapter {
     const isMacTaken = [...view.vms.values()].some(
       (vm) => vm.id !== vmId && listDefinitions(vm).some(({ nics }) => nics.some(({ mac }) => mac === original.mac)),
     );
-    const isIpFree = network !== null && ip !== undefined && checkLeasable(network, ip) === null && (view.leases.get(ip)?.vmId ?? vmId) === vmId;
+    const isIpFree =
+      network !== null && ip !== undefined && checkLeasable(network, ip) === null && (view.leases.get(ip)?.vmId ?? vmId) === vmId;
     if (isMacTaken) this.warnings.add(`${original.mac} is in use, so the NIC gets new addresses`);
     else if (ip !== undefined && !isIpFree) this.warnings.add(`${ip} is not available, so the NIC gets a new address`);
     return { ...rest, ...place, mac: isMacTaken ? "" : original.mac, ...(isIpFree && !isMacTaken && { ip }) };

@@ -160,7 +160,12 @@ async function planRestore(
 }
 
 function withOnlyDisks(definition: VmDefinition, { disks }: BackupManifest): VmDefinition {
-  return { ...definition, boot: null, nics: [], disks: definition.disks.filter(({ target }) => disks.some((disk) => disk.target === target)) };
+  return {
+    ...definition,
+    boot: null,
+    nics: [],
+    disks: definition.disks.filter(({ target }) => disks.some((disk) => disk.target === target)),
+  };
 }
 
 /** Also plans scheduled tests, whose context is root's. So a test never uses host files or XML that its VM does not use itself. */
@@ -174,7 +179,8 @@ export async function planTest(
   const placement = findPlacement(view, request);
   const timeoutMs = request.bootTimeoutMs || BOOT_TIMEOUT_MS.usual;
   const { least, most } = BOOT_TIMEOUT_MS;
-  if (timeoutMs < least || timeoutMs > most) throw invalid("boot_timeout_ms", `expected ${formatDuration(least)} to ${formatDuration(most)}`);
+  if (timeoutMs < least || timeoutMs > most)
+    throw invalid("boot_timeout_ms", `expected ${formatDuration(least)} to ${formatDuration(most)}`);
   const manifest = await readBackupManifest(context, backup);
   const original = view.vms.get(backup.vmId)?.definition;
   const pattern = request.pattern || (original ?? manifest.config.definition).labels[TEST_PATTERN_LABEL];

@@ -221,7 +221,10 @@ async function restoreAll(caller: Session, name: string | undefined, options: Op
   try {
     const restore = async ({ name, backup }: (typeof rows)[number]): Promise<void> => {
       const response = await call("BackupService", "RestoreBackup", { ...toRequest(options), backup: backup.id, requestId: io.newId() });
-      printWarnings(io, response.warnings.map((warning) => `${name}: ${warning}`));
+      printWarnings(
+        io,
+        response.warnings.map((warning) => `${name}: ${warning}`),
+      );
       await followRestore(session, name, response, []);
       restored.push(session.json("RestoreBackupResponse")(response));
       const rest = options.live === true ? "started; its data is being fetched" : "restored";

@@ -68,7 +68,14 @@ async function test(session: Session, names: string[], { pattern = "", bootTimeo
   const responses: object[] = [];
   try {
     await forEachItem(io, names, async (name) => {
-      const response = await call("BackupService", "TestBackup", { backup: name, pattern, bootTimeoutMs, pool, node, requestId: io.newId() });
+      const response = await call("BackupService", "TestBackup", {
+        backup: name,
+        pattern,
+        bootTimeoutMs,
+        pool,
+        node,
+        requestId: io.newId(),
+      });
       const { task, backupId } = response;
       responses.push(session.json("TestBackupResponse")(response));
       if (wait) await followTask({ ...session, waitMs: session.waitMs + bootTimeoutMs }, { id: task, name }, { onward: false });

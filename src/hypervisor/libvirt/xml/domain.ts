@@ -325,7 +325,8 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
     ...sourceXml(source, isHandedOver && !readonly),
     // This prevents QEMU from reading a backing file from the image. A guest with access to the image could have written any path there after the
     // check.
-    backingStore: backing === undefined ? {} : { "@_type": "network", format: { "@_type": "raw" }, ...sourceXml(backing, false), backingStore: {} },
+    backingStore:
+      backing === undefined ? {} : { "@_type": "network", format: { "@_type": "raw" }, ...sourceXml(backing, false), backingStore: {} },
     target: { "@_dev": attachment.target, "@_bus": attachment.bus },
     // On other buses QEMU makes up a serial number, by which guests may have mounted the disk.
     ...(attachment.bus === "virtio" ? { serial: diskSerial(attachment.target) } : {}),
