@@ -8,6 +8,7 @@ export * from "./resource.ts";
 export * from "./node.ts";
 export * from "./policy.ts";
 export * from "./remedy.ts";
+export * from "./snapshot.ts";
 export * from "./storage.ts";
 export * from "./vm-hardware.ts";
 export * from "./vm-lifecycle.ts";

@@ -107,12 +107,13 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
 }
 
 /** Lists the VMs explicitly, so that one that enters the trash after the page loaded is not deleted unseen. */
-export function emptyTrash(vms: readonly TrashedVm__Output[]): Form {
+export function emptyTrash(vms: readonly TrashedVm__Output[], replaced: readonly { id: string; name: string }[] = []): Form {
   const ids = vms.map(({ id }) => id);
-  const title = `Permanently delete ${formatNames(vms.map(({ name }) => name))}`;
+  const title = `Permanently delete ${formatNames([...vms, ...replaced].map(({ name }) => name))}`;
+  const body = { vms: ids, snapshots: replaced.map(({ id }) => id) };
   const about = "This deletes the disks and all their data. It cannot be undone.";
   return {
-    ...confirmForm(title, about, { method: "POST", path: "/trash/empty", body: { vms: ids } }, ["trash", "empty", ...ids]),
+    ...confirmForm(title, about, { method: "POST", path: "/trash/empty", body }, ["trash", "empty", ...(replaced.length === 0 ? ids : [])]),
     isFinal: true,
   };
 }

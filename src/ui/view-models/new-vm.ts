@@ -3,10 +3,13 @@ import type { CreateVmRequest, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { WINDOWS_PRESET } from "../../model/vm/windows.ts";
 import type { ApiError } from "../client/api.ts";
 import { parsePairs } from "../forms/form.ts";
+import type { Template__Output } from "../../gen/roost/v1/snapshot.ts";
 
 /** An empty string leaves the choice to the cluster, or omits the setting. */
 export interface Draft {
   name: string;
+  /** Instead of an image. */
+  template: string;
   /** Empty for a blank disk. */
   image: string;
   pool: string;
@@ -18,6 +21,7 @@ export interface Draft {
   cpus: number;
   memoryGib: number;
   diskGib: number;
+  /** Empty for the networks of the template. */
   network: string;
   ip: string;
   vdc: string;
@@ -45,6 +49,21 @@ export function osDefaults(draft: Draft, isWindows: boolean): Partial<Draft> {
   };
 }
 
+/** Returns the values that change when a template is picked. */
+export function templateDefaults({ name, vdc, definition, disks }: Template__Output): Partial<Draft> {
+  const size = { cpus: definition?.cpus ?? 1, memoryGib: (definition?.memoryMib ?? 0) / 1024, diskGib: (disks[0]?.sizeBytes ?? 0) / 2 ** 30 };
+  return { template: name, image: "", network: "", vdc, ...size };
+}
+
+/** Returns the values that change when an image is picked. An empty name stands for a blank disk. */
+export function imageDefaults({ network }: Draft, image: string): Partial<Draft> {
+  return { template: "", image, network: network || "default" };
+}
+
+export function hasCloudInit({ image, template }: Draft): boolean {
+  return image !== "" || template !== "";
+}
+
 export const SIZES: readonly { cpus: number; memoryGib: number }[] = [
   { cpus: 1, memoryGib: 1 },
   { cpus: 2, memoryGib: 2 },
@@ -56,7 +75,8 @@ export function toRequest(draft: Draft): CreateVmRequest {
   return {
     definitions: [toDefinition(draft)],
     ...(draft.node !== "" && { node: draft.node }),
-    ...(draft.image !== "" && draft.password !== "" && { password: draft.password }),
+    ...(draft.template !== "" && { template: draft.template }),
+    ...(hasCloudInit(draft) && draft.password !== "" && { password: draft.password }),
   };
 }
 
@@ -69,8 +89,27 @@ function toContext({ user, sshKeys, userData }: Draft): NonNullable<VmDefinition
   };
 }
 
+/** The fields that override those of the template. */
+function toOverrides(draft: Draft): VmDefinition {
+  const { name, cpus, pool, network, vdc } = draft;
+  const ip = draft.ip.trim();
+  const context = toContext(draft);
+  return {
+    name,
+    cpus,
+    memoryMib: Math.round(draft.memoryGib * 1024),
+    disks: [{ ...(pool !== "" && { pool }), sizeBytes: Math.round(draft.diskGib * 2 ** 30) }],
+    ...(network + ip !== "" && { nics: [{ ...(network !== "" && { network }), ...(ip !== "" && { ip }) }] }),
+    ...(Object.keys(context).length > 0 && { context }),
+    ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
+    vdc,
+    ...(!draft.ha && { ha: { enabled: false } }),
+  };
+}
+
 /** Omits defaults, to keep the definition short. */
 export function toDefinition(draft: Draft): VmDefinition {
+  if (draft.template !== "") return toOverrides(draft);
   const { machine, disk, nic } = WINDOWS_PRESET;
   const first = {
     ...(draft.pool === "" ? {} : { pool: draft.pool }),

@@ -54,6 +54,8 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         {dialog("Edit details", null, (forms) => forms.changeVm(vm))}
         {dialog("Set guest password", unlessIn("running"), (forms) => forms.setGuestPassword(vm))}
         {dialog("Update SSH keys", unlessIn("running"), (forms) => forms.changeGuestKey(vm))}
+        {dialog("Clone", null, (forms) => forms.cloneVm(vm))}
+        {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
         {dialog("Create image", null, (forms) => forms.captureImage(vm))}
         {dialog("Move disks", vm.desired === "on" ? "stop the VM first" : null, (forms) => forms.moveDisks(vm))}
         <hr />

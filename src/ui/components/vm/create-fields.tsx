@@ -5,7 +5,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
-import { type Draft, osDefaults, type DraftField, SIZES } from "../../view-models/new-vm.ts";
+import { type Draft, osDefaults, type DraftField, hasCloudInit, imageDefaults, SIZES, templateDefaults } from "../../view-models/new-vm.ts";
 import { hasRole, nodes, useQuery } from "../../client/store.ts";
 import { formatFree } from "../../format/text.ts";
 import { choices, type FormField } from "../../forms/form.ts";
@@ -16,6 +16,7 @@ import { Prose } from "../basics.tsx";
 import { FormInput } from "../form/input.tsx";
 import { FieldError, Field } from "../form/fields.tsx";
 import { RadioGroup, NumberInput, RadioOption } from "../form/inputs.tsx";
+import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 
 type TextKey = { [Key in keyof Draft]: Draft[Key] extends string ? Key : never }[keyof Draft];
 
@@ -24,6 +25,7 @@ interface FieldsProps {
   onChange: (part: Partial<Draft>) => void;
   /** Sizes are in bytes, and 0 during an import. */
   images: readonly { name: string; size: number }[];
+  templates: readonly Template__Output[];
   /** The pool that the dry run chose; empty if unknown. */
   plannedPool: string;
   /** From the dry run; null until it returns. */
@@ -31,7 +33,7 @@ interface FieldsProps {
   errors: ReadonlyMap<DraftField, string>;
 }
 
-export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, errors }: FieldsProps): JSX.Element {
+export function NewVmFields({ draft, onChange, images, templates, plannedPool, haVerdict, errors }: FieldsProps): JSX.Element {
   const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
   const networks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
@@ -53,7 +55,7 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
     "": draft.pool === "" && plannedPool !== "" ? `Automatic (${plannedPool})` : "Automatic",
     ...Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`])),
   };
-  const networkOptions = { default: "default", ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])) };
+  const networkOptions = { ...(draft.template !== "" && { "": "Same as the template" }), default: "default", ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])) };
   return (
     <>
       <Field id="name" label="Name" error={errors.get("name")}>
@@ -65,26 +67,36 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
           onInput={(event) => onChange({ name: event.currentTarget.value })}
         />
       </Field>
-      <RadioGroup label="Image" error={errors.get("image")}>
+      <RadioGroup label={templates.length === 0 ? "Image" : "Image or template"} error={errors.get("image")}>
         {images.map((image) => (
           <RadioOption
             key={image.name}
             group="image"
             checked={draft.image === image.name}
-            pick={() => onChange({ image: image.name })}
+            pick={() => onChange(imageDefaults(draft, image.name))}
             text={image.name}
             small={image.size === 0 ? "importing" : formatMib(image.size / 2 ** 20)}
           />
         ))}
+        {templates.map((template) => (
+          <RadioOption
+            key={template.id}
+            group="image"
+            checked={draft.template === template.name}
+            pick={() => onChange(templateDefaults(template))}
+            text={template.name}
+            small="template"
+          />
+        ))}
         <RadioOption
           group="image"
-          checked={draft.image === ""}
-          pick={() => onChange({ image: "" })}
+          checked={!hasCloudInit(draft)}
+          pick={() => onChange(imageDefaults(draft, ""))}
           text="None"
           small="blank disk or ISO"
         />
       </RadioGroup>
-      {draft.image === "" && (
+      {!hasCloudInit(draft) && (
         <CdromFields draft={draft} onChange={onChange} images={images.map(({ name }) => name)} error={errors.get("cd")} />
       )}
       <RadioGroup label="Size" error={errors.get("size")}>
@@ -125,8 +137,8 @@ export function NewVmFields({ draft, onChange, images, plannedPool, haVerdict, e
         {input("network", { label: "Network", options: networkOptions })}
         {input("ip", { label: "IP address", placeholder: "Automatic" })}
       </div>
-      <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />
-      {draft.image !== "" && (
+      {draft.template === "" && <MachineFields draft={draft} onChange={onChange} error={errors.get("machine")} />}
+      {hasCloudInit(draft) && (
         <section class="stack">
           <h2>Login (cloud-init)</h2>
           <div class="even gapped">

@@ -6,13 +6,14 @@ import type { ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts"
 import type { CreateVmResponse__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
 import { ApiError, send } from "../../client/api.ts";
 import type * as Writer from "../../format/definition.ts";
-import { toDefinition, toRequest, type Draft, fieldErrors } from "../../view-models/new-vm.ts";
+import { toDefinition, toRequest, type Draft, fieldErrors, templateDefaults } from "../../view-models/new-vm.ts";
 import { Action, Code, Skeleton, activeTab, ErrorMessage, Prose, Tabs } from "../../components/basics.tsx";
 import { NewVmFields } from "../../components/vm/create-fields.tsx";
 import { navigate, query } from "../../router.ts";
 import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
+import type { ListTemplatesResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
 
 const PLACEHOLDER_NAME = "unnamed-dry-run";
 const DEBOUNCE_MS = 250;
@@ -29,9 +30,12 @@ interface CreateResult {
 
 export function CreateVm(): JSX.Element {
   const images = useQuery<ListImagesResponse__Output>("/images", ["volume"]).value.value?.images;
-  const isKnown = images !== undefined;
+  const listed = useQuery<ListTemplatesResponse__Output>("/templates", ["template"]).value;
+  const templates = listed.value?.templates.filter(({ state, vdc }) => state === "ready" && hasRole("operator", vdc)) ?? [];
+  const isKnown = images !== undefined && (listed.value ?? listed.error) !== null;
   const draft = useSignal<Draft>({
     name: query.value.get("name") ?? "",
+    template: "",
     image: "",
     pool: "",
     cds: [],
@@ -59,7 +63,8 @@ export function CreateVm(): JSX.Element {
 
   useEffect(() => {
     const preselected = images?.find(({ name }) => name === query.value.get("image"));
-    if (isKnown) update({ image: (preselected ?? images[0])?.name ?? "" });
+    const template = templates.find(({ name }) => name === query.value.get("template"));
+    if (isKnown) update(template === undefined ? { image: (preselected ?? images[0])?.name ?? "" } : templateDefaults(template));
   }, [isKnown]);
   useEffect(() => {
     if (!isKnown) return;
@@ -108,6 +113,7 @@ export function CreateVm(): JSX.Element {
             draft={draft.value}
             onChange={update}
             images={images?.map((image) => ({ name: image.name, size: image.sizeBytes })) ?? []}
+            templates={templates}
             plannedPool={planned?.disks[0]?.pool ?? ""}
             haVerdict={answer.value.plan?.vms[0]?.ha ?? null}
             errors={errors.value}
@@ -192,7 +198,7 @@ function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinitio
     // Standard input carries the definition, so the password goes into it as the hash from the dry run.
     if (planned?.context?.password) definition.context = { ...definition.context, password: planned.context.password };
     if (tab === "command")
-      return withInput(formatCommand(["vm", "create"], { node: draft.node || false, file: "-" }), definitionYaml(definition));
+      return withInput(formatCommand(["vm", "create"], { template: draft.template || false, node: draft.node || false, file: "-" }), definitionYaml(definition));
     return planned === null ? definitionYaml(definition) : EXPORT_NOTE + definitionYaml(planned);
   };
   return (

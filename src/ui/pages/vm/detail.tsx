@@ -36,11 +36,13 @@ import { formatTime, formatNames, formatSeconds } from "../../format/text.ts";
 import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
 import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { SnapshotsTab } from "../storage/snapshots.tsx";
 
 const TABS = {
   summary: "Summary",
   hardware: "Hardware",
   network: "Network",
+  snapshots: "Snapshots",
   where: "Placement",
   definition: "Definition",
   history: "History",
@@ -82,6 +84,7 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
       {tab === "summary" && <Summary vm={vm} />}
       {tab === "hardware" && <HardwareTab vm={vm} />}
       {tab === "network" && <NetworkTab vm={vm} />}
+      {tab === "snapshots" && <SnapshotsTab vm={vm} />}
       {tab === "where" && <PlacementTab vm={vm} />}
       {tab === "definition" && <DefinitionTab vm={vm} />}
       {tab === "history" && <History vm={vm} />}

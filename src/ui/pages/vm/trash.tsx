@@ -7,9 +7,11 @@ import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { useQuery } from "../../client/store.ts";
 import { formatAge } from "../../format/text.ts";
+import { SnapshotTable, useSnapshots } from "../storage/snapshots.tsx";
 
 export function Trash(): JSX.Element {
   const { value, error } = useQuery<ListTrashResponse__Output>("/trash", ["vm", "volume", "task"]).value;
+  const replaced = useSnapshots().rows?.filter(({ state }) => state === "trash") ?? [];
   return (
     <>
       <div class="head">
@@ -18,7 +20,7 @@ export function Trash(): JSX.Element {
             {value === null
               ? "Trash"
               : value.vms.length === 0
-                ? "The trash is empty."
+                ? replaced.length === 0 ? "The trash is empty." : "No deleted VMs."
                 : `${formatCount(value.vms.length, "VM")} can be restored.`}
           </h1>
           <p class="soft">
@@ -26,7 +28,7 @@ export function Trash(): JSX.Element {
             <a href="/volumes?q=trash">Volumes</a>.
           </p>
         </div>
-        {value !== null && value.vms.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms)}>Empty trash</FormButton>}
+        {value !== null && value.vms.length + replaced.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms, replaced)}>Empty trash</FormButton>}
       </div>
       <Table
         rows={value?.vms}
@@ -49,6 +51,12 @@ export function Trash(): JSX.Element {
           </>
         )}
       />
+      {replaced.length > 0 && (
+        <section class="stack">
+          <h2>Replaced by rollbacks and restores</h2>
+          <SnapshotTable rows={replaced} error={null} hasSource />
+        </section>
+      )}
     </>
   );
 }

@@ -1,0 +1,115 @@
+/** Forms for snapshots, clones and templates. */
+import type { Snapshot__Output, Template__Output } from "../../gen/roost/v1/snapshot.ts";
+import type { ListVolumesResponse__Output } from "../../gen/roost/v1/volume.ts";
+import { readAll, type Vm } from "../client/store.ts";
+import { formatCommand } from "../format/shell-commands.ts";
+import { choices, deleteForm, form, type Form } from "./form.ts";
+import { IMAGE_PREFIX } from "../../model/storage/image-catalog.ts";
+
+const NAME_AND_DESCRIPTION = { name: { label: "Name", isNeeded: true }, description: { label: "Description (optional)" } } as const;
+
+function listWarnings({ warnings }: { warnings: string[] }): string[] {
+  return warnings;
+}
+
+export function createSnapshot(vm: Vm): Form {
+  return form({
+    title: `Create a snapshot of ${vm.name}`,
+    about: "Copies all disks at one instant, with the UEFI and TPM state and the configuration. Memory is not included.",
+    verb: "Create snapshot",
+    fields: NAME_AND_DESCRIPTION,
+    call: (values) => ({ method: "POST", path: "/snapshots", body: { ...values, vm: vm.id } }),
+    command: ({ name, description }) => formatCommand(["snapshot", "create", vm.name, name], { description: description || false }),
+    warnings: listWarnings,
+  });
+}
+
+export async function createVolumeSnapshot(): Promise<Form> {
+  const { rows } = await readAll("/volumes", (page: ListVolumesResponse__Output) => page.volumes);
+  const usable = rows.filter(({ state, inPlace, file }) => state === "ready" && !inPlace && !file.startsWith(IMAGE_PREFIX));
+  const options = Object.fromEntries(usable.map(({ id, name, vm }) => [id, vm === "" ? name : `${name} (${vm})`]));
+  return form({
+    title: "Create a volume snapshot",
+    about: "Copies one volume. A VM that uses it keeps running.",
+    verb: "Create snapshot",
+    fields: { volume: { label: "Volume", options, isNeeded: true, isWide: true }, ...NAME_AND_DESCRIPTION },
+    call: (body) => ({ method: "POST", path: "/snapshots", body }),
+    command: ({ volume, name, description }) => formatCommand(["snapshot", "create", name], { volume, description: description || false }),
+    warnings: listWarnings,
+  });
+}
+
+export function rollBack({ id, name, kind, source }: Snapshot__Output): Form {
+  return form({
+    title: `Roll ${source} back to ${name}`,
+    about: `Replaces the ${kind === "vm" ? "VM's disks and configuration" : "volume's contents"}. What is replaced becomes a snapshot in the trash, so you can undo this.`,
+    verb: "Roll back",
+    isFinal: true,
+    fields: {},
+    call: () => ({ method: "POST", path: `/snapshots/${id}/rollback`, body: {} }),
+    command: () => formatCommand(["snapshot", "rollback", id]),
+    warnings: listWarnings,
+  });
+}
+
+export function copySnapshot({ id, name: snapshot, disks }: Snapshot__Output): Form {
+  const targets = disks.map(({ target }) => target).filter((target) => /^[vsh]d/.test(target));
+  return form({
+    title: `Copy ${snapshot} to a volume`,
+    about: "Creates a volume from one disk of the snapshot. You can attach it to a VM to recover files.",
+    verb: "Create volume",
+    fields: {
+      name: { label: "Volume name", isNeeded: true },
+      disk: { label: "Disk", options: targets.length === 0 ? { "": "The whole volume" } : choices(targets) },
+    },
+    call: (body) => ({ method: "POST", path: `/snapshots/${id}/copy`, body }),
+    command: ({ name, disk }) => formatCommand(["snapshot", "copy", id], { to: name, disk: disk || false }),
+    redirectTo: () => "/volumes",
+  });
+}
+
+export function deleteSnapshot({ id, name }: Snapshot__Output): Form {
+  const about = "This permanently deletes the snapshot. Its source and other snapshots are not affected.";
+  return deleteForm(`snapshot ${name}`, about, `/snapshots/${id}`, ["snapshot", "delete", id]);
+}
+
+function copyVmForm(title: string, origin: object, command: (name: string, start: boolean) => string): Form {
+  return form({
+    title,
+    about: "The new VM gets its own disks, MAC addresses, IP addresses, hostname and instance ID.",
+    verb: "Create VM",
+    fields: { name: { label: "Name", isNeeded: true }, start: { label: "Start the new VM", value: "false", isCheckbox: true } },
+    call: ({ name, start }) => ({ method: "POST", path: "/vms", body: { ...origin, definitions: [{ name }], stopped: start !== "true" } }),
+    command: ({ name, start }) => command(name, start === "true"),
+    warnings: listWarnings,
+    redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
+  });
+}
+
+export function cloneVm(vm: Vm): Form {
+  return copyVmForm(`Clone ${vm.name}`, { fromVm: vm.id }, (name, start) => formatCommand(["vm", "clone", vm.name, name], { start }));
+}
+
+export function createVmFromSnapshot({ id, name: snapshot }: Snapshot__Output): Form {
+  return copyVmForm(`Create a VM from ${snapshot}`, { fromSnapshot: id }, (name, start) =>
+    formatCommand(["vm", "create", name], { fromSnapshot: id, stopped: !start }),
+  );
+}
+
+export function createTemplate(vm: Vm): Form {
+  return form({
+    title: `Create a template from ${vm.name}`,
+    about: "Copies the VM's disks, UEFI variables and configuration, so that you can create new VMs from them.",
+    verb: "Create template",
+    fields: NAME_AND_DESCRIPTION,
+    call: (values) => ({ method: "POST", path: "/templates", body: { ...values, vm: vm.id } }),
+    command: ({ name, description }) => formatCommand(["template", "create", name], { from: vm.name, description: description || false }),
+    warnings: listWarnings,
+    redirectTo: () => "/templates",
+  });
+}
+
+export function deleteTemplate({ id, name }: Template__Output): Form {
+  const about = "This permanently deletes the template. VMs that were created from it are not affected.";
+  return deleteForm(`template ${name}`, about, `/templates/${id}`, ["template", "delete", name]);
+}
