@@ -31,7 +31,9 @@ const MISSING: Readonly<Record<string, string>> = {
   // Immutable.
   context: "set",
   image: "set",
+  snapshot: "set",
   subscription: "set",
+  template: "set",
   token: "set",
   "user token": "set",
   volume: "set",

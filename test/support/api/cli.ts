@@ -14,6 +14,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { testCluster, type TestCluster } from "./cluster.ts";
+import { fakeJobResult } from "../fakes/job-results.ts";
 
 // Tables print local time; golden files are the same everywhere.
 process.env["TZ"] = "UTC";
@@ -252,7 +253,7 @@ export function startFakeAgents(
           const disks = store.view().vms.get(task.object.id)?.definition.disks ?? [];
           const copied = job.name === "copy-disks" ? { copied: disks.map(({ target }) => target) } : {};
           const steps = outcome.ok && job.state === "sent" ? stepsOf(job, store.nowMs) : [];
-          await as(job.nodeId, { type: "task.answer", ...key, nodeId: job.nodeId, generation: job.generation, outcome, steps, ...copied });
+          await as(job.nodeId, { type: "task.answer", ...key, nodeId: job.nodeId, generation: job.generation, outcome, steps, ...copied, ...fakeJobResult(store.view(), task, job) });
         }
       }
     }

@@ -7,6 +7,7 @@ import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
 import { definition } from "../../state/log.ts";
 import { nodeInfo, type TestCluster, testCluster } from "../api/cluster.ts";
+import { fakeJobResult } from "../fakes/job-results.ts";
 
 /** GiB by name. */
 const IMAGES = { "debian-13": 3, "ubuntu-26.04": 3.5, "alpine-3.23": 0.2 };
@@ -59,8 +60,11 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
       const sends = orchestrate(store.view(), { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
       if (sends.length === 0) return;
       await store.propose({ type: "task.dispatch", sends }, { actor: "test", term: store.term });
-      for (const { taskId, path, attempt, nodeId, generation } of sends)
-        await as(nodeId, { type: "task.answer", taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [] });
+      for (const { taskId, path, attempt, nodeId, generation } of sends) {
+        const task = store.state.tasks.get(taskId)!;
+        const result = fakeJobResult(store.state, task, task.jobs.find((job) => job.path === path)!);
+        await as(nodeId, { type: "task.answer", taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [], ...result });
+      }
     }
   };
   const live = async (): Promise<void> => {

@@ -1,0 +1,12 @@
+/** What a fake agent reports for the jobs that need a result. */
+import { isNvram } from "../../../src/model/storage/nvram.ts";
+import type { Job, Task } from "../../../src/model/task/task.ts";
+import type { View } from "../../../src/model/view.ts";
+
+export function fakeJobResult({ volumes }: View, { copy, object }: Task, { name }: Pick<Job, "name">): { result?: object } {
+  if (name === "copy-image" && volumes.get(object.id)?.snapshotId !== undefined)
+    return { result: { volume: { format: "qcow2", sizeBytes: 2 ** 30 } } };
+  if (copy === undefined) return {};
+  const sizes = copy.disks.map(({ volumeId, target = "" }) => volumes.get(volumeId)?.sizeBytes ?? (isNvram({ target }) ? 2 ** 19 : 2 ** 30));
+  return { result: { consistency: copy.origin.kind === "vm" ? "crash" : "stopped", sizes } };
+}
