@@ -973,7 +973,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Snapshot.kind": "One of: vm, volume.",
   "Snapshot.name": "Unique among the snapshots of its source.",
   "Snapshot.sizeBytes": "The total virtual size of its disks, which counts toward the vdc's quota.",
-  "Snapshot.source": "The name of the VM or volume. If that was deleted, its name when the snapshot was created.",
+  "Snapshot.source": "The name of the VM or volume. If that was deleted, its last name.",
   "Snapshot.sourceDeleted": "The VM or volume was deleted. Another one may have its name now.",
   "Snapshot.state": "One of: making, ready, trash. A snapshot in the trash holds what a rollback or restore replaced.",
   "SnapshotDisk.format": "One of: raw, qcow2, or empty.",

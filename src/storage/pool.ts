@@ -157,10 +157,10 @@ export interface Downloads {
    * or if the file is not an image; `exhausted` if it leaves too little space; `unavailable`; `precondition`.
    */
   get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation>;
-  /** The same for an image that `read` streams from another node, starting at an offset. It must return the same data each time. */
+  /** The same for an image that `read` streams from another node, starting at an offset. It must return the same data each time. With `isRaw` its format is not probed, because a guest may have written its first bytes. */
   receive(
     key: string,
-    from: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
+    from: { name: string; checksum: string | null; isRaw?: boolean; read: (from: number) => AsyncIterable<FilePart> },
     options?: CreateVolumeOptions,
   ): Promise<VolumeLocation>;
   /** Deletes what was downloaded under the key, if there is anything. */

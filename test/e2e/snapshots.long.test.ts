@@ -19,7 +19,10 @@ t.test("snapshots and templates", { skip: await labSkipReason() }, async (t) => 
   await writeFile(join(sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
 
   await t.test("a guest finds what it had written at the time of the snapshot", async (t) => {
-    await roost("vm create -f - --node n1 --wait", "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]");
+    await roost(
+      "vm create -f - --node n1 --wait",
+      "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]",
+    );
     const readCounter = async (): Promise<number> => (await readSerial(n1, "web"))?.lastN ?? -1;
     const findAtBoot = async (name: string): Promise<number> => (await cluster.waitForMarks(n1, name, Date.now())).foundN;
     const takeSnapshot = async (name: string): Promise<(found: number) => boolean> => {
@@ -67,7 +70,10 @@ t.test("snapshots and templates", { skip: await labSkipReason() }, async (t) => 
     // The last bytes are in the spare area of the variable store, which the firmware leaves alone.
     await n1.must(`printf marked | dd of=${original.nvram} bs=1 seek=$(($(stat -c %s ${original.nvram}) - 6)) conv=notrunc`);
     await roost("snapshot create efi marked --wait");
-    t.same((await cluster.json<Snapshot__Output>(["snapshot", "show", "efi", "marked"])).disks.map(({ target }) => target), ["vda", "nvram", "tpm"]);
+    t.same(
+      (await cluster.json<Snapshot__Output>(["snapshot", "show", "efi", "marked"])).disks.map(({ target }) => target),
+      ["vda", "nvram", "tpm"],
+    );
     await roost("template create efi --from efi --wait");
     await n1.must(`rm ${original.nvram} ${original.nvram.replace("nvram", "tpm")}`);
     await roost("snapshot rollback efi marked --yes --wait");
@@ -89,6 +95,10 @@ t.test("snapshots and templates", { skip: await labSkipReason() }, async (t) => 
     await roost("vm delete efi late-1 late-2 --now --yes --wait");
     for (const { id } of await cluster.json<Snapshot__Output[]>(["snapshot", "list"])) await roost(`snapshot delete ${id} --yes --wait`);
     const listFiles = (node: typeof n1): Promise<string> => node.must(`ls $(dirname ${original.nvram}) | grep '^v[om]' || true`);
-    await waitFor("empty pools", async (saw) => [await listFiles(n1), await listFiles(n2)].every((files) => (saw(files), files === "")), SOON_MS);
+    await waitFor(
+      "empty pools",
+      async (saw) => [await listFiles(n1), await listFiles(n2)].every((files) => (saw(files), files === "")),
+      SOON_MS,
+    );
   });
 });

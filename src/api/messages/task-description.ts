@@ -77,11 +77,13 @@ function findTaskVm(view: View, task: Task): Vm | undefined {
   return task.object.kind === "vm" ? view.vms.get(task.object.id) : undefined;
 }
 
-/** The next start of the VM, if this one failed, or if this task was the first half of a restart. */
+/** The next start of the VM, if this one failed, or if this task was the first half of a restart or a copy that starts its VM. */
 function findSuccessor(view: View, task: Task): Task | undefined {
-  const goesOn = task.restarts === true ? task.state === "done" : isStartTask(task) && task.state !== "done";
+  const destination = task.copy?.destination;
+  const vmToStart = destination?.kind === "vm" && destination.start ? destination.vmId : null;
+  const goesOn = task.restarts === true || vmToStart !== null ? task.state === "done" : isStartTask(task) && task.state !== "done";
   if (!goesOn) return undefined;
-  for (const id of view.tasksByObject.get(task.object.id) ?? []) {
+  for (const id of view.tasksByObject.get(vmToStart ?? task.object.id) ?? []) {
     const next = view.tasks.get(id);
     if (next !== undefined && next.number > task.number && isStartTask(next)) return next;
   }

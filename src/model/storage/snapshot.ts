@@ -44,7 +44,7 @@ export interface Snapshot {
   /** Unique for its source. A template's name is unique in the cluster. */
   name: string;
   kind: "vm" | "volume" | "template";
-  /** The VM or volume that was copied, with its name at that time. It may no longer exist. Empty for an uploaded template. */
+  /** The VM or volume that was copied, with its last name. It may no longer exist. Empty for an uploaded template. */
   source: { id: string; name: string };
   vdc: string;
   description: string;
@@ -89,7 +89,8 @@ export function isTrashName(name: string): boolean {
 
 /** The current name of the snapshot's VM or volume. Null if that was deleted. */
 export function findSourceName({ vms, volumes }: Pick<View, "vms" | "volumes">, { kind, source }: Snapshot): string | null {
-  if (kind !== "volume") return vms.get(source.id)?.definition.name ?? null;
+  const vm = vms.get(source.id);
+  if (kind !== "volume") return vm === undefined || vm.desired.deleted ? null : vm.definition.name;
   const volume = volumes.get(source.id);
   return volume === undefined || volume.state === "deleting" ? null : volumeName(volume);
 }

@@ -11,6 +11,7 @@ import { isValidName, NAME_RULE } from "../../model/vm/validate.ts";
 import { VM_LIMITS } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
+import type { RowChange } from "../state.ts";
 import { updateTask } from "../tasks/queue.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
@@ -149,10 +150,27 @@ function listLiveVolumes(tx: Transaction, id: string): Volume[] {
 
 /** Runs after every command, so that no snapshot refers to a volume that is gone, whatever removed it. It must not throw. */
 export function settleSnapshots(tx: Transaction): void {
-  const ids = tx.changes().flatMap(({ table, key }) => (table === "volumes" ? (tx.state.volumes.get(key)?.snapshotId ?? []) : []));
+  if (tx.state.snapshots.size === 0) return;
+  const changes = tx.changes();
+  for (const change of changes) followRename(tx, change);
+  const ids = changes.flatMap(({ table, key }) => (table === "volumes" ? (tx.state.volumes.get(key)?.snapshotId ?? []) : []));
   for (const snapshot of [...new Set(ids)].flatMap((id) => tx.get("snapshots", id) ?? [])) {
     if (snapshot.state === "ready") dropLostDisks(tx, snapshot);
     else if (snapshot.source.id === "") settleImport(tx, snapshot);
+  }
+}
+
+/** Users look for the snapshots of a deleted VM or volume under its last name. */
+function followRename(tx: Transaction, change: RowChange): void {
+  const rename = (before: string | undefined, name: string | undefined): void => {
+    if (before === undefined || name === undefined || name === before) return;
+    for (const row of tx.rows("snapshots", ({ source }) => source.id === change.key))
+      tx.put("snapshots", row.id, { ...row, source: { ...row.source, name }, revision: tx.index });
+  };
+  if (change.table === "volumes") rename(tx.state.volumes.get(change.key)?.name, change.row?.name);
+  if (change.table === "vms" && change.row?.desired.deleted === false) {
+    const before = tx.state.vms.get(change.key) ?? tx.state.trash.get(change.key)?.vm;
+    rename(before?.definition.name, change.row.definition.name);
   }
 }
 

@@ -76,7 +76,7 @@ export class DirDownloads implements Downloads {
 
   async receive(
     key: string,
-    { name, checksum, read }: { name: string; checksum: string | null; read: (from: number) => AsyncIterable<FilePart> },
+    { name, checksum, read, isRaw = false }: Parameters<Downloads["receive"]>[1],
     options?: CreateVolumeOptions,
   ): Promise<VolumeLocation> {
     const work = `copying ${name} from another node`;
@@ -103,7 +103,7 @@ export class DirDownloads implements Downloads {
         throw new InterruptedError(`${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(total)}`, false);
     });
     if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
-    return await this.#dir.withPool(work, () => inspectImage(path, name));
+    return isRaw ? { kind: "file", path, format: "raw" } : await this.#dir.withPool(work, () => inspectImage(path, name));
   }
 
   async drop(key: string): Promise<void> {

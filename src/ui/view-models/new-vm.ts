@@ -51,7 +51,11 @@ export function osDefaults(draft: Draft, isWindows: boolean): Partial<Draft> {
 
 /** Returns the values that change when a template is picked. */
 export function templateDefaults({ name, vdc, definition, disks }: Template__Output): Partial<Draft> {
-  const size = { cpus: definition?.cpus ?? 1, memoryGib: (definition?.memoryMib ?? 0) / 1024, diskGib: (disks[0]?.sizeBytes ?? 0) / 2 ** 30 };
+  const size = {
+    cpus: definition?.cpus ?? 1,
+    memoryGib: (definition?.memoryMib ?? 0) / 1024,
+    diskGib: (disks[0]?.sizeBytes ?? 0) / 2 ** 30,
+  };
   return { template: name, image: "", network: "", vdc, ...size };
 }
 

@@ -20,7 +20,7 @@ async function setUp(t: Test) {
   await lead({ type: "pool.create", pool: { id: "s", name: "shared", kind: "dir", path: "/s", shared: true } });
   await lead({ type: "network.create", network: { id: "n", name: "default", base: "10.200.0.0", size: 250, prefix: 24, mtu: 1_450 } });
   for (const node of store.state.nodes.values()) {
-    const info = { ...node.info!, bridges: ["br0", "roost1"], firmwares: ["uefi" as const], tpm: true };
+    const info = { ...node.info!, bridges: ["br0", "roost1"], firmwares: ["uefi" as const], tpm: true as const };
     store.state.write({ table: "nodes", key: node.id, row: { ...node, role: "voter", info } });
   }
   const responder: { answer: JobResponder } = { answer: () => ({ ok: true }) };
@@ -28,17 +28,19 @@ async function setUp(t: Test) {
   const agents = startFakeAgents(api.cluster, nodeIds[1], (task, job) => responder.answer(task, job));
   t.teardown(agents);
   await agents.quiet();
-  const settled =
-    (client: RpcClient): RpcClient["call"] =>
-    (service, method, request) =>
-      client.call(service, method, request, LIMITS).finally(agents.quiet);
+  /** Resolves once the agents have finished what the call started. */
   const call = (client: RpcClient) => (service: string, method: string, request: object) =>
-    settled(client)(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>;
+    (client.call(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>).finally(agents.quiet);
   const root = call(api.root);
+  await create(api.root, "admin", "admin");
   await create(api.root, "ann", "", { web: "operator" });
   await create(api.root, "bob", "", { db: "operator" });
   await create(api.root, "eve", "viewer", { db: "operator" });
-  const [ann, bob, eve] = [call(await api.withToken({ user: "ann" })), call(await api.withToken({ user: "bob" })), call(await api.withToken({ user: "eve" }))];
+  const [ann, bob, eve] = [
+    call(await api.withToken({ user: "ann" })),
+    call(await api.withToken({ user: "bob" })),
+    call(await api.withToken({ user: "eve" })),
+  ];
   const definition = {
     name: "app",
     vdc: "web",
@@ -62,7 +64,8 @@ async function setUp(t: Test) {
       await agents.quiet();
     },
     async replicate() {
-      for (const missing of listMissingCopies(store.state)) await lead({ type: "image.copy", volumeId: api.cluster.server.newId(), ...missing });
+      for (const missing of listMissingCopies(store.state))
+        await lead({ type: "image.copy", volumeId: api.cluster.server.newId(), ...missing });
       await agents.quiet();
     },
     async loseSecondNode() {
@@ -99,7 +102,11 @@ t.test("only users of its vdc can see or use a snapshot or template", async (t) 
   }
   const byHand = { definitions: [{ ...definitions[0], cpus: 1, memoryMib: 64, disks: [{ source }] }], stopped: true };
   t.match(await catchError(bob("VmService", "CreateVm", byHand)), { kind: "denied" });
-  t.match(await catchError(ann("VmService", "CreateVm", { definitions, fromVm: "app" })), { kind: "invalid" }, "nor copy it out of the vdc");
+  t.match(
+    await catchError(ann("VmService", "CreateVm", { definitions, fromVm: "app" })),
+    { kind: "invalid" },
+    "nor copy it out of the vdc",
+  );
   t.same((await bob("SnapshotService", "ListSnapshots", {}))["snapshots"], []);
   t.same((await bob("TemplateService", "ListTemplates", {}))["templates"], []);
   t.notMatch(JSON.stringify(await eve("SnapshotService", "ListSnapshots", {})), "secret");
@@ -124,7 +131,12 @@ t.test("a snapshot's volumes cannot be listed, attached, deleted or used as a so
   const source = volumeReference(volume);
   t.notMatch(JSON.stringify(await root("VolumeService", "ListVolumes", {})), volume.id);
   t.match(await catchError(lead({ type: "volume.delete", volumeId: volume.id })), { kind: "precondition" });
-  const uses = [{ disks: [{ volumeId: volume.id }] }, { disks: [{ source }] }, { disks: [{ source, clone: false }] }, { boot: { kernel: source } }];
+  const uses = [
+    { disks: [{ volumeId: volume.id }] },
+    { disks: [{ source }] },
+    { disks: [{ source, clone: false }] },
+    { boot: { kernel: source } },
+  ];
   for (const use of uses) {
     const definitions = [{ name: "other", vdc: "web", cpus: 1, memoryMib: 64, ...use }];
     t.match(await catchError(root("VmService", "CreateVm", { definitions, stopped: true })), { kind: "invalid" }, JSON.stringify(use));
@@ -140,12 +152,16 @@ t.test("snapshots count toward the quota, and their number is limited", async (t
   store.state.write({ table: "vdcs", key: "web", row: { ...vdc, quota: { diskBytes: 2.5 * GIB } } });
   t.match(await catchError(ann("SnapshotService", "CreateSnapshot", { vm: "app", name: "two" })), { reason: /quota exceeded/ });
   for (const validateOnly of [true, false])
-    t.match(await catchError(ann("SnapshotService", "RollbackSnapshot", { snapshot: "app/one", validateOnly })), { reason: /quota exceeded/ });
+    t.match(await catchError(ann("SnapshotService", "RollbackSnapshot", { snapshot: "app/one", validateOnly })), {
+      reason: /quota exceeded/,
+    });
   store.state.write({ table: "vdcs", key: "web", row: vdc });
   const [one] = snapshots();
   for (let i = 1; i < SNAPSHOT_LIMITS.perSource; i++)
     store.state.write({ table: "snapshots", key: `s${i}`, row: { ...one!, id: `s${i}`, name: `s${i}` } });
-  t.match(await catchError(root("SnapshotService", "CreateSnapshot", { vm: "app", name: "two" })), { reason: /64 snapshots, which is the limit/ });
+  t.match(await catchError(root("SnapshotService", "CreateSnapshot", { vm: "app", name: "two" })), {
+    reason: /64 snapshots, which is the limit/,
+  });
 });
 
 t.test("a failed rollback changes nothing, and what a rollback replaces expires in the trash", async (t) => {
@@ -153,7 +169,8 @@ t.test("a failed rollback changes nothing, and what a rollback replaces expires 
   for (const name of ["one", "two"]) await ann("SnapshotService", "CreateSnapshot", { vm: "app", name });
   const state = () => [snapshots(), vm("app").definition, [...store.state.volumes.values()]];
   const before = state();
-  responder.answer = (_task, { name }) => (name === "copy-volumes" ? { ok: false, error: { code: "exhausted", message: "full", hint: "" } } : { ok: true });
+  responder.answer = (_task, { name }) =>
+    name === "copy-volumes" ? { ok: false, error: { code: "exhausted", message: "full", hint: "" } } : { ok: true };
   await ann("SnapshotService", "RollbackSnapshot", { snapshot: "app/one" });
   t.same(state(), before);
   responder.answer = () => ({ ok: true });
@@ -170,14 +187,21 @@ t.test("clones and VMs from a template have identities of their own", async (t) 
   const { ann, vm, store, snapshots } = await setUp(t);
   await ann("VmService", "ProtectVm", { vm: "app", protected: true });
   await ann("TemplateService", "CreateTemplate", { vm: "app", name: "base" });
-  t.same(snapshots()[0]?.disks.map(({ target }) => target), ["vda", "nvram"], "a template has no TPM state");
+  t.same(
+    snapshots()[0]?.disks.map(({ target }) => target),
+    ["vda", "nvram"],
+    "a template has no TPM state",
+  );
   await ann("VmService", "CreateVm", { fromVm: "app", definitions: [{ name: "twin" }], stopped: true });
   await ann("VmService", "CreateVm", { template: "base", definitions: [{ name: "a", cpus: 2 }, { name: "b" }], stopped: true });
   const all = ["app", "twin", "a", "b"].map((name) => vm(name).definition);
   t.equal(new Set(all.flatMap(({ nics, disks }) => [nics[0]?.mac, nics[0]?.ip, disks[0]?.volumeId])).size, 12);
   for (const { context, protected: isProtected, firmware, tpm, vdc } of all.slice(1))
     t.same([context, isProtected, firmware, tpm, vdc], [{ userData: "#!/bin/sh\necho secret" }, undefined, "uefi", true, "web"]);
-  t.same(all.map(({ cpus }) => cpus), [1, 1, 2, 1]);
+  t.same(
+    all.map(({ cpus }) => cpus),
+    [1, 1, 2, 1],
+  );
   t.equal(vm("a").homeNodeId, null, "it can start on any node");
   const nvram = store.state.volumes.get(snapshots()[0]!.disks[1]!.volumeId)!;
   const findNvram = (name: string) => findTemplateNvram(store.state, groupImageCopies(store.state), vm(name));
@@ -214,12 +238,19 @@ t.test("snapshots are only copies when a node is removed or a pool is deleted", 
   const used = store.state.vdcUsage("web").diskBytes;
   t.match(await catchError(root("ResourceService", "DeletePool", { name: "shared" })), { reason: /snapshot mixed of two/ });
   const refusal = await catchError(lead({ type: "node.remove", nodeId: api.cluster.nodeIds[1]!, dead: false, proof: null }));
-  t.match(refusal, { reason: /only copy of snapshot (local of app|mixed of two) and snapshot \w+ of \w+$/ });
+  t.match(refusal, { reason: /only copy of snapshot local of app, snapshot mixed of two$/ });
 
   await loseSecondNode();
   const left = snapshots().map(({ name, disks }) => [name, ...disks.map(({ target }) => target)].join(" "));
   t.same(left.toSorted(), ["base vda nvram", "mixed vdb"]);
-  t.same(copies().map(({ id }) => id).toSorted(), snapshots().flatMap((row) => row.disks.map(({ volumeId }) => volumeId)).toSorted());
+  t.same(
+    copies()
+      .map(({ id }) => id)
+      .toSorted(),
+    snapshots()
+      .flatMap((row) => row.disks.map(({ volumeId }) => volumeId))
+      .toSorted(),
+  );
   t.ok(store.state.vdcUsage("web").diskBytes >= used / 2 - 2 ** 20, "the template still counts toward the quota");
   t.match(await root("VmService", "CreateVm", { fromSnapshot: "two/mixed", definitions: [{ name: "rest" }], stopped: true }), {
     warnings: [/disk vda is left out/],
@@ -230,14 +261,25 @@ t.test("an uploaded definition cannot reach into the cluster, and a failed disk 
   const { root, ann, responder, snapshots, copies, purge } = await setUp(t);
   const definition = {
     ...{ cpus: 1, memoryMib: 64, vdc: "web", labels: { firewall: "open" }, ha: { priority: 9 }, boot: { kernel: "default/x" } },
-    disks: [{ target: "vda", pool: "elsewhere" }, { target: "vdb" }, { source: "default/secret.raw", clone: false }, { volumeId: "theirs" }],
+    disks: [
+      { target: "vda", pool: "elsewhere" },
+      { target: "vdb" },
+      { source: "default/secret.raw", clone: false },
+      { volumeId: "theirs" },
+    ],
     nics: [{ bridge: "br0", script: "run", mac: "52:54:00:00:00:01", model: "e1000" }],
   };
   const uploads = ["vda", "vdb"].map((target) => ({ target, source: `upload:${target}/512` }));
   const request = { name: "foreign", pool: "default", definition, uploads };
   t.match(await catchError(ann("TemplateService", "ImportTemplate", request)), { kind: "denied" });
-  const wrong = [[], [...uploads, uploads[0]], [...uploads, { target: "tpm", source: "upload:a/1" }], [uploads[0], { target: "vdb", source: "/etc/shadow" }]];
-  for (const one of wrong) t.match(await catchError(root("TemplateService", "ImportTemplate", { ...request, uploads: one })), { kind: "invalid" });
+  const wrong = [
+    [],
+    [...uploads, uploads[0]],
+    [...uploads, { target: "tpm", source: "upload:a/1" }],
+    [uploads[0], { target: "vdb", source: "/etc/shadow" }],
+  ];
+  for (const one of wrong)
+    t.match(await catchError(root("TemplateService", "ImportTemplate", { ...request, uploads: one })), { kind: "invalid" });
 
   const error = { code: "invalid", message: "it has a backing file", hint: "" };
   responder.answer = ({ cause }, { state }) => (cause.startsWith("disk vdb") && state === "sent" ? { ok: false, error } : { ok: true });
@@ -246,10 +288,22 @@ t.test("an uploaded definition cannot reach into the cluster, and a failed disk 
   t.same([snapshots(), copies()], [[], []]);
 
   responder.answer = () => ({ ok: true });
-  t.match(await root("TemplateService", "ImportTemplate", request), { warnings: [/boot, labels, disks\[2\], disks\[3\] and the connection/] });
+  t.match(await root("TemplateService", "ImportTemplate", request), { warnings: [/boot, labels, disks\[2\], disks\[3\], the connection/] });
   const [template] = snapshots();
   t.match(template, { state: "ready", vdc: "default" });
   const { boot, labels, ha, vdc, disks, nics } = template!.config!.definition;
-  t.same([boot, labels, ha.priority, vdc, disks.map(({ pool, source }) => [pool, source])], [null, {}, 0, undefined, [["default", null], ["default", null]]]);
+  t.same(
+    [boot, labels, ha.priority, vdc, disks.map(({ pool, source }) => [pool, source])],
+    [
+      null,
+      {},
+      0,
+      undefined,
+      [
+        ["default", null],
+        ["default", null],
+      ],
+    ],
+  );
   t.same(nics, [{ network: "default", bridge: "", mac: "", model: "e1000" }]);
 });

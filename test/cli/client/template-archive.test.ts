@@ -24,12 +24,16 @@ const roost = (line: string) => host.run(line.split(" "));
 const sh = (script: string): string => execFileSync("sh", ["-ec", script], { cwd: dir, encoding: "utf8", stdio: "pipe" });
 const upload = (file: string) => roost(`template upload copy ${join(dir, file)} --wait`);
 
-for (const line of ["vm create web --disk 1GiB --cpus 1 --memory 64MiB --wait", "vm stop web --wait", "template create web --from web --wait"])
-  t.match(await roost(line), { code: 0 }, line);
-t.match(await roost("template download web"), { code: 0, out: "web: saved to web.tar\n" });
-writeFileSync(join(dir, "web.tar"), host.files.get("web.tar") ?? "", "latin1");
-
 t.test("tar can read the archive", async (t) => {
+  for (const line of [
+    "vm create web --disk 1GiB --cpus 1 --memory 64MiB --wait",
+    "vm stop web --wait",
+    "template create web --from web --wait",
+  ])
+    t.match(await roost(line), { code: 0 }, line);
+  t.match(await roost("template download web"), { code: 0, out: "web: saved to web.tar\n" });
+  writeFileSync(join(dir, "web.tar"), host.files.get("web.tar") ?? "", "latin1");
+
   t.equal(sh("tar -xvf web.tar; sha256sum --quiet -c SHA256SUMS"), "template.json\nvda.qcow2\nSHA256SUMS\n");
   t.ok(readFileSync(join(dir, "vda.qcow2")).equals(disk));
 });
@@ -46,8 +50,14 @@ t.test("a damaged or hostile archive is refused", async (t) => {
     ["tar -cf bad.tar template.json SHA256SUMS", /disk vda was not uploaded/],
     ["tar -cf bad.tar template.json vdb.raw", /not a regular file/],
     ["tar -cPf bad.tar --transform s,^vda,../vda, template.json vda.qcow2", /unexpected file/],
-    ["mkdir a; cd a; head -c 512 /dev/zero > vda.qcow2; tar -cf ../bad.tar -C .. template.json SHA256SUMS -C a vda.qcow2", /does not match/],
-    [`mkdir b; cd b; ${backed}; sha256sum vda.qcow2 > SHA256SUMS; cp ../template.json .; tar -cf ../bad.tar template.json vda.qcow2 SHA256SUMS`, /backing file/],
+    [
+      "mkdir a; cd a; head -c 512 /dev/zero > vda.qcow2; tar -cf ../bad.tar -C .. template.json SHA256SUMS -C a vda.qcow2",
+      /does not match/,
+    ],
+    [
+      `mkdir b; cd b; ${backed}; sha256sum vda.qcow2 > SHA256SUMS; cp ../template.json .; tar -cf ../bad.tar template.json vda.qcow2 SHA256SUMS`,
+      /backing file/,
+    ],
   ];
   for (const [script, err] of cases) {
     sh(script);

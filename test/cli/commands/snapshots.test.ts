@@ -13,7 +13,10 @@ async function hostWithVm(t: Test) {
   const { store } = host.cluster;
   const network = { id: "n", name: "default", base: "10.200.0.0", size: 250, prefix: 24, mtu: 1_450 };
   await store.propose({ type: "network.create", network }, { actor: "test" });
-  await store.propose({ type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
+  await store.propose(
+    { type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/p", shared: false } },
+    { actor: "test" },
+  );
   await agents.quiet();
   const node = store.state.nodes.get(host.cluster.nodeIds[0]!)!;
   const pools = node.info!.pools.map((pool) => ({ ...pool, reflink: false }));

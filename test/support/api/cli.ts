@@ -253,7 +253,16 @@ export function startFakeAgents(
           const disks = store.view().vms.get(task.object.id)?.definition.disks ?? [];
           const copied = job.name === "copy-disks" ? { copied: disks.map(({ target }) => target) } : {};
           const steps = outcome.ok && job.state === "sent" ? stepsOf(job, store.nowMs) : [];
-          await as(job.nodeId, { type: "task.answer", ...key, nodeId: job.nodeId, generation: job.generation, outcome, steps, ...copied, ...fakeJobResult(store.view(), task, job) });
+          await as(job.nodeId, {
+            type: "task.answer",
+            ...key,
+            nodeId: job.nodeId,
+            generation: job.generation,
+            outcome,
+            steps,
+            ...copied,
+            ...fakeJobResult(store.view(), task, job),
+          });
         }
       }
     }

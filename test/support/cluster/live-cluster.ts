@@ -62,7 +62,11 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
       await store.propose({ type: "task.dispatch", sends }, { actor: "test", term: store.term });
       for (const { taskId, path, attempt, nodeId, generation } of sends) {
         const task = store.state.tasks.get(taskId)!;
-        const result = fakeJobResult(store.state, task, task.jobs.find((job) => job.path === path)!);
+        const result = fakeJobResult(
+          store.state,
+          task,
+          task.jobs.find((job) => job.path === path)!,
+        );
         await as(nodeId, { type: "task.answer", taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [], ...result });
       }
     }

@@ -7,6 +7,8 @@ export function fakeJobResult({ volumes }: View, { copy, object }: Task, { name 
   if (name === "copy-image" && volumes.get(object.id)?.snapshotId !== undefined)
     return { result: { volume: { format: "qcow2", sizeBytes: 2 ** 30 } } };
   if (copy === undefined) return {};
-  const sizes = copy.disks.map(({ volumeId, target = "" }) => volumes.get(volumeId)?.sizeBytes ?? (isNvram({ target }) ? 2 ** 19 : 2 ** 30));
+  const sizes = copy.disks.map(
+    ({ volumeId, target = "" }) => volumes.get(volumeId)?.sizeBytes ?? (isNvram({ target }) ? 2 ** 19 : 2 ** 30),
+  );
   return { result: { consistency: copy.origin.kind === "vm" ? "crash" : "stopped", sizes } };
 }

@@ -34,7 +34,7 @@ export interface Snapshot__Output {
   name: string;
   /** One of: vm, volume. */
   kind: "vm" | "volume";
-  /** The name of the VM or volume. If that was deleted, its name when the snapshot was created. */
+  /** The name of the VM or volume. If that was deleted, its last name. */
   source: string;
   sourceId: string;
   /** The VM or volume was deleted. Another one may have its name now. */

@@ -55,7 +55,11 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
     "": draft.pool === "" && plannedPool !== "" ? `Automatic (${plannedPool})` : "Automatic",
     ...Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`])),
   };
-  const networkOptions = { ...(draft.template !== "" && { "": "Same as the template" }), default: "default", ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])) };
+  const networkOptions = {
+    ...(draft.template !== "" && { "": "Same as the template" }),
+    default: "default",
+    ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])),
+  };
   return (
     <>
       <Field id="name" label="Name" error={errors.get("name")}>

@@ -27,7 +27,12 @@ export function Templates(): JSX.Element {
         searchTerms={({ name, description, vdc }) => [name, description, vdc]}
         columns={[
           ["Name", ({ name }) => name],
-          ["State", ({ state }) => (state === "ready" ? <StatusBadge shape="run">ready</StatusBadge> : <StatusBadge shape="go">creating</StatusBadge>), "lo"],
+          [
+            "State",
+            ({ state }) =>
+              state === "ready" ? <StatusBadge shape="run">ready</StatusBadge> : <StatusBadge shape="go">creating</StatusBadge>,
+            "lo",
+          ],
           ["Description", ({ description }) => description || "–", "text lo"],
           ["Created", ({ createdAtMs }) => <Timestamp ms={createdAtMs} />, "lo"],
           ["CPUs", ({ definition }) => definition?.cpus, "n lo"],

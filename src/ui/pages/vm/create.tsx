@@ -198,7 +198,10 @@ function EquivalentTabs({ draft, planned }: { draft: Draft; planned: VmDefinitio
     // Standard input carries the definition, so the password goes into it as the hash from the dry run.
     if (planned?.context?.password) definition.context = { ...definition.context, password: planned.context.password };
     if (tab === "command")
-      return withInput(formatCommand(["vm", "create"], { template: draft.template || false, node: draft.node || false, file: "-" }), definitionYaml(definition));
+      return withInput(
+        formatCommand(["vm", "create"], { template: draft.template || false, node: draft.node || false, file: "-" }),
+        definitionYaml(definition),
+      );
     return planned === null ? definitionYaml(definition) : EXPORT_NOTE + definitionYaml(planned);
   };
   return (

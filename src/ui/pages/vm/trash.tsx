@@ -20,7 +20,9 @@ export function Trash(): JSX.Element {
             {value === null
               ? "Trash"
               : value.vms.length === 0
-                ? replaced.length === 0 ? "The trash is empty." : "No deleted VMs."
+                ? replaced.length === 0
+                  ? "The trash is empty."
+                  : "No deleted VMs."
                 : `${formatCount(value.vms.length, "VM")} can be restored.`}
           </h1>
           <p class="soft">
@@ -28,7 +30,9 @@ export function Trash(): JSX.Element {
             <a href="/volumes?q=trash">Volumes</a>.
           </p>
         </div>
-        {value !== null && value.vms.length + replaced.length > 1 && <FormButton form={(forms) => forms.emptyTrash(value.vms, replaced)}>Empty trash</FormButton>}
+        {value !== null && value.vms.length + replaced.length > 1 && (
+          <FormButton form={(forms) => forms.emptyTrash(value.vms, replaced)}>Empty trash</FormButton>
+        )}
       </div>
       <Table
         rows={value?.vms}
