@@ -5,6 +5,7 @@ import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
 import { listDefinitions, type VmDefinition } from "../../src/model/vm/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { COPY_CASES } from "./copies.ts";
 import type { World } from "./world.ts";
 
 /** Of a VM, or (`present`) of a volume that belongs to none. */
@@ -18,16 +19,17 @@ export interface Case {
   disks: "shared" | "local";
   before: Standing;
   after: Standing;
+  /** Runs once, before the first request and without faults. */
+  prepare?: (world: World, vmId: string) => Promise<void>;
   ask: (world: World, vmId: string) => Promise<void>;
+  /** Returns what is wrong with the data after the task has ended, or null. */
+  verify?: (world: World, vmId: string, isDone: boolean) => string | null;
 }
 
 /** Definitions that no user can start yet on this cluster, and why. */
 export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   migrate: "no agent is sent it, two words in the log decide it: test/sim/ha/simulation.test.ts",
   "update-devices": "its jobs go to network devices: test/tasks/limits",
-  snapshot: "TODO",
-  clone: "TODO",
-  rollback: "TODO",
   restore: "TODO",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
@@ -44,6 +46,7 @@ const desire =
   };
 
 const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
+  ...COPY_CASES,
   deploy: { before: "absent", after: "running", ask: create },
   recover: { before: "running", after: "running", ask: loseItsNode },
   shutdown: { before: "running", after: "stopped", ask: desire("shutdown") },
@@ -78,7 +81,7 @@ export function cases(): Case[] {
       if (NOT_COVERED[action] === undefined) throw new Error(`no case for ${action}`);
       return [];
     }
-    const both: readonly TaskAction[] = ["deploy", "move-disks", "delete", "import-volume", "delete-volume"];
+    const both: readonly TaskAction[] = ["deploy", "snapshot", "rollback", "move-disks", "delete", "import-volume", "delete-volume"];
     const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
@@ -194,6 +197,11 @@ export async function bring(world: World, vmId: string, wanted: Standing): Promi
     await reach(goal);
   };
   if (wanted === "absent") {
+    for (const snapshotId of [...world.state.snapshots.keys()]) await during(world, world.request({ type: "snapshot.delete", snapshotId }));
+    for (const other of [...world.state.vms.keys()].filter((id) => id !== vmId)) {
+      await during(world, desire("delete")(world, other));
+      await clock.until(() => world.vm(other) === undefined, PATIENCE_MS);
+    }
     if (standing(world, vmId) === "present") await act(deleteVolume, "absent");
     if (standing(world, vmId) === "trashed") await act(purge, "absent");
     if (standing(world, vmId) !== "absent") await act(desire("delete"), "absent");

@@ -9,7 +9,7 @@ import { JobWorker } from "../../src/agent/jobs/worker.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
 import { initialKeeperState, type KeeperInput, type KeeperState, keeperStatus, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import { cleanDisks, vmOwner, prepareDisks, rollbackPrepare } from "../../src/agent/vms/disks/disks.ts";
+import { cleanDisks, vmOwner, prepareDisks, requirePool, rollbackPrepare } from "../../src/agent/vms/disks/disks.ts";
 import { createMemoryImage, findMemoryImage } from "../../src/agent/vms/disks/memory-image.ts";
 import { detachVolumes } from "../../src/agent/vms/disks/pool-access.ts";
 import type { Clock } from "../../src/base/clock.ts";
@@ -211,7 +211,11 @@ class AgentProcess {
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),
-      openVolume: () => Promise.reject(new Error("no volumes here")),
+      openVolume: async ({ pool, file, sizeBytes }) => ({
+        location: await requirePool(this.pools(), pool, file).attach(file, { format: null, exclusive: false }),
+        sizeBytes: sizeBytes ?? 0,
+        close: () => Promise.resolve(),
+      }),
       backupStores: { use: () => Promise.reject(new Error("no backups here")) },
       openBackupDisk: () => Promise.reject(new Error("no backups here")),
       restores: NO_RESTORES,

@@ -78,6 +78,7 @@ async function play(one: Case, fault: Fault | null, options: Options, told: Tell
   const world = new World({ disks: one.disks, ...options });
   await world.found();
   await bring(world, VM, one.before);
+  if (one.prepare !== undefined) await during(world, one.prepare(world, VM));
   const known = new Set(world.state.tasks.keys());
   const injector = new Injector(world, fault, told);
   world.onCall = (call) => injector.onCall(call);
@@ -143,6 +144,8 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
     if (open.length > 0 && one.action !== "shutdown")
       throw wrong(`${task.state}, and ${open.map(({ name }) => name).join(", ")} is not undone`);
   }
+  const damage = one.verify?.(world, VM, task.state === "done") ?? null;
+  if (damage !== null) throw wrong(`${task.state}, and ${damage}`);
   if (resets > 1) throw wrong(`it was reset ${resets} times`);
   if ((one.action === "restart" || one.action === "force-restart") && task.state === "done" && resets !== 1)
     throw wrong(`done, and reset ${resets} times`);

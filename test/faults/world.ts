@@ -1,4 +1,5 @@
 /** A whole cluster on virtual time: three machines, consensus, heartbeats, and one fault to come. */
+import { backgroundQueue } from "../../src/model/task/conflicts.ts";
 import { MIN_LEVEL } from "../../src/model/cluster/feature-level.ts";
 import { createLogger, type Logger, silentLogger } from "../../src/base/log.ts";
 import type { RoostError } from "../../src/base/errors.ts";
@@ -156,7 +157,8 @@ export class World {
   }
 
   openTasks(vmId: string): Task[] {
-    return (this.state.tasksByObject.get(vmId) ?? []).flatMap((id) => this.state.tasks.get(id) ?? []);
+    const ids = [vmId, backgroundQueue(vmId)].flatMap((queue) => this.state.tasksByObject.get(queue) ?? []);
+    return ids.flatMap((id) => this.state.tasks.get(id) ?? []);
   }
 
   /** The job that its agent has now, for the name of a moment. */
@@ -170,10 +172,8 @@ export class World {
 
   /** Nothing is under way for it, nothing waits. */
   isQuiet(vmId: string): boolean {
-    // Memory images, and what a move of its disks has left, are deleted by tasks of volumes.
-    const isDeleting = [...this.state.volumes.values()].some(
-      ({ state, moveGeneration, memoryOf }) => state === "deleting" && (moveGeneration ?? memoryOf) !== undefined,
-    );
+    // Memory images, and the files of failed copies, are deleted by tasks of their own.
+    const isDeleting = [...this.state.volumes.values()].some(({ state }) => state === "deleting");
     return this.openTasks(vmId).length === 0 && !isDeleting;
   }
 

@@ -1,0 +1,89 @@
+/** The cases for snapshots, clones and rollbacks. Each disk holds a word, so that a disk from the wrong instant is noticed. */
+import { listAttachedVolumes, type Volume, volumeNodeId } from "../../src/model/storage/volume.ts";
+import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import type { Case } from "./cases.ts";
+import type { Shelf } from "./memory-pool.ts";
+import type { World } from "./world.ts";
+
+export const COPY_CASES = {
+  snapshot: {
+    before: "running",
+    after: "running",
+    prepare: (world, vmId) => write(world, vmId, "now"),
+    ask: takeSnapshot,
+    verify: (world, _vmId, isDone) => expect(readSnapshots(world), isDone ? ["now now"] : []),
+  },
+  clone: {
+    before: "running",
+    after: "running",
+    prepare: (world, vmId) => write(world, vmId, "now"),
+    async ask(world, vmId) {
+      const id = world.newId();
+      const vms = [{ id, definition: { ...world.vm(vmId)!.definition, name: `clone-${id}` } }];
+      await world.request({ type: "vm.clone", from: { kind: "vm", id: vmId }, vms, nodeId: null, start: false });
+    },
+    verify(world, vmId, isDone) {
+      const clones = [...world.state.vms.keys()].filter((id) => id !== vmId).map((id) => readVm(world, id));
+      return expect(clones, isDone ? ["now now"] : []);
+    },
+  },
+  rollback: {
+    before: "stopped",
+    after: "stopped",
+    async prepare(world, vmId) {
+      await write(world, vmId, "then");
+      await takeSnapshot(world, vmId);
+      await new Promise<void>((resolve) => {
+        const check = (): void => (world.isQuiet(vmId) ? resolve() : void world.clock.after(100, check));
+        check();
+      });
+      await write(world, vmId, "now");
+    },
+    async ask(world) {
+      const { id } = [...world.state.snapshots.values()].find(({ inTrash }) => inTrash !== true)!;
+      await world.request({ type: "snapshot.rollback", snapshotId: id, start: false });
+    },
+    verify: (world, vmId, isDone) =>
+      expect([readVm(world, vmId), ...readSnapshots(world)], isDone ? ["then then", "now now", "then then"] : ["now now", "then then"]),
+  },
+} satisfies Record<string, Omit<Case, "action" | "disks">>;
+
+async function takeSnapshot(world: World, sourceId: string): Promise<void> {
+  const id = world.newId();
+  await world.request({ type: "snapshot.create", id, name: `s-${id}`, kind: "vm", description: "", sourceId });
+}
+
+async function write(world: World, vmId: string, text: string): Promise<void> {
+  await world.request({ type: "level.raise", level: PROGRAM_LEVEL });
+  await world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 });
+  for (const volume of listAttachedVolumes(world.state, world.vm(vmId)!))
+    findShelf(world, volume).written.set(volume.file, [{ position: 0, text }]);
+}
+
+function findShelf(world: World, volume: Volume): Shelf {
+  return world.shelfOf(world.state.pools.get(`p-${volume.pool}`)!, volumeNodeId(world.state, volume) ?? "");
+}
+
+function read(world: World, volumes: readonly Volume[]): string {
+  return volumes.map((volume) => findShelf(world, volume).written.get(volume.file)?.[0]?.text ?? "lost").join(" ");
+}
+
+function readVm(world: World, vmId: string): string {
+  return read(world, listAttachedVolumes(world.state, world.vm(vmId)!));
+}
+
+function readSnapshots(world: World): string[] {
+  const { state } = world;
+  return [...state.snapshots.values()]
+    .map(({ disks }) =>
+      read(
+        world,
+        disks.map(({ volumeId }) => state.volumes.get(volumeId)!),
+      ),
+    )
+    .toSorted();
+}
+
+function expect(found: readonly string[], wanted: readonly string[]): string | null {
+  return found.join() === wanted.join() ? null : `the disks hold [${found.join(", ")}], not [${wanted.join(", ")}]`;
+}

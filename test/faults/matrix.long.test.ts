@@ -1,0 +1,3 @@
+import { testMatrix } from "./suite.ts";
+
+testMatrix(1);
