@@ -37,6 +37,12 @@ export class ChunkWriter {
     return this.#damaged.size === 0 || this.#damaged.get(getHash(id))?.includes(id) !== true;
   }
 
+  /** For damage that this backup found itself. */
+  distrust(id: ChunkId): void {
+    const copies = this.#damaged.get(getHash(id)) ?? [];
+    if (!copies.includes(id)) this.#damaged.set(getHash(id), [...copies, id]);
+  }
+
   /** @param existing a chunk that is known to be in the store, which saves the lookup if the data is the same */
   async store(data: Buffer, existing: ChunkId = ZERO_ID): Promise<ChunkId> {
     if (isZero(data)) return ZERO_ID;

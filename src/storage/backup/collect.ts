@@ -3,16 +3,18 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { basename } from "node:path";
 import { forEachConcurrently, prefetch } from "../../base/async/concurrency.ts";
 import { RoostError } from "../../base/errors.ts";
-import { listAll, type ObjectInfo, TEMPORARY_PREFIX } from "./backends/backend.ts";
+import { type ObjectInfo, TEMPORARY_PREFIX } from "./backends/backend.ts";
 import type { CollectResult, StoreCall } from "./contract.ts";
 import { readPage, readPageIds } from "./disk-index.ts";
 import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, RESERVE_KEY, toChunkKey, ZERO_ID } from "./format.ts";
-import { Lease, LEASE_EXPIRY_MS, listLeases, readLease } from "./leases.ts";
-import { isDamage, type Repository } from "./repository.ts";
+import { Lease, LEASE_EXPIRY_MS, listByUuid, listLeases, readLease } from "./leases.ts";
+import { isDamage, isFull, type Repository } from "./repository.ts";
 
 /** A collector that crashes leaves one announcement of this many ids behind. */
 const BATCH_CHUNKS = 2_048;
 const LANES = 8;
+/** After this long without a renewal, a writer's new chunks are no longer spared. */
+const WRITER_SILENCE_MS = 3_600_000;
 const MAX_REMEMBERED_PAGES = 100_000;
 
 /**
@@ -48,6 +50,8 @@ class Collector {
   readonly #live = new LiveChunks();
   readonly #markedManifests = new Set<string>();
   readonly #markedPages = new Set<ChunkId>();
+  /** These times are by the store's clock. They decide only how soon space is freed. */
+  #startMs = 0;
   #writingSinceMs = Infinity;
 
   constructor(repository: Repository, call: StoreCall) {
@@ -79,9 +83,9 @@ class Collector {
   async #removeExpired(): Promise<void> {
     const { backend } = this.#repository;
     const probe = new Lease(this.#repository, []);
-    const nowMs = await this.#withReserve(() => probe.writeAndReadClock()).finally(() => probe.release());
-    for (const { key, modifiedMs } of [...(await listLeases(this.#repository)), ...(await listAll(backend, TEMPORARY_PREFIX))])
-      if (nowMs - modifiedMs > LEASE_EXPIRY_MS) await backend.remove(key);
+    this.#startMs = await this.#withReserve(() => probe.writeAndReadClock()).finally(() => probe.release());
+    for (const { key, modifiedMs } of [...(await listLeases(this.#repository)), ...(await listByUuid(this.#repository, TEMPORARY_PREFIX))])
+      if (this.#startMs - modifiedMs > LEASE_EXPIRY_MS) await backend.remove(key);
   }
 
   #isGarbage({ key, modifiedMs }: ObjectInfo): boolean {
@@ -97,8 +101,6 @@ class Collector {
     try {
       await this.#withReserve(() => this.#repository.writeDocument(announcement, ids));
       await this.#mark();
-      // A manifest that was deleted must not come back after a power failure, when its chunks are gone.
-      await backend.sync();
       const garbage = candidates.filter((object) => this.#isGarbage(object));
       await forEachConcurrently(garbage, LANES, async ({ key, sizeBytes }) => {
         this.#call.signal?.throwIfAborted();
@@ -112,7 +114,8 @@ class Collector {
     } finally {
       // While a delete may still arrive, writers must keep avoiding these ids.
       if (unsettled === 0) {
-        if (hasDeleted) await backend.put(COLLECTED_KEY, [Buffer.from(randomUUID())]);
+        // New for each attempt, so that one that arrives late cannot bring back a value that a writer has seen.
+        if (hasDeleted) await backend.put(COLLECTED_KEY, () => [Buffer.from(randomUUID())]);
         await backend.remove(announcement);
       }
     }
@@ -134,10 +137,10 @@ class Collector {
   }
 
   async #markLeases(): Promise<void> {
-    for (const { key } of await listLeases(this.#repository))
+    for (const { key, modifiedMs } of await listLeases(this.#repository))
       await this.#markRoots(async () => {
         const lease = await readLease(this.#repository, key);
-        this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
+        if (this.#startMs - modifiedMs < WRITER_SILENCE_MS) this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
         return lease?.roots;
       }, "try again when the running backups and restores have finished");
   }
@@ -179,7 +182,7 @@ class Collector {
     try {
       return await write();
     } catch (error) {
-      if (!(error instanceof RoostError) || error.fault.kind !== "exhausted") throw error;
+      if (!isFull(error)) throw error;
       await this.#repository.backend.remove(RESERVE_KEY);
       await this.#repository.backend.sync();
       return await write();

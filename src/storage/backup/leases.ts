@@ -111,6 +111,7 @@ export async function readDeletions(repository: Repository): Promise<Deletions> 
   return { announced, epoch: epoch?.toString() ?? "" };
 }
 
-async function listByUuid({ backend }: Repository, prefix: string): Promise<ObjectInfo[]> {
+/** Other files are not ours. */
+export async function listByUuid({ backend }: Repository, prefix: string): Promise<ObjectInfo[]> {
   return (await listAll(backend, prefix)).filter(({ key }) => /^[0-9a-f-]{36}$/.test(key.slice(prefix.length)));
 }

@@ -129,6 +129,10 @@ export function isDamage(error: unknown): error is RoostError {
   return error instanceof RoostError && error.fault.kind === "damaged";
 }
 
+export function isFull(error: unknown): boolean {
+  return error instanceof RoostError && error.fault.kind === "exhausted";
+}
+
 export function nullIfDamaged<T>(operation: Promise<T>): Promise<T | null> {
   return operation.catch((error: unknown) => {
     if (isDamage(error)) return null;

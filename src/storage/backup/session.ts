@@ -17,24 +17,30 @@ export interface PostedError {
   hint: string | undefined;
 }
 
-function openBackend(location: StoreLocation): Backend {
-  if (location.kind !== "dir") throw precondition("S3 is not available yet");
-  return new DirBackend(location.path);
+async function openBackend(location: StoreLocation): Promise<Backend> {
+  if (location.kind === "dir") return new DirBackend(location.path);
+  const { S3Backend } = await import("./backends/s3.ts");
+  return new S3Backend(location);
 }
 
 export class Session {
+  #backend: Backend | null = null;
   #repository: Repository | null = null;
   readonly #pending = new Map<number, PendingBackup>();
   readonly #exports = new Map<number, DiskExport>();
   #nextHandle = 1;
 
   async open(_call: StoreCall, ...[{ location, key }, options]: Parameters<OpenBackupStore>) {
-    this.#repository = await Repository.open(openBackend(location), key, options);
+    this.#backend = await openBackend(location);
+    this.#repository = await Repository.open(this.#backend, key, options);
     return this.#repository.id;
   }
 
   async write(call: StoreCall, disks: readonly DiskToStore[]) {
-    return this.#register(this.#pending, await writeBackup(await this.#connect(), disks, call));
+    const pending = await writeBackup(await this.#connect(), disks, call);
+    if (call.signal?.aborted === true) await pending.abort();
+    call.signal?.throwIfAborted();
+    return this.#register(this.#pending, pending);
   }
 
   async commit(_call: StoreCall, handle: number, description: Parameters<PendingBackup["commit"]>[0]) {
@@ -61,8 +67,10 @@ export class Session {
     return manifest && toBackupManifest(manifest);
   }
 
-  async serve(_call: StoreCall, backupId: string, target: string, socketPath: string) {
+  async serve(call: StoreCall, backupId: string, target: string, socketPath: string) {
     const served = await serveDisk(await this.#connect(), backupId, target, socketPath);
+    if (call.signal?.aborted === true) await served.close();
+    call.signal?.throwIfAborted();
     return { handle: this.#register(this.#exports, served), sizeBytes: served.sizeBytes };
   }
 
@@ -98,6 +106,7 @@ export class Session {
       ...[...this.#exports.keys()].map((handle) => this.stopServing(call, handle)),
       ...[...this.#pending.keys()].map((handle) => this.abort(call, handle)),
     ]);
+    this.#backend?.close?.();
   }
 
   async #connect(): Promise<Repository> {

@@ -9,6 +9,8 @@ import type { ThreadReply, ThreadRequest } from "./thread.ts";
 const HEAP_MIB = { maxOldGenerationSizeMb: 512, maxYoungGenerationSizeMb: 6 };
 /** Jobs often follow each other, and starting the thread takes longer than a small job. */
 const IDLE_EXIT_MS = 5_000;
+/** Work that waits for a hung store cannot be interrupted. */
+const CANCEL_GRACE_MS = 5_000;
 
 type Arguments<M extends keyof Session> = Parameters<Session[M]> extends [StoreCall, ...infer Rest] ? Rest : never;
 type Result<M extends keyof Session> = Awaited<ReturnType<Session[M]>>;
@@ -30,7 +32,7 @@ class StoreThread {
     this.#worker.on("exit", () => this.#fail("it exited"));
   }
 
-  /** Returns the id of a new session. */
+  /** Returns the id of a new session, which keeps the process alive. */
   acquire(): number {
     clearTimeout(this.#idleTimer);
     this.#sessions++;
@@ -39,23 +41,21 @@ class StoreThread {
   }
 
   release(): void {
-    if (--this.#sessions > 0) return;
-    this.#worker.unref();
-    // A new thread would not know how many file operations already hang, and would add to them.
-    if (this.#hasHungCalls) return;
-    this.#idleTimer = setTimeout(() => {
-      this.#fail("it was idle");
-      void this.#worker.terminate();
-    }, IDLE_EXIT_MS).unref();
+    this.#sessions--;
+    this.#exitIfIdle();
   }
 
-  /** After an abort, it waits until the thread has stopped the work, and throws the signal's reason. */
+  /** After an abort, it gives the thread a moment to stop the work, and then throws the signal's reason. */
   async call(sessionId: number, method: keyof Session, args: unknown[], { signal, progress }: StoreCall): Promise<unknown> {
     signal?.throwIfAborted();
     if (this.#failure !== null) throw this.#failure;
     const callId = this.#nextId++;
     const call = { ...Promise.withResolvers<unknown>(), progress };
-    const cancel = (): void => this.#post({ kind: "cancel", callId });
+    const cancel = (): void => {
+      this.#post({ kind: "cancel", callId });
+      call.progress = undefined;
+      setTimeout(call.reject, CANCEL_GRACE_MS).unref();
+    };
     this.#post({ kind: "call", callId, sessionId, method, args });
     this.#calls.set(callId, call);
     signal?.addEventListener("abort", cancel);
@@ -66,8 +66,18 @@ class StoreThread {
       throw error;
     } finally {
       signal?.removeEventListener("abort", cancel);
-      this.#calls.delete(callId);
     }
+  }
+
+  #exitIfIdle(): void {
+    if (this.#sessions > 0) return;
+    this.#worker.unref();
+    // A new thread would not know how many file operations already hang, and would add to them.
+    if (this.#calls.size > 0 || this.#hasHungCalls) return;
+    this.#idleTimer = setTimeout(() => {
+      this.#fail("it was idle");
+      void this.#worker.terminate();
+    }, IDLE_EXIT_MS).unref();
   }
 
   #post(request: ThreadRequest): void {
@@ -77,9 +87,11 @@ class StoreThread {
   #receive(reply: ThreadReply): void {
     const call = this.#calls.get(reply.callId);
     if (reply.kind === "progress") return call?.progress?.(reply.doneBytes, reply.totalBytes);
+    this.#calls.delete(reply.callId);
     this.#hasHungCalls = reply.hasHungCalls;
     if (reply.kind === "result") call?.resolve(reply.value);
     else call?.reject(toError(reply.error));
+    this.#exitIfIdle();
   }
 
   #fail(reason: string): void {
@@ -105,7 +117,8 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
   const close = async (): Promise<void> => {
     closing.abort(precondition("the backup store is closed"));
     await Promise.allSettled(running);
-    await thread.call(sessionId, "close", [], {}).catch(() => {}); // a thread that stopped has nothing open
+    // A thread that stopped has nothing open, and leases that cannot be removed expire.
+    await thread.call(sessionId, "close", [], { signal: AbortSignal.timeout(CANCEL_GRACE_MS) }).catch(() => {});
     thread.release();
   };
 

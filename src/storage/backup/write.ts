@@ -25,7 +25,7 @@ import {
   ZERO_ID,
 } from "./format.ts";
 import { Lease } from "./leases.ts";
-import { nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
+import { isFull, nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
 
 /** Chunks in flight, each with its own buffer. */
 const LANES = 8;
@@ -138,7 +138,7 @@ class BackupWriter {
     if (
       disk.base !== null &&
       previous?.sizeBytes === sizeBytes &&
-      (await nullIfDamaged(readPageIds(this.#repository, previous))) !== null
+      (await this.#readPageIds(previous)) !== null
     ) {
       // On its own connection, so that QEMU does not also work out the allocation of the whole disk.
       using bitmap = await NbdClient.connect(disk.address, disk.base.changedContext, this.#call.signal);
@@ -188,15 +188,22 @@ class BackupWriter {
     return { target: pass.disk.target, volumeId: pass.disk.volumeId, sizeBytes, index: await this.#chunks.store(encodeIds(pageIds)) };
   }
 
+  async #readPageIds(root: DiskRoot): Promise<ChunkId[] | null> {
+    const pageIds = await nullIfDamaged(readPageIds(this.#repository, root));
+    if (pageIds === null) this.#chunks.distrust(root.index);
+    return pageIds;
+  }
+
   /** `readPage` returns null for a page that is lost. */
   async #openIndex(root: DiskRoot | null, sizeBytes: number) {
     const index = root?.sizeBytes === sizeBytes ? root.index : ZERO_ID;
-    const pageIds = await nullIfDamaged(readPageIds(this.#repository, { sizeBytes, index }));
+    const pageIds = await this.#readPageIds({ sizeBytes, index });
     return {
       readPage: async (page: number): Promise<{ id: ChunkId; ids: ChunkId[] } | null> => {
         const id = pageIds?.[page];
         if (id === undefined) return null;
         const ids = await nullIfDamaged(readPage(this.#repository, sizeBytes, page, id));
+        if (ids === null) this.#chunks.distrust(id);
         return ids && { id, ids };
       },
     };
@@ -232,7 +239,7 @@ function toPendingBackup(
   content: Pick<StoredManifest, "disks" | "readBytes" | "addedBytes">,
 ): PendingBackup {
   const { backend } = repository;
-  let isPublishing = false;
+  let mayBePublished = false;
   const toExpiredError = (): RoostError =>
     new RoostError({ kind: "conflict", reason: "the backup was interrupted for so long that its data may have been deleted" }, "try again");
   return {
@@ -244,21 +251,24 @@ function toPendingBackup(
         throw invalid("", `the backup's manifest is invalid${violation === null ? "" : ` at ${violation}`}`);
       if (await backend.has(key)) throw new RoostError({ kind: "exists", what: "backup", name: description.id });
       if (!(await pin.isHeld())) throw toExpiredError();
-      isPublishing = true;
+      mayBePublished = true;
       try {
         await repository.writeDocument(key, manifest);
         await backend.sync();
         if (!(await pin.isHeld())) throw toExpiredError();
       } catch (error) {
-        // The pin is left to expire, because a write that failed may still take effect.
-        await backend.remove(key).catch(() => {});
+        // Otherwise the pin is left to expire, because the write may still take effect.
+        if (isFull(error)) mayBePublished = false;
+        // Another attempt at the same job may have used the id in the meantime.
+        const current = await repository.readManifest(description.id).catch(() => null);
+        if (JSON.stringify(current) === JSON.stringify(manifest)) await backend.remove(key).catch(() => {});
         throw error;
       }
       await pin.release();
       return toBackupManifest(manifest);
     },
     async abort(): Promise<void> {
-      if (!isPublishing) await pin.release();
+      if (!mayBePublished) await pin.release();
     },
   };
 }

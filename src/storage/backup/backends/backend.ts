@@ -14,6 +14,9 @@ export interface ObjectInfo {
   version: string;
 }
 
+/** The parts of an object. A function is called again for each attempt to write it. */
+export type Content = readonly Buffer[] | (() => readonly Buffer[]);
+
 /**
  * Every call sees the effects of the calls that completed before it began, on any node. Calls throw RoostError: `exhausted` if the store is
  * full, `unavailable` if it cannot be reached. A write that threw may still take effect later.
@@ -31,13 +34,14 @@ export interface Backend {
   /** Zero bytes count as missing, because no valid object is empty. */
   has(key: string): Promise<boolean>;
   /** Creates or replaces an object atomically. Even after a power failure, it is never incomplete. */
-  put(key: string, parts: readonly Buffer[]): Promise<void>;
+  put(key: string, content: Content): Promise<void>;
   /** Succeeds if the object does not exist. `mayRecur`: an attempt got no response, so it may still delete the object later. */
   remove(key: string): Promise<{ mayRecur: boolean }>;
   /** Yields, in any order, at least the objects that exist during the whole call. The prefix ends with a slash. */
   list(prefix: string): AsyncIterable<ObjectInfo>;
   /** Makes durable all that `put` and `remove` did, and the objects that `has` found. */
   sync(): Promise<void>;
+  close?(): void;
 }
 
 export async function listAll(backend: Backend, prefix: string): Promise<ObjectInfo[]> {

@@ -2,13 +2,13 @@
 import { randomUUID } from "node:crypto";
 import { constants } from "node:fs";
 import { type FileHandle, lstat, mkdir, open, readdir, rename, rm, unlink } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { forEachConcurrently, Semaphore } from "../../../base/async/concurrency.ts";
 import { SerialQueue } from "../../../base/async/serial-queue.ts";
 import { asRoostError, nullIfMissing, RoostError, unavailable } from "../../../base/errors.ts";
 import { syncDir } from "../../../base/files/atomic-write.ts";
 import { errorCode } from "../../dir/errors.ts";
-import { type Backend, HEADER_KEY, type ObjectInfo, TEMPORARY_PREFIX } from "./backend.ts";
+import { type Backend, type Content, HEADER_KEY, type ObjectInfo, TEMPORARY_PREFIX } from "./backend.ts";
 
 const TIMEOUT_MS = 120_000;
 const STAT_BATCH = 256;
@@ -52,10 +52,13 @@ export class DirBackend implements Backend {
 
   get(key: string, maxBytes: number): Promise<Buffer | null> {
     const path = join(this.#root, key);
+    const toDamage = (): RoostError => new RoostError({ kind: "damaged", what: `${key} in ${this.description}` });
     const read = async (): Promise<Buffer> => {
-      await using file = await open(path, READ_FLAGS);
+      await using file = await open(path, READ_FLAGS).catch((error: unknown) => {
+        throw errorCode(error) === "ELOOP" ? toDamage() : error;
+      });
       const stats = await file.stat();
-      if (!stats.isFile() || stats.size > maxBytes) throw new RoostError({ kind: "damaged", what: `${key} in ${this.description}` });
+      if (!stats.isFile() || stats.size > maxBytes) throw toDamage();
       return await readFully(file, stats.size);
     };
     return this.#run(() =>
@@ -80,14 +83,14 @@ export class DirBackend implements Backend {
     });
   }
 
-  put(key: string, parts: readonly Buffer[]): Promise<void> {
+  put(key: string, content: Content): Promise<void> {
     const temporary = key === HEADER_KEY ? `.${randomUUID()}` : TEMPORARY_PREFIX + randomUUID();
     const path = join(this.#root, temporary);
     return this.#run(async () => {
       try {
         {
           await using file = await this.#inDirectory(temporary, () => open(path, "wx", 0o600));
-          await writeFully(file, parts);
+          await writeFully(file, typeof content === "function" ? content() : content);
           await file.datasync();
         }
         await this.#inDirectory(key, () => rename(path, join(this.#root, key)));
@@ -108,7 +111,12 @@ export class DirBackend implements Backend {
   }
 
   async *list(prefix: string): AsyncGenerator<ObjectInfo> {
-    const names = (await this.#run(() => nullIfMissing(readdir(join(this.#root, prefix))))) ?? [];
+    const names = await this.#run(async () => {
+      const dir = resolve(this.#root, prefix);
+      // Following a link would let whoever controls the store make us delete this host's files.
+      if ((await nullIfMissing(lstat(dir)))?.isSymbolicLink() === true) throw unavailable(`${dir} must not be a symbolic link`);
+      return (await nullIfMissing(readdir(dir))) ?? [];
+    });
     for (let start = 0; start < names.length; start += STAT_BATCH) {
       const batch = await this.#run(async () => {
         const found = [];

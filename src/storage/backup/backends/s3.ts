@@ -1,0 +1,222 @@
+/** A backup store in an S3 bucket, addressed by path. aws4fetch signs the requests; `node:https` sends them, because `fetch` copies every body. */
+import { createHash } from "node:crypto";
+import { Agent, type IncomingMessage, request } from "node:http";
+import { Agent as TlsAgent } from "node:https";
+import { createSecureContext, getCACertificates } from "node:tls";
+import { AwsV4Signer } from "aws4fetch";
+import { XMLParser } from "fast-xml-parser";
+import { sleep } from "../../../base/async/sleep.ts";
+import { asRoostError, denied, invalid, RoostError, unavailable } from "../../../base/errors.ts";
+import type { StoreLocation } from "../contract.ts";
+import type { Backend, Content, ObjectInfo } from "./backend.ts";
+
+type S3Location = StoreLocation & { kind: "s3" };
+
+const DEFAULT_TUNING = {
+  /** How long a connection may be silent. A whole request may take ten times as long. */
+  silenceMs: 30_000,
+  /** How long to keep retrying a server that has responded before. It is enough for a restart. */
+  retryMs: 60_000,
+  pageKeys: 1_000,
+};
+/** A mistyped endpoint should fail quickly. */
+const FIRST_CONTACT_ATTEMPTS = 3;
+const MAX_XML_BYTES = 4 * 2 ** 20;
+const FULL_CODES = /^(?:QuotaExceeded|InsufficientCapacity|XMinioStorageFull|XMinioAdminBucketQuotaExceeded)$/;
+
+const xml = new XMLParser({ parseTagValue: false, htmlEntities: true, isArray: (name) => name === "Contents" });
+
+interface Listing {
+  IsTruncated?: unknown;
+  NextContinuationToken?: unknown;
+  Contents?: Partial<Record<"Key" | "Size" | "LastModified" | "ETag", unknown>>[];
+}
+
+interface Reply {
+  status: number;
+  message: IncomingMessage;
+  /** Null if it is too long. */
+  body: Buffer | null;
+  /** S3's name for the error, such as `NoSuchKey`. */
+  code: string;
+}
+
+export class S3Backend implements Backend {
+  readonly description: string;
+  readonly #location: S3Location;
+  readonly #tuning: typeof DEFAULT_TUNING;
+  readonly #bucketUrl: string;
+  readonly #prefix: string;
+  readonly #agent: Agent;
+  readonly #signingKeys = new Map<string, ArrayBuffer>();
+  #hasResponded = false;
+  #clockOffsetMs = 0;
+
+  constructor(location: S3Location, tuning: Partial<typeof DEFAULT_TUNING> = {}) {
+    const endpoint = URL.parse(location.endpoint);
+    if (endpoint === null || !/^https?:$/.test(endpoint.protocol)) throw invalid("endpoint", "must be an http or https URL");
+    const segments = location.prefix.split("/").filter((segment) => segment !== "");
+    if ([location.bucket, ...segments].some((segment) => /^\.{0,2}$/.test(segment))) throw invalid("", "invalid bucket or prefix");
+    this.#location = location;
+    this.#tuning = { ...DEFAULT_TUNING, ...tuning };
+    this.#prefix = segments.map((segment) => `${segment}/`).join("");
+    this.#bucketUrl = `${endpoint.origin}${endpoint.pathname.replace(/\/$/, "")}/${encodeURIComponent(location.bucket)}`;
+    this.description = `backup store ${[this.#bucketUrl, ...segments].join("/")}`;
+    const options = { keepAlive: true, timeout: this.#tuning.silenceMs };
+    // The host's trust store, so that an S3 server with a private CA works like it does with curl.
+    const trust = () => createSecureContext({ ca: [...getCACertificates("bundled"), ...getCACertificates("system")] });
+    this.#agent = endpoint.protocol === "http:" ? new Agent(options) : new TlsAgent({ ...options, secureContext: trust() });
+  }
+
+  async prepare(): Promise<boolean> {
+    // A key that ends with a slash is how S3 consoles create a directory.
+    for await (const { key } of this.list("")) if (key !== "" && !key.endsWith("/")) return false;
+    return true;
+  }
+
+  async get(key: string, maxBytes: number): Promise<Buffer | null> {
+    const { status, body } = await this.#request("GET", this.#toUrl(key), { maxBytes });
+    if (status === 404) return null;
+    if (body === null) throw new RoostError({ kind: "damaged", what: `${key} in ${this.description}` });
+    return body;
+  }
+
+  async has(key: string): Promise<boolean> {
+    const { status, message } = await this.#request("HEAD", this.#toUrl(key));
+    return status !== 404 && message.headers["content-length"] !== "0";
+  }
+
+  async put(key: string, content: Content): Promise<void> {
+    await this.#request("PUT", this.#toUrl(key), { content });
+  }
+
+  async remove(key: string): Promise<{ mayRecur: boolean }> {
+    const { mayRecur } = await this.#request("DELETE", this.#toUrl(key));
+    return { mayRecur };
+  }
+
+  async *list(prefix: string): AsyncGenerator<ObjectInfo> {
+    const query = `list-type=2&max-keys=${this.#tuning.pageKeys}&prefix=${encodeURIComponent(this.#prefix + prefix)}`;
+    for (let token: unknown = ""; ;) {
+      const url = `${this.#bucketUrl}?${query}${token === "" ? "" : `&continuation-token=${encodeURIComponent(String(token))}`}`;
+      const listing = parseXml<Listing>((await this.#request("GET", url)).body, "ListBucketResult");
+      // Taking a broken listing for a complete one would make garbage collection delete chunks that are in use.
+      const toError = (): RoostError => unavailable(`${this.description} sent an invalid listing`, "check that the endpoint is an S3 server");
+      for (const { Key, Size, LastModified, ETag } of listing?.Contents ?? []) {
+        const [sizeBytes, modifiedMs] = [Number(Size), Date.parse(String(LastModified))];
+        if (typeof Key !== "string" || !Key.startsWith(this.#prefix + prefix) || Number.isNaN(sizeBytes + modifiedMs)) throw toError();
+        yield { key: Key.slice(this.#prefix.length), sizeBytes, modifiedMs, version: `${String(ETag)}-${modifiedMs}` };
+      }
+      if (listing?.IsTruncated === "false") return;
+      const next = listing?.NextContinuationToken;
+      if (typeof next !== "string" || next === "" || next === token) throw toError();
+      token = next;
+    }
+  }
+
+  /** S3 responds only when a write is durable. */
+  async sync(): Promise<void> {}
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  #toUrl(key: string): string {
+    return `${this.#bucketUrl}/${(this.#prefix + key).split("/").map(encodeURIComponent).join("/")}`;
+  }
+
+  /** Returns a success, or a 404 that is about the object. */
+  async #request(method: string, url: string, { content = [], maxBytes = MAX_XML_BYTES }: { content?: Content; maxBytes?: number } = {}) {
+    const deadlineMs = performance.now() + this.#tuning.retryMs;
+    let mayRecur = false;
+    for (let attempt = 1; ; attempt++) {
+      let failure: string;
+      try {
+        const reply = await this.#send(method, url, typeof content === "function" ? content() : content, maxBytes);
+        const isMissing = reply.status === 404 && (method === "HEAD" || (reply.code === "NoSuchKey" && method !== "PUT"));
+        if (reply.status < 300 || isMissing) {
+          this.#hasResponded = true;
+          return { ...reply, mayRecur };
+        }
+        failure = `HTTP ${reply.status} ${reply.code}`.trim();
+        if (!this.#correctClock(reply)) this.#rejectPermanent(reply, failure);
+        // A proxy may have given up on a server that is still working.
+        mayRecur ||= reply.status >= 500 && reply.code !== "SlowDown";
+      } catch (error) {
+        if (error instanceof RoostError) throw error;
+        failure = asRoostError(error).message || String((error as NodeJS.ErrnoException).code);
+        mayRecur ||= (error as NodeJS.ErrnoException).code !== "ECONNREFUSED";
+      }
+      if (performance.now() > deadlineMs || (!this.#hasResponded && attempt === FIRST_CONTACT_ATTEMPTS))
+        throw unavailable(`${this.description} is unavailable: ${failure}`, "check the endpoint, and the server's log and free space");
+      await sleep(Math.min(50 * 2 ** attempt, 5_000) * (0.5 + Math.random() / 2));
+    }
+  }
+
+  /** A signature is valid only near the server's time. Returns true if the request should be signed again. */
+  #correctClock({ status, message }: Reply): boolean {
+    const offsetMs = Date.parse(message.headers.date ?? "") - Date.now();
+    const isSkewed = (status === 400 || status === 403) && Math.abs(offsetMs - this.#clockOffsetMs) > 240_000;
+    if (isSkewed) this.#clockOffsetMs = offsetMs;
+    return isSkewed;
+  }
+
+  #rejectPermanent({ status, code }: Reply, failure: string): void {
+    if (status === 507 || FULL_CODES.test(code))
+      throw new RoostError({ kind: "exhausted", reason: `${this.description} is full` }, "raise the bucket's quota, or delete backups");
+    if (status >= 500 || status === 408 || status === 429 || code === "RequestTimeout") return;
+    if (status === 401 || status === 403)
+      throw denied(`${this.description} denied access: ${failure}`, "check the access key, the secret key and the bucket's policy");
+    const hint = code === "NoSuchBucket" ? "create the bucket first" : "check the endpoint, the region and the bucket";
+    throw unavailable(`${this.description} rejected a request: ${failure}`, hint);
+  }
+
+  async #send(method: string, url: string, parts: readonly Buffer[], maxBytes: number): Promise<Reply> {
+    const { accessKeyId, secretAccessKey, region } = this.#location;
+    const signed = await new AwsV4Signer({
+      ...{ method, url, accessKeyId, secretAccessKey, region: region || "us-east-1", service: "s3", cache: this.#signingKeys },
+      datetime: new Date(Date.now() + this.#clockOffsetMs).toISOString().replace(/[:-]|\.\d{3}/g, ""),
+      // With the hash, the server rejects a body that was damaged on the way.
+      headers: { "x-amz-content-sha256": parts.reduce((hash, part) => hash.update(part), createHash("sha256")).digest("hex") },
+    }).sign();
+    const length = parts.reduce((sum, part) => sum + part.length, 0);
+    const headers = { ...Object.fromEntries(signed.headers), ...(method === "PUT" && { "content-length": length }) };
+    const { silenceMs } = this.#tuning;
+    const outgoing = request(url, { method, headers, agent: this.#agent, timeout: silenceMs });
+    const giveUp = (): void => void outgoing.destroy(new Error("the request timed out"));
+    const timer = setTimeout(giveUp, 10 * silenceMs);
+    try {
+      const message = await new Promise<IncomingMessage>((resolve, reject) => {
+        outgoing.on("response", resolve).on("error", reject).on("timeout", giveUp);
+        for (const part of parts) outgoing.write(part);
+        outgoing.end();
+      });
+      const status = message.statusCode!;
+      const body = await readBody(message, status < 300 ? maxBytes : MAX_XML_BYTES);
+      const code = status < 300 ? undefined : parseXml<{ Code?: unknown }>(body, "Error")?.Code;
+      return { status, message, body, code: typeof code === "string" && /^[\w.]{1,64}$/.test(code) ? code : "" };
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+}
+
+async function readBody(message: IncomingMessage, maxBytes: number): Promise<Buffer | null> {
+  const parts: Buffer[] = [];
+  let length = 0;
+  for await (const part of message as AsyncIterable<Buffer>) {
+    if ((length += part.length) > maxBytes) return null;
+    parts.push(part);
+  }
+  return Buffer.concat(parts);
+}
+
+/** Undefined unless the body is a complete document with this root element. */
+function parseXml<T>(body: Buffer | null, root: string): T | undefined {
+  const text = body?.toString() ?? "";
+  try {
+    return text.includes("<!DOCTYPE") ? undefined : (xml.parse(text, true) as Record<string, T | undefined>)[root];
+  } catch {
+    return undefined;
+  }
+}

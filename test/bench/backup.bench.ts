@@ -1,0 +1,170 @@
+/**
+ * Full backup, incremental backup, restore and memory, against restic, borg and `qemu-img convert` on the same image.
+ *
+ *   npm run bench -- backup [--data-mib 1024] [--size-gib 8] [--plain] [--no-peers]
+ *
+ * The image is a sparse disk with this host's programs as data. restic and borg get only the part that holds data, so they spend no time on
+ * holes. Every tool encrypts, unless `--plain` turns that off for roost and borg. The page cache is warm. CPU time includes child processes.
+ */
+import "../support/real/private-network.ts";
+import { execFile, spawnSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { mkdtemp, rm, stat, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { parseArgs, promisify } from "node:util";
+import { daemonEnvironment } from "../../src/base/process/environment.ts";
+import { formatBytes } from "../../src/base/units.ts";
+import { formatDiskAddress } from "../../src/model/storage/disk.ts";
+import type { BackupStore } from "../../src/storage/backup/contract.ts";
+import { generateStoreKey } from "../../src/storage/backup/key.ts";
+import { openBackupStore } from "../../src/storage/backup/store.ts";
+import { exportVolume } from "../../src/storage/copy/export.ts";
+import { backUp, MIB } from "../storage/backup/support.ts";
+
+// The agent's malloc settings and thread pool change both speed and memory.
+if (process.env["MALLOC_ARENA_MAX"] === undefined)
+  process.execve?.(process.execPath, process.argv, { ...daemonEnvironment(process.env), UV_THREADPOOL_SIZE: "16" });
+
+const { values: options } = parseArgs({
+  options: {
+    "data-mib": { type: "string", default: "1024" },
+    "size-gib": { type: "string", default: "8" },
+    plain: { type: "boolean", default: false },
+    "no-peers": { type: "boolean", default: false },
+  },
+});
+const dataMib = Number(options["data-mib"]);
+const sizeGib = Number(options["size-gib"]);
+const CHANGED_MIB = 30;
+
+// Not /tmp, which may be in memory.
+const dir = await mkdtemp("/var/tmp/roost-bench-");
+const env = { ...process.env, HOME: dir, RESTIC_PASSWORD: "bench", BORG_PASSPHRASE: "bench" };
+const run = (program: string, ...args: string[]) => promisify(execFile)(program, args, { cwd: dir, env });
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+
+interface Cost {
+  seconds: number;
+  cpuSeconds: number;
+}
+
+function readCpuSeconds(): number {
+  const ticks = readFileSync("/proc/self/stat", "latin1").split(") ")[1]!.split(" ").slice(11, 15);
+  return ticks.reduce((sum, field) => sum + Number(field), 0) / 100;
+}
+
+const readMemoryMib = (field: string): number => Number(new RegExp(`${field}:\\s*(\\d+)`).exec(readFileSync("/proc/self/status", "latin1"))![1]) / 1_024;
+const idleMib = readMemoryMib("VmRSS");
+let peakMib = 0;
+
+async function measure(what: string, work: () => Promise<unknown>): Promise<Cost> {
+  await run("sync", "--file-system", dir);
+  await writeFile("/proc/self/clear_refs", "5"); // resets VmHWM
+  const [startMs, startCpu] = [performance.now(), readCpuSeconds()];
+  await work();
+  const cost = { seconds: (performance.now() - startMs) / 1_000, cpuSeconds: readCpuSeconds() - startCpu };
+  const memoryMib = readMemoryMib("VmHWM") - idleMib;
+  peakMib = Math.max(peakMib, memoryMib);
+  const memory = what.startsWith("roost") ? `, idle + ${memoryMib.toFixed(0)} MiB` : "";
+  print(`${what.padEnd(44)} ${cost.seconds.toFixed(2)} s, ${cost.cpuSeconds.toFixed(2)} CPU s${memory}`);
+  return cost;
+}
+
+function compare(what: string, ours: Cost, theirs: Cost, goal: number): void {
+  const [speed, cpu] = [theirs.seconds / ours.seconds, theirs.cpuSeconds / ours.cpuSeconds];
+  print(`=> ${what}: ${speed.toFixed(2)} × as fast (goal: ${goal}), ${cpu.toFixed(2)} × by CPU time`);
+}
+
+async function backUpImage(store: BackupStore, name: string, id: string, baseId: string | null): Promise<void> {
+  const image = { kind: "file", path: join(dir, name), format: "qcow2" } as const;
+  const { address, close } = await exportVolume(image, { socketPath: join(dir, "source"), bitmap: "changes" });
+  const base = baseId === null ? null : { backupId: baseId, changedContext: "qemu:dirty-bitmap:changes" };
+  await backUp(store, id, { target: "vda", volumeId: name, sizeBytes: 0, address, base }).finally(close);
+}
+
+async function createImage(name: string, gib: number): Promise<void> {
+  await run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", "data.raw", name);
+  await run("qemu-img", "resize", name, `${gib}G`);
+  await run("qemu-img", "bitmap", "--add", name, "changes");
+}
+
+/** Changes 30 places of 1 MiB that do not line up with chunks. */
+async function measureIncremental(store: BackupStore, name: string, gib: number, baseId: string): Promise<Cost> {
+  const commands: string[] = [];
+  for (let place = 0; place < CHANGED_MIB; place++) {
+    await writeFile(join(dir, `change-${place}`), randomBytes(MIB));
+    commands.push("-c", `write -s change-${place} ${Math.floor((place * gib * 1_024) / CHANGED_MIB) * MIB + 65_536} 1M`);
+  }
+  await run("qemu-io", ...commands, name);
+  return await measure(`roost: ${CHANGED_MIB} MiB changed of ${gib} GiB`, () => backUpImage(store, name, `${baseId}-next`, baseId));
+}
+
+async function measurePeers(full: Cost): Promise<void> {
+  const borgEncryption = `--encryption=${options.plain ? "none" : "repokey"}`;
+  const peers = [
+    { program: "restic", init: ["-r", "restic", "init"], backup: ["-r", "restic", "backup", "data.raw"], goal: 2 },
+    {
+      program: "borg",
+      init: ["init", borgEncryption, "borg"],
+      backup: ["create", "--chunker-params=fixed,4194304", "borg::full", "data.raw"],
+      goal: 1,
+    },
+  ];
+  for (const { program, init, backup, goal } of peers) {
+    if (spawnSync(program, ["--help"]).error !== undefined) {
+      print(`${program} is not installed (package ${program === "borg" ? "borgbackup" : program})`);
+      continue;
+    }
+    await run(program, ...init);
+    compare(`full backup against ${program}`, full, await measure(`${program}: full backup`, () => run(program, ...backup)), goal);
+    print(`   ${program} stored ${await measureDir(program)}`);
+    await rm(join(dir, program), { recursive: true });
+  }
+}
+
+async function measureDir(name: string): Promise<string> {
+  return formatBytes(Number.parseInt((await run("du", "-sb", name)).stdout));
+}
+
+/** Both copies are flushed, as a restore's is. */
+const convert = (format: string, source: string) => run("qemu-img", "convert", "-t", "writeback", "-f", format, "-O", "qcow2", source, "copy.qcow2");
+
+try {
+  await run("sh", "-c", `tar -cf - /usr/bin /usr/lib /usr/share 2>/dev/null | head -c ${dataMib}M > data.raw`);
+  print(`${formatBytes((await stat(join(dir, "data.raw"))).size)} of data on a disk of ${sizeGib} GiB`);
+  await createImage("disk.qcow2", sizeGib);
+  const access = { location: { kind: "dir", path: join(dir, "store") }, key: options.plain ? null : generateStoreKey() } as const;
+  const store = await openBackupStore(access, { nodeId: "bench", mayInitialize: true });
+  try {
+    const full = await measure("roost: full backup", () => backUpImage(store, "disk.qcow2", "full", null));
+    print(`   roost stored ${await measureDir("store")}`);
+    if (!options["no-peers"]) await measurePeers(full);
+
+    const plainCopy = await measure("qemu-img convert", () => convert("qcow2", "disk.qcow2"));
+    await rm(join(dir, "copy.qcow2"));
+    const restore = await measure("roost: restore", async () => {
+      const disk = await store.serve("full", "vda", join(dir, "restore"));
+      await convert("raw", formatDiskAddress(disk.location)).finally(() => disk.close());
+    });
+    await run("qemu-img", "compare", "copy.qcow2", "disk.qcow2");
+    await rm(join(dir, "copy.qcow2"));
+    compare("restore against qemu-img convert", restore, plainCopy, 0.7);
+
+    const small = await measureIncremental(store, "disk.qcow2", sizeGib, "full");
+    await rm(join(dir, "disk.qcow2"));
+    await createImage("large.qcow2", 128 * sizeGib);
+    await backUpImage(store, "large.qcow2", "large", null);
+    const large = await measureIncremental(store, "large.qcow2", 128 * sizeGib, "large");
+    print(`=> incremental backup: ${small.seconds.toFixed(2)} s (goal: 3), ${(large.seconds / small.seconds).toFixed(2)} × as long at 128 × the size`);
+
+    await measure("roost: verify", () => store.verify(null, {}));
+    await store.delete("full-next");
+    await measure("roost: garbage collection", () => store.collectGarbage({}));
+    print(`=> memory: idle + ${peakMib.toFixed(0)} MiB (goal: 150)`);
+  } finally {
+    await store.close();
+  }
+} finally {
+  await rm(dir, { recursive: true, force: true });
+}

@@ -1,0 +1,100 @@
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
+import { mkdir, open, readdir, rename, rm, symlink, utimes } from "node:fs/promises";
+import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
+import { zstdCompressSync } from "node:zlib";
+import t from "tap";
+import { DirBackend, hasHungCalls } from "../../../src/storage/backup/backends/dir.ts";
+import { Codec } from "../../../src/storage/backup/codec.ts";
+import { collectGarbage } from "../../../src/storage/backup/collect.ts";
+import { MAX_BACKUP_DISK_BYTES, type StoredManifest } from "../../../src/storage/backup/format.ts";
+import { readStoreId } from "../../../src/storage/backup/header.ts";
+import { Repository } from "../../../src/storage/backup/repository.ts";
+import { openBackupStore } from "../../../src/storage/backup/store.ts";
+import { testBackupStore } from "../../contract/backup-store.ts";
+import { backUp, createPattern, createTempDir, MIB, serveBuffer } from "./support.ts";
+
+const CREATE = { nodeId: "n1", mayInitialize: true };
+
+await testBackupStore(t, async (t) => {
+  const path = join(await createTempDir(t), "store");
+  return { location: { kind: "dir", path }, backend: new DirBackend(path) };
+});
+
+await t.test("a store that is unmounted while it is open does not look empty, and nothing is written to its mount point", async (t) => {
+  const dir = await createTempDir(t);
+  const path = join(dir, "store");
+  const { backend, id } = await Repository.open(new DirBackend(path), null, CREATE);
+  t.equal(await readStoreId(path), id);
+  await rename(path, join(dir, "unmounted"));
+  await mkdir(path);
+  t.equal(await readStoreId(path), null);
+  const missing = { fault: { kind: "unavailable" }, hint: /mounted/ };
+  await t.rejects(backend.get("backups/b1", MIB), missing);
+  await t.rejects(backend.list("backups/")[Symbol.asyncIterator]().next(), missing);
+  await t.rejects(backend.put("backups/b1", [Buffer.from("x")]), missing);
+  await t.rejects(backend.remove("backups/b1"), missing);
+  t.same(await readdir(path), []);
+});
+
+await t.test("a hung mount fails calls instead of taking more threads, and recovers", async (t) => {
+  const path = await createTempDir(t);
+  const { backend } = await Repository.open(new DirBackend(path), null, CREATE);
+  const impatient = new DirBackend(path, 1_000);
+  await backend.put("dir/a", [Buffer.from("x")]);
+  await impatient.has("dir/a");
+  // Opening a FIFO to sync it blocks the way a dead NFS server does.
+  await rm(join(path, "dir"), { recursive: true });
+  execFileSync("mkfifo", [join(path, "dir")]);
+  await t.rejects(impatient.sync(), /is not responding/);
+  await t.rejects(backend.has("reserve"), /is not responding/, "at once, and for every user of the mount");
+  await t.resolves(Repository.open(new DirBackend(await createTempDir(t)), null, CREATE), "other stores work");
+  await (await open(join(path, "dir"), "w")).close();
+  while (hasHungCalls()) await setImmediate();
+  t.ok(await backend.has("reserve"));
+});
+
+await t.test("garbage collection deletes only its own files", async (t) => {
+  const dir = await createTempDir(t);
+  const path = join(dir, "store");
+  const repository = await Repository.open(new DirBackend(path), null, CREATE);
+  const [stale, fresh] = [randomUUID(), randomUUID()];
+  for (const key of ["tmp/notes", `tmp/${stale}`, `tmp/${fresh}`, "chunks/notes"]) await repository.backend.put(key, [Buffer.from("x")]);
+  for (const name of ["notes", stale]) await utimes(join(path, "tmp", name), 0, 0);
+  await collectGarbage(repository, {});
+  t.same([(await readdir(join(path, "tmp"))).sort(), await readdir(join(path, "chunks"))], [[fresh, "notes"], ["notes"]]);
+  await symlink(dir, join(path, "backups"));
+  await t.rejects(collectGarbage(repository, {}), /must not be a symbolic link/);
+});
+
+await t.test("hostile content is reported as damage", async (t) => {
+  const dir = await createTempDir(t);
+  const path = join(dir, "store");
+  const store = await openBackupStore({ location: { kind: "dir", path }, key: null }, CREATE);
+  t.teardown(() => store.close());
+  await backUp(store, "good", await serveBuffer(t, dir, createPattern("a")));
+  const repository = await Repository.open(new DirBackend(path), null, CREATE);
+  const good = (await repository.readManifest("good"))!;
+  const disk = good.disks[0]!;
+  const forged: Record<string, Partial<Record<keyof StoredManifest, unknown>>> = {
+    "bad-definition": { config: { definition: { ...good.config.definition, cpus: "all" } } },
+    "bad-index": { disks: [{ ...disk, index: "../../../etc/shadow" }] },
+    "bad-layout": { config: { ...good.config, layout: { machineType: "'/><x", addresses: [] } } },
+    "bad-target": { disks: [{ ...disk, target: "../vda" }] },
+    "bad-time": { atMs: 1e300 },
+    "huge-disk": { disks: [{ ...disk, sizeBytes: MAX_BACKUP_DISK_BYTES + 1 }] },
+    newer: { version: 2 },
+    "other-id": { id: "good" },
+    "same-target": { disks: [disk, disk] },
+  };
+  for (const [id, change] of Object.entries(forged)) await repository.writeDocument(`backups/${id}`, { ...good, id, ...change });
+  execFileSync("mkfifo", [join(path, "backups", "x-fifo")]);
+  await symlink("/etc/passwd", join(path, "backups", "x-link"));
+  const { backups, unreadable } = await store.list();
+  t.same([backups.map(({ id }) => id), unreadable], [["good"], [...Object.keys(forged), "x-fifo", "x-link"]]);
+
+  const codec = new Codec(null);
+  const bomb = Buffer.alloc(16 * MIB);
+  t.equal(await codec.decodeChunk(codec.hash(bomb), zstdCompressSync(bomb), MIB), null, "a chunk that expands too far");
+});

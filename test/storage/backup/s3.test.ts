@@ -1,0 +1,76 @@
+/** The failures that a real S3 server does not produce on demand. */
+import { once } from "node:events";
+import { createServer, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
+import t, { type Test } from "tap";
+import { listAll } from "../../../src/storage/backup/backends/backend.ts";
+import { S3Backend } from "../../../src/storage/backup/backends/s3.ts";
+
+const respond =
+  (status: number, body = "", headers = {}): RequestListener =>
+  (_, response) =>
+    void response.writeHead(status, headers).end(body);
+const fail = (status: number, code: string, headers = {}): RequestListener => respond(status, `<Error><Code>${code}</Code></Error>`, headers);
+const reset: RequestListener = (request) => void request.socket.destroy();
+const hang: RequestListener = () => {};
+const cutShort: RequestListener = (request, response) =>
+  void response.writeHead(200, { "content-length": 9 }).write("da", () => request.socket.destroy());
+
+/** The server answers its requests with these listeners in turn, and repeats the last. */
+async function connect(t: Test, script: RequestListener[], silenceMs = 30_000): Promise<S3Backend> {
+  const server = createServer((request, response) => (script.length > 1 ? script.shift()! : script[0]!)(request, response));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const location = { kind: "s3", endpoint, region: "", bucket: "b", prefix: "p", accessKeyId: "id", secretAccessKey: "secret" } as const;
+  const backend = new S3Backend(location, { silenceMs });
+  t.teardown(() => {
+    backend.close();
+    server.close().closeAllConnections();
+  });
+  return backend;
+}
+
+t.test("transient failures are retried", async (t) => {
+  const backend = await connect(t, [respond(200), fail(503, "SlowDown"), reset, cutShort, respond(200, "data")]);
+  await backend.put("key", [Buffer.from("data")]);
+  t.equal(String(await backend.get("key", 9)), "data");
+});
+
+t.test("a silent server is an error", async (t) => {
+  await t.rejects((await connect(t, [hang], 20)).get("key", 9), { fault: { kind: "unavailable" }, message: /timed out/ });
+});
+
+t.test("a delete that got no response may happen later", async (t) => {
+  t.same(await (await connect(t, [reset, respond(204)])).remove("key"), { mayRecur: true });
+  t.same(await (await connect(t, [fail(503, "SlowDown"), respond(204)])).remove("key"), { mayRecur: false });
+});
+
+t.test("only NoSuchKey means that an object is missing", async (t) => {
+  t.equal(await (await connect(t, [fail(404, "NoSuchKey")])).get("key", 9), null);
+  for (const reply of [fail(404, "NoSuchBucket"), respond(404, "<html>Not Found</html>"), respond(307, "", { location: "http://127.0.0.1:1" })])
+    await t.rejects((await connect(t, [reply])).get("key", 9), { fault: { kind: "unavailable" } });
+});
+
+t.test("a full bucket is not retried", async (t) => {
+  for (const reply of [fail(403, "QuotaExceeded"), fail(507, "XMinioStorageFull")])
+    await t.rejects((await connect(t, [reply, respond(200)])).put("key", [Buffer.from("x")]), { fault: { kind: "exhausted" } });
+});
+
+t.test("a broken listing is not an empty one", async (t) => {
+  const bodies = [
+    "",
+    "<html>Welcome</html>",
+    "<ListBucketResult><IsTruncated>false</IsTruncated>",
+    "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>",
+    "<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>same</NextContinuationToken></ListBucketResult>",
+    "<ListBucketResult><IsTruncated>false</IsTruncated><Contents><Key>p/backups/b1</Key></Contents></ListBucketResult>",
+  ];
+  for (const body of bodies) await t.rejects(listAll(await connect(t, [respond(200, body)]), "backups/"), /invalid listing/, body);
+});
+
+t.test("requests are signed with the server's time if ours is wrong", async (t) => {
+  const date = "Mon, 01 Jan 2001 00:00:00 GMT";
+  const check: RequestListener = (request, response) =>
+    (String(request.headers["x-amz-date"]).startsWith("2001") ? respond(200, "data") : fail(403, "RequestTimeTooSkewed", { date }))(request, response);
+  t.equal(String(await (await connect(t, [check])).get("key", 9)), "data");
+});
