@@ -1,6 +1,5 @@
 /** What a backup store must do on every backend. */
 import { createHash } from "node:crypto";
-import { basename } from "node:path";
 import type { Test } from "tap";
 import type { NbdAddress } from "../../src/model/storage/disk.ts";
 import { type Backend, listAll } from "../../src/storage/backup/backends/backend.ts";
@@ -169,7 +168,6 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     for (const [position, key] of (await listKeys("chunks/")).filter((name) => name !== toKey(data)).entries()) {
       await backend.put(key, [Buffer.from("garbage")]);
       await t.rejects(store.collectGarbage({}), withKind("damaged"));
-      await backend.remove(`damaged/${basename(key)}`);
       t.match(await backUp(store, `next-${position}`, asUnchangedSince(disk, "b1")), { readBytes: MIB });
       t.ok((await restore(store, dir, "b1")).equals(data), "which heals the index");
     }

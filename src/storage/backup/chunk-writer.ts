@@ -31,6 +31,11 @@ export class ChunkWriter {
     return { hasNewSuspects, hasCollected };
   }
 
+  /** False if every chunk is reliable. */
+  get hasSuspects(): boolean {
+    return this.#deletions.announced.size > 0 || this.#damaged.size > 0;
+  }
+
   /** False if the chunk is known to be damaged, or may be deleted. */
   isReliable(id: ChunkId): boolean {
     if (this.#deletions.announced.has(id)) return false;

@@ -1,18 +1,13 @@
 /** Hashes, compresses and encrypts the objects of a store (docs/reference/backup-format.md). */
 import { createCipheriv, createDecipheriv, createHash, createHmac, hkdfSync, randomBytes } from "node:crypto";
-import { promisify } from "node:util";
-import { constants, zstdCompress, zstdDecompress } from "node:zlib";
-import { Semaphore } from "../../base/async/concurrency.ts";
+import { compress, decompress } from "./compression.ts";
 
 const CIPHER = "aes-256-gcm";
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 const HASH_CHARS = 64;
-
-/** zstd runs in the thread pool that the whole process shares. */
-const zstdSlots = new Semaphore(2);
-const compress = promisify(zstdCompress);
-const decompress = promisify(zstdDecompress);
+/** Small enough for malloc to reuse. A larger result is mapped anew each time, and its page faults cost more than the cipher. */
+const CIPHER_STEP_BYTES = 32_768;
 
 /** The most that a chunk of this length takes in the store. */
 export function maxEncodedBytes(plainBytes: number): number {
@@ -36,26 +31,27 @@ export class Codec {
   }
 
   async encodeChunk(hash: string, data: Buffer): Promise<Buffer[]> {
-    const options = { chunkSize: maxEncodedBytes(data.length), params: { [constants.ZSTD_c_compressionLevel]: 1 } };
-    return this.#encrypt(hash, await zstdSlots.run(() => compress(data, options)));
+    return this.#encrypt(hash, await compress(data));
   }
 
-  /** Null unless the result has this hash and length. */
-  async decodeChunk(hash: string, stored: Buffer, plainBytes: number): Promise<Buffer | null> {
+  /**
+   * Null if the chunk is damaged. Overwrites `stored`.
+   * @param alwaysHash also hashes an encrypted chunk, although its tag already proves that it was written under this name
+   */
+  async decodeChunk(hash: string, stored: Buffer, plainBytes: number, alwaysHash = true): Promise<Buffer | null> {
     const frame = this.#decrypt(hash, stored);
-    if (frame === null) return null;
-    const options = { chunkSize: plainBytes + 64, maxOutputLength: plainBytes, params: { [constants.ZSTD_d_windowLogMax]: 23 } };
-    const data = await zstdSlots.run(() => decompress(frame, options)).catch(() => null);
-    return data?.length === plainBytes && this.hash(data) === hash ? data : null;
+    const data = frame && (await decompress(frame, plainBytes));
+    if (data === null || (this.#keys !== null && !alwaysHash)) return data;
+    return this.hash(data) === hash ? data : null;
   }
 
   /** Without encryption, the result is readable text: a checksum line, then JSON. */
   encodeDocument(key: string, value: unknown): Buffer[] {
     const json = Buffer.from(`${JSON.stringify(value)}\n`);
-    return this.#encrypt(key, Buffer.concat([Buffer.from(`${this.hash(json)}\n`), json]));
+    return this.#encrypt(key, [Buffer.from(`${this.hash(json)}\n`), json]);
   }
 
-  /** Undefined if it is damaged, or was encrypted under another name. */
+  /** Undefined if it is damaged, or was encrypted under another name. Overwrites `stored`. */
   decodeDocument(key: string, stored: Buffer): unknown {
     const text = this.#decrypt(key, stored);
     if (text === null) return undefined;
@@ -67,23 +63,21 @@ export class Codec {
     }
   }
 
-  #encrypt(name: string, data: Buffer): Buffer[] {
-    if (this.#keys === null) return [data];
+  #encrypt(name: string, parts: Buffer[]): Buffer[] {
+    if (this.#keys === null) return parts;
     const nonce = randomBytes(NONCE_BYTES);
     const cipher = createCipheriv(CIPHER, this.#keys.cipher, nonce).setAAD(Buffer.from(name));
-    const encrypted = cipher.update(data);
+    for (const part of parts) transformInPlace(cipher, part);
     cipher.final();
-    return [nonce, encrypted, cipher.getAuthTag()];
+    return [nonce, ...parts, cipher.getAuthTag()];
   }
 
   #decrypt(name: string, stored: Buffer): Buffer | null {
     if (this.#keys === null) return stored;
     if (stored.length < NONCE_BYTES + TAG_BYTES) return null;
     const decipher = createDecipheriv(CIPHER, this.#keys.cipher, stored.subarray(0, NONCE_BYTES));
-    const data = decipher
-      .setAAD(Buffer.from(name))
-      .setAuthTag(stored.subarray(-TAG_BYTES))
-      .update(stored.subarray(NONCE_BYTES, -TAG_BYTES));
+    const data = stored.subarray(NONCE_BYTES, -TAG_BYTES);
+    transformInPlace(decipher.setAAD(Buffer.from(name)).setAuthTag(stored.subarray(-TAG_BYTES)), data);
     try {
       decipher.final();
       return data;
@@ -91,4 +85,17 @@ export class Codec {
       return null;
     }
   }
+}
+
+function transformInPlace(cipher: { update(data: Buffer): Buffer }, data: Buffer): void {
+  for (let at = 0; at < data.length; at += CIPHER_STEP_BYTES) {
+    const result = cipher.update(data.subarray(at, at + CIPHER_STEP_BYTES));
+    result.copy(data, at);
+    free(result);
+  }
+}
+
+/** Frees a buffer that nothing else uses. V8 would let up to 64 MiB of them pile up first. Small ones may share Node's pool, and are left. */
+export function free(bytes: Buffer): void {
+  if (bytes.length >= Buffer.poolSize / 2) (bytes.buffer as ArrayBuffer).transfer(0);
 }

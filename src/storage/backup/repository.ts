@@ -3,7 +3,7 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { denied, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { type Schema, validateSchema } from "../../base/schema.ts";
 import { type Backend, HEADER_KEY, listAll, type ObjectInfo } from "./backends/backend.ts";
-import { Codec, maxEncodedBytes } from "./codec.ts";
+import { Codec, free, maxEncodedBytes } from "./codec.ts";
 import {
   type ChunkId,
   FORMAT_VERSION,
@@ -61,9 +61,10 @@ export class Repository {
   }
 
   /** @throws RoostError `damaged` if the chunk is missing or corrupt, after recording that for the next backup */
-  async readChunk(id: ChunkId, plainBytes: number): Promise<Buffer> {
+  async readChunk(id: ChunkId, plainBytes: number, { alwaysHash = true } = {}): Promise<Buffer> {
     const stored = await nullIfDamaged(this.backend.get(toChunkKey(id), maxEncodedBytes(plainBytes)));
-    const data = stored && (await this.codec.decodeChunk(getHash(id), stored, plainBytes));
+    const data = stored && (await this.codec.decodeChunk(getHash(id), stored, plainBytes, alwaysHash));
+    if (stored !== null) free(stored);
     if (data !== null) return data;
     await this.backend.put(PREFIX.damaged + id, [Buffer.from("\n")]).catch(() => {}); // the store may be full or read-only
     throw new RoostError(

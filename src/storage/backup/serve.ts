@@ -116,7 +116,7 @@ class BackupSource implements BlockSource {
     const id = await this.#findId(chunk);
     if (id === ZERO_ID) return null;
     const length = getChunkLength(this.sizeBytes, chunk);
-    return await chunkCache.get(`${this.#cachePrefix}${length}/${id}`, () => this.#repository.readChunk(id, length));
+    return await chunkCache.get(`${this.#cachePrefix}${length}/${id}`, () => this.#repository.readChunk(id, length, { alwaysHash: false }));
   }
 
   async #findId(chunk: number): Promise<ChunkId> {

@@ -2,6 +2,7 @@
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
 import { notFound } from "../../base/errors.ts";
 import { readManifests } from "./catalog.ts";
+import { free } from "./codec.ts";
 import type { StoreCall, VerifyResult } from "./contract.ts";
 import { countPages, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
 import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, PREFIX, type StoredDisk, ZERO_ID } from "./format.ts";
@@ -95,7 +96,7 @@ class Verifier {
       const chunk = page * CHUNKS_PER_PAGE + entry;
       const length = getChunkLength(sizeBytes, chunk);
       report?.(chunk);
-      await this.#check(id, this.#repository.readChunk(id, length));
+      await this.#check(id, this.#repository.readChunk(id, length).then(free));
       this.checkedBytes += length;
     });
   }

@@ -1,5 +1,5 @@
 /** Writes a backup. docs/design/034-backup-store.md explains why the order of the steps makes it safe from garbage collection. */
-import { forEachConcurrently, prefetch } from "../../base/async/concurrency.ts";
+import { forEachConcurrently, Semaphore } from "../../base/async/concurrency.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { validateSchema } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -27,14 +27,16 @@ import {
 import { Lease } from "./leases.ts";
 import { isFull, nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
 
-/** Chunks in flight, each with its own buffer. */
-const LANES = 8;
-const PAGES_AHEAD = 8;
+/** Each needs a buffer. */
+const CHUNKS_AT_ONCE = 8;
+const PAGES_AT_ONCE = 4;
 const MAX_REPAIRS = 5;
 
 /** A set of chunk numbers. It takes 128 KiB for each TiB of the disk. */
 class ChunkSet {
   size = 0;
+  /** The pages that these chunks are in. */
+  readonly pages = new Set<number>();
   readonly #bits: Uint8Array;
 
   constructor(sizeBytes: number) {
@@ -49,6 +51,7 @@ class ChunkSet {
   addRange(offset: number, length: number): void {
     for (let chunk = Math.floor(offset / CHUNK_BYTES); chunk * CHUNK_BYTES < offset + length; chunk++) {
       if (!this.has(chunk)) this.size++;
+      this.pages.add(Math.floor(chunk / CHUNKS_PER_PAGE));
       this.#bits[chunk >> 3]! |= 1 << (chunk & 7);
     }
   }
@@ -84,13 +87,18 @@ class BackupWriter {
   readonly #chunks: ChunkWriter;
   readonly #lease: Lease;
   readonly #clients: NbdClient[] = [];
-  readonly #buffers: Buffer[] = [];
+  readonly #slots = new Semaphore(CHUNKS_AT_ONCE);
+  readonly #idleBuffers: Buffer[] = [];
+  readonly #failure = new AbortController();
+  /** Aborts when the caller cancels or a chunk fails. */
+  readonly #signal: AbortSignal;
   #readBytes = 0;
   #expectedBytes = 0;
 
   constructor(repository: Repository, call: StoreCall) {
     this.#repository = repository;
     this.#call = call;
+    this.#signal = AbortSignal.any([this.#failure.signal, ...(call.signal === undefined ? [] : [call.signal])]);
     this.#chunks = new ChunkWriter(repository);
     this.#lease = new Lease(repository, []);
   }
@@ -175,61 +183,71 @@ class BackupWriter {
   }
 
   async #writeDisk(pass: Pass): Promise<StoredDisk> {
-    const { sizeBytes } = pass.client;
-    const previous = await this.#openIndex(pass.previous, sizeBytes);
-    const intact = await this.#openIndex(pass.recheck?.intact ?? null, sizeBytes);
-    const pageIds: ChunkId[] = [];
-    for await (const [page, old] of prefetch(countPages(sizeBytes), PAGES_AHEAD, previous.readPage)) {
-      this.#call.signal?.throwIfAborted();
-      const ids = await this.#writePage(pass, page, old?.ids ?? null, pass.recheck && ((await intact.readPage(page))?.ids ?? []));
-      const isSame = ids === old?.ids && this.#chunks.isReliable(old.id);
-      pageIds.push(isSame ? old.id : await this.#chunks.store(encodeIds(ids), old?.id));
-    }
-    return { target: pass.disk.target, volumeId: pass.disk.volumeId, sizeBytes, index: await this.#chunks.store(encodeIds(pageIds)) };
+    const { disk, client, previous, changed, recheck } = pass;
+    const { sizeBytes } = client;
+    const oldIds = await this.#readPageIds(previous ?? { sizeBytes, index: ZERO_ID });
+    const intactIds = recheck?.intact?.sizeBytes === sizeBytes ? await this.#readPageIds(recheck.intact) : null;
+    const pageIds = [...(oldIds ?? [])];
+    // Pages that need no work are not even read, so the time does not depend on the size of the disk.
+    const pages = Array.from({ length: countPages(sizeBytes) }, (_, page) => page).filter((page) => {
+      if (oldIds === null || changed.pages.has(page)) return true;
+      return oldIds[page] !== ZERO_ID && (this.#chunks.hasSuspects || (recheck !== undefined && oldIds[page] !== intactIds?.[page]));
+    });
+    await forEachConcurrently(pages, PAGES_AT_ONCE, async (page) => {
+      const old = await this.#readPage(sizeBytes, page, oldIds?.[page]);
+      const intact = recheck && ((await this.#readPage(sizeBytes, page, intactIds?.[page])) ?? []);
+      const ids = await this.#writeEntries(pass, page, old, intact);
+      pageIds[page] = await this.#chunks.store(encodeIds(ids), oldIds?.[page]);
+    });
+    return { target: disk.target, volumeId: disk.volumeId, sizeBytes, index: await this.#chunks.store(encodeIds(pageIds)) };
   }
 
+  /** Null if the root is lost. */
   async #readPageIds(root: DiskRoot): Promise<ChunkId[] | null> {
     const pageIds = await nullIfDamaged(readPageIds(this.#repository, root));
     if (pageIds === null) this.#chunks.distrust(root.index);
     return pageIds;
   }
 
-  /** `readPage` returns null for a page that is lost. */
-  async #openIndex(root: DiskRoot | null, sizeBytes: number) {
-    const index = root?.sizeBytes === sizeBytes ? root.index : ZERO_ID;
-    const pageIds = await this.#readPageIds({ sizeBytes, index });
-    return {
-      readPage: async (page: number): Promise<{ id: ChunkId; ids: ChunkId[] } | null> => {
-        const id = pageIds?.[page];
-        if (id === undefined) return null;
-        const ids = await nullIfDamaged(readPage(this.#repository, sizeBytes, page, id));
-        if (ids === null) this.#chunks.distrust(id);
-        return ids && { id, ids };
-      },
-    };
+  /** Null if the page is lost. */
+  async #readPage(sizeBytes: number, page: number, id: ChunkId | undefined): Promise<ChunkId[] | null> {
+    this.#signal.throwIfAborted();
+    if (id === undefined) return null;
+    const ids = await nullIfDamaged(readPage(this.#repository, sizeBytes, page, id));
+    if (ids === null) this.#chunks.distrust(id);
+    return ids;
   }
 
-  /** Returns `old` itself if there was nothing to do. With `intact`, it looks up every chunk that is not in there. */
-  async #writePage({ client, changed }: Pass, page: number, old: ChunkId[] | null, intact: ChunkId[] | undefined): Promise<ChunkId[]> {
-    const first = page * CHUNKS_PER_PAGE;
-    const isStale = (entry: number): boolean => old === null || changed.has(first + entry) || !this.#chunks.isReliable(old[entry]!);
-    const mayBeGone = (entry: number): boolean => intact !== undefined && old?.[entry] !== ZERO_ID && old?.[entry] !== intact[entry];
-    // Decided up front: once a chunk is healed, it no longer looks stale.
-    const stale = Array.from({ length: countPageEntries(client.sizeBytes, page) }, (_, entry) => isStale(entry));
-    const entries = [...stale.keys()].filter((entry) => stale[entry] === true || mayBeGone(entry));
-    if (old !== null && entries.length === 0) return old;
+  /** Returns the page's new entries. With `intact`, it looks up every old chunk that is not in there. */
+  async #writeEntries({ client, changed }: Pass, page: number, old: ChunkId[] | null, intact: ChunkId[] | undefined): Promise<ChunkId[]> {
     const ids = [...(old ?? [])];
-    await forEachConcurrently(entries, LANES, async (entry, lane) => {
-      this.#call.signal?.throwIfAborted();
-      if (stale[entry] === false && (await this.#repository.backend.has(toChunkKey(ids[entry]!)))) return;
-      const buffer = (this.#buffers[lane] ??= Buffer.allocUnsafeSlow(CHUNK_BYTES));
-      const data = buffer.subarray(0, getChunkLength(client.sizeBytes, first + entry));
-      await client.read((first + entry) * CHUNK_BYTES, data);
-      ids[entry] = await this.#chunks.store(data);
-      this.#readBytes += data.length;
-      this.#call.progress?.(this.#readBytes, Math.max(this.#readBytes, this.#expectedBytes));
-    });
+    const work: Promise<void>[] = [];
+    for (let entry = 0; entry < countPageEntries(client.sizeBytes, page); entry++) {
+      const chunk = page * CHUNKS_PER_PAGE + entry;
+      const id = old?.[entry];
+      const isStale = id === undefined || changed.has(chunk) || !this.#chunks.isReliable(id);
+      if (!isStale && (intact === undefined || id === ZERO_ID || id === intact[entry])) continue;
+      const update = async (): Promise<void> => {
+        this.#signal.throwIfAborted();
+        if (isStale || !(await this.#repository.backend.has(toChunkKey(id)))) ids[entry] = await this.#copyChunk(client, chunk);
+      };
+      // Queued all at once, so that the disk is read in order although the next pages have begun.
+      work.push(this.#slots.run(() => update().catch((error: unknown) => this.#failure.abort(error))));
+    }
+    await Promise.all(work);
+    this.#signal.throwIfAborted();
     return ids;
+  }
+
+  async #copyChunk(client: NbdClient, chunk: number): Promise<ChunkId> {
+    const buffer = this.#idleBuffers.pop() ?? Buffer.allocUnsafeSlow(CHUNK_BYTES);
+    const data = buffer.subarray(0, getChunkLength(client.sizeBytes, chunk));
+    await client.read(chunk * CHUNK_BYTES, data);
+    const id = await this.#chunks.store(data);
+    this.#idleBuffers.push(buffer);
+    this.#readBytes += data.length;
+    this.#call.progress?.(this.#readBytes, Math.max(this.#readBytes, this.#expectedBytes));
+    return id;
   }
 }
 

@@ -30,7 +30,7 @@ class World {
     return {
       description: "backup store in memory",
       prepare: async () => this.objects.size === 0,
-      get: (key) => run(() => this.objects.get(key)?.data ?? null),
+      get: (key) => run(() => (this.objects.has(key) ? Buffer.from(this.objects.get(key)!.data) : null)),
       has: (key) => run(() => this.objects.has(key)),
       put: (key, content) =>
         run(() => {
@@ -114,7 +114,7 @@ export async function exploreInterleavings(t: Test, scenario: Scenario, { pauses
       if (scenario.actor === "reader") served = await serveDisk(repository, "old", "vda", join(dir, "export")).catch(allow("not-found"));
       else {
         const written = backUp(repository, "new", scenario.actor === "full" ? disk : asUnchangedSince(disk, "old"));
-        isCommitted = (await written.catch(allow((scenario.jumpMs ?? 0) > 0 ? "conflict" : "nothing"))) !== null;
+        isCommitted = (await written.catch(allow(...((scenario.jumpMs ?? 0) > 0 ? ["conflict", "unavailable"] : [])))) !== null;
       }
     };
     const first = await runUntil(world, i, isCollectorFirst ? collect : act);
@@ -150,9 +150,9 @@ export async function exploreInterleavings(t: Test, scenario: Scenario, { pauses
   return schedules;
 }
 
-function allow(kind: string): (error: { fault?: { kind: string } }) => null {
+function allow(...kinds: string[]): (error: { fault?: { kind: string } }) => null {
   return (error) => {
-    if (error.fault?.kind === kind) return null;
+    if (kinds.includes(error.fault?.kind ?? "")) return null;
     throw error;
   };
 }

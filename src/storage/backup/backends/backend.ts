@@ -27,7 +27,7 @@ export interface Backend {
   /** Creates the location if necessary. Returns false if it holds any files. */
   prepare(): Promise<boolean>;
   /**
-   * Null if the object does not exist.
+   * Returns a new buffer, or null if the object does not exist.
    * @throws RoostError `damaged` if it is longer than `maxBytes`
    */
   get(key: string, maxBytes: number): Promise<Buffer | null>;
