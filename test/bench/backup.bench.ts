@@ -54,7 +54,8 @@ function readCpuSeconds(): number {
   return ticks.reduce((sum, field) => sum + Number(field), 0) / 100;
 }
 
-const readMemoryMib = (field: string): number => Number(new RegExp(`${field}:\\s*(\\d+)`).exec(readFileSync("/proc/self/status", "latin1"))![1]) / 1_024;
+const readMemoryMib = (field: string): number =>
+  Number(new RegExp(`${field}:\\s*(\\d+)`).exec(readFileSync("/proc/self/status", "latin1"))![1]) / 1_024;
 const idleMib = readMemoryMib("VmRSS");
 let peakMib = 0;
 
@@ -128,7 +129,8 @@ async function measureDir(name: string): Promise<string> {
 }
 
 /** Both copies are flushed, as a restore's is. */
-const convert = (format: string, source: string) => run("qemu-img", "convert", "-t", "writeback", "-f", format, "-O", "qcow2", source, "copy.qcow2");
+const convert = (format: string, source: string) =>
+  run("qemu-img", "convert", "-t", "writeback", "-f", format, "-O", "qcow2", source, "copy.qcow2");
 
 try {
   await run("sh", "-c", `tar -cf - /usr/bin /usr/lib /usr/share 2>/dev/null | head -c ${dataMib}M > data.raw`);
@@ -156,7 +158,9 @@ try {
     await createImage("large.qcow2", 128 * sizeGib);
     await backUpImage(store, "large.qcow2", "large", null);
     const large = await measureIncremental(store, "large.qcow2", 128 * sizeGib, "large");
-    print(`=> incremental backup: ${small.seconds.toFixed(2)} s (goal: 3), ${(large.seconds / small.seconds).toFixed(2)} × as long at 128 × the size`);
+    print(
+      `=> incremental backup: ${small.seconds.toFixed(2)} s (goal: 3), ${(large.seconds / small.seconds).toFixed(2)} × as long at 128 × the size`,
+    );
 
     await measure("roost: verify", () => store.verify(null, {}));
     await store.delete("full-next");

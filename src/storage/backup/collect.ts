@@ -140,7 +140,8 @@ class Collector {
     for (const { key, modifiedMs } of await listLeases(this.#repository))
       await this.#markRoots(async () => {
         const lease = await readLease(this.#repository, key);
-        if (this.#startMs - modifiedMs < WRITER_SILENCE_MS) this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
+        if (this.#startMs - modifiedMs < WRITER_SILENCE_MS)
+          this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
         return lease?.roots;
       }, "try again when the running backups and restores have finished");
   }

@@ -143,11 +143,7 @@ class BackupWriter {
       throw precondition(`disk ${disk.target} is too large to back up (the limit is ${formatBytes(MAX_BACKUP_DISK_BYTES)})`);
     const changed = new ChunkSet(sizeBytes);
     const previous = await this.#findBase(disk);
-    if (
-      disk.base !== null &&
-      previous?.sizeBytes === sizeBytes &&
-      (await this.#readPageIds(previous)) !== null
-    ) {
+    if (disk.base !== null && previous?.sizeBytes === sizeBytes && (await this.#readPageIds(previous)) !== null) {
       // On its own connection, so that QEMU does not also work out the allocation of the whole disk.
       using bitmap = await NbdClient.connect(disk.address, disk.base.changedContext, this.#call.signal);
       if (bitmap.hasContext) {

@@ -10,7 +10,8 @@ const respond =
   (status: number, body = "", headers = {}): RequestListener =>
   (_, response) =>
     void response.writeHead(status, headers).end(body);
-const fail = (status: number, code: string, headers = {}): RequestListener => respond(status, `<Error><Code>${code}</Code></Error>`, headers);
+const fail = (status: number, code: string, headers = {}): RequestListener =>
+  respond(status, `<Error><Code>${code}</Code></Error>`, headers);
 const reset: RequestListener = (request) => void request.socket.destroy();
 const hang: RequestListener = () => {};
 const cutShort: RequestListener = (request, response) =>
@@ -47,7 +48,11 @@ t.test("a delete that got no response may happen later", async (t) => {
 
 t.test("only NoSuchKey means that an object is missing", async (t) => {
   t.equal(await (await connect(t, [fail(404, "NoSuchKey")])).get("key", 9), null);
-  for (const reply of [fail(404, "NoSuchBucket"), respond(404, "<html>Not Found</html>"), respond(307, "", { location: "http://127.0.0.1:1" })])
+  for (const reply of [
+    fail(404, "NoSuchBucket"),
+    respond(404, "<html>Not Found</html>"),
+    respond(307, "", { location: "http://127.0.0.1:1" }),
+  ])
     await t.rejects((await connect(t, [reply])).get("key", 9), { fault: { kind: "unavailable" } });
 });
 
@@ -71,6 +76,9 @@ t.test("a broken listing is not an empty one", async (t) => {
 t.test("requests are signed with the server's time if ours is wrong", async (t) => {
   const date = "Mon, 01 Jan 2001 00:00:00 GMT";
   const check: RequestListener = (request, response) =>
-    (String(request.headers["x-amz-date"]).startsWith("2001") ? respond(200, "data") : fail(403, "RequestTimeTooSkewed", { date }))(request, response);
+    (String(request.headers["x-amz-date"]).startsWith("2001") ? respond(200, "data") : fail(403, "RequestTimeTooSkewed", { date }))(
+      request,
+      response,
+    );
   t.equal(String(await (await connect(t, [check])).get("key", 9)), "data");
 });

@@ -43,7 +43,13 @@ export async function serveBuffer(t: Test, dir: string, data: Buffer, target = "
     socketPath,
   );
   t.teardown(stop);
-  return { target, volumeId: `volume-${target}`, sizeBytes: data.length, address: { kind: "nbd", socketPath, exportName: "disk" }, base: null };
+  return {
+    target,
+    volumeId: `volume-${target}`,
+    sizeBytes: data.length,
+    address: { kind: "nbd", socketPath, exportName: "disk" },
+    base: null,
+  };
 }
 
 /** The disk with a bitmap that says that its data is unchanged since a backup. `base:allocation` sets the dirty flag's bit only for holes. */

@@ -25,10 +25,12 @@ async function serve(t: Test, source = SOURCE, socketPath?: string): Promise<Nbd
   return { kind: "nbd", socketPath, exportName: "disk", stop };
 }
 
-const option = (type: number, ...data: Buffer[]): Buffer => Buffer.concat([OPTION_MAGIC, u32(type), u32(Buffer.concat(data).length), ...data]);
+const option = (type: number, ...data: Buffer[]): Buffer =>
+  Buffer.concat([OPTION_MAGIC, u32(type), u32(Buffer.concat(data).length), ...data]);
 const request = (command: number, offset: number, length: number): Buffer =>
   Buffer.concat([u32(MAGIC.request), u16(0), u16(command), u64(7), u64(offset), u32(length)]);
-const simpleReply = (errno: number, ...data: number[]): Buffer => Buffer.concat([u32(MAGIC.simpleReply), u32(errno), u64(7), Buffer.from(data)]);
+const simpleReply = (errno: number, ...data: number[]): Buffer =>
+  Buffer.concat([u32(MAGIC.simpleReply), u32(errno), u64(7), Buffer.from(data)]);
 
 /** Returns all that the server sends after its greeting, once it disconnects. */
 async function exchange({ socketPath }: NbdAddress, ...messages: Buffer[]): Promise<Buffer> {

@@ -48,7 +48,11 @@ export async function startSeaweedfs(): Promise<{ location: StoreLocation & { ki
   const client = new AwsClient({ ...keys, service: "s3", retries: 0 });
   const send = async (method: string, path: string, body: string | null = null): Promise<boolean> =>
     (await client.fetch(`${location.endpoint}/${path}`, { method, body }).catch(() => null))?.ok === true;
-  for (const deadlineMs = performance.now() + START_TIMEOUT_MS; performance.now() < deadlineMs && server.exitCode === null; await sleep(200)) {
+  for (
+    const deadlineMs = performance.now() + START_TIMEOUT_MS;
+    performance.now() < deadlineMs && server.exitCode === null;
+    await sleep(200)
+  ) {
     await send("PUT", location.bucket);
     if (await send("PUT", `${location.bucket}/ready`, "x")) return { location, stop };
   }

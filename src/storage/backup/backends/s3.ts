@@ -101,7 +101,8 @@ export class S3Backend implements Backend {
       const url = `${this.#bucketUrl}?${query}${token === "" ? "" : `&continuation-token=${encodeURIComponent(String(token))}`}`;
       const listing = parseXml<Listing>((await this.#request("GET", url)).body, "ListBucketResult");
       // Taking a broken listing for a complete one would make garbage collection delete chunks that are in use.
-      const toError = (): RoostError => unavailable(`${this.description} sent an invalid listing`, "check that the endpoint is an S3 server");
+      const toError = (): RoostError =>
+        unavailable(`${this.description} sent an invalid listing`, "check that the endpoint is an S3 server");
       for (const { Key, Size, LastModified, ETag } of listing?.Contents ?? []) {
         const [sizeBytes, modifiedMs] = [Number(Size), Date.parse(String(LastModified))];
         if (typeof Key !== "string" || !Key.startsWith(this.#prefix + prefix) || Number.isNaN(sizeBytes + modifiedMs)) throw toError();
