@@ -26,7 +26,7 @@ const CREATE = { nodeId: "n1", mayInitialize: true };
 const OPEN = { nodeId: "n2", mayInitialize: false };
 
 const toKey = (data: Buffer): string => toChunkKey(toChunkId(createHash("sha256").update(data).digest("hex"), 0));
-const withKind = (kind: string) => ({ fault: { kind } });
+const withKind = (kind: string) => ({ name: "RoostError", fault: { kind } });
 
 export async function testBackupStore(t: Test, createLocation: CreateLocation): Promise<void> {
   async function setUp(t: Test, key: string | null = null) {
@@ -180,7 +180,7 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     await backend.put("backups/bad", [Buffer.from(String(await backend.get("backups/bad", MIB)).replace("payroll", "payrolx"))]);
     t.match(await store.list(), { backups: [{ id: "good" }], unreadable: ["bad"] });
     t.same((await store.verify(null, {})).damaged, [{ backupId: "bad", targets: [] }]);
-    await t.rejects(store.collectGarbage({}), { fault: { kind: "damaged" }, hint: /backup bad/ });
+    await t.rejects(store.collectGarbage({}), { name: "RoostError", fault: { kind: "damaged" }, hint: /backup bad/ });
     t.equal((await listKeys("chunks/")).length, 6);
     await store.delete("bad");
     t.match(await store.collectGarbage({}), { deletedChunks: 3 });

@@ -129,7 +129,7 @@ class Collector {
       if (this.#markedManifests.has(`${backupId}/${version}`)) return;
       await this.#markRoots(
         async () => (await this.#repository.readManifest(backupId))?.disks,
-        `garbage collection cannot tell which data backup ${backupId} needs; delete that backup, or repair it from a copy of the store`,
+        `garbage collection cannot tell which data backup ${backupId} needs; delete that backup, unless a newer version of roost created it`,
       );
       this.#markedManifests.add(`${backupId}/${version}`);
     });

@@ -30,7 +30,7 @@ await t.test("a store that is unmounted while it is open does not look empty, an
   await rename(path, join(dir, "unmounted"));
   await mkdir(path);
   t.equal(await readStoreId(path), null);
-  const missing = { fault: { kind: "unavailable" }, hint: /mounted/ };
+  const missing = { name: "RoostError", fault: { kind: "unavailable" }, hint: /mounted/ };
   await t.rejects(backend.get("backups/b1", MIB), missing);
   await t.rejects(backend.list("backups/")[Symbol.asyncIterator]().next(), missing);
   await t.rejects(backend.put("backups/b1", [Buffer.from("x")]), missing);

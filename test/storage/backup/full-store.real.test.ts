@@ -23,7 +23,10 @@ await t.test(
     const data = randomBytes(2 * MIB);
     await backUp(store, "first", await serveBuffer(t, dir, data));
 
-    await t.rejects(backUp(store, "too-large", await serveBuffer(t, dir, randomBytes(16 * MIB))), { fault: { kind: "exhausted" } });
+    await t.rejects(backUp(store, "too-large", await serveBuffer(t, dir, randomBytes(16 * MIB))), {
+      name: "RoostError",
+      fault: { kind: "exhausted" },
+    });
     t.same(await Promise.all(["backups", "leases", "tmp"].map((name) => readdir(join(path, name)))), [["first"], [], []]);
     await t.rejects(writeFile(join(path, "filler"), Buffer.alloc(8 * MIB)), { code: "ENOSPC" }, "not one block is left");
     t.ok((await restore(store, dir, "first")).equals(data));

@@ -21,7 +21,11 @@ await t.test("SeaweedFS", { skip: seaweedfsMissing, timeout: 300_000 }, async (t
 
   const open = (change: object) =>
     openBackupStore({ location: { ...server.location, ...change }, key: null }, { nodeId: "n1", mayInitialize: true });
-  await t.rejects(open({ secretAccessKey: "wrong" }), { fault: { kind: "denied" }, message: /SignatureDoesNotMatch/ });
-  await t.rejects(open({ bucket: "missing" }), { fault: { kind: "unavailable" }, hint: /create the bucket/ });
-  await t.rejects(open({ endpoint: "http://127.0.0.1:1" }), { fault: { kind: "unavailable" }, message: /ECONNREFUSED/ });
+  await t.rejects(open({ secretAccessKey: "wrong" }), { name: "RoostError", fault: { kind: "denied" }, message: /SignatureDoesNotMatch/ });
+  await t.rejects(open({ bucket: "missing" }), { name: "RoostError", fault: { kind: "unavailable" }, hint: /create the bucket/ });
+  await t.rejects(open({ endpoint: "http://127.0.0.1:1" }), {
+    name: "RoostError",
+    fault: { kind: "unavailable" },
+    message: /ECONNREFUSED/,
+  });
 });

@@ -38,7 +38,11 @@ t.test("transient failures are retried", async (t) => {
 });
 
 t.test("a silent server is an error", async (t) => {
-  await t.rejects((await connect(t, [hang], 20)).get("key", 9), { fault: { kind: "unavailable" }, message: /timed out/ });
+  await t.rejects((await connect(t, [hang], 20)).get("key", 9), {
+    name: "RoostError",
+    fault: { kind: "unavailable" },
+    message: /timed out/,
+  });
 });
 
 t.test("a delete that got no response may happen later", async (t) => {
@@ -53,12 +57,15 @@ t.test("only NoSuchKey means that an object is missing", async (t) => {
     respond(404, "<html>Not Found</html>"),
     respond(307, "", { location: "http://127.0.0.1:1" }),
   ])
-    await t.rejects((await connect(t, [reply])).get("key", 9), { fault: { kind: "unavailable" } });
+    await t.rejects((await connect(t, [reply])).get("key", 9), { name: "RoostError", fault: { kind: "unavailable" } });
 });
 
 t.test("a full bucket is not retried", async (t) => {
   for (const reply of [fail(403, "QuotaExceeded"), fail(507, "XMinioStorageFull")])
-    await t.rejects((await connect(t, [reply, respond(200)])).put("key", [Buffer.from("x")]), { fault: { kind: "exhausted" } });
+    await t.rejects((await connect(t, [reply, respond(200)])).put("key", [Buffer.from("x")]), {
+      name: "RoostError",
+      fault: { kind: "exhausted" },
+    });
 });
 
 t.test("a broken listing is not an empty one", async (t) => {

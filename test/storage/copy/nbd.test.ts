@@ -58,7 +58,7 @@ t.test("reads, holes, extents and errors", async (t) => {
   t.equal(other.hasContext, false);
 
   await address.stop();
-  await t.rejects(client.read(0, data), { fault: { kind: "unavailable" } });
+  await t.rejects(client.read(0, data), { name: "RoostError", fault: { kind: "unavailable" } });
   using again = await NbdClient.connect(await serve(t, SOURCE, address.socketPath), ALLOCATION_CONTEXT);
   await t.resolves(again.read(0, data), "a client can reconnect to a new server");
 });

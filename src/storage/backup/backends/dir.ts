@@ -1,7 +1,7 @@
 /** A backup store in a directory, which may be on NFS. */
 import { randomUUID } from "node:crypto";
 import { constants } from "node:fs";
-import { type FileHandle, lstat, mkdir, open, readdir, rename, rm, unlink } from "node:fs/promises";
+import { type FileHandle, lstat, mkdir, open, readdir, readFile, rename, rm, unlink } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { forEachConcurrently, Semaphore } from "../../../base/async/concurrency.ts";
 import { SerialQueue } from "../../../base/async/serial-queue.ts";
@@ -63,6 +63,11 @@ export class DirBackend implements Backend {
     };
     return this.#run(() =>
       read().catch(async (error: unknown) => {
+        // This is how a bad sector shows, and a checksum error on ZFS or Btrfs.
+        if (errorCode(error) === "EIO" && key !== HEADER_KEY) {
+          await readFile(join(this.#root, HEADER_KEY)); // unless the whole store is failing
+          throw toDamage();
+        }
         if (errorCode(error) !== "ENOENT" && errorCode(error) !== "ESTALE") throw error;
         // NFS caches lookups, including failed ones, until their directory is opened again.
         await (await nullIfMissing(open(dirname(path), constants.O_DIRECTORY)))?.close();
