@@ -3,6 +3,7 @@ import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import type { BackupStores } from "../agent/backups/stores.ts";
 import type { GuestManager } from "../agent/guest-agents/guests.ts";
+import type { VolumeTransfers } from "../agent/transfer/volumes.ts";
 import type { Consoles } from "../agent/vms/console/consoles.ts";
 import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -103,6 +104,8 @@ export interface Hooks {
   readFile: (at: { pool: string; file: string; from: number }, signal: AbortSignal) => AsyncIterable<FilePart>;
   /** Stores a chunk of an upload in one of the serving node's pools. Returns the total bytes received. */
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
+  /** Serves one of this node's volumes to another node, if that has a reason to read it. */
+  exportVolume: VolumeTransfers["export"];
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */

@@ -150,6 +150,13 @@ export interface FilePart {
   totalBytes: number;
 }
 
+/** A file on another node, behind an HTTP server on a local Unix socket. */
+export interface RemoteFile {
+  socketPath: string;
+  /** Never rejects. */
+  close(): Promise<void>;
+}
+
 export interface Downloads {
   /**
    * Downloads the image at an HTTP or HTTPS URL and returns its location, which is valid until `drop`. An interrupted call with the same key is
@@ -157,10 +164,13 @@ export interface Downloads {
    * or if the file is not an image; `exhausted` if it leaves too little space; `unavailable`; `precondition`.
    */
   get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation>;
-  /** The same for an image that `read` streams from another node, starting at an offset. It must return the same data each time. With `isRaw` its format is not probed, because a guest may have written its first bytes. */
+  /**
+   * The same for an image on another node. `open` is called for each attempt, and must lead to the same data each time. With
+   * `isRaw` its format is not probed, because a guest may have written its first bytes.
+   */
   receive(
     key: string,
-    from: { name: string; checksum: string | null; isRaw?: boolean; read: (from: number) => AsyncIterable<FilePart> },
+    from: { name: string; checksum: string | null; isRaw?: boolean; open: () => Promise<RemoteFile> },
     options?: CreateVolumeOptions,
   ): Promise<VolumeLocation>;
   /** Deletes what was downloaded under the key, if there is anything. */

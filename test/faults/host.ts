@@ -220,7 +220,7 @@ class AgentProcess {
       openBackupDisk: () => Promise.reject(new Error("no backups here")),
       restores: NO_RESTORES,
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
-      readImage: () => {
+      openImage: () => {
         throw new Error("no other node has images here");
       },
       clock: this.#clock,

@@ -11,7 +11,7 @@ import type { Job, JobProgress, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import type { FilePart, VolumeLocation } from "../../storage/pool.ts";
+import type { RemoteFile, VolumeLocation } from "../../storage/pool.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { Command } from "../../state/commands.ts";
@@ -25,8 +25,8 @@ export interface NodeServices {
   drivers: readonly ConnectionDriver[];
   /** Locates an image file that is stored on this node, outside its pools. */
   openHostImage: (path: string) => Promise<VolumeLocation>;
-  /** Streams the volume's image from another node, starting at this byte. */
-  readImage: (volume: Volume, from: number, signal: AbortSignal | undefined) => AsyncIterable<FilePart>;
+  /** Opens the volume's image on another node. */
+  openImage: (volume: Volume, signal: AbortSignal) => Promise<RemoteFile>;
   captureVm: CaptureVm;
   /** Opens a volume that nothing is writing to. One that is local to another node is read over the network. */
   openVolume: (volume: Volume, signal: AbortSignal) => Promise<OpenDisk>;

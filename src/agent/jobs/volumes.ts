@@ -131,7 +131,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
     volume.copy === true
       ? await pool.downloads.receive(
           volumeMarkOwner(volume),
-          { name: what, checksum, isRaw: formatFromName(volume.file) === "raw", read: (from) => call.readImage(volume, from, call.signal) },
+          { name: what, checksum, isRaw: formatFromName(volume.file) === "raw", open: () => call.openImage(volume, call.signal) },
           options,
         )
       : await pool.downloads.get(volumeMarkOwner(volume), { url, checksum }, options);

@@ -14,7 +14,9 @@ export type Role =
   /** Listens at `socketPath`, and carries each connection to the peer's `serve`. */
   | ({ kind: "dial"; key: string; host: string; port: number; socketPath: string } & Peer)
   /** Listens at `socketPath`, and deals its connections to `targets` in turn. Node cannot pass a connection to another thread. */
-  | { kind: "spread"; socketPath: string; targets: string[] };
+  | { kind: "spread"; socketPath: string; targets: string[] }
+  /** Serves the file at `path` over HTTP at `socketPath`. */
+  | { kind: "file"; socketPath: string; path: string };
 
 export type ToThread = { id: number; role: Role } | { id: number; role: null };
 

@@ -14,6 +14,8 @@ import { asRoostError, assert } from "../../base/errors.ts";
 import { joinHostPort } from "../../base/host-port.ts";
 import { ConnectionLimits, UNAUTHENTICATED } from "../../base/rpc/connection-limits.ts";
 import { certificateNodeId } from "../../base/rpc/peer-certificate.ts";
+import { readParts } from "../../storage/dir/atomic-files.ts";
+import { createFileServer } from "./file-server.ts";
 import { SharedLimiter } from "./limiter.ts";
 import type { FromThread, Peer, Role, ThreadData, ToThread } from "./protocol.ts";
 import { Pump, splice } from "./pump.ts";
@@ -237,10 +239,23 @@ function isPeer(socket: TLSSocket, { peerId, identity }: Peer): boolean {
   return certificateNodeId(socket.getPeerX509Certificate(), identity.ca) === peerId;
 }
 
-async function start(role: Role, scope: Scope): Promise<number> {
-  if (role.kind === "serve") return await serve(role, scope);
-  await (role.kind === "dial" ? dial(role, scope) : spread(role, scope));
-  return 0;
+async function serveFile({ socketPath, path }: RoleOf<"file">, scope: Scope): Promise<void> {
+  const server = createFileServer((from, signal) => readParts(path, from, signal));
+  await listenLocal(socketPath, scope, (socket) => server.emit("connection", socket.resume()));
+}
+
+/** Only `serve` has a port to return. */
+function start(role: Role, scope: Scope): Promise<number | void> {
+  switch (role.kind) {
+    case "serve":
+      return serve(role, scope);
+    case "dial":
+      return dial(role, scope);
+    case "spread":
+      return spread(role, scope);
+    case "file":
+      return serveFile(role, scope);
+  }
 }
 
 assert(parentPort !== null, "a transfer thread is started by the agent only");
@@ -254,7 +269,7 @@ main.on("message", ({ id, role }: ToThread) => {
   });
   scopes.set(id, scope);
   start(role, scope).then(
-    (port) => scope.isClosed || post({ id, kind: "ready", port }),
+    (port) => scope.isClosed || post({ id, kind: "ready", port: port ?? 0 }),
     (thrown: unknown) => scope.close(asRoostError(thrown).message),
   );
 });

@@ -13,6 +13,7 @@ import { asRoostError, invalid, unavailable } from "../../base/errors.ts";
 import { joinHostPort, parseAddress, TRANSFER_PORT_COUNT } from "../../base/host-port.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { SharedLimiter } from "./limiter.ts";
+import type { Role } from "./protocol.ts";
 import { type Assignment, ThreadPool } from "./threads.ts";
 
 export interface TransportDeps {
@@ -68,7 +69,7 @@ export interface Tunnel extends TunnelEnd {
 }
 
 /** What users of the transport need. */
-export type Tunnels = Pick<Transport, "offer" | "connect" | "maxStreams" | "newSocketPath">;
+export type Tunnels = Pick<Transport, "offer" | "offerFile" | "connect" | "maxStreams" | "newSocketPath">;
 
 export class Transport {
   readonly #deps: TransportDeps;
@@ -87,10 +88,22 @@ export class Transport {
   }
 
   /** Lets one other node reach a local Unix socket, which need not exist until the first connection. */
-  async offer(socketPath: string, { peerId, streams = 1, signal }: OfferOptions): Promise<Offer> {
+  async offer(socketPath: string, options: OfferOptions): Promise<Offer> {
+    return await this.#offer(socketPath, options, null);
+  }
+
+  /** Lets one other node download a file. The tunnel leads to an HTTP server that supports `Range: bytes=N-`. */
+  async offerFile(path: string, options: OfferOptions): Promise<Offer> {
+    const socketPath = await this.newSocketPath();
+    return await this.#offer(socketPath, options, { kind: "file", socketPath, path });
+  }
+
+  /** @param server what listens at `socketPath`, if a thread is to run it */
+  async #offer(socketPath: string, { peerId, streams = 1, signal }: OfferOptions, server: Role | null): Promise<Offer> {
     const { listen, advertise } = this.#deps.endpoint();
     const identity = this.#deps.identity();
     const end = this.#track(peerId, signal);
+    if (server !== null) await end.setUp(() => end.add(this.#pool.assign(() => server)));
     const serve = async (): Promise<string> => {
       const key = randomBytes(16).toString("hex");
       const role = { kind: "serve", key, host: listen.host, socketPath, acknowledges: streams > 1, peerId, identity } as const;

@@ -20,8 +20,10 @@ import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
 import { SeedStore } from "../../agent/vms/cloud-init/seed.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import type { Tunnels } from "../../agent/transfer/transport.ts";
+import { VolumeTransfers } from "../../agent/transfer/volumes.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { newId } from "../../base/ids.ts";
+import { createClient } from "../../base/rpc/client.ts";
 import { expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/certificates/ca.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments, DiskAttachment } from "../../hypervisor/driver.ts";
@@ -34,7 +36,6 @@ import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
 import { waitForImages } from "../../agent/vms/disks/wait-for-images.ts";
-import { readImage } from "../fetch-image.ts";
 import { isHostShuttingDown } from "../service/systemd.ts";
 import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";
@@ -53,6 +54,7 @@ export interface AgentPart {
   pools: PoolManager;
   captures: Captures;
   backupStores: BackupStores;
+  transfers: VolumeTransfers;
   folders: HostDirs;
   /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
   troubles: Map<string, string>;
@@ -98,6 +100,13 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     clock,
     log: log.child("restores"),
   });
+  const transfers = new VolumeTransfers({
+    nodeId,
+    store: replica,
+    transport: needs.transport,
+    pools: () => pools.current(),
+    connect: (node) => createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id }),
+  });
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
   const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
@@ -119,11 +128,9 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     restores: createRestoreServices(exports, driver, serialLogs),
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
-    readImage: (volume, from, signal) => readImage(replica.view(), certificate.tls, volume, from, signal),
+    openImage: (volume, signal) => transfers.openImage(volume, signal),
     captureVm: (request, use) => captures.capture(request, use),
-
-    openVolume: () => Promise.reject(new Error("NOT WIRED: openVolume")),
-
+    openVolume: (volume, signal) => transfers.open(volume, signal),
     backupStores,
     openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
 
@@ -198,6 +205,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     pools,
     captures,
     backupStores,
+    transfers,
     folders,
     troubles,
     run,

@@ -174,6 +174,7 @@ function createHooks(
       if (pool.uploads === undefined) throw unsupportedError(pool.pool, "uploading");
       return await pool.uploads.add(piece.name, piece);
     },
+    exportVolume: (peerId, request) => part.transfers.export(peerId, request),
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
     async stopAgent({ parkMs }) {
       if (parkMs > 0) await agent.park(parkMs);

@@ -3,7 +3,7 @@
  * killed. curl does the I/O, because a dead storage server would block the few threads that all of this process's file calls share.
  */
 import { createHash } from "node:crypto";
-import { appendFile, readFile, stat, writeFile } from "node:fs/promises";
+import { readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../../base/files/atomic-write.ts";
@@ -16,7 +16,7 @@ import { curl, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
 import { unlinkIfExists } from "./atomic-files.ts";
 import { inspectImage, verifyImage } from "../images/header.ts";
-import type { Downloads, FilePart, CreateVolumeOptions, VolumeLocation } from "../pool.ts";
+import type { Downloads, CreateVolumeOptions, VolumeLocation } from "../pool.ts";
 
 /** The pool, as far as downloads and uploads need it. */
 export interface PoolDir {
@@ -30,7 +30,6 @@ export interface PoolDir {
 
 /** How often progress and free space are checked. */
 const POLL_MS = 500;
-const SPACE_CHECK_BYTES = 64 * 2 ** 20;
 /** A connection that stalls for this long is replaced. */
 const STALL_SECONDS = 30;
 const RETRY_MIN_MS = 250;
@@ -44,6 +43,8 @@ const MAX_RESTARTS = 3;
 const CHECKSUM_HINT =
   "nothing was imported; compare the checksum with the list published with the image (checksums change with each release)";
 
+const URL_HINT = "check the URL, and that the node can reach it";
+const OTHER_NODE_HINT = "check the nodes that have the image with `roost image list` and `roost node list`";
 const CORRUPT_COPY_HINT = "delete the image and import it again; the copy on the other node may be corrupt";
 
 /** Placeholder if the server sends no validator. A download with a checksum can still resume, because that would reveal a change. */
@@ -55,6 +56,16 @@ const CURL_EXIT = { httpError: 22, cannotWrite: 23, cannotResume: 33 };
 const TRANSIENT_EXIT_CODES: readonly unknown[] = [5, 6, 7, 16, 18, 28, 35, 52, 55, 56, 92];
 const RANGE_NOT_SATISFIABLE = 416;
 const TRANSIENT_STATUSES = [408, 425, 429, 500, 502, 503, 504];
+
+interface Attempt {
+  url: string;
+  /** Connect here instead of to the URL's host. */
+  socketPath?: string;
+  checksum: string | null;
+  /** The validator and size of what earlier attempts downloaded. */
+  version: string | null;
+  before: number;
+}
 
 export class DirDownloads implements Downloads {
   readonly #dir: PoolDir;
@@ -76,31 +87,20 @@ export class DirDownloads implements Downloads {
 
   async receive(
     key: string,
-    { name, checksum, read, isRaw = false }: Parameters<Downloads["receive"]>[1],
+    { name, checksum, open, isRaw = false }: Parameters<Downloads["receive"]>[1],
     options?: CreateVolumeOptions,
   ): Promise<VolumeLocation> {
     const work = `copying ${name} from another node`;
     const path = this.#path(key);
-    await this.#retryUntilComplete(path, work, options, async ({ before }) => {
-      if (before === 0)
-        await this.#dir.withPool(work, () => writeDurably(versionPath(path), name).then(() => writeFile(path, "", { mode: 0o600 })));
-      let size = before;
-      let total: number | null = null;
-      let checkedAt = -Infinity;
-      for await (const { data, totalBytes } of wrapInterruptions(read(before), work)) {
-        total = totalBytes;
-        if (size - checkedAt >= SPACE_CHECK_BYTES) {
-          await this.#dir.requireSpace(total - size, work);
-          checkedAt = size;
-        }
-        await this.#dir.withPool(work, () => appendFile(path, data));
-        size += data.length;
-        options?.progress?.(size, total);
-        options?.signal?.throwIfAborted();
-      }
-      // Nothing is received if the file was already complete.
-      if (total !== null && size < total)
-        throw new InterruptedError(`${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(total)}`, false);
+    await this.#retryUntilComplete(path, work, options, async (soFar) => {
+      // The image may be a tenant's disk, and curl would create the file readable by everyone.
+      if (soFar.before === 0) await this.#dir.withPool(work, () => writeFile(path, "", { mode: 0o600 }));
+      const remote = await open().catch((thrown: unknown) => {
+        const { fault, message, hint } = asRoostError(thrown);
+        throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false, hint ?? OTHER_NODE_HINT) : thrown;
+      });
+      const from = { url: "http://localhost/", socketPath: remote.socketPath, checksum, ...soFar };
+      await this.#attempt(path, from, work, options).finally(() => remote.close());
     });
     if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
     return isRaw ? { kind: "file", path, format: "raw" } : await this.#dir.withPool(work, () => inspectImage(path, name));
@@ -156,7 +156,7 @@ export class DirDownloads implements Downloads {
   /** One connection. Throws InterruptedError if another attempt may fetch the rest. */
   async #attempt(
     path: string,
-    { url, checksum, version, before }: { url: string; checksum: string | null; version: string | null; before: number },
+    { url, socketPath, checksum, version, before }: Attempt,
     work: string,
     options: CreateVolumeOptions | undefined,
   ): Promise<void> {
@@ -174,6 +174,8 @@ export class DirDownloads implements Downloads {
     });
     const resume =
       before === 0 ? [] : ["--continue-at", String(before), ...(version === NO_VERSION ? [] : ["--header", `If-Range: ${version}`])];
+    const via = socketPath === undefined ? [] : ["--unix-socket", socketPath, "--max-redirs", "0"];
+    const hint = socketPath === undefined ? URL_HINT : OTHER_NODE_HINT;
     let kept = version;
     let keeping = Promise.resolve();
     const keep = (now: string): void => {
@@ -182,15 +184,19 @@ export class DirDownloads implements Downloads {
       keeping = keeping.then(() => this.#dir.withPool(work, () => writeDurably(versionPath(path), now))).catch(() => {});
     };
     try {
-      await curl(url, ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", "--output", path, ...resume], {
-        what: work,
-        signal,
-        onOutput: (part) => {
-          answer.add(part);
-          const now = answer.version ?? (answer.status === 200 && checksum !== null ? NO_VERSION : null);
-          if (now !== null && now !== kept) keep(now);
+      await curl(
+        url,
+        ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", "--output", path, ...resume, ...via],
+        {
+          what: work,
+          signal,
+          onOutput: (part) => {
+            answer.add(part);
+            const now = answer.version ?? (answer.status === 200 && checksum !== null ? NO_VERSION : null);
+            if (now !== null && now !== kept) keep(now);
+          },
         },
-      });
+      );
     } catch (thrown) {
       if (!(thrown instanceof ProgramError) || thrown.exit === null) throw thrown;
       // There is nothing after the bytes that are here already.
@@ -199,9 +205,9 @@ export class DirDownloads implements Downloads {
         thrown.exit === CURL_EXIT.httpError ? TRANSIENT_STATUSES.includes(answer.status) : TRANSIENT_EXIT_CODES.includes(thrown.exit);
       const isOther = thrown.exit === CURL_EXIT.cannotResume || answer.status === RANGE_NOT_SATISFIABLE;
       const reason = `${work}: ${describeCurlError(thrown)}`;
-      if (isPassing || isOther) throw new InterruptedError(reason, isOther);
+      if (isPassing || isOther) throw new InterruptedError(reason, isOther, hint);
       if (thrown.exit === CURL_EXIT.cannotWrite) throw unavailable(reason, "check the pool with `roost pool list`");
-      throw precondition(reason, "check the URL by running `curl -LI URL` on the node");
+      throw precondition(reason, socketPath === undefined ? "check the URL by running `curl -LI URL` on the node" : hint);
     } finally {
       stopLooking();
       await keeping;
@@ -212,6 +218,7 @@ export class DirDownloads implements Downloads {
       throw new InterruptedError(
         `${work}: the transfer stopped after ${formatBytes(size)} of ${formatBytes(answer.totalBytes ?? 0)}`,
         false,
+        hint,
       );
     if (!answer.endsOnClose || checksum !== null || size % 512 === 0) return;
     // qcow2 files may have any length, and qemu-img checks them.
@@ -227,19 +234,9 @@ export class DirDownloads implements Downloads {
 class InterruptedError extends RoostError {
   readonly isOther: boolean;
 
-  constructor(reason: string, isOther: boolean) {
-    super({ kind: "unavailable", reason }, "check the URL, and that the node can reach it");
+  constructor(reason: string, isOther: boolean, hint: string) {
+    super({ kind: "unavailable", reason }, hint);
     this.isOther = isOther;
-  }
-}
-
-/** Passes the parts through, turning transient errors such as an unresponsive node into InterruptedError. */
-async function* wrapInterruptions(parts: AsyncIterable<FilePart>, work: string): AsyncGenerator<FilePart> {
-  try {
-    yield* parts;
-  } catch (thrown) {
-    const { fault, message } = asRoostError(thrown);
-    throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false) : thrown;
   }
 }
 

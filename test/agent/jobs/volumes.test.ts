@@ -1,5 +1,7 @@
 /** Imports of images from an address into a real folder. Needs curl. */
-import { createHash } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { tmpdir } from "node:os";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
@@ -9,14 +11,10 @@ import type { Volume } from "../../../src/model/storage/volume.ts";
 import type { JobResult } from "../../../src/model/task/worker-jobs.ts";
 import { RoostError } from "../../../src/base/errors.ts";
 import { State } from "../../../src/state/state.ts";
+import { createFileServer, type ReadFile } from "../../../src/agent/transfer/file-server.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import { faultOf, poolRow } from "../../storage/support.ts";
 import { OLD, serveImage } from "../../support/fakes/image-server.ts";
-
-type ReadImage = JobContext["readImage"];
-const noCopy: ReadImage = () => {
-  throw new Error("no other node has it");
-};
 
 async function setUp(t: Test) {
   const { site, url } = await serveImage(t);
@@ -29,9 +27,9 @@ async function setUp(t: Test) {
     {
       kill,
       over = {},
-      read = noCopy,
+      read,
       name = "copy-image",
-    }: { name?: string; kill?: AbortController; over?: { [Field in keyof Volume]?: Volume[Field] | undefined }; read?: ReadImage } = {},
+    }: { name?: string; kill?: AbortController; over?: { [Field in keyof Volume]?: Volume[Field] | undefined }; read?: ReadFile } = {},
   ) => {
     const pool = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: true });
     const steps: string[] = [];
@@ -46,7 +44,12 @@ async function setUp(t: Test) {
       pools: new Map([["p", pool]]),
       view: () => view,
       openHostImage: () => Promise.reject(new Error("it is no file of the node")),
-      readImage: read,
+      async openImage() {
+        if (read === undefined) throw new Error("no other node has it");
+        const [server, socketPath] = [createFileServer(read), join(tmpdir(), `roost-test-${randomUUID()}`)];
+        await once(server.listen(socketPath), "listening");
+        return { socketPath, close: () => Promise.resolve(void server.close()) };
+      },
     });
     return { facts: (result as JobResult<"copy-image"> | undefined)?.volume, steps };
   };
@@ -112,7 +115,7 @@ t.test("a wrong checksum leaves nothing in the pool", async (t) => {
 t.test("an image comes from another node: after a broken connection only the rest", async (t) => {
   const { folder, work, files } = await setUp(t);
   const asked: number[] = [];
-  const read: ReadImage = async function* (_volume, from) {
+  const read: ReadFile = async function* (from) {
     asked.push(from);
     const data = OLD.subarray(from, from + 100_000);
     yield { data, totalBytes: OLD.length };

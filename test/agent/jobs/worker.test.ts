@@ -35,7 +35,7 @@ async function served(settings: Record<string, string | number> = {}) {
     openBackupDisk: () => Promise.reject(new Error("no backups here")),
     restores: NO_RESTORES,
     openHostImage: () => Promise.reject(new Error("no images here")),
-    readImage: () => {
+    openImage: () => {
       throw new Error("none");
     },
   };

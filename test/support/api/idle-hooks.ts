@@ -31,6 +31,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   guests: null,
   async *readFile() {},
   upload: () => Promise.resolve(0),
+  exportVolume: () => Promise.reject(new Error("this node has no volumes")),
   receiveMigration: () => {},
   stopAgent: async () => {},
   upgrades: { receive: ({ size }) => Promise.resolve(size), plan: notHere, begin: notHere, last: () => Promise.resolve(null) },

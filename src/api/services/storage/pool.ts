@@ -21,6 +21,14 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     return { secrets: decryptPoolSecrets(context.vault, view, pool) };
   },
 
+  async ExportVolume(request, context) {
+    const { identity, hooks } = context;
+    if (identity.kind !== "node") throw denied("only nodes can read a volume from another node");
+    // The caller may have learned of its job before this node did.
+    await readState(context, "CONSISTENCY_LINEARIZABLE");
+    return await hooks.exportVolume(identity.nodeId, request);
+  },
+
   async ListPoolDrivers() {
     const drivers = [...POOL_DRIVERS].map(([kind, { about, settings }]) => ({
       name: kind,

@@ -4,6 +4,8 @@ import type { Rpc, Sent } from "../../message.ts";
 export interface PoolService {
   /** Returns a pool's decrypted secrets to the agent of a node that runs VMs. No user can call it. */
   GetPoolSecrets: Rpc<GetPoolSecretsRequest__Output, GetPoolSecretsResponse__Output>;
+  /** Used between nodes: offers a volume through the bulk transport to a node whose job copies from it. No user can call it. */
+  ExportVolume: Rpc<ExportVolumeRequest__Output, ExportVolumeResponse__Output>;
   /** The storage drivers, with their settings. */
   ListPoolDrivers: Rpc<ListPoolDriversRequest__Output, ListPoolDriversResponse__Output>;
   /** Lets a node use the pool's directory as it is: on a new disk, or left behind by a removed node or pool. Deletes nothing. */
@@ -105,3 +107,21 @@ export interface GetPoolSecretsResponse__Output {
   secrets: { [key: string]: string };
 }
 export type GetPoolSecretsResponse = Sent<GetPoolSecretsResponse__Output>;
+
+export interface ExportVolumeRequest__Output {
+  /** Required. */
+  volumeId: string;
+  /** Serve the file of an image over HTTP, instead of the disk's content over NBD. */
+  asFile: boolean;
+}
+export type ExportVolumeRequest = Sent<ExportVolumeRequest__Output>;
+
+export interface ExportVolumeResponse__Output {
+  /** Opens the tunnel. It is valid only for the calling node. */
+  ticket: string;
+  /** The NBD export. Empty for a file. */
+  exportName: string;
+  /** The virtual size of the disk. 0 for a file. */
+  sizeBytes: number;
+}
+export type ExportVolumeResponse = Sent<ExportVolumeResponse__Output>;

@@ -1,0 +1,13 @@
+/** Which node may read a volume that is stored on another. A node that is compromised must not get every disk in the cluster. Pure. */
+import type { Task } from "../task/task.ts";
+import type { View } from "../view.ts";
+import type { Volume } from "./volume.ts";
+
+/** True while the node is running a job that copies from the volume. */
+export function mayReadVolume(view: Pick<View, "tasks" | "tasksByNode" | "volumes">, nodeId: string, volume: Volume): boolean {
+  const readsVolume = ({ action, object, uses = [] }: Task): boolean =>
+    uses.some(({ kind, id, access }) => kind === "volume" && id === volume.id && access === "shared") ||
+    (action === "copy-image" && volume.image !== undefined && view.volumes.get(object.id)?.image === volume.image);
+  const tasks = [...(view.tasksByNode.get(nodeId) ?? [])].flatMap((id) => view.tasks.get(id) ?? []);
+  return tasks.some((task) => readsVolume(task) && task.jobs.some((job) => job.state === "sent" && job.nodeId === nodeId));
+}
