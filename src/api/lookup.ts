@@ -48,14 +48,14 @@ export function findPolicy(view: View, text: string): Policy {
  * Finds a volume by its name, `POOL/FILE`, ID or ID prefix. The volumes of snapshots are never found.
  * @param vdc decides between volumes of several vdcs that have the same name
  */
-export function findVolume(view: View, text: string, purpose: Purpose = "use", vdc?: string): Volume {
+export function findVolume(view: Pick<View, "volumes" | "nodes">, text: string, purpose: Purpose = "use", vdc?: string): Volume {
   const all = listVolumes(view);
   const named = all.filter((volume) => volumeReference(volume) === text || (volume.name === text && volume.copyOf === undefined));
   const inVdc = preferRows(named, (volume) => volume.vdc === vdc);
   const matches = preferRows(inVdc, (volume) => volume.name !== text || holdsName(volume));
   if (matches.length > 1) {
-    const locate = ({ name, nodeId, vdc: owner }: Volume): string =>
-      name === text ? `in vdc ${owner}` : `on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`;
+    const locate = ({ name, nodeId, vdc: owner, removed }: Volume): string =>
+      name === text ? `in vdc ${owner}${removed === undefined ? "" : ` (deleted ${new Date(removed.atMs).toISOString()})`}` : `on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`;
     const hint = `specify it by ID: ${matches.map((volume) => `${volume.id} ${locate(volume)}`).join(", ")}`;
     const reason = text.includes("/") ? `volume ${text} exists on ${matches.length} nodes` : `${matches.length} volumes are named ${text}`;
     throw invalid("volume", reason, hint);
@@ -68,7 +68,7 @@ export function findVolume(view: View, text: string, purpose: Purpose = "use", v
 }
 
 /** The volumes that users can see. */
-export function listVolumes(view: View): Volume[] {
+export function listVolumes(view: Pick<View, "volumes">): Volume[] {
   return [...view.volumes.values()].filter((volume) => !isInternalVolume(volume));
 }
 

@@ -173,6 +173,13 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetVolume: inVdc(view("volume", "GET /volumes/{volume}")),
     // It can read files on the node.
     ImportVolume: admin("volume", "POST /volumes/import"),
+    CreateVolume: inVdc(operate("volume", "POST /volumes")),
+    CloneVolume: inVdc(operate("volume", "POST /volumes/{volume}/clone")),
+    UpdateVolume: inVdc(operate("volume", "PATCH /volumes/{volume}")),
+    ResizeVolume: inVdc(operate("volume", "POST /volumes/{volume}/resize")),
+    AttachVolume: inVdc(operate("volume", "POST /volumes/{volume}/attach")),
+    DetachVolume: inVdc(operate("volume", "POST /volumes/{volume}/detach")),
+    UndeleteVolume: inVdc(operate("volume", "POST /volumes/{volume}/undelete")),
     DeleteVolume: inVdc(operate("volume", "DELETE /volumes/{volume}")),
   },
   BackupService: {

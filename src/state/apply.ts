@@ -40,6 +40,7 @@ import * as guests from "./vm/guest-agent.ts";
 import * as suspension from "./vm/suspend.ts";
 import * as changes from "./vm/update.ts";
 import * as vm from "./vm/vm.ts";
+import * as volumeManagement from "./storage/volume-management.ts";
 import * as volume from "./storage/volumes.ts";
 import { type Command, validateCommand, type CommandType, type Envelope } from "./commands.ts";
 import { recordHistory } from "./history.ts";
@@ -112,6 +113,14 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "token.revoke": token.revoke,
   "pool.take-over": pool.takeOver,
   "volume.import": volume.importFile,
+  "volume.create": volumeManagement.create,
+  "volume.clone": volumeManagement.clone,
+  "volume.rename": volumeManagement.rename,
+  "volume.resize": volumeManagement.resize,
+  "volume.attach": volumeManagement.attach,
+  "volume.detach": volumeManagement.detach,
+  "volume.trash": volumeManagement.trash,
+  "volume.undelete": volumeManagement.undelete,
   "volume.delete": volume.remove,
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,

@@ -36,7 +36,6 @@ const MISSING: Readonly<Record<string, string>> = {
   template: "set",
   token: "set",
   "user token": "set",
-  volume: "set",
 };
 
 t.test("every noun with `list` has the other standard verbs", async (t) => {

@@ -8,10 +8,10 @@ import { applyAtConnection, undoAtConnection } from "./connection.ts";
 import { copyVolumesJob } from "./copy-volumes.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
-import { copyImageJob, removeVolumeJob } from "./volumes.ts";
 import { attachBackupJob, detachBackupJob } from "./backup-disks.ts";
 import { finishRestoreJob } from "./finish-restore.ts";
 import { testBackupJob } from "./test-backup.ts";
+import { copyImageJob, createVolumeJob, removeVolumeJob, resizeVolumeJob } from "./volumes.ts";
 
 const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "configure-device": { run: applyAtConnection, undo: undoAtConnection },
@@ -28,6 +28,8 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "test-backup": testBackupJob,
   "attach-backup": attachBackupJob,
   "detach-backup": detachBackupJob,
+  "create-volume": createVolumeJob,
+  "resize-volume": resizeVolumeJob,
   "remove-volume": removeVolumeJob,
 };
 

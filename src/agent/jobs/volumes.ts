@@ -38,7 +38,32 @@ export const copyImageJob: JobHandler<"copy-image"> = {
     await deleteStagedSource(volume, pool);
     return { volume: facts };
   },
-  undo: (call) => undoCopyImage(...findVolume(call), call),
+  undo: (call) => undoCreate(...findVolume(call), call),
+};
+
+export const createVolumeJob: JobHandler<"create-volume"> = {
+  async run(call) {
+    const [volume, pool] = findVolume(call);
+    const { file, format, sizeBytes } = volume;
+    if ((await findCreatedFile(volume, pool)) !== null) return {};
+    const options = { signal: call.signal, confirm: (stamp: string) => recordStamp(volume, pool, stamp) };
+    await pool.create(file, { format: format ?? "raw", sizeBytes: sizeBytes ?? 0 }, options);
+    call.step(STEPS.diskMade, `${volumeReference(volume)}, ${formatBytes(sizeBytes ?? 0)}`);
+    return {};
+  },
+  undo: (call) => undoCreate(...findVolume(call), call),
+};
+
+/** The pool refuses a file that QEMU has open, in case the task was cancelled and the volume attached since. */
+export const resizeVolumeJob: JobHandler<"resize-volume"> = {
+  async run(call) {
+    const [volume, pool] = findVolume(call);
+    await pool.marks.check(volumeMarkOwner(volume), volume.generation ?? GENERATION, "none above");
+    const { sizeBytes } = await pool.resize(volume.file, volume.sizeBytes ?? 0, call);
+    call.step(STEPS.diskGrown, `${volumeReference(volume)}, ${formatBytes(sizeBytes)}`);
+    return {};
+  },
+  undo: null,
 };
 
 export const removeVolumeJob: JobHandler<"remove-volume"> = {
@@ -65,16 +90,24 @@ function formatFromName(file: string): VolumeFormat | null {
   return file.endsWith(".raw") ? "raw" : file.endsWith(".qcow2") ? "qcow2" : null;
 }
 
+/** Takes the volume's mark, and returns its file if an earlier attempt has created it. */
+async function findCreatedFile(volume: Volume, pool: StoragePool): Promise<VolumeInfo | null> {
+  await pool.marks.add(volumeMarkOwner(volume), GENERATION);
+  const mark = await pool.marks.read(volumeMarkOwner(volume), GENERATION);
+  return mark !== null && Object.hasOwn(mark.making, volume.file) ? await pool.stat(volume.file) : null;
+}
+
+function recordStamp(volume: Volume, pool: StoragePool, stamp: string): Promise<void> {
+  return pool.marks.record(volumeMarkOwner(volume), GENERATION, { volumes: [], making: { [volume.file]: stamp } });
+}
+
 /** Throws `exists` if a file with that name exists that this volume's task did not create. */
 async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeMetadata> {
   const { file } = volume;
   const source = formatSource(volume.source);
   const at = volumeReference(volume);
-  const owner = volumeMarkOwner(volume);
-  await pool.marks.add(owner, GENERATION);
-  const mark = await pool.marks.read(owner, GENERATION);
-  const there = await pool.stat(file);
-  if (there !== null && mark !== null && Object.hasOwn(mark.making, file)) return await readMetadata(volume, pool, there, call);
+  const there = await findCreatedFile(volume, pool);
+  if (there !== null) return await readMetadata(volume, pool, there, call);
   const from = await fetchSource(volume, pool, call);
   call.step?.(STEPS.copyStarted, `${source} to ${at}`);
   const made = await pool.clone(
@@ -83,7 +116,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
     { format: formatFromName(file) ?? from.format, sizeBytes: null },
     {
       signal: call.signal,
-      confirm: (stamp) => pool.marks.record(owner, GENERATION, { volumes: [], making: { [file]: stamp } }),
+      confirm: (stamp) => recordStamp(volume, pool, stamp),
       progress: (done, total) => call.progress?.({ what: `copying ${source} to ${at}`, done, total, unit: "bytes" }),
     },
   );
@@ -139,7 +172,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
   return at;
 }
 
-async function undoCopyImage(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
+async function undoCreate(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
   if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))

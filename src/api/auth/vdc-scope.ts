@@ -213,6 +213,17 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     }
     case "image.delete":
       return (groupImageCopies(view).get(command.name) ?? []).map((volume) => (isPublicImage(volume) ? null : volume.vdc));
+    case "volume.create":
+      return [command.vdc];
+    case "volume.attach":
+      return [...listVolumeVdcs(view, command.volumeId), ofVm(command.vmId)];
+    case "volume.clone":
+    case "volume.detach":
+    case "volume.rename":
+    case "volume.resize":
+    case "volume.undelete":
+      return listVolumeVdcs(view, command.volumeId);
+    case "volume.trash":
     case "volume.delete": {
       const volume = view.volumes.get(command.volumeId);
       return [volume === undefined || (volume.image !== undefined && isPublicImage(volume)) ? null : volume.vdc];
@@ -242,6 +253,12 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
 /** A vdc's own operators can work only in the backup stores that are shared with it. From the others they can only restore. */
 function toStoreScope(view: View, storeId: string, vdc: string | null): string | null {
   return vdc !== null && view.backupStores.get(storeId)?.vdcs.includes(vdc) === true ? vdc : null;
+}
+
+/** All tenants may copy a public file, so only a cluster-wide role may change one. */
+function listVolumeVdcs(view: View, volumeId: string): (string | null)[] {
+  const volume = view.volumes.get(volumeId);
+  return [volume === undefined || isPublicImage(volume) ? null : volume.vdc];
 }
 
 /** An update that moves a resource to another vdc needs permission in both. */

@@ -46,6 +46,8 @@ const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
   "force-shutdown": "stop --force",
   "force-restart": "restart --force",
   "import-volume": "import",
+  "create-volume": "create",
+  "resize-volume": "resize",
   "delete-volume": "delete",
 };
 
@@ -61,6 +63,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   configure: "new disks deleted",
   "power-on": "domain removed",
   "copy-image": "copy deleted",
+  "create-volume": "volume deleted",
   "copy-disks": "original disks still in use",
   "perform-backup": "no backup was kept",
   pause: "VM unpaused",

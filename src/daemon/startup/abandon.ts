@@ -51,7 +51,7 @@ export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: I
     refuse(
       "disks or images",
       volumes.map(({ name }) => name),
-      "delete them with `roost image delete`, `roost trash empty` and `roost volume delete`",
+      "delete them with `roost image delete`, `roost trash empty` and `roost volume delete --now`",
     );
     const contents = listContents(await fetchState(client, config.data));
     await confirm([`Cluster ${clusterName} will be deleted, along with its CA, recovery key, events, tasks and audit log.`, ...contents]);

@@ -4,7 +4,7 @@ import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../.
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
-import { isNvram } from "./nvram.ts";
+import { isNvram, NVRAM_TARGETS } from "./nvram.ts";
 import type { Pool } from "./pool.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written-disks.ts";
@@ -50,7 +50,7 @@ export interface Volume {
   copy?: true;
   /** An existing file that VMs use in place. The file is never deleted; the row is deleted with the last of these VMs. */
   inPlace?: true;
-  /** Set if it was removed from the named VM. It is deleted after `trash.keepMs`. */
+  /** Set if it was removed from the named VM, or deleted (no name). It is deleted after `trash.keepMs`. */
   removed?: { vm: string; atMs: number };
   /**
    * Set on the new copy during a disk move, until the VM switches to it. The VM's mark for this generation records which files the move created, and
@@ -92,9 +92,10 @@ export function volumeName(volume: Pick<Volume, "name" | "pool" | "file">): stri
   return volume.name ?? volumeReference(volume);
 }
 
-/** True for volumes that users cannot see or use directly: those of snapshots and templates, and memory images. */
-export function isInternalVolume({ snapshotId, memoryOf }: Volume): boolean {
-  return snapshotId !== undefined || memoryOf !== undefined;
+/** True for volumes that users cannot see or use directly: those of snapshots and templates, memory images, and a VM's UEFI and TPM state. */
+export function isInternalVolume({ id, vmId, snapshotId, memoryOf }: Volume): boolean {
+  const isVmState = vmId !== null && NVRAM_TARGETS.some((target) => id === legacyVolumeId(vmId, target));
+  return snapshotId !== undefined || memoryOf !== undefined || isVmState;
 }
 
 /** False for volumes in the trash, which release their name, and for internal copies. */

@@ -29,6 +29,8 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "collect-garbage": job("collect-garbage"),
   "import-volume": job("copy-image"),
   "copy-image": job("copy-image"),
+  "create-volume": job("create-volume"),
+  "resize-volume": job("resize-volume"),
   "delete-volume": job("remove-volume"),
   snapshot: job("copy-volumes"),
   clone: job("copy-volumes"),

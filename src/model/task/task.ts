@@ -34,6 +34,8 @@ export type TaskAction =
   | "import-volume"
   /** Copies an image from one node to another. */
   | "copy-image"
+  | "create-volume"
+  | "resize-volume"
   | "delete-volume"
   | CopyAction
   /** Fetches the remaining blocks of a live restore. */

@@ -122,6 +122,8 @@ export const WORKER_JOBS = {
   },
   "attach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
   "detach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
+  "create-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", undo: "delete the volume" },
+  "resize-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs" },
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
 } as const satisfies Record<string, JobDeclaration>;
 

@@ -29,7 +29,7 @@ export interface SetOptions {
 }
 
 /** Applies the options in manifest form, so that they are parsed and validated the same way. */
-export function applySetOptions(definition: DefinitionInput, options: SetOptions): DefinitionInput {
+export function applySetOptions(definition: DefinitionInput, options: SetOptions, runningDisks: readonly { target: string }[] = []): DefinitionInput {
   const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
   const plain = writeDefinition(definition);
   if (name !== undefined) plain["name"] = name;
@@ -55,7 +55,7 @@ export function applySetOptions(definition: DefinitionInput, options: SetOptions
     if (plain["context"] === undefined) throw invalid("--rerun", "the VM has no cloud-init configuration (`context`) to rerun");
     plain["context"] = { ...(plain["context"] as Plain), reruns: (definition.context?.reruns ?? 0) + 1 };
   }
-  changeDevices(plain, options);
+  changeDevices(plain, options, runningDisks);
   const gone = new Set(removeLabel);
   const labels = Object.entries((plain["labels"] ?? {}) as Record<string, string>).filter(([key]) => !gone.has(key));
   plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => parseKeyValue("--label", text))]);
@@ -91,7 +91,7 @@ function growSize(size: unknown, more: string): string {
 
 type Plain = Record<string, unknown>;
 
-function changeDevices(plain: Plain, options: SetOptions): void {
+function changeDevices(plain: Plain, options: SetOptions, runningDisks: readonly Plain[]): void {
   const { addDisk = [], attachVolume = [], removeDisk = [], cdrom, addNic = [], removeNic = [] } = options;
   const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
   const without = (option: string, all: Plain[], names: readonly string[], keys: readonly string[]): Plain[] => {
@@ -115,7 +115,7 @@ function changeDevices(plain: Plain, options: SetOptions): void {
     if (cdrom !== "none") disks.push({ ...same, device: "cdrom", ...medium });
   }
   // Without a target a new disk would get that of a removed one, and so be the old one with all its data.
-  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: nextTarget([...listOf("disks"), ...disks]) });
+  const newTarget = (): Plain => (removeDisk.length === 0 ? {} : { target: nextTarget([...listOf("disks"), ...runningDisks, ...disks]) });
   for (const text of addDisk) {
     const [size = "", pool = disks[0]?.["pool"]] = text.split("/").toReversed();
     if (pool === undefined) throw invalid("--add-disk", `expected POOL/${size}, because the VM has no disk yet`);

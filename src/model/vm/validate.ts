@@ -4,7 +4,7 @@
  */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
-import type { Violation } from "../../base/errors.ts";
+import { precondition, type Violation } from "../../base/errors.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { toYamlKey } from "../../base/text/input-shape.ts";
 import { KNOWN_IMAGES } from "../storage/image-catalog.ts";
@@ -444,6 +444,13 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
  */
 function targetOnBus(bus: DiskDefinition["bus"], target: string): string {
   return TARGET_PREFIX[bus] + target.slice(2);
+}
+
+/** A target for another disk, whose position is free on every bus. The last one is left for the cloud-init seed. */
+export function findFreeTarget(disks: readonly DiskDefinition[], bus: DiskDefinition["bus"]): string {
+  const letter = "abcdefghijklmnopqrstuvwxy".split("").find((one) => !disks.some(({ target }) => target.endsWith(one)));
+  if (letter === undefined) throw precondition("the VM has no free position for another disk", "first detach one of its disks");
+  return TARGET_PREFIX[bus] + letter;
 }
 
 function validateTarget(target: string, bus: DiskDefinition["bus"], field: string, taken: Map<string, number>, errors: Validator): string {

@@ -22,7 +22,7 @@ export function requireQuotas(tx: Transaction): void {
     if (change.table === "vms") {
       const before = state.vms.get(change.key) ?? null;
       const vdc = change.row === null ? DEFAULT_VDC : getVdcName(change.row.definition);
-      if (vdc !== DEFAULT_VDC && before?.definition !== change.row?.definition) requireVdc(tx, vdc);
+      if (before?.definition !== change.row?.definition) requireVdc(tx, vdc);
       more.replaceVm(before, change.row);
     } else if (change.table === "trash") more.replaceTrashed(state.trash.get(change.key) ?? null, change.row);
     else if (change.table === "volumes") {
@@ -52,8 +52,8 @@ export function requireDiskQuota(state: State, vdc: string, diskBytes: number): 
   requireQuota(state.vdcs.get(vdc), { ...new UsageByVdc().get(vdc), diskBytes }, state.vdcUsage(vdc));
 }
 
-function requireVdc(tx: Transaction, name: string): void {
-  if (tx.get("vdcs", name) === undefined)
+export function requireVdc(tx: Transaction, name: string): void {
+  if (name !== DEFAULT_VDC && tx.get("vdcs", name) === undefined)
     throw invalid("vdc", `vdc ${JSON.stringify(name)} not found`, `create it with \`roost vdc create ${name}\``);
 }
 

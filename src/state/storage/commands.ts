@@ -1,5 +1,5 @@
 /** Commands for volumes, images and pools. */
-import { flag, list, nullable, object, oneOf, optional, text } from "../../base/schema.ts";
+import { flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
 import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 
@@ -9,6 +9,18 @@ export const VOLUME_COMMANDS = {
     volume: object({ id: text, pool: text, file: text, vdc: text, source: text, checksum: optional(text), image: optional(text) }),
     nodeId: text,
   }),
+  /** Creates an empty, standalone volume. `nodeId`: the node that does it, and that stores the volume if the pool is local. */
+  "volume.create": command(
+    { name: text, vdc: text, pool: text, nodeId: nullable(text), sizeBytes: wholeNumber, format: oneOf("qcow2", "raw") },
+    { level: 5 },
+  ),
+  "volume.clone": command({ volumeId: text, name: text, pool: optional(text), nodeId: optional(text) }, { level: 5 }),
+  "volume.rename": command({ volumeId: text, name: text }, { level: 5 }),
+  "volume.resize": command({ volumeId: text, sizeBytes: wholeNumber }, { level: 5 }),
+  "volume.attach": command({ volumeId: text, vmId: text, bus: oneOf("virtio", "scsi", "sata"), readonly: flag }, { level: 5 }),
+  "volume.detach": command({ volumeId: text }, { level: 5 }),
+  "volume.trash": command({ volumeId: text }, { level: 5 }),
+  "volume.undelete": command({ volumeId: text, name: optional(text) }, { level: 5 }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   /** Deletes all copies of an image, or none. */

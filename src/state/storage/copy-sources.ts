@@ -4,7 +4,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { describeSnapshot, type Snapshot, toVmConfig, type VmConfig } from "../../model/storage/snapshot.ts";
 import type { CopyOrigin } from "../../model/storage/volume-copy.ts";
-import { diskVolumeId, type Volume, volumeName, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
+import { diskVolumeId, isInternalVolume, type Volume, volumeName, volumeNodeId, volumeName } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -82,8 +82,8 @@ function toSourceDisk({ id, pool, format, sizeBytes }: Volume): SourceDisk {
 /** @throws RoostError unless it is a volume that users manage, and is ready */
 export function requireUsableVolume(tx: Transaction, volumeId: string): Volume {
   const volume = tx.get("volumes", volumeId);
-  if (volume === undefined || volume.snapshotId !== undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
-  const what = `volume ${volumeReference(volume)}`;
+  if (volume === undefined || isInternalVolume(volume)) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
+  const what = `volume ${volumeName(volume)}`;
   if (volume.inPlace === true || volume.image !== undefined)
     throw precondition(`${what} is an image, or a file that roost does not manage`);
   if (volume.state !== "ready") throw precondition(`${what} is not ready (${volume.state})`, "check its state with `roost volume list`");
@@ -97,7 +97,7 @@ export function findAttachment(tx: Transaction, volume: Volume): { vmId: string;
   const disk = tx.get("vms", vmId)?.definition.disks.find((one) => diskVolumeId(vmId, one) === volume.id);
   if (disk !== undefined) return { vmId, target: disk.target };
   throw precondition(
-    `volume ${volumeReference(volume)} is in the trash with its VM, or its attachment is pending`,
+    `volume ${volumeName(volume)} is in the trash with its VM, or its attachment is pending`,
     "check its state with `roost volume list`",
   );
 }

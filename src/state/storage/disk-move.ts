@@ -137,7 +137,7 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
       kind: "precondition",
       reason: `the target file names for VM ${definition.name} are already used by its old disk files: ${formatList(names)}`,
     },
-    `if you no longer need their data, run \`roost volume delete ${names.join(" ")} --wait\``,
+    `if you no longer need their data, run \`roost volume delete ${names.join(" ")} --now --wait\``,
   );
 }
 

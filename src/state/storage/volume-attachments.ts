@@ -7,6 +7,7 @@ import {
   inheritVolumeIds,
   isInternalVolume,
   listAttachedVolumes,
+  volumeName,
   volumeReference,
   listVolumeUsers,
   type Volume,
@@ -19,6 +20,7 @@ import { listDefinitions, type Devices, type DiskDefinition, type Vm, type VmDef
 import { LEVEL_5, checkFeatureLevel } from "../feature-levels.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { takeFromTrash } from "./volumes.ts";
 
 /**
  * Gives each own disk of `wanted` a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
@@ -97,10 +99,10 @@ function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Vol
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
     throw new RoostError(
-      { kind: "precondition", reason: `cannot attach volume ${volumeReference(volume)}: ${obstacle.why}` },
+      { kind: "precondition", reason: `cannot attach volume ${volumeName(volume)}: ${obstacle.why}` },
       obstacle.hint,
     );
-  const { removed: _removed, copyOf: _copyOf, ...row } = volume;
+  const { copyOf: _copyOf, ...row } = takeFromTrash(tx, volume);
   tx.put("volumes", row.id, { ...row, vmId: vm.id, standalone: true, generation: (row.generation ?? 1) + 1, revision: tx.index });
   // An earlier disk with this target may have been written off. That must not let a start replace this volume with an empty one.
   const givenUp = vm.givenUp === undefined ? {} : { givenUp: vm.givenUp.filter((other) => other !== target) };
@@ -118,7 +120,7 @@ function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; h
     const { name } = (tx.get("vms", volume.vmId) ?? vm).definition;
     return {
       why: `it is attached to VM ${name}`,
-      hint: `detach it with \`roost vm set ${name} --remove-disk DISK\` and wait for the guest to release it`,
+      hint: `detach it with \`roost volume detach ${volume.name ?? volume.id}\` and wait for the guest to release it`,
     };
   }
   if (volume.image !== undefined || volume.inPlace === true)

@@ -15,7 +15,7 @@ import {
 } from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName, vmFileName } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, listNodesWithPool, type Volume, volumeNodeId, volumeReference } from "../../model/storage/volume.ts";
+import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
 import { useKey } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
@@ -136,7 +136,7 @@ function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsiste
 
 function completeVolume(tx: Transaction, task: Task, { volume, replaces }: CopiedDisk): void {
   const old = tx.get("volumes", replaces ?? "");
-  if (old === undefined) return tx.emit("volume.created", volume.id, volumeReference(volume), `copied from ${volume.source}`);
+  if (old === undefined) return tx.emit("volume.created", volume.id, volumeName(volume), `copied from ${volume.source}`);
   const snapshotId = newVolumeId(tx, task.id);
   const disks = moveToSnapshot(tx, old, "", snapshotId);
   swapFile(tx, old, volume);

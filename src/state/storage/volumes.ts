@@ -9,6 +9,7 @@ import {
   findLastVmId,
   holdsName,
   listSharedDisks,
+  volumeName,
   volumeNodeId,
   listNodesWithPool,
   volumeReference,
@@ -47,7 +48,7 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
   if (rivals.length > 0 || tx.get("volumes", volume.id) !== undefined)
     throw new RoostError(
       { kind: "exists", what: "volume", name: reference },
-      "choose another name, or delete the existing volume with `roost volume delete`",
+      "choose another name, or delete the existing volume with `roost volume delete --now`",
     );
   return startVolumeTask(
     tx,
@@ -107,10 +108,19 @@ function writesTo({ id, definition }: Vm, volume: Volume): boolean {
 }
 
 /** Throws unless a volume of this vdc can take the name. */
-export function requireVolumeNameFree(tx: Transaction, vdc: string, name: string): void {
+export function requireVolumeNameFree(tx: Transaction, vdc: string, name: string, hint = "choose another name"): void {
   if (!isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
-  if (tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0)
-    throw new RoostError({ kind: "exists", what: "volume", name }, "choose another name");
+  if (isNameTaken(tx, vdc, name)) throw new RoostError({ kind: "exists", what: "volume", name }, hint);
+}
+
+function isNameTaken(tx: Transaction, vdc: string, name: string): boolean {
+  return tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0;
+}
+
+/** The row of a volume that leaves the trash because a VM uses it. It loses its name if another volume has taken that since. */
+export function takeFromTrash(tx: Transaction, volume: Volume): Volume {
+  const { removed: _removed, name, ...row } = volume;
+  return name === undefined || (!holdsName(volume) && isNameTaken(tx, row.vdc, name)) ? row : { ...row, name };
 }
 
 export function copyImage(tx: Transaction, { volumeId, name, nodeId }: Command<"image.copy">): CommandResult {
@@ -166,7 +176,8 @@ export function removeImage(tx: Transaction, { name }: Command<"image.delete">):
   return { ids: results.flatMap(({ ids = [] }) => ids), taskIds: results.flatMap(({ taskIds = [] }) => taskIds) };
 }
 
-function removeVolume(tx: Transaction, volume: Volume): CommandResult {
+/** Throws unless the volume is complete and unused. */
+export function requireDeletable(tx: Transaction, volume: Volume): void {
   const what = describeVolume(volume);
   if (volume.snapshotId !== undefined)
     throw precondition(`${what} belongs to a snapshot or template`, "use `roost snapshot delete` or `roost template delete`");
@@ -180,12 +191,10 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
     const name = tx.get("vms", volume.vmId)?.definition.name ?? volume.vmId;
     const hint =
       volume.standalone === true
-        ? `first detach it with \`roost vm set ${name} --remove-disk DISK\``
+        ? `first detach it with \`roost volume detach ${volume.name ?? volume.id}\``
         : `delete it together with the VM by running \`roost vm delete ${name}\``;
     throw new RoostError({ kind: "precondition", reason: `${what} is a disk of VM ${name}` }, hint);
   }
-  // The deletion is under way already. This is no error, because scripts repeat requests.
-  if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
   if (volume.state === "making") {
     const task = findCopyTask(tx, volume.id) ?? tx.listOpenTasks(volumeTaskObject(volume))[0];
     throw new RoostError(
@@ -200,6 +209,12 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
       { kind: "precondition", reason: `${what} is in use by ${formatList(users)}` },
       "first delete these VMs, or eject it from them with `roost vm set VM --cdrom none`",
     );
+}
+
+function removeVolume(tx: Transaction, volume: Volume): CommandResult {
+  // The deletion is under way already. This is no error, because scripts repeat requests.
+  if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
+  requireDeletable(tx, volume);
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
   if (targetNodeId === undefined)
     throw new RoostError(
@@ -242,7 +257,7 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
 }
 
 function describeVolume(volume: Volume): string {
-  return volume.image === undefined ? `volume ${volumeReference(volume)}` : `image ${volume.image}`;
+  return volume.image === undefined ? `volume ${volumeName(volume)}` : `image ${volume.image}`;
 }
 
 /** The object of the tasks that make or delete the volume. The copy of a disk that moves is made by a task of its VM. */

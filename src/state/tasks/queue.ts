@@ -1,6 +1,6 @@
 /** The task queue. Every task is created and changed here, so that each change passes the reducer and emits its events. */
 import { formatNoun, RoostError } from "../../base/errors.ts";
-import { volumeReference, type Volume } from "../../model/storage/volume.ts";
+import { volumeName, type Volume } from "../../model/storage/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
@@ -50,7 +50,7 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
     return { object: { kind: "vm", id, name: definition.name }, vdc: getVdcName(definition) };
   }
   if ("store" in about) return { object: { kind: "backup-store", id: about.store.id, name: about.store.name }, vdc: about.vdc };
-  return { object: { kind: "volume", id: about.volume.id, name: volumeReference(about.volume) }, vdc: about.volume.vdc };
+  return { object: { kind: "volume", id: about.volume.id, name: volumeName(about.volume) }, vdc: about.volume.vdc };
 }
 
 /** The volumes that starting the VM reads, which must not be deleted until then. */

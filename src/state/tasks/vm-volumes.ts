@@ -1,10 +1,11 @@
 /** Creates, detaches and deletes the rows of a VM's volumes as the VM changes. */
 import { NVRAM_TARGETS } from "../../model/storage/nvram.ts";
 import { deriveVolumeId, legacyVolumeId } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/storage/volume.ts";
+import { diskVolumeId, volumeName, volumeNodeId, volumeReference, buildVmVolumes, type Volume } from "../../model/storage/volume.ts";
 import { isWritten } from "../../model/storage/written-disks.ts";
 import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
+import { takeFromTrash } from "../storage/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** @param key distinguishes the volumes that one command creates */
@@ -29,8 +30,8 @@ export function addVolumes(tx: Transaction, vm: Vm): void {
 
 /** A VM now uses a removed disk, so it becomes an ordinary volume again and no longer expires. */
 function retainRemovedDisk(tx: Transaction, reference: string): void {
-  for (const { removed, ...volume } of tx.state.volumes.findByReference(reference))
-    if (removed !== undefined) tx.put("volumes", volume.id, { ...volume, revision: tx.index });
+  for (const volume of tx.state.volumes.findByReference(reference))
+    if (volume.removed !== undefined) tx.put("volumes", volume.id, { ...takeFromTrash(tx, volume), revision: tx.index });
 }
 
 /** New disk sizes apply at the next start, but count immediately so that the space is available then. */
@@ -67,7 +68,7 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
   }
   const isLost = tx.get("nodes", nodeId ?? "")?.state === "removed";
   tx.put("volumes", volumeId, isLost ? null : row);
-  tx.emit("vm.disk", vm.id, name, `volume ${volumeReference(volume)} was ${isLost ? "lost with its node" : "detached"}`);
+  tx.emit("vm.disk", vm.id, name, `volume ${volumeName(volume)} was ${isLost ? "lost with its node" : "detached"}`);
 }
 
 /** The VM's disks were prepared, or this was undone. Disks to which a guest may have written stay. */

@@ -1,5 +1,5 @@
 /** How the progress of a volume's task changes the volume's row. */
-import { volumeReference, formatSource, type Volume, type VolumeMetadata } from "../../model/storage/volume.ts";
+import { volumeName, formatSource, type Volume, type VolumeMetadata } from "../../model/storage/volume.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -12,16 +12,16 @@ export function onVolumeCreated(tx: Transaction, { object }: Task, facts: Volume
 /** Drops the row of a volume without data, after a failed import or a deletion. */
 export function onVolumeTaskEnded(tx: Transaction, { action, state, object }: Task): void {
   const volume = tx.get("volumes", object.id);
-  if (volume === undefined) return;
+  if (volume === undefined || action === "resize-volume") return;
   const isThere = (action !== "delete-volume") === (state === "done");
   if (isThere) {
     tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });
     if (action !== "delete-volume")
-      tx.emit("volume.created", volume.id, volumeReference(volume), `copied from ${formatSource(volume.source)}`);
+      tx.emit("volume.created", volume.id, volumeName(volume), volume.source === "" ? "created" : `copied from ${formatSource(volume.source)}`);
     return;
   }
   tx.put("volumes", volume.id, null);
-  if (action === "delete-volume") tx.emit("volume.deleted", volume.id, volumeReference(volume), "deleted");
+  if (action === "delete-volume") tx.emit("volume.deleted", volume.id, volumeName(volume), "deleted");
 }
 
 /** The rows of the copies that a move of disks is making. */

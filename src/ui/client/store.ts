@@ -70,6 +70,11 @@ export function hasRoleAnywhere(role: Role): boolean {
   return [null, ...Object.keys(caller.value?.grants?.vdcs ?? {})].some((vdc) => hasRole(role, vdc));
 }
 
+/** A vdc in which the user can create things, `default` if possible. */
+export function findOperatedVdc(): string | null {
+  return ["default", ...Object.keys(caller.value?.grants?.vdcs ?? {})].find((vdc) => hasRole("operator", vdc)) ?? null;
+}
+
 export function getVdcName(vm: VmRow): string {
   return vm.definition?.vdc || "default";
 }

@@ -38,6 +38,8 @@ const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   "detach-backup": ["detach a backup from", "Detaching a backup from", "Detached a backup from"],
   "import-volume": ["import", "Importing", "Imported"],
   "copy-image": ["copy", "Copying", "Copied"],
+  "create-volume": ["create", "Creating", "Created"],
+  "resize-volume": ["resize", "Resizing", "Resized"],
   "delete-volume": ["delete", "Deleting", "Deleted"],
 };
 

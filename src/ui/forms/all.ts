@@ -13,3 +13,4 @@ export * from "./storage.ts";
 export * from "./vm-hardware.ts";
 export * from "./vm-lifecycle.ts";
 export * from "./vm.ts";
+export * from "./volume.ts";

@@ -1,8 +1,6 @@
 /** Forms for pools, volumes and images. */
-import { formatBytes } from "../../base/units.ts";
 import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
-import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { read } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { nodes } from "../client/store.ts";
@@ -25,7 +23,7 @@ export async function importVolume(): Promise<Form> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
   return form({
     title: "Import a volume",
-    about: "Copies a disk image into a pool. You can then attach it on a VM's Hardware tab.",
+    about: "Copies a disk image into a pool. You can then attach it to a VM.",
     verb: "Import volume",
     fields: {
       pool: { label: "Storage pool", options: choices(pools.map(({ name }) => name)) },
@@ -38,12 +36,6 @@ export async function importVolume(): Promise<Form> {
     command: ({ pool, name, path, node, checksum }) =>
       formatCommand(["volume", "import", `${pool}/${name}`, path], { node, checksum: checksum || false }),
   });
-}
-
-export function deleteVolume({ id, name, node, sizeBytes }: Volume__Output): Form {
-  const about = `This permanently deletes the volume${sizeBytes === 0 ? "" : ` (${formatBytes(sizeBytes)})`} and all its data. It cannot be undone.`;
-  // In a local pool, several nodes can have a volume with this name.
-  return deleteForm(name, about, `/volumes/${encodeURIComponent(id)}`, ["volume", "delete", node === "" ? name : id]);
 }
 
 export function deleteImage({ name }: Image__Output): Form {

@@ -7,7 +7,7 @@ import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roos
 import { IMAGE_PREFIX } from "../../model/storage/image-catalog.ts";
 import { read } from "../client/api.ts";
 import { getVdcName, readAll, type Vm } from "../client/store.ts";
-import { FIRMWARES, formatSource, getNextDefinition, isCd, isTrashedOnRemoval, NIC_MODELS } from "../view-models/vm-hardware.ts";
+import { FIRMWARES, formatSource, getNextDefinition, isCd, isTrashedOnRemoval, NIC_MODELS, withGib } from "../view-models/vm-hardware.ts";
 import { choices, type Form, type FormField } from "./form.ts";
 import { updateForm, type VmChange } from "./vm-update.ts";
 
@@ -73,11 +73,6 @@ export async function addDisk(vm: Vm): Promise<Form> {
   return updateForm(vm, { title: `Add a disk to ${vm.name}`, about, verb: "Add disk", fields }, ({ size = "", pool }) => ({
     addDisk: [`${pool}/${withGib(size)}`],
   }));
-}
-
-/** A bare number is GiB, as the label says. */
-function withGib(size: string): string {
-  return /^\+?[\d.]+$/.test(size) ? `${size}GiB` : size;
 }
 
 export async function attachVolume(vm: Vm): Promise<Form> {

@@ -52,3 +52,8 @@ export function matchDevices<Device>(
   const [current, next] = [byKey(vm.definition!), byKey(getNextDefinition(vm))];
   return [...new Map([...current, ...next])].map(([key, device]) => ({ key, device, current: current.get(key), next: next.get(key) }));
 }
+
+/** A bare number is GiB, as the label says. */
+export function withGib(size: string): string {
+  return /^\+?[\d.]+$/.test(size) ? `${size}GiB` : size;
+}

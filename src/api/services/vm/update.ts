@@ -102,9 +102,12 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
     present.disks.map(({ source }) => source),
   );
   // At feature level 4 a removed disk keeps the row that a new disk with its target would need.
-  const keptTargets = [...view.volumes.values()]
-    .flatMap(({ id, vmId }) => (vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : []))
-    .filter((kept) => !present.disks.some(({ target }) => target === kept));
+  const trashedTargets = [...view.volumes.values()].flatMap(({ id, vmId }) =>
+    vmId === null && id.startsWith(`${vm.id}-`) ? id.slice(vm.id.length + 1) : [],
+  );
+  // A new disk with the target of one that the guest has not released yet would be that disk, with all its data.
+  const ownTargets = listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk).map(({ target }) => target));
+  const keptTargets = [...trashedTargets, ...ownTargets].filter((kept) => !present.disks.some(({ target }) => target === kept));
   const requested = inheritPools(inheritAddresses(received, present, network), present);
   const findVolume = (text: string): Volume | undefined => tryFindVolume(view, text);
   const checked = validateDefinition(requested, {

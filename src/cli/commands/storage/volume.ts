@@ -1,11 +1,14 @@
 /** roost volume. */
 import { resolve } from "node:path";
-import { formatBytes } from "../../../base/units.ts";
+import { invalid } from "../../../base/errors.ts";
+import { formatBytes, parseBytes } from "../../../base/units.ts";
 import type { Volume__Output } from "../../../gen/roost/v1/volume.ts";
+import { IMAGE_PREFIX } from "../../../model/storage/image-catalog.ts";
+import { parseDiskSize } from "../../../model/vm/definition-options.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import type { Io } from "../../io.ts";
+import { type Io, isDryRun } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
@@ -18,6 +21,7 @@ const COLUMNS: Column<Volume__Output>[] = [
   { header: "STATE", cell: (row) => row.state },
   { header: "NODE", cell: (row) => row.node },
   { header: "USED BY", cell: (row) => row.usedBy.join(",") },
+  { header: "POOL", cell: (row) => row.pool, wide: true },
   { header: "VDC", cell: (row) => row.vdc, wide: true },
   { header: "ID", cell: (row) => row.id },
 ];
@@ -44,10 +48,13 @@ function formatVolume(volume: Volume__Output): string {
     ["Volume", volume.name],
     ["ID", volume.id],
     ["State", volume.state],
+    ["Expires", volume.expiresAtMs === 0 ? "" : formatTime(volume.expiresAtMs)],
+    ["File", volume.name.includes("/") ? "" : `${volume.pool}/${volume.file}`],
     ["Size", volume.sizeBytes === 0 ? "unknown" : formatBytes(volume.sizeBytes)],
     ["Format", volume.format],
     ["Node", volume.node],
     ["VM", volume.vm],
+    ["Disk", volume.attachment === "attached" || volume.target === "" ? volume.target : `${volume.target} (${volume.attachment})`],
     ["Used by", volume.vm === "" ? volume.usedBy.join(", ") : ""],
     ["Deleted with VM", volume.vm === "" || volume.state === "trash" ? "" : volume.standalone ? "no" : "yes"],
     ["Copy of", volume.copyOf],
@@ -75,7 +82,6 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
 
   volume
     .command("import <pool/name> <source>")
-    .alias("create")
     .summary("Import a disk image into a pool")
     .description(
       "Copy a disk image into a pool from an HTTPS URL or a file on a node. The extension of the volume name (.raw or .qcow2) determines the format.",
@@ -95,24 +101,143 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
       io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${answer.taskId}\``}\n`);
     });
 
+  addChanges(volume, io);
+  addDelete(volume, io);
+}
+
+interface VolumeResponse {
+  volume: Volume__Output | null;
+  taskId?: string;
+}
+
+/** Prints the volume, after its task has finished if `wait` is set. */
+async function report(session: Session, answer: VolumeResponse, wait: boolean, describe: (volume: Volume__Output) => string): Promise<void> {
+  const { volume: before, taskId = "" } = answer;
+  if (before === null) return;
+  const waits = wait && taskId !== "" && !isDryRun(session.io);
+  if (waits) await followTask(session, { id: taskId, name: before.name }, { onward: false });
+  const volume = waits ? await getVolume(session, before.id) : before;
+  if (session.isStructured) return await session.print(session.json("Volume")(volume));
+  session.io.out(`${volume.name}: ${describe(volume)}\n`);
+}
+
+function describeAttachment({ attachment, vm, target }: Volume__Output): string {
+  const restart = `after \`roost vm restart ${vm}\``;
+  if (attachment === "attaching") return `will be attached to ${vm} as ${target} ${restart}`;
+  if (attachment === "detaching") return `will be detached when the guest releases ${target}, or ${restart}`;
+  return attachment === "" ? "detached" : `attached to ${vm} as ${target}`;
+}
+
+function parseSize(option: string, text: string): number {
+  const size = parseBytes(parseDiskSize(option, text));
+  if (!size.ok) throw invalid(option, `expected ${size.expected}`);
+  return size.value;
+}
+
+type Flags<Name extends string> = Partial<Record<Name, string>>;
+
+/** These commands take a moment, and the next step usually depends on them, so they always wait. Only `clone` copies data. */
+function addChanges(volume: RoostCommand, io: Io): void {
+  volume
+    .command("create <name>")
+    .description("Create an empty volume")
+    .requiredOption("--size <size>", "Size, such as 20GiB")
+    .option("--pool <pool>", "Storage pool (default: the shared pool if there is one, otherwise `default`)")
+    .option("--node <node>", "For a local pool, the node that stores the volume")
+    .option("--format <format>", "qcow2 (default) or raw")
+    .option("--vdc <vdc>", "Virtual datacenter that owns the volume")
+    .sessionAction(async (session, name: string, options: Flags<"size" | "pool" | "node" | "format" | "vdc">) => {
+      const { size = "", pool = "", node = "", format = "", vdc = "" } = options;
+      const request = { name, sizeBytes: parseSize("--size", size), pool, node, format, vdc, requestId: io.newId() };
+      await report(session, await session.call("VolumeService", "CreateVolume", request), true, (row) => `created in pool ${row.pool}`);
+    });
+
+  volume
+    .command("set <volume>")
+    .description("Rename a volume. Its file stays as it is.")
+    .requiredOption("--name <name>", "New name")
+    .sessionAction(async (session, text: string, { name }: { name: string }) => {
+      const answer = await session.call("VolumeService", "UpdateVolume", { volume: text, name, requestId: io.newId() });
+      await report(session, answer, false, () => "renamed");
+    });
+
+  volume
+    .command("resize <volume> <size>")
+    .description("Grow a volume, even while its VM is running. The size is absolute (50GiB) or relative (+10GiB).")
+    .sessionAction(async (session, text: string, size: string) => {
+      const { id, sizeBytes: before } = await getVolume(session, text);
+      const sizeBytes = size.startsWith("+") ? before + parseSize("size", size.slice(1)) : parseSize("size", size);
+      const answer = await session.call("VolumeService", "ResizeVolume", { volume: id, sizeBytes, requestId: io.newId() });
+      await report(session, answer, true, ({ attachment, vm }) =>
+        attachment === "resizing"
+          ? `will grow to ${formatBytes(sizeBytes)} after \`roost vm restart ${vm}\``
+          : `resized to ${formatBytes(sizeBytes)}`,
+      );
+    });
+
+  volume
+    .command("attach <volume> <vm>")
+    .description("Attach a volume to a VM, even while it is running. The volume is not deleted with the VM.")
+    .option("--bus <bus>", "virtio (default), scsi or sata")
+    .option("--readonly", "Do not let the guest write to the volume")
+    .sessionAction(async (session, text: string, vm: string, { bus = "", readonly = false }: { bus?: string; readonly?: boolean }) => {
+      const answer = await session.call("VolumeService", "AttachVolume", { volume: text, vm, bus, readonly, requestId: io.newId() });
+      await report(session, answer, true, describeAttachment);
+    });
+
+  volume
+    .command("detach <volume>")
+    .description("Detach a volume from its VM, and keep its data. Unmount it in the guest first.")
+    .option("--force", "Detach even if its file was deleted or replaced while in use (its data is lost)")
+    .sessionAction(async (session, text: string, { force = false }: { force?: boolean }) => {
+      const answer = await session.call("VolumeService", "DetachVolume", { volume: text, force, requestId: io.newId() });
+      await report(session, answer, true, describeAttachment);
+    });
+
+  volume
+    .command("clone <volume> <name>")
+    .alias("copy")
+    .description("Copy a volume to a new one, even while its VM is running")
+    .option("--pool <pool>", "Storage pool of the copy (default: the same pool)")
+    .option("--node <node>", "For a local pool, the node that stores the copy")
+    .option(...WAIT)
+    .sessionAction(async (session, text: string, name: string, options: Flags<"pool" | "node"> & { wait?: boolean }) => {
+      const { pool = "", node = "", wait = false } = options;
+      const answer = await session.call("VolumeService", "CloneVolume", { volume: text, name, pool, node, requestId: io.newId() });
+      await report(session, answer, wait, () => (wait ? `cloned from ${text}` : `cloning; follow it with \`roost task watch ${answer.taskId}\``));
+    });
+}
+
+function addDelete(volume: RoostCommand, io: Io): void {
   volume
     .command("delete <volume...>")
     .alias("rm")
-    .description("Delete unused volumes and their data")
+    .description("Delete unused volumes. They stay in the trash for a while, so that `roost volume undelete` can restore them.")
+    .option("--now", "Delete the data immediately, even if the volume is already in the trash")
     .option(...YES)
     .option(...WAIT)
-    .sessionAction(async (session, names: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }) => {
+    .sessionAction(async (session, names: string[], options: { now?: boolean; yes?: boolean; wait?: boolean }) => {
+      const { now = false, yes = false, wait = false } = options;
       const volumes = await findAll(io, names, { what: "volume", find: (name) => getVolume(session, name), destroys: true });
-      await confirm(
-        io,
-        volumes.map((one) => `Volume ${one.name} and its data will be deleted permanently.`),
-        "Delete?",
-        yes,
-      );
+      const describeLoss = ({ name, file }: Volume__Output): string =>
+        now || file.startsWith(IMAGE_PREFIX)
+          ? `Volume ${name} and its data will be deleted permanently.`
+          : `Volume ${name} will be moved to the trash, and deleted when its retention period expires.`;
+      await confirm(io, volumes.map(describeLoss), "Delete?", yes);
       await forEachRow(io, volumes, async ({ id, name }) => {
-        const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, requestId: io.newId() });
+        const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, now, requestId: io.newId() });
+        if (taskId === "") return io.out(`${name}: in the trash; restore it with \`roost volume undelete\`, or free its space with \`--now\`\n`);
         if (wait) await followTask(session, { id: taskId, name }, { onward: false });
         io.out(`${name}: ${wait ? "deleted" : `deleting (${taskId})`}\n`);
       });
+    });
+
+  volume
+    .command("undelete <volume>")
+    .description("Restore a volume, or a disk that was removed from its VM, from the trash")
+    .option("--name <name>", "New name, if another volume now uses the original name")
+    .sessionAction(async (session, text: string, { name = "" }: Flags<"name">) => {
+      const answer = await session.call("VolumeService", "UndeleteVolume", { volume: text, name, requestId: io.newId() });
+      await report(session, answer, false, () => "restored");
     });
 }

@@ -44,7 +44,7 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, and `keep` pins it")
     .option("--disk-size <disk=size...>", "Grow disks, such as vda=20GiB or vda=+5GiB")
     .option("--add-disk <size...>", "Add empty disks, such as 20GiB or POOL/20GiB (default: in the same pool as the first disk)")
-    .option("--attach-volume <volume...>", "Attach existing volumes by ID or POOL/FILE; they are kept when the VM is deleted")
+    .option("--attach-volume <volume...>", "Attach existing volumes by name, ID or POOL/FILE; they are kept when the VM is deleted")
     .option("--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash")
     .option("--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it")
     .option("--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)")
@@ -104,7 +104,7 @@ async function setVms(session: Session, names: string[], options: SetOptions & C
       for (let tries = 1; ; tries++) {
         const before = await getVm(session, id);
         try {
-          return await results.change(before, applySetOptions(desiredDefinition(before), options), force);
+          return await results.change(before, applySetOptions(desiredDefinition(before), options, before.definition?.disks), force);
         } catch (error) {
           // Retrying on the fresh definition preserves the other update.
           if (asRoostError(error).fault.kind !== "conflict" || tries === MAX_ATTEMPTS) throw error;

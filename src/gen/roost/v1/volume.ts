@@ -5,15 +5,29 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 export interface VolumeService {
   ListVolumes: Rpc<ListVolumesRequest__Output, ListVolumesResponse__Output>;
   GetVolume: Rpc<GetVolumeRequest__Output, GetVolumeResponse__Output>;
+  /** Starts a task that creates an empty volume. */
+  CreateVolume: Rpc<CreateVolumeRequest__Output, CreateVolumeResponse__Output>;
   /** Starts a task that copies a disk image into a pool, from a URL or a file on a node. */
   ImportVolume: Rpc<ImportVolumeRequest__Output, ImportVolumeResponse__Output>;
-  /** Permanently deletes a volume. Fails while a VM uses it. */
+  /** Starts a task that copies a volume, as it is at one instant, to a new one in the same vdc. Its VM may be running. */
+  CloneVolume: Rpc<CloneVolumeRequest__Output, CloneVolumeResponse__Output>;
+  /** Renames a volume. Its file stays as it is. */
+  UpdateVolume: Rpc<UpdateVolumeRequest__Output, UpdateVolumeResponse__Output>;
+  /** Grows a volume, also while its VM is running. */
+  ResizeVolume: Rpc<ResizeVolumeRequest__Output, ResizeVolumeResponse__Output>;
+  /** Adds a volume to a VM as a disk, also while the VM is running. */
+  AttachVolume: Rpc<AttachVolumeRequest__Output, AttachVolumeResponse__Output>;
+  /** Removes a volume from its VM, and keeps it. */
+  DetachVolume: Rpc<DetachVolumeRequest__Output, DetachVolumeResponse__Output>;
+  /** Moves a volume to the trash, or deletes it permanently. Fails while a VM uses it. */
   DeleteVolume: Rpc<DeleteVolumeRequest__Output, DeleteVolumeResponse__Output>;
+  /** Restores a volume from the trash. */
+  UndeleteVolume: Rpc<UndeleteVolumeRequest__Output, UndeleteVolumeResponse__Output>;
 }
 
 export interface Volume__Output {
   id: string;
-  /** POOL/FILE, as used in VM definitions. */
+  /** A label that is unique in its vdc, or else POOL/FILE. */
   name: string;
   pool: string;
   file: string;
@@ -24,7 +38,7 @@ export interface Volume__Output {
   /** One of: raw, qcow2, or empty. Empty until it is known. */
   format: "raw" | "qcow2" | "";
   vdc: string;
-  /** One of: planned, making, ready, trash, deleting. `planned`: created when its VM starts. `trash`: its VM was deleted, or the disk was removed from it. */
+  /** One of: planned, making, ready, trash, deleting. `planned`: created when its VM starts. `trash`: it or its VM was deleted, or the disk was removed from the VM. */
   state: "planned" | "making" | "ready" | "trash" | "deleting";
   /** The VMs that use it. */
   usedBy: string[];
@@ -39,6 +53,12 @@ export interface Volume__Output {
   standalone: boolean;
   /** During or after a move to another pool, the id of the volume that this is a copy of. */
   copyOf: string;
+  /** The disk's name in its VM, such as vdb. */
+  target: string;
+  /** One of: attaching, attached, resizing, detaching, or empty. A change that cannot be hot-plugged lasts until the VM restarts. */
+  attachment: "attaching" | "attached" | "resizing" | "detaching" | "";
+  /** For a volume in the trash, when it is deleted permanently. */
+  expiresAtMs: number;
 }
 export type Volume = Sent<Volume__Output>;
 
@@ -57,7 +77,7 @@ export interface ListVolumesResponse__Output {
 export type ListVolumesResponse = Sent<ListVolumesResponse__Output>;
 
 export interface GetVolumeRequest__Output {
-  /** POOL/FILE, id or unique prefix of an id. */
+  /** Name, POOL/FILE, id or unique prefix of an id. */
   volume: string;
   consistency: Consistency;
 }
@@ -68,6 +88,28 @@ export interface GetVolumeResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type GetVolumeResponse = Sent<GetVolumeResponse__Output>;
+
+export interface CreateVolumeRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. A multiple of 512. */
+  sizeBytes: number;
+  /** Defaults to the shared pool, if there is exactly one, and otherwise to `default`. */
+  pool: string;
+  /** For a local pool, the node that stores it. Needed if the cluster has several nodes. */
+  node: string;
+  /** One of: qcow2, raw, or empty. Defaults to qcow2. */
+  format: string;
+  vdc: string;
+  requestId: string;
+}
+export type CreateVolumeRequest = Sent<CreateVolumeRequest__Output>;
+
+export interface CreateVolumeResponse__Output {
+  volume: Volume__Output | null;
+  taskId: string;
+}
+export type CreateVolumeResponse = Sent<CreateVolumeResponse__Output>;
 
 export interface ImportVolumeRequest__Output {
   /** POOL/FILE. A name ending in .raw or .qcow2 converts the image to that format. */
@@ -88,13 +130,108 @@ export interface ImportVolumeResponse__Output {
 }
 export type ImportVolumeResponse = Sent<ImportVolumeResponse__Output>;
 
+export interface CloneVolumeRequest__Output {
+  volume: string;
+  /** Required. The name of the new volume. */
+  name: string;
+  /** Defaults to the pool of the source. */
+  pool: string;
+  /** For a local pool, the node that stores the new volume. An attached volume is always copied on its VM's node. */
+  node: string;
+  requestId: string;
+}
+export type CloneVolumeRequest = Sent<CloneVolumeRequest__Output>;
+
+export interface CloneVolumeResponse__Output {
+  volume: Volume__Output | null;
+  taskId: string;
+}
+export type CloneVolumeResponse = Sent<CloneVolumeResponse__Output>;
+
+export interface UpdateVolumeRequest__Output {
+  volume: string;
+  /** Required. */
+  name: string;
+  requestId: string;
+}
+export type UpdateVolumeRequest = Sent<UpdateVolumeRequest__Output>;
+
+export interface UpdateVolumeResponse__Output {
+  volume: Volume__Output | null;
+}
+export type UpdateVolumeResponse = Sent<UpdateVolumeResponse__Output>;
+
+export interface ResizeVolumeRequest__Output {
+  volume: string;
+  /** Required. At least the current size. */
+  sizeBytes: number;
+  requestId: string;
+}
+export type ResizeVolumeRequest = Sent<ResizeVolumeRequest__Output>;
+
+export interface ResizeVolumeResponse__Output {
+  volume: Volume__Output | null;
+  /** Empty if its VM is stopped. The file then grows at the next start. */
+  taskId: string;
+}
+export type ResizeVolumeResponse = Sent<ResizeVolumeResponse__Output>;
+
+export interface AttachVolumeRequest__Output {
+  volume: string;
+  /** Required. */
+  vm: string;
+  /** One of: virtio, scsi, sata, or empty. Defaults to virtio. */
+  bus: string;
+  readonly: boolean;
+  requestId: string;
+}
+export type AttachVolumeRequest = Sent<AttachVolumeRequest__Output>;
+
+export interface AttachVolumeResponse__Output {
+  volume: Volume__Output | null;
+  /** Empty if the VM is not running, or nothing had to change. */
+  taskId: string;
+}
+export type AttachVolumeResponse = Sent<AttachVolumeResponse__Output>;
+
+export interface DetachVolumeRequest__Output {
+  volume: string;
+  /** Detach it even if its file was deleted or replaced while in use, which loses its data. */
+  force: boolean;
+  requestId: string;
+}
+export type DetachVolumeRequest = Sent<DetachVolumeRequest__Output>;
+
+export interface DetachVolumeResponse__Output {
+  volume: Volume__Output | null;
+  /** Empty if the VM is not running, or nothing had to change. */
+  taskId: string;
+}
+export type DetachVolumeResponse = Sent<DetachVolumeResponse__Output>;
+
+export interface UndeleteVolumeRequest__Output {
+  volume: string;
+  /** A new name, in case the old one is taken. */
+  name: string;
+  requestId: string;
+}
+export type UndeleteVolumeRequest = Sent<UndeleteVolumeRequest__Output>;
+
+export interface UndeleteVolumeResponse__Output {
+  volume: Volume__Output | null;
+}
+export type UndeleteVolumeResponse = Sent<UndeleteVolumeResponse__Output>;
+
 export interface DeleteVolumeRequest__Output {
   volume: string;
   requestId: string;
+  /** Delete it permanently, also if it is in the trash. */
+  now: boolean;
 }
 export type DeleteVolumeRequest = Sent<DeleteVolumeRequest__Output>;
 
 export interface DeleteVolumeResponse__Output {
+  /** Empty if the volume is in the trash. */
   taskId: string;
 }
 export type DeleteVolumeResponse = Sent<DeleteVolumeResponse__Output>;

@@ -1,4 +1,4 @@
-/** The bar below the VM list that starts, stops or restarts the selected VMs, and reports the result. */
+/** The bar below the VM list that starts, stops, restarts or suspends the selected VMs, and reports the result. */
 import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
@@ -14,14 +14,16 @@ const MAX_NAMES_TO_CONFIRM = 30;
 
 interface BulkAction extends VmActionSpec {
   progress: string;
-  /** Set if the action needs confirmation. Completes "Asks each guest to". */
-  guestRequest?: string;
+  /** Set if the action needs confirmation. */
+  effect?: string;
 }
 
 const BULK_ACTIONS: readonly BulkAction[] = [
   { ...VM_ACTIONS.start, progress: "Starting" },
-  { ...VM_ACTIONS.stop, progress: "Stopping", guestRequest: "shut down" },
-  { ...VM_ACTIONS.restart, progress: "Restarting", guestRequest: "reboot" },
+  { ...VM_ACTIONS.stop, progress: "Stopping", effect: "Asks each guest to shut down cleanly." },
+  { ...VM_ACTIONS.restart, progress: "Restarting", effect: "Asks each guest to reboot cleanly." },
+  // Exactly the VMs that can be paused can be suspended. Start resumes them.
+  { name: "Suspend", action: "pause", path: "/suspend", body: {}, progress: "Suspending", effect: "Saves each VM's memory to disk, and stops the VM." },
 ];
 
 interface Batch {
@@ -64,7 +66,7 @@ export function BulkActions({ selected }: { selected: Signal<ReadonlySet<string>
             key={action.name}
             vdc={findCommonVdc(all)}
             blocked={blocked}
-            onClick={() => void (action.guestRequest === undefined ? run(batch) : (unconfirmed.value = batch))}
+            onClick={() => void (action.effect === undefined ? run(batch) : (unconfirmed.value = batch))}
           >
             {action.name}
             {targets.length < all.length && targets.length > 0 ? ` ${targets.length}` : ""}
@@ -89,7 +91,7 @@ function Confirmation({ batch, run, closed }: { batch: Batch; run: (batch: Batch
       <form method="dialog" class="stack">
         <div>
           <h2 id="bulk-title">{title}</h2>
-          <p class="soft">Asks each guest to {batch.action.guestRequest} cleanly.</p>
+          <p class="soft">{batch.action.effect}</p>
         </div>
         <p>{formatNames(names, MAX_NAMES_TO_CONFIRM)}</p>
         <div class="acts">
