@@ -55,7 +55,9 @@ export function findVolume(view: Pick<View, "volumes" | "nodes">, text: string, 
   const matches = preferRows(inVdc, (volume) => volume.name !== text || holdsName(volume));
   if (matches.length > 1) {
     const locate = ({ name, nodeId, vdc: owner, removed }: Volume): string =>
-      name === text ? `in vdc ${owner}${removed === undefined ? "" : ` (deleted ${new Date(removed.atMs).toISOString()})`}` : `on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`;
+      name === text
+        ? `in vdc ${owner}${removed === undefined ? "" : ` (deleted ${new Date(removed.atMs).toISOString()})`}`
+        : `on ${view.nodes.get(nodeId ?? "")?.name ?? "all nodes"}`;
     const hint = `specify it by ID: ${matches.map((volume) => `${volume.id} ${locate(volume)}`).join(", ")}`;
     const reason = text.includes("/") ? `volume ${text} exists on ${matches.length} nodes` : `${matches.length} volumes are named ${text}`;
     throw invalid("volume", reason, hint);

@@ -60,6 +60,8 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   "move-disks": { before: "stopped", after: "stopped", ask: moveDisks },
   delete: { before: "running", after: "absent", ask: desire("delete") },
   "import-volume": { before: "absent", after: "present", ask: importVolume },
+  "create-volume": { before: "absent", after: "present", ask: createVolume },
+  "resize-volume": { before: "present", after: "present", ask: resizeVolume },
   "delete-volume": { before: "present", after: "absent", ask: deleteVolume },
 };
 
@@ -140,6 +142,15 @@ async function importVolume(world: World, id: string): Promise<void> {
   const pool = world.disks === "shared" ? "images" : "local";
   const volume = { id, pool, file: `${id}.raw`, vdc: "default", source: "/base.raw" };
   await world.request({ type: "volume.import", volume, nodeId: "n2" });
+}
+
+async function createVolume(world: World, id: string): Promise<void> {
+  const volume = { id, name: "data", vdc: "default", pool: "images", nodeId: "n2", sizeBytes: 2 ** 20, format: "raw" } as const;
+  await world.request({ type: "volume.create", ...volume });
+}
+
+async function resizeVolume(world: World, volumeId: string): Promise<void> {
+  await world.request({ type: "volume.resize", volumeId, sizeBytes: 2 * (world.state.volumes.get(volumeId)?.sizeBytes ?? 0) });
 }
 
 async function deleteVolume(world: World, volumeId: string): Promise<void> {

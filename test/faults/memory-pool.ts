@@ -117,7 +117,7 @@ export class MemoryPool implements StoragePool {
     checkSize(sizeBytes);
     const now = this.#found(name);
     if (sizeBytes < now.sizeBytes) throw invalid("sizeBytes", `${name} has ${now.sizeBytes} bytes and cannot shrink`);
-    this.#shelf.volumes.set(name, { ...now, sizeBytes });
+    await this.#gate("resize", name, () => this.#shelf.volumes.set(name, { ...now, sizeBytes }));
     return { ...now, sizeBytes };
   }
 

@@ -29,7 +29,11 @@ export interface SetOptions {
 }
 
 /** Applies the options in manifest form, so that they are parsed and validated the same way. */
-export function applySetOptions(definition: DefinitionInput, options: SetOptions, runningDisks: readonly { target: string }[] = []): DefinitionInput {
+export function applySetOptions(
+  definition: DefinitionInput,
+  options: SetOptions,
+  runningDisks: readonly { target: string }[] = [],
+): DefinitionInput {
   const { name, cpus, memory, description, diskSize = [], label = [], removeLabel = [], ha, priority, restart } = options;
   const plain = writeDefinition(definition);
   if (name !== undefined) plain["name"] = name;

@@ -11,7 +11,7 @@ export const VOLUME_COMMANDS = {
   }),
   /** Creates an empty, standalone volume. `nodeId`: the node that does it, and that stores the volume if the pool is local. */
   "volume.create": command(
-    { name: text, vdc: text, pool: text, nodeId: nullable(text), sizeBytes: wholeNumber, format: oneOf("qcow2", "raw") },
+    { id: text, name: text, vdc: text, pool: text, nodeId: nullable(text), sizeBytes: wholeNumber, format: oneOf("qcow2", "raw") },
     { level: 5 },
   ),
   "volume.clone": command({ volumeId: text, name: text, pool: optional(text), nodeId: optional(text) }, { level: 5 }),

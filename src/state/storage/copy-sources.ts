@@ -4,7 +4,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { describeSnapshot, type Snapshot, toVmConfig, type VmConfig } from "../../model/storage/snapshot.ts";
 import type { CopyOrigin } from "../../model/storage/volume-copy.ts";
-import { diskVolumeId, isInternalVolume, type Volume, volumeName, volumeNodeId, volumeName } from "../../model/storage/volume.ts";
+import { diskVolumeId, isInternalVolume, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";

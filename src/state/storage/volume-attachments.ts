@@ -98,10 +98,7 @@ function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined,
 function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
-    throw new RoostError(
-      { kind: "precondition", reason: `cannot attach volume ${volumeName(volume)}: ${obstacle.why}` },
-      obstacle.hint,
-    );
+    throw new RoostError({ kind: "precondition", reason: `cannot attach volume ${volumeName(volume)}: ${obstacle.why}` }, obstacle.hint);
   const { copyOf: _copyOf, ...row } = takeFromTrash(tx, volume);
   tx.put("volumes", row.id, { ...row, vmId: vm.id, standalone: true, generation: (row.generation ?? 1) + 1, revision: tx.index });
   // An earlier disk with this target may have been written off. That must not let a start replace this volume with an empty one.

@@ -11,7 +11,6 @@ import { requireVdc } from "../access/quotas.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../tasks/queue.ts";
-import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { change } from "../vm/update.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
@@ -20,15 +19,16 @@ import { copyIntoVolume } from "./volume-copy.ts";
 import { findCopyTask } from "./volume-copy-result.ts";
 import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "./volumes.ts";
 
-export function create(tx: Transaction, { name, vdc, pool: poolName, nodeId, sizeBytes, format }: Command<"volume.create">): CommandResult {
+export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
+  const { id, name, vdc, nodeId, sizeBytes, format } = command;
+  if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
   requireVdc(tx, vdc);
   requireVolumeNameFree(tx, vdc, name);
   requireValidSize(sizeBytes);
-  const pool = getVolumePool(tx, { pool: poolName });
+  const pool = getVolumePool(tx, command);
   if (!pool.shared && nodeId === null && tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true).length > 1)
-    throw invalid("node", `is required, because pool ${pool.name} is local`, "choose the node of the VM that will use the volume");
+    throw invalid("node", `is required, because pool ${pool.name} is not shared`, "choose the node of the VM that will use the volume");
   const targetNodeId = chooseNode(tx, { pool: pool.name, nodeId });
-  const id = newVolumeId(tx, `${vdc}/${name}`);
   const file = { pool: pool.name, file: newVolumeFileName(id, format), nodeId: pool.shared ? null : targetNodeId, sizeBytes, format };
   const volume: Volume = {
     id,
@@ -130,7 +130,10 @@ export function detach(tx: Transaction, { volumeId }: Command<"volume.detach">):
     );
   const disks = wanted.disks.filter((disk) => disk.volumeId !== volume.id);
   if (listNvramDisks({ ...wanted, disks }).length < listNvramDisks(wanted).length)
-    throw precondition(`VM ${name} needs a disk of its own, because its firmware or TPM state is stored next to it`, "first add another disk");
+    throw precondition(
+      `VM ${name} needs a disk of its own, because its firmware or TPM state is stored next to it`,
+      "first add another disk",
+    );
   requireNoDiskMove(tx, vm);
   tx.put("volumes", volume.id, { ...volume, standalone: true, revision: tx.index });
   const bootOrder = wanted.bootOrder?.filter((entry) => entry !== target);
@@ -173,7 +176,10 @@ function requireVolume(tx: Transaction, id: string): Volume {
 function findOwner(tx: Transaction, volume: Volume): Vm | undefined {
   const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
   if (trashed === undefined) return tx.get("vms", volume.vmId ?? "");
-  throw precondition(`volume ${volumeName(volume)} is in the trash with VM ${trashed}`, `restore both with \`roost vm undelete ${trashed}\``);
+  throw precondition(
+    `volume ${volumeName(volume)} is in the trash with VM ${trashed}`,
+    `restore both with \`roost vm undelete ${trashed}\``,
+  );
 }
 
 function getWanted({ nextDefinition, definition }: Vm): VmDefinition {

@@ -17,7 +17,12 @@ export function onVolumeTaskEnded(tx: Transaction, { action, state, object }: Ta
   if (isThere) {
     tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });
     if (action !== "delete-volume")
-      tx.emit("volume.created", volume.id, volumeName(volume), volume.source === "" ? "created" : `copied from ${formatSource(volume.source)}`);
+      tx.emit(
+        "volume.created",
+        volume.id,
+        volumeName(volume),
+        volume.source === "" ? "created" : `copied from ${formatSource(volume.source)}`,
+      );
     return;
   }
   tx.put("volumes", volume.id, null);

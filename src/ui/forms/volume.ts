@@ -32,7 +32,10 @@ async function buildPoolField(value?: string): Promise<FormField> {
 
 export async function createVolume(): Promise<Form> {
   // Tenants cannot list nodes, but see those of their VMs.
-  const hosts = [...nodes.value.filter(({ witness }) => !witness).map(({ name }) => name), ...[...vms.value.values()].map(({ node }) => node)];
+  const hosts = [
+    ...nodes.value.filter(({ witness }) => !witness).map(({ name }) => name),
+    ...[...vms.value.values()].map(({ node }) => node),
+  ];
   const ownVdc = findOperatedVdc();
   return form({
     title: "Create a volume",
@@ -80,7 +83,12 @@ export function attachToVm(volume: Volume__Output): Form {
     about: `A running VM gets the disk immediately.${volume.node === "" ? "" : ` The volume is local to ${volume.node}, so the VM must be there.`}`,
     verb: "Attach volume",
     fields: {
-      vm: { label: "VM", options: names.length === 0 ? { "": "No VMs in this vdc" } : choices(names.toSorted()), isNeeded: true, isWide: true },
+      vm: {
+        label: "VM",
+        options: names.length === 0 ? { "": "No VMs in this vdc" } : choices(names.toSorted()),
+        isNeeded: true,
+        isWide: true,
+      },
       readonly: { label: "Read-only", value: "false", isCheckbox: true },
     },
     call: ({ vm, readonly }) => post(volume, "attach", { vm, readonly: readonly === "true" }),
@@ -91,7 +99,11 @@ export function attachToVm(volume: Volume__Output): Form {
 export function detachFromVm(volume: Volume__Output): Form {
   const about = `Unmount disk ${volume.target} in the guest first. The data is not deleted, and you can attach the volume again later.`;
   const words = ["volume", "detach", toArgument(volume)];
-  return { ...confirmForm(`Detach ${volume.name} from ${volume.vm}`, about, post(volume, "detach"), words), verb: "Detach volume", isFinal: true };
+  return {
+    ...confirmForm(`Detach ${volume.name} from ${volume.vm}`, about, post(volume, "detach"), words),
+    verb: "Detach volume",
+    isFinal: true,
+  };
 }
 
 export async function cloneVolume(volume: Volume__Output): Promise<Form> {

@@ -149,3 +149,36 @@ tap.test("a tenant learns nothing about another vdc's volume by naming it as a s
   const definitions = [{ ...vm("web1", "web"), disks: [{ source: "p/victim.qcow2", sizeBytes: 512 }] }];
   t.match(await catchError(olga.call("VmService", "CreateVm", { definitions }, LIMITS)), { kind: "denied" });
 });
+
+tap.test("a tenant manages the volumes of their own vdc, and no others", async (t) => {
+  const { root, olga, cluster } = await withTenant(t);
+  const { store } = cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const createIn = (by: RpcClient, vdc: string) => by.call("VolumeService", "CreateVolume", { name: "data", sizeBytes: 512, vdc }, LIMITS);
+  t.match(await catchError(createIn(olga, "hidden")), { kind: "denied" });
+  const [own = "", other = ""] = [await createIn(olga, "web"), await createIn(root, "hidden")].map(({ volume }) => volume?.id);
+  t.match(await catchError(root.call("VolumeService", "GetVolume", { volume: "data" }, LIMITS)), {
+    violations: [{ message: /2 volumes/ }],
+  });
+  const row = { ...store.state.volumes.get(other)!, id: "public", name: "base", file: "base.raw", vdc: "default" };
+  store.state.volumes.write(row.id, row);
+  for (const [id, volume] of store.state.volumes) store.state.volumes.write(id, { ...volume, state: "ready" });
+  await stopped(olga, vm("web1", "web"));
+  const methods = [
+    "AttachVolume",
+    "ResizeVolume",
+    "UpdateVolume",
+    "DetachVolume",
+    "CloneVolume",
+    "DeleteVolume",
+    "UndeleteVolume",
+  ] as const;
+  for (const method of methods) {
+    const name = method.toLowerCase();
+    const call = (volume: string) => catchError(olga.call("VolumeService", method, { volume, vm: "web1", name, sizeBytes: 1_024 }, LIMITS));
+    t.match(await call(other), { kind: "not-found" }, method);
+    t.match(await call("base"), { kind: "denied" }, method);
+    t.equal(await call(method === "AttachVolume" ? "data" : own), null, method);
+  }
+  t.match(await catchError(olga.call("VmService", "SuspendVm", { vm: "hidden1" }, LIMITS)), { kind: "not-found" });
+});

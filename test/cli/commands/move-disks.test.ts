@@ -72,5 +72,5 @@ t.test("a volume outlives its VM and moves to another one", async (t) => {
   await run("vm set db --remove-disk vda --yes");
   await run("vm create -f web.yaml --stopped");
   t.match(await run(`vm set web --attach-volume local/vol-${id}.qcow2`), /disks\[vdb\]: added/);
-  t.match(await run(`volume show ${id}`), /VM: +web\nDeleted with VM: +no/);
+  t.match(await run(`volume show ${id}`), /VM: +web\nDisk: +vdb\nDeleted with VM: +no/);
 });

@@ -51,7 +51,7 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
     await as(nodeId, {
       type: "node.info",
       nodeId,
-      info: nodeInfo({ memoryMib, cpus: 32, pools, bridges: ["roost1"], actions: ["migrate", "pause"] }),
+      info: nodeInfo({ memoryMib, cpus: 32, pools, bridges: ["roost1"], actions: ["migrate", "pause", "suspend"] }),
     });
     store.state.write({ table: "nodes", key: nodeId, row: { ...store.state.nodes.get(nodeId)!, role: "voter" } });
   }

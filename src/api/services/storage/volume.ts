@@ -95,11 +95,12 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
 
   CreateVolume: ({ name, sizeBytes, pool: poolName, node, format, vdc, requestId }, context) =>
     changeVolume(context, requestId, (view) => {
-      if (name.includes("/")) throw invalid("name", "cannot contain a slash", "choose the pool with `--pool`, or use `roost volume import`");
+      if (name.includes("/"))
+        throw invalid("name", "cannot contain a slash", "choose the pool with `--pool`, or use `roost volume import`");
       const pool = poolName || preferredPool(view);
       if (pool === null) throw invalid("pool", "is required, because the cluster has several pools", "list them with `roost pool list`");
       const nodeId = node === "" ? null : findNode(view, node).id;
-      const fields = { name, vdc: vdc || DEFAULT_VDC, pool, nodeId, sizeBytes: Math.max(0, sizeBytes) };
+      const fields = { id: context.newId(), name, vdc: vdc || DEFAULT_VDC, pool, nodeId, sizeBytes: Math.max(0, sizeBytes) };
       return { type: "volume.create", ...fields, format: parseChoice("format", format, ["qcow2", "raw"]) };
     }),
 
@@ -119,7 +120,11 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
     })),
 
   async UpdateVolume({ volume: text, name, requestId }, context) {
-    const { volume } = await changeVolume(context, requestId, (view) => ({ type: "volume.rename", volumeId: findVolume(view, text).id, name }));
+    const { volume } = await changeVolume(context, requestId, (view) => ({
+      type: "volume.rename",
+      volumeId: findVolume(view, text).id,
+      name,
+    }));
     return { volume };
   },
 

@@ -111,7 +111,12 @@ interface VolumeResponse {
 }
 
 /** Prints the volume, after its task has finished if `wait` is set. */
-async function report(session: Session, answer: VolumeResponse, wait: boolean, describe: (volume: Volume__Output) => string): Promise<void> {
+async function report(
+  session: Session,
+  answer: VolumeResponse,
+  wait: boolean,
+  describe: (volume: Volume__Output) => string,
+): Promise<void> {
   const { volume: before, taskId = "" } = answer;
   if (before === null) return;
   const waits = wait && taskId !== "" && !isDryRun(session.io);
@@ -204,7 +209,9 @@ function addChanges(volume: RoostCommand, io: Io): void {
     .sessionAction(async (session, text: string, name: string, options: Flags<"pool" | "node"> & { wait?: boolean }) => {
       const { pool = "", node = "", wait = false } = options;
       const answer = await session.call("VolumeService", "CloneVolume", { volume: text, name, pool, node, requestId: io.newId() });
-      await report(session, answer, wait, () => (wait ? `cloned from ${text}` : `cloning; follow it with \`roost task watch ${answer.taskId}\``));
+      await report(session, answer, wait, () =>
+        wait ? `cloned from ${text}` : `cloning; follow it with \`roost task watch ${answer.taskId}\``,
+      );
     });
 }
 
@@ -226,7 +233,7 @@ function addDelete(volume: RoostCommand, io: Io): void {
       await confirm(io, volumes.map(describeLoss), "Delete?", yes);
       await forEachRow(io, volumes, async ({ id, name }) => {
         const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, now, requestId: io.newId() });
-        if (taskId === "") return io.out(`${name}: in the trash; restore it with \`roost volume undelete\`, or free its space with \`--now\`\n`);
+        if (taskId === "") return io.out(`${name}: in the trash; free its space with \`roost volume delete ${id} --now\`\n`);
         if (wait) await followTask(session, { id: taskId, name }, { onward: false });
         io.out(`${name}: ${wait ? "deleted" : `deleting (${taskId})`}\n`);
       });

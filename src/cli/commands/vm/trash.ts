@@ -2,6 +2,7 @@
 import { formatCount } from "../../../base/text/plural.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { TrashedVm__Output } from "../../../gen/roost/v1/vm.ts";
+import type { Volume__Output } from "../../../gen/roost/v1/volume.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
@@ -14,6 +15,7 @@ import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
 import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { describeSnapshot, formatSnapshotSource, listSnapshots } from "../storage/snapshot.ts";
+import { listVolumes } from "../storage/volume.ts";
 
 function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
   return text === name || id.startsWith(text);
@@ -93,18 +95,31 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
   );
   const snapshots = names.length === 0 ? await listTrashedSnapshots(session) : [];
   losses.push(...snapshots.map((row) => `${describeSnapshot(row)}: ${formatBytes(row.sizeBytes)}`));
+  const volumes = names.length === 0 ? await listTrashedVolumes(session) : [];
+  losses.push(...volumes.map((row) => `Volume ${row.name}: ${formatBytes(row.sizeBytes)}`));
   await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
   const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
-  if (ids.length + snapshots.length === 0) return io.out("The trash is empty.\n");
-  const { tasks } = await call("VmService", "EmptyTrash", { vms: ids, snapshots: snapshots.map(({ id }) => id), requestId: io.newId() });
+  if (ids.length + snapshots.length + volumes.length === 0) return io.out("The trash is empty.\n");
+  const request = { vms: ids, snapshots: snapshots.map(({ id }) => id), requestId: io.newId() };
+  // An empty request would delete whatever has entered the trash since it was listed.
+  const tasks = ids.length + snapshots.length === 0 ? [] : (await call("VmService", "EmptyTrash", request)).tasks;
+  for (const { id } of volumes)
+    tasks.push((await call("VolumeService", "DeleteVolume", { volume: id, now: true, requestId: io.newId() })).taskId);
   for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" }, { onward: false });
-  const counts = [formatCount(new Set(ids).size, "VM"), formatCount(snapshots.length, "snapshot")];
+  const counts = [formatCount(new Set(ids).size, "VM"), formatCount(snapshots.length, "snapshot"), formatCount(volumes.length, "volume")];
   const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ");
   io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
 }
 
 async function listTrashedSnapshots(session: Session): Promise<Snapshot__Output[]> {
   return (await listSnapshots(session)).filter(({ state }) => state === "trash");
+}
+
+/** Those that are in the trash with their VM are deleted with it. */
+async function listTrashedVolumes(session: Session): Promise<Volume__Output[]> {
+  return (await listVolumes(session)).filter(
+    ({ state, attachment, usedBy }) => state === "trash" && attachment === "" && usedBy.length === 0,
+  );
 }
 
 function snapshotColumns(io: Io): Column<Snapshot__Output>[] {

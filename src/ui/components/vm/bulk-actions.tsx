@@ -23,7 +23,14 @@ const BULK_ACTIONS: readonly BulkAction[] = [
   { ...VM_ACTIONS.stop, progress: "Stopping", effect: "Asks each guest to shut down cleanly." },
   { ...VM_ACTIONS.restart, progress: "Restarting", effect: "Asks each guest to reboot cleanly." },
   // Exactly the VMs that can be paused can be suspended. Start resumes them.
-  { name: "Suspend", action: "pause", path: "/suspend", body: {}, progress: "Suspending", effect: "Saves each VM's memory to disk, and stops the VM." },
+  {
+    name: "Suspend",
+    action: "pause",
+    path: "/suspend",
+    body: {},
+    progress: "Suspending",
+    effect: "Saves each VM's memory to disk, and stops the VM.",
+  },
 ];
 
 interface Batch {

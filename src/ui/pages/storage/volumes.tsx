@@ -31,7 +31,8 @@ function renderUsers({ usedBy, vm }: Volume__Output): JSX.Element | string {
 function VolumeActions({ volume }: { volume: Volume__Output }): JSX.Element | null {
   const { name, vdc, state, attachment, usedBy, inPlace, file } = volume;
   const isWithVm = attachment !== "";
-  if (inPlace || file.startsWith(IMAGE_PREFIX) || state === "deleting" || (state === "trash" && isWithVm) || !hasRole("operator", vdc)) return null;
+  if (inPlace || file.startsWith(IMAGE_PREFIX) || state === "deleting" || (state === "trash" && isWithVm) || !hasRole("operator", vdc))
+    return null;
   const item = (text: string, blocked: string | null, form: FormSelector): JSX.Element => (
     <FormButton vdc={vdc} blocked={blocked} form={form}>
       {text}
@@ -48,7 +49,9 @@ function VolumeActions({ volume }: { volume: Volume__Output }): JSX.Element | nu
         </>
       ) : (
         <>
-          {isWithVm ? item("Detach", unlessReady, (forms) => forms.detachFromVm(volume)) : item("Attach", unlessUnused, (forms) => forms.attachToVm(volume))}
+          {isWithVm
+            ? item("Detach", unlessReady, (forms) => forms.detachFromVm(volume))
+            : item("Attach", unlessUnused, (forms) => forms.attachToVm(volume))}
           {item("Resize", isWithVm ? null : unlessUnused, (forms) => forms.resizeVolume(volume))}
           {item("Clone", unlessReady, (forms) => forms.cloneVolume(volume))}
           {item("Rename", null, (forms) => forms.renameVolume(volume))}

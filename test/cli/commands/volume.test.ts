@@ -1,0 +1,85 @@
+/** The life of a volume, word for word: ROOST_GOLDEN=write rewrites test/golden/cli/volumes.txt. */
+import t, { type Test } from "tap";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+
+/** Two nodes with a shared pool and the running VM `web`. While `guest.isStuck`, hot plugs do not finish. */
+async function setUp(t: Test) {
+  const host = await cliHost(2);
+  t.teardown(() => host.close());
+  const guest = { isStuck: false };
+  const agents = startFakeAgents(host.cluster, undefined, (_task, job) =>
+    guest.isStuck && job.name === "reconfigure" ? null : { ok: true },
+  );
+  t.teardown(agents);
+  const type = async (...lines: string[]): Promise<string> => {
+    let text = "";
+    for (const line of lines) {
+      text += await transcript(host, [line]);
+      await agents.quiet();
+    }
+    return text;
+  };
+  host.files.set("web.yaml", "name: web\ncpus: 1\nmemory: 64MiB\ndisks: [{pool: vms, size: 1GiB}]\n");
+  await type("pool create vms --path /srv/vms --shared", "pool create local --path /srv/local", "vm create -f web.yaml --wait");
+  return { host, guest, type };
+}
+
+t.test("create, attach, resize, clone, detach, delete and undelete", async (t) => {
+  const { type } = await setUp(t);
+  const text = await type(
+    "volume create data --size 2GiB",
+    "volume create data --size 2GiB",
+    "volume create logs --size 2",
+    "volume create logs --size 1GiB --pool local",
+    "volume create logs --size 1GiB --pool local --node n2 --format raw",
+    "volume attach logs web",
+    "volume attach data web",
+    "volume attach data web",
+    "volume resize data +1GiB",
+    "volume resize data 1GiB",
+    "volume resize logs 4GiB",
+    "volume clone data copy --wait",
+    "volume set copy --name logs",
+    "volume set copy --name archive",
+    "volume show data",
+    "volume delete data --yes",
+    "volume detach data",
+    "volume delete data --yes",
+    "volume delete data --yes",
+    "volume create data --size 1GiB",
+    "volume undelete data",
+    "volume undelete data --name old",
+    "volume delete archive --now --yes --wait",
+    "volume delete logs --yes",
+    "volume list",
+    "trash empty --yes --wait",
+    "volume list",
+  );
+  golden(t, "volumes", text);
+});
+
+t.test("a detached disk is kept, and counts toward the quota", async (t) => {
+  const { host, type } = await setUp(t);
+  const { volumes } = host.cluster.store.state;
+  const [disk = ""] = volumes.keys();
+  await type(`volume detach ${disk}`, "vdc create small --max-disk 1GiB");
+  t.match(volumes.get(disk), { vmId: null, standalone: true, removed: undefined });
+  t.match(await type("volume create a --size 2GiB --vdc small"), /quota exceeded/);
+  t.match(await type("volume create a --size 1GiB --vdc nowhere"), /vdc "nowhere" not found/);
+  await type("volume create a --size 1GiB --vdc small");
+  for (const line of ["volume resize a 2GiB", "volume clone a b"]) t.match(await type(line), /quota exceeded/, line);
+  t.match(await type("volume attach a web"), /not found in vdc default/);
+});
+
+t.test("a disk that is added while another is being removed gets a new volume", async (t) => {
+  const { host, guest, type } = await setUp(t);
+  await type("vm set web --add-disk 1GiB --add-disk 1GiB");
+  const { store } = host.cluster;
+  const [{ id: vmId, definition }] = [...store.state.vms.values()] as [Vm];
+  guest.isStuck = true;
+  await store.propose({ type: "vm.change", vmId, definition: { ...definition, disks: definition.disks.slice(0, 2) } }, { actor: "test" });
+  t.match(await type("vm set web --add-disk 1GiB --dry-run"), /vdd/);
+  t.match(await type("vm set web --remove-disk vdb --add-disk 1GiB --dry-run"), /vdd/);
+});
