@@ -32,6 +32,7 @@ export const LAB_PACKAGES: Readonly<Record<string, string>> = {
 const PACKAGES: Readonly<Record<string, string>> = {
   ...LAB_PACKAGES,
   ovmf: "UEFI firmware for VMs",
+  xfsprogs: "a file system with reflinks",
   swtpm: "virtual TPMs",
   "swtpm-tools": "initializes virtual TPMs",
   iptables: "tests coexistence with Docker-style rules",

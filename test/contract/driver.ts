@@ -16,6 +16,7 @@ import type {
   Session,
 } from "../../src/hypervisor/driver.ts";
 import { isGone, kill } from "../../src/hypervisor/process/kill.ts";
+import { checkBackups } from "./backups.ts";
 
 export interface DriverHarness {
   /** It owns no node's domains but those of `n1`. */
@@ -153,6 +154,14 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       t.equal((await faultOf(session.start(spec, { paused: false }))).kind, "not-found");
       t.strictSame(log.of(spec), []);
       log.stop();
+    });
+
+    await t.test("backup jobs and pauses for a capture", async (t) => {
+      const { spec, log } = await fresh();
+      t.teardown(log.stop);
+      await session.start(spec, { paused: false });
+      await checkBackups(t, session, spec);
+      await session.undefine(spec);
     });
 
     await t.test("a bad spec is refused with all its faults", async (t) => {

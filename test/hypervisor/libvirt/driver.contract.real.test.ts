@@ -25,6 +25,7 @@ async function harness(): Promise<DriverHarness | { skip: string }> {
         owns: (nodeId) => nodeId === "n1",
         acceleration: "tcg",
         maxSessions: 4,
+        migrationDir: join(folder, "m"),
         destroyTimeoutMs: 5_000,
         client: { socketPaths: [libvirtd.socketPath], callTimeoutMs: 5_000, keepalive: { intervalMs: 1_000, count: 3 } },
       },

@@ -7,6 +7,8 @@ import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/pr
 import type { VmVolumes } from "../../../src/agent/vms/operations.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import type { Driver } from "../../../src/hypervisor/driver.ts";
+import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
@@ -66,7 +68,15 @@ export class TestKeeper implements Keeper {
   close(): void {}
 }
 
-export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }) {
+export interface OneNodeOptions {
+  /** Replaces the simulated driver in the agent, whose time then runs at normal speed. */
+  driver?: Driver;
+  volumes?: Partial<VmVolumes>;
+  pools?: NodeInfo["pools"];
+}
+
+export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }, options: OneNodeOptions = {}) {
+  const speed = options.driver === undefined ? AGENT_SPEED : 1;
   const store = new MemoryStore("n1");
   const joining = { id: "n1", name: "n1", zone: "", labels: {}, apiAddress: "n1:1", peerAddress: "n1:2" };
   await store.propose(
@@ -100,12 +110,12 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
       { nodeId: "n1", apiAddress: "n1:1", peerAddress: "n1:2", run: `run ${++runs}`, parallel: 4 },
       {
         store,
-        driver,
+        driver: options.driver ?? driver,
         keeper,
         clock: {
           ...systemClock,
-          monotonicMs: () => systemClock.monotonicMs() * AGENT_SPEED + tuned.skewMs,
-          after: (delayMs, run) => systemClock.after(delayMs / AGENT_SPEED, run),
+          monotonicMs: () => systemClock.monotonicMs() * speed + tuned.skewMs,
+          after: (delayMs, run) => systemClock.after(delayMs / speed, run),
         },
         log: silentLogger,
         ensureKeeper: () => Promise.resolve(),
@@ -130,10 +140,11 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
           detach: () => Promise.resolve(),
           poolsHealthy: () => Promise.resolve(tuned.areWell()),
           waitForWrites: () => tuned.written(),
+          ...options.volumes,
         },
         nodeInfo: () => {
           tuned.infos++;
-          return Promise.resolve({ ...nodeInfo("b"), guardian: keeper.guardian });
+          return Promise.resolve({ ...nodeInfo("b"), guardian: keeper.guardian, ...(options.pools && { pools: options.pools }) });
         },
         serialLogPath: () => null,
         isHostShuttingDown: () => Promise.resolve(tuned.hostEnds),
