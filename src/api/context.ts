@@ -63,6 +63,8 @@ export interface Hooks {
   snapshotTables: () => TableSnapshot[];
   /** Lists the domains, keeper registrations and volumes on the serving node. */
   inspect: (onlyVmId?: string) => Promise<Inspection>;
+  /** Cleans up something that `inspect` has found on the serving node. */
+  removeLeftover: (leftover: { kind: string; id: string }) => Promise<void>;
   /** Asks another node for the same information, as this node. */
   inspectRemote: (
     apiAddress: string,

@@ -105,6 +105,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetNode: allowNodes(view("node", "GET /nodes/{node}")),
     WatchNode: view("node", "GET /nodes/{node}/watch"),
     InspectNode: allowNodes(view("node", null)),
+    RemoveLeftover: allowVoters(admin("node", null)),
     WatchLog: allowVoters(admin("node", "GET /nodes/{node}/log")),
     ReachNode: { right: null, about: "node", nodes: "all" },
     UpdateNode: admin("node", "PATCH /nodes/{node}"),
@@ -253,7 +254,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetStatus: inVdc(view("cluster", "GET /status")),
     ListComponents: allowNodes(view("cluster", "GET /status/components")),
   },
-  DoctorService: { Diagnose: view("cluster", "GET /doctor") },
+  DoctorService: { Diagnose: view("cluster", "GET /doctor"), Repair: admin("cluster", "POST /doctor/repair") },
   HaService: { GetHa: view("cluster", "GET /ha"), ForecastHa: view("cluster", "GET /ha/forecast") },
   AuditService: {
     AuditRuns: view("vm", "GET /audit/runs"),

@@ -21,6 +21,7 @@ export interface GuestAgents {
   changeKeys(ref: Ref, user: string, change: { keys: string[]; remove: boolean }): Promise<void>;
   /** Flushes and freezes the guest's file systems. */
   quiesce(ref: Ref): Promise<void>;
+  isQuiesced(ref: Ref): Promise<boolean>;
   /** False: nothing was quiesced. */
   unquiesce(ref: Ref): Promise<boolean>;
 }

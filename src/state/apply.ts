@@ -51,6 +51,7 @@ import { requireQuotas } from "./access/quotas.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests/deduplication.ts";
 import { createResource, deleteResource, updateResource } from "./resources.ts";
+import { adoptOrphan } from "./storage/orphans.ts";
 import { authorizeProposal } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
 import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
@@ -122,6 +123,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "volume.trash": volumeManagement.trash,
   "volume.undelete": volumeManagement.undelete,
   "volume.delete": volume.remove,
+  "volume.adopt-orphan": adoptOrphan,
   "image.copy": volume.copyImage,
   "image.delete": volume.removeImage,
   "snapshot.create": snapshot.create,

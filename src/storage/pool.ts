@@ -259,6 +259,8 @@ export interface VolumeInfo {
   sizeBytes: number;
   /** What it takes in the pool. */
   allocatedBytes: number;
+  /** It contains dirty bitmaps. */
+  hasBitmaps?: true;
 }
 
 export interface CallOptions {

@@ -20,6 +20,7 @@ const CLOCK_SYNC_WINDOW_MS = 600_000;
 const MAX_QUEUED = 3;
 /** A capture needs less than a second. After this time the guest is thawed, even if the agent was killed. */
 const CAPTURE_QUIESCE_MS = 15_000;
+const THAW_GRACE_MS = 5_000;
 
 export interface GuestDeps {
   agents: GuestAgents;
@@ -51,6 +52,8 @@ export class Guest {
   #clockStaleSinceMs: number | null = null;
   #hold: QuiesceHold | null = null;
   #unquiesceMs = -Infinity;
+  /** A guest agent rejects most requests while its file systems are frozen. */
+  #wasPollRefused = false;
 
   constructor(vm: Vm, generation: number, deps: GuestDeps) {
     this.ref = { vmId: vm.id, generation };
@@ -84,8 +87,12 @@ export class Guest {
   async poll(): Promise<void> {
     await this.#enqueue(async (vm) => {
       await this.#setClock(vm);
+      this.#wasPollRefused = false;
       await this.#reportAddresses(vm);
-    }).catch(() => {}); // many guests have no agent
+    }).catch((thrown: unknown) => {
+      // Not an error: many guests have no agent.
+      this.#wasPollRefused = isRefusal(thrown);
+    });
     this.#nextPollMs = this.#pollDelayMs(this.#lastChangeMs);
   }
 
@@ -138,12 +145,27 @@ export class Guest {
     return { value, problem };
   }
 
+  /** True if a thaw is overdue, or if something other than roost froze the guest's file systems. */
+  async isLeftQuiesced({ guest }: Vm): Promise<boolean> {
+    if (guest?.quiesced !== undefined) return this.#nowMs > this.#getHold(guest.quiesced).endsMs + THAW_GRACE_MS;
+    return this.#wasPollRefused && (await this.#enqueue(() => this.#deps.agents.isQuiesced(this.ref)));
+  }
+
+  /** Does not cut short a quiesce that someone has requested in the meantime. */
+  thawLeftover(): Promise<void> {
+    return this.#enqueue(async ({ guest }) => {
+      const hold = guest?.quiesced === undefined ? null : this.#getHold(guest.quiesced);
+      if (hold === null) await this.#deps.agents.unquiesce(this.ref);
+      else if (this.#nowMs >= hold.endsMs) await this.#thaw(hold, "expired");
+    });
+  }
+
   async #requestQuiesce({ state, guest }: Vm): Promise<void> {
     if (state !== "running") throw precondition("the guest is not running");
     if (guest?.quiesced !== undefined) throw precondition(`the guest is already quiesced by ${guest.quiesced.owner}`);
     // Guests without a working agent should cause no Raft entries and no events.
     await this.#deps.agents.addresses(this.ref).catch((thrown: unknown) => {
-      if (!(thrown instanceof GuestAgentError && thrown.trouble === "refused")) throw thrown;
+      if (!isRefusal(thrown)) throw thrown;
     });
     await this.#deps.propose({ type: "guest.quiesce-own", ...this.ref, forMs: CAPTURE_QUIESCE_MS });
   }
@@ -223,6 +245,10 @@ export class Guest {
   async #reportThaw({ index }: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<void> {
     await this.#deps.propose({ type: "guest.unquiesced", ...this.ref, index, why });
   }
+}
+
+function isRefusal(thrown: unknown): boolean {
+  return thrown instanceof GuestAgentError && thrown.trouble === "refused";
 }
 
 /** A string that changes whenever the VM is frozen or paused, also by a suspend. */

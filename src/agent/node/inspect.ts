@@ -5,6 +5,7 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
 import type { Inspection } from "../../model/health/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
+import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
 
 export interface InspectDeps {
@@ -15,19 +16,22 @@ export interface InspectDeps {
   silence?: string | null;
   keeper: Pick<Keeper, "list">;
   pools: () => Promise<readonly StoragePool[]>;
+  leftovers?: Pick<Leftovers, "list">;
 }
 
 const TIMEOUT_MS = 5_000;
 
 /** @param onlyVmId check only this VM's disk files, and list no volumes */
-export async function inspectNode({ nodeId, driver, silence = null, keeper, pools }: InspectDeps, onlyVmId = ""): Promise<Inspection> {
+export async function inspectNode(deps: InspectDeps, onlyVmId = ""): Promise<Inspection> {
+  const { nodeId, driver, silence = null, keeper, pools } = deps;
   const isFull = onlyVmId === "";
   const sessions = driver?.sessions() ?? 0;
-  const [domains, kept, stored, detached] = await Promise.all([
+  const [domains, kept, stored, detached, leftovers] = await Promise.all([
     silence === null ? tryInspect([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
     tryInspect([], "querying the keeper", async () => (await keeper.list()).vms),
     tryInspect({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
     tryInspect([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
+    tryInspect([], "checking for leftovers", async () => (isFull ? ((await deps.leftovers?.list()) ?? []) : [])),
   ]);
   return {
     nodeId,
@@ -37,6 +41,7 @@ export async function inspectNode({ nodeId, driver, silence = null, keeper, pool
     keeperProblem: kept.problem,
     ...stored.value,
     detachedDisks: detached.value,
+    leftovers: leftovers.value,
     sessions,
   };
 }
@@ -84,7 +89,7 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
     }
     const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
     if (listed.problem !== "") missingPools.push({ ...status, available: false, problem: listed.problem });
-    for (const { name, allocatedBytes } of listed.value) volumes.push({ poolId: storage.pool.id, name, allocatedBytes });
+    for (const { name, allocatedBytes, sizeBytes } of listed.value) volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes });
   }
   return { volumes, missingPools };
 }

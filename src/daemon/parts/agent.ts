@@ -52,7 +52,6 @@ const MAX_CONCURRENT_PLANS = 16;
 export interface AgentPart {
   agent: Agent;
   pools: PoolManager;
-  captures: Captures;
   backupStores: BackupStores;
   transfers: VolumeTransfers;
   folders: HostDirs;
@@ -203,7 +202,6 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   return {
     agent,
     pools,
-    captures,
     backupStores,
     transfers,
     folders,

@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { sendNotification } from "../../alerts/send.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
+import { Leftovers } from "../../agent/capture/leftovers.ts";
 import type { GuestManager } from "../../agent/guest-agents/guests.ts";
 import { inspectNode } from "../../agent/node/inspect.ts";
 import { Consoles } from "../../agent/vms/console/consoles.ts";
@@ -105,6 +106,13 @@ function createHooks(
   const { identity, certificate, stopping, components } = context;
   const { replica } = consensus;
   const { agent, pools, folders } = part;
+  const leftovers = new Leftovers({
+    nodeId: identity.nodeId,
+    store: replica,
+    pools: () => pools.current(),
+    hypervisor: agent.hypervisor,
+    guests,
+  });
   const consoles = new Consoles({
     nodeId: identity.nodeId,
     view: () => replica.view(),
@@ -125,9 +133,11 @@ function createHooks(
           silence: agent.hypervisorError,
           keeper: keeper.client,
           pools: () => pools.listOpen(),
+          leftovers,
         },
         onlyVmId,
       ),
+    removeLeftover: (leftover) => leftovers.remove(leftover),
     async inspectRemote(apiAddress, limits, onlyVmId = "") {
       const client = createClient({ endpoints: [apiAddress], tls: certificate.tls });
       try {

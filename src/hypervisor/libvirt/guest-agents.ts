@@ -63,6 +63,12 @@ export class LibvirtGuestAgents implements GuestAgents {
     await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_FSFREEZE", { dom, mountpoints: [], flags: 0 }));
   }
 
+  async isQuiesced(ref: DomainRef): Promise<boolean> {
+    const args = { cmd: JSON.stringify({ execute: "guest-fsfreeze-status" }), timeout: AGENT_TIMEOUT_S, flags: 0 };
+    const { result } = await this.#callAgent(ref, (by, dom) => by.call("QEMU_DOMAIN_AGENT_COMMAND", { dom, ...args }));
+    return result?.includes('"frozen"') === true;
+  }
+
   async unquiesce(ref: DomainRef): Promise<boolean> {
     try {
       const { filesystems } = await this.#callAgent(ref, (by, dom) => by.call("DOMAIN_FSTHAW", { dom, mountpoints: [], flags: 0 }));

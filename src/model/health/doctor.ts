@@ -28,11 +28,21 @@ export interface Inspection {
   registrations: { vmId: string; generation: number; phase: string }[];
   keeperProblem: string;
   /** The files in the pools that could be listed. */
-  volumes: { poolId: string; name: string; allocatedBytes: number }[];
+  volumes: { poolId: string; name: string; allocatedBytes: number; sizeBytes?: number }[];
   missingPools: PoolStatus[];
   detachedDisks?: (DetachedDisk & { vmId: string })[];
+  leftovers?: Leftover[];
   /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
+}
+
+/** Something that a node can clean up by itself (./repairs.ts). */
+export interface Leftover {
+  /** `scratch` (of a pool), `bitmaps` or `quiesced` (of a VM). */
+  kind: string;
+  /** The pool or VM. */
+  id: string;
+  bytes: number;
 }
 
 export type FindingCode =
@@ -41,6 +51,9 @@ export type FindingCode =
   | "orphan-registration"
   | "orphan-volume"
   | "lost-volume"
+  | "scratch-files"
+  | "broken-bitmap"
+  | "guest-quiesced"
   | "detached-disk"
   | "vm-sigstop"
   | "undo-fails"
@@ -401,40 +414,56 @@ function networkFindings(view: View): Finding[] {
   );
 }
 
+/** A file that roost created, but that no volume or VM refers to. */
+export interface OrphanedFile {
+  pool: string;
+  /** The node that found it. */
+  nodeId: string;
+  name: string;
+  sizeBytes: number;
+  finding: Finding;
+}
+
+export function findOrphanedFiles(view: View, inspections: readonly Inspection[]): OrphanedFile[] {
+  // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
+  if (inspections.some(({ detachedDisks = [] }) => detachedDisks.length > 0)) return [];
+  const known = locateKnownFiles(view);
+  const found = new Map<string, OrphanedFile>();
+  for (const { nodeId, volumes } of inspections)
+    for (const { poolId, name, sizeBytes = 0 } of volumes) {
+      const { name: pool = poolId, shared = false } = view.pools.get(poolId) ?? {};
+      if (!isGeneratedFileName(name) || known.get(`${pool}/${name}`)?.some((home) => shared || (home ?? nodeId) === nodeId) === true) continue;
+      const where = describePool(view, poolId, nodeId);
+      const finding: Finding = {
+        code: "orphan-volume",
+        severity: "error",
+        where,
+        subject: `volume ${name}`,
+        about: { kind: "pool", name: pool },
+        what: `the file is in ${where}, but does not belong to any VM`,
+        do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
+      };
+      found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
+    }
+  return [...found.values()];
+}
+
+function describePool(view: View, poolId: string, nodeId: string | null): string {
+  const pool = view.pools.get(poolId);
+  return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
+}
+
 function volumeFindings(view: View, inspections: readonly Inspection[]): Finding[] {
-  const found: Finding[] = [];
-  /** Keyed by `POOL NAME`, prefixed with the node for local pools. */
-  const there = new Map<string, { poolId: string; nodeId: string; name: string }>();
+  const found = findOrphanedFiles(view, inspections).map(({ finding }) => finding);
+  /** `POOL NAME`, prefixed with the node for local pools. */
+  const there = new Set<string>();
   const listed = new Set<string>();
   for (const { nodeId, volumes, missingPools } of inspections) {
     const missing = new Set(missingPools.map(({ poolId }) => poolId));
     for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
-    for (const { poolId, name } of volumes) {
-      const shared = view.pools.get(poolId)?.shared === true;
-      there.set(shared ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`, { poolId, nodeId, name });
-    }
+    for (const { poolId, name } of volumes) there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
   }
-  const poolText = (poolId: string, nodeId: string | null): string => {
-    const pool = view.pools.get(poolId);
-    return `pool ${pool?.name ?? poolId}${nodeId === null || pool?.shared === true ? "" : ` on ${view.nodes.get(nodeId)?.name ?? nodeId}`}`;
-  };
-  const known = locateKnownFiles(view);
-  // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
-  for (const { poolId, nodeId, name } of there.values()) {
-    const pool = view.pools.get(poolId);
-    const isKnown = known.get(`${pool?.name ?? ""}/${name}`)?.some((home) => pool?.shared === true || (home ?? nodeId) === nodeId);
-    if (detached.size > 0 || isKnown === true || !isGeneratedFileName(name)) continue;
-    found.push({
-      code: "orphan-volume",
-      severity: "error",
-      where: poolText(poolId, nodeId),
-      subject: `volume ${name}`,
-      about: { kind: "pool", name: view.pools.get(poolId)?.name ?? poolId },
-      what: `the file is in ${poolText(poolId, nodeId)}, but does not belong to any VM`,
-      do: "make sure that its data is no longer needed, then delete the file",
-    });
-  }
   for (const vm of view.vms.values()) {
     if (detached.has(vm.id)) continue;
     if (!STATES_WITH_DISKS.has(vm.state) || (vm.state === "stopped" && !vm.history.some(({ state }) => state === "running"))) continue;
@@ -450,9 +479,9 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
       found.push({
         code: "lost-volume",
         severity: "error",
-        where: poolText(poolId, nodeId),
+        where: describePool(view, poolId, nodeId),
         ...findingSubject("vm", vm.definition.name),
-        what: `volume ${name} no longer exists in ${poolText(poolId, nodeId)}`,
+        what: `volume ${name} no longer exists in ${describePool(view, poolId, nodeId)}`,
         do:
           vm.claim === null
             ? "restore the file from a backup; to protect the VM's data, roost does not replace it with an empty disk"

@@ -53,7 +53,12 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     { label: "Provisioned", cell: (pool) => formatHighestShare(pool, (node) => node.promisedBytes), numeric: true },
     { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ message }) => message)].join("; ") },
   ],
-  details: ({ secretNames }) => [["Secrets", secretNames.join(", ")]],
+  details: (pool) => [
+    ["Reflinks", formatReflinks(pool)],
+    ["Snapshots", formatTotal(pool, (node) => node.snapshotBytes)],
+    ["Scratch space", formatTotal(pool, (node) => node.scratchBytes)],
+    ["Secrets", pool.secretNames.join(", ")],
+  ],
   example: "vms --path /srv/vms --shared",
   deleteWarning: "The pool and its images will be removed from roost. Their files will not be deleted.",
 
@@ -128,10 +133,23 @@ function listPoolNodes(view: View, pool: Pool): PoolOnNode__Output[] {
   return nodes.flatMap((node) => {
     const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
     if (status === undefined) return [];
-    const { available, problem, totalBytes, freeBytes, mount, promisedBytes = 0 } = status;
+    const { available, problem, totalBytes, freeBytes, mount, promisedBytes = 0, snapshotBytes = 0, scratchBytes = 0, reflink = false } = status;
     const fileSystem = mount === undefined ? "" : `${mount.type} ${mount.source}`;
-    return [{ node: node.name, available, problem, totalBytes, freeBytes, fileSystem, promisedBytes }];
+    return [{ node: node.name, available, problem, totalBytes, freeBytes, fileSystem, promisedBytes, snapshotBytes, scratchBytes, reflink }];
   });
+}
+
+function formatReflinks({ nodes }: Pool__Output): string {
+  const available = nodes.filter((node) => node.available);
+  const without = available.filter(({ reflink }) => !reflink).map(({ node }) => node);
+  if (without.length === 0) return available.length === 0 ? "" : "yes";
+  return `${without.length === available.length ? "no" : `not on ${without.join(", ")}`} (snapshots and clones are full copies)`;
+}
+
+/** All nodes see the same files of a shared pool. Empty for none. */
+function formatTotal({ nodes, shared }: Pool__Output, getBytes: (node: PoolOnNode__Output) => number): string {
+  const bytes = nodes.map(getBytes).reduce((total, one) => (shared ? Math.max(total, one) : total + one), 0);
+  return bytes === 0 ? "" : formatBytes(bytes);
 }
 
 /** Returns each problem once, with the nodes that have it. */

@@ -21,6 +21,8 @@ export const VOLUME_COMMANDS = {
   "volume.detach": command({ volumeId: text }, { level: 5 }),
   "volume.trash": command({ volumeId: text }, { level: 5 }),
   "volume.undelete": command({ volumeId: text, name: optional(text) }, { level: 5 }),
+  /** Puts a disk file that nothing refers to in the trash. `nodeId` found it. `sizeBytes` is 0 if unknown. */
+  "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }, { level: 5 }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
   /** Deletes all copies of an image, or none. */

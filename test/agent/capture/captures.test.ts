@@ -1,20 +1,21 @@
 /** Captures with real files and qemu-nbd, on a simulated hypervisor. */
-import { copyFileSync, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { copyFileSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import t from "tap";
 import { Captures } from "../../../src/agent/capture/captures.ts";
 import { planBitmaps } from "../../../src/agent/capture/checkpoints.ts";
+import { Leftovers } from "../../../src/agent/capture/leftovers.ts";
 import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";
-import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { runProgram } from "../../../src/base/process/run.ts";
 import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
 import { exportVolume } from "../../../src/storage/copy/export.ts";
 import { readBitmaps } from "../../../src/storage/images/bitmaps.ts";
 import { blockWriterDisk } from "../../support/real/block-writer.ts";
-import { BackupSeries, capturingNode, DISK_BYTES, MIB, readDisk, type TestVm, untilAborted, writeToImage } from "./support.ts";
+import { BackupSeries, INTERRUPTED, capturingNode, DISK_BYTES, MIB, readDisk, type TestVm, untilAborted, writeToImage } from "./support.ts";
 
 const CLUSTER_BYTES = 65_536;
 const checkpoint = { series: "store", name: "new", since: null };
@@ -80,7 +81,7 @@ t.test("a start wins over the capture of a stopped VM", async (t) => {
     await readDisk(disk!);
     await vm.act("start");
   });
-  await t.rejects(reading, InterruptedError);
+  await t.rejects(reading, INTERRUPTED);
   t.equal(vm.row().state, "running");
 });
 
@@ -183,6 +184,25 @@ t.test("pauses for a reflink", async (t) => {
   t.equal(await state(), "paused", "a user's pause that arrives during the capture's");
   t.equal(await vm.capture({}, state), "paused", "a paused VM stays paused");
   t.same(await node.listScratch(), []);
+});
+
+t.test("leftovers", async (t) => {
+  const leftovers = new Leftovers(node.deps);
+  const vm = await stoppedVm();
+  await vm.capture({ checkpoint }, readNothing);
+  const inUse = await node.pool.files!.reserveScratch();
+  await inUse.createBlank(MIB);
+  t.teardown(() => inUse.remove());
+  t.same(await leftovers.list(), []);
+
+  for (const owner of ["n1", "n2"]) writeFileSync(join(dir, `.roost-tmp.${owner}.0`), "data");
+  await t.rejects(runProgram("qemu-io", ["-c", "write 0 512", "-c", "sigraise 9", vm.path("vda")], { timeoutMs: 60_000 }));
+  const found = await leftovers.list();
+  t.match(found, { length: 2, 0: { kind: "scratch", id: "p" }, 1: { kind: "bitmaps", id: vm.vmId } });
+  for (const leftover of found) await leftovers.remove(leftover);
+  t.same(await leftovers.list(), []);
+  t.same((await node.listScratch()).toSorted(), [basename(inUse.path), ".roost-tmp.n2.0"], "files that may be in use stay");
+  t.equal((await readBitmaps(vm.path("vdb")))?.length, 1, "so do intact bitmaps");
 });
 
 t.test("quiescing", async (t) => {

@@ -4,12 +4,11 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { Captures } from "../../../src/agent/capture/captures.ts";
-import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
 import { sleep } from "../../../src/base/async/sleep.ts";
 import { hasSwtpm } from "../../../src/hypervisor/process/tpm.ts";
 import { countBlocks } from "../../support/real/block-writer.ts";
 import { realNode } from "./real-node.ts";
-import { BackupSeries, readDisk, testDisk, untilAborted } from "./support.ts";
+import { BackupSeries, INTERRUPTED, readDisk, testDisk, untilAborted } from "./support.ts";
 
 t.setTimeout(900_000);
 
@@ -32,11 +31,11 @@ t.test("faults during a backup job", async (t) => {
   t.match(await series.backUp(restartDaemon), { vda: Number }, "the job survives a restart of libvirtd");
 
   const migrate = (): Promise<void> => node.session(async (session) => (await session.migrateOut(vm.ref())).close());
-  await t.rejects(series.backUp(migrate), InterruptedError, "a migration ends the job");
+  await t.rejects(series.backUp(migrate), INTERRUPTED, "a migration ends the job");
 
   await t.rejects(
     series.backUp(() => new Captures(node.deps).endLeftovers()),
-    InterruptedError,
+    INTERRUPTED,
     "so does the next agent",
   );
 
@@ -73,7 +72,7 @@ t.test("faults during a backup job", async (t) => {
       process.kill(node.libvirtd.emulators(vm.vmId)[0]!, "SIGKILL");
       await untilAborted(capture);
     }),
-    InterruptedError,
+    INTERRUPTED,
   );
   await node.until(vm.vmId, (row) => row?.claim === null);
   t.same(await series.backUp(), { vda: "full", vdb: "full" }, "a stopped VM with broken bitmaps");

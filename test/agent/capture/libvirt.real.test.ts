@@ -1,11 +1,10 @@
 /** Captures of a real guest that keeps writing numbered blocks to two disks. */
 import { existsSync } from "node:fs";
 import t, { type Test } from "tap";
-import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
 import { readBitmaps } from "../../../src/storage/images/bitmaps.ts";
 import { countBlocks } from "../../support/real/block-writer.ts";
 import { realNode } from "./real-node.ts";
-import { BackupSeries, DISK_BYTES, readDisk, untilAborted } from "./support.ts";
+import { BackupSeries, INTERRUPTED, DISK_BYTES, readDisk, untilAborted } from "./support.ts";
 
 t.setTimeout(300_000);
 
@@ -48,7 +47,7 @@ t.test("backup jobs", async (t) => {
 
   await t.rejects(
     series.backUp(() => vm.act("force-shutdown")),
-    InterruptedError,
+    INTERRUPTED,
     "a stop does not wait",
   );
   t.match(await series.backUp(), INCREMENTAL, "stopped");
@@ -65,7 +64,7 @@ t.test("backup jobs", async (t) => {
   const grow = (): Promise<void> => node.session((session) => session.grow(vm.ref(), { target: "vdb", sizeBytes: DISK_BYTES + 2 ** 20 }));
   await t.rejects(
     series.backUp((capture) => grow().then(() => untilAborted(capture))),
-    InterruptedError,
+    INTERRUPTED,
     "a resize does not wait",
   );
   t.match(await backUp(), { vda: Number, vdb: "full" }, "after a resize");

@@ -23,6 +23,8 @@ import { blockWriterDisk } from "../../support/real/block-writer.ts";
 export const MIB = 2 ** 20;
 export const DISK_BYTES = 32 * MIB;
 
+export const INTERRUPTED = { fault: { kind: "unavailable" }, message: /was interrupted/ };
+
 export function testDisk(target: string, fields: Partial<DiskDefinition> = {}): DiskDefinition {
   const common = { pool: "vms", clone: true, format: "qcow2", bus: "virtio", device: "disk", readonly: false, cache: "default" } as const;
   return { ...common, target, source: null, sizeBytes: DISK_BYTES, ...fields };

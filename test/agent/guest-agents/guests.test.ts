@@ -39,6 +39,7 @@ class World {
       setPassword: () => new Promise(() => {}),
       changeKeys: () => answer(() => {}),
       quiesce: () => answer(() => void (this.isQuiesced = true)),
+      isQuiesced: () => Promise.resolve(this.isQuiesced),
       unquiesce: () =>
         answer(() => {
           const was = this.isQuiesced;

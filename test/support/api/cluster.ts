@@ -151,6 +151,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
         const found = inspections.get(id) ?? nothing(id);
         return {
           ...found,
+          leftovers: found.leftovers ?? [],
           missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
           volumes: found.volumes.map((file) => ({ ...file, vmId: "" })),
           detachedDisks: [],

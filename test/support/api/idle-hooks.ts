@@ -10,6 +10,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   snapshotTables: () => [],
   inspect: notHere,
   inspectRemote: notHere,
+  removeLeftover: notHere,
   readRemoteClock: () => Promise.resolve(Date.now()),
   checkPoolPath: () => Promise.resolve(null),
   backupStores: {

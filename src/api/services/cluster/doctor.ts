@@ -9,15 +9,18 @@ import { checkGuarded } from "../../../ha/unguarded-nodes.ts";
 import type { Finding as FindingMessage } from "../../../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../../../model/health/alert.ts";
 import { clockFindings, medianOffsetMs, type NodeClock } from "../../../model/health/clock-skew.ts";
-import { diagnose, type Finding, findingKey, findingSubject, type Inspection } from "../../../model/health/doctor.ts";
+import { diagnose, type Finding, findingKey, findingSubject, type Inspection, type Leftover } from "../../../model/health/doctor.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
+import { leftoverFindings, listRecommendations, listRepairs, type Repair } from "../../../model/health/repairs.ts";
 import { formatProblemTitle } from "../../../model/health/titles.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
 import { backupFindings, backupHints } from "../../../tasks/backup-findings.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
-import { type CallContext, readState } from "../../context.ts";
+import { auditOutcome } from "../../auth/audit-notes.ts";
+import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
+import { findNode } from "../../lookup.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -46,6 +49,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       // Comes first, because a wrong clock makes other things look wrong.
       ...clockFindings(clocks),
       ...diagnose(view, inspections),
+      ...leftoverFindings(view, inspections),
       ...downFindings(view),
       ...guardianFindings(view),
       ...failedFindings(view),
@@ -73,6 +77,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
         ? { node, reason: "the clocks differ too much for the nodes to accept each other's certificates" }
         : { node, reason: why },
     );
+    const confirmed = new Set(findings.map(findingKey));
     const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => toFinding(look.view, finding)),
@@ -82,9 +87,47 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       // A node that could not be inspected may still have the problem.
       resolvedAlerts: unreachableNodes.length > 0 ? [] : findResolvedAlerts(look.view, findings, checkedNodes),
       revision: look.view.index,
+      repairs: listRepairs(look.view, look.inspections)
+        .map(({ finding, description }) => ({ id: findingKey(finding), description }))
+        .filter(({ id }) => confirmed.has(id)),
+      recommendations: listRecommendations(look.view),
     };
   },
+
+  async Repair({ repairs: ids }, context) {
+    const { view, inspections } = await inspectCluster(context);
+    const repairs = [];
+    for (const repair of listRepairs(view, inspections)) {
+      const id = findingKey(repair.finding);
+      if (!ids.includes(id)) continue;
+      const error = await applyRepair(context, repair).then(
+        () => "",
+        (thrown: unknown) => asRoostError(thrown).message,
+      );
+      repairs.push({ id, description: repair.description, error });
+    }
+    return { repairs };
+  },
 };
+
+async function applyRepair(context: CallContext, repair: Repair): Promise<void> {
+  if (repair.kind === "on-node") {
+    const done = removeLeftover(context, repair.nodeId, repair.leftover);
+    return await auditOutcome(context, { action: "Repair", subject: repair.description }, done);
+  }
+  const { pool, name, nodeId, sizeBytes } = repair.file;
+  await propose(context, { type: "volume.adopt-orphan", pool, file: name, nodeId, sizeBytes }, "");
+}
+
+async function removeLeftover(context: CallContext, nodeId: string, { kind, id }: Leftover): Promise<void> {
+  if (nodeId === context.nodeId) return await context.hooks.removeLeftover({ kind, id });
+  const client = context.hooks.nodeClient(nodeId, findNode(context.store.view(), nodeId).apiAddress);
+  try {
+    await client.call("NodeService", "RemoveLeftover", { kind, id }, { timeoutMs: timeLeftMs(context), signal: context.signal });
+  } finally {
+    client.close();
+  }
+}
 
 /** Alerts with these codes come from src/api/alert-sources.ts, so the doctor cannot tell whether they last. */
 const NOT_DIAGNOSED = new Set(["quorum", "alarm", "node", "recovery", "room", "backup"]);
@@ -254,7 +297,7 @@ function fromMessage(answer: InspectNodeResponse__Output): Inspection {
     hypervisorProblem: answer.hypervisorProblem,
     registrations: answer.registrations.map(({ vmId, generation, phase }) => ({ vmId, generation, phase })),
     keeperProblem: answer.keeperProblem,
-    volumes: answer.volumes.map(({ poolId, name, allocatedBytes }) => ({ poolId, name, allocatedBytes })),
+    volumes: answer.volumes.map(({ poolId, name, allocatedBytes, sizeBytes }) => ({ poolId, name, allocatedBytes, sizeBytes })),
     missingPools: answer.missingPools.map(({ name, available, problem, totalBytes, freeBytes }) => ({
       poolId: name,
       available,
@@ -263,6 +306,7 @@ function fromMessage(answer: InspectNodeResponse__Output): Inspection {
       freeBytes,
     })),
     detachedDisks: answer.detachedDisks,
+    leftovers: answer.leftovers,
     sessions: answer.sessions,
   };
 }

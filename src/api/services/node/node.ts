@@ -217,6 +217,11 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     return { ...found, volumes, missingPools, revision: view.index };
   },
 
+  async RemoveLeftover({ kind, id }, context) {
+    await context.hooks.removeLeftover({ kind, id });
+    return {};
+  },
+
   DescribeForeign: ({ name }, context) => context.hooks.describeUnmanaged(name),
 
   async StopAgent(request, context) {

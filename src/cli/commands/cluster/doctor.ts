@@ -1,14 +1,15 @@
 /** roost doctor: checks every node and reports problems with their fixes. */
-import type { Finding__Output } from "../../../gen/roost/v1/doctor.ts";
-import { asRoostError } from "../../../base/errors.ts";
+import type { DiagnoseResponse__Output, Finding__Output, OfferedRepair__Output } from "../../../gen/roost/v1/doctor.ts";
+import { asRoostError, invalid } from "../../../base/errors.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import type { RoostCommand } from "../../command.ts";
 import { resolveTarget } from "../../client/context.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
+import { confirm, YES } from "../../input/confirm.ts";
 import { colorize, type Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
-import { type GlobalOptions, withSession } from "../../client/session.ts";
+import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
 
 /** Longer than the default, because the check inspects every node twice. */
 const DOCTOR_TIMEOUT_MS = 30_000;
@@ -24,10 +25,17 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
       "Check only this host: hypervisor, KVM, clock, name, address, disk space, watchdog and firewall (works before `roost up`)",
     )
     .option("--data <dir>", "Data directory of the node to check with --host")
-    .action((options: { host?: boolean; data?: string }, command: RoostCommand) => {
+    .option("--fix", "Delete scratch files and broken bitmaps, thaw guests, and move orphaned volumes to the trash")
+    .option(...YES)
+    .action((options: { host?: boolean; data?: string; fix?: boolean; yes?: boolean }, command: RoostCommand) => {
+      if (options.host === true && options.fix === true) throw invalid("--fix", "cannot be combined with `--host`");
       if (options.host === true) return checkHost(io, handlers, options.data, command);
       return withSession(io, command, async (session) => {
-        const answer = await session.client.call("DoctorService", "Diagnose", {}, { ...session.limits, timeoutMs: DOCTOR_TIMEOUT_MS });
+        let answer = await diagnose(session);
+        if (options.fix === true && answer.repairs.length > 0) {
+          await repair(io, session, answer.repairs, options.yes === true);
+          answer = await diagnose(session);
+        }
         const { findings, checkedNodes, unreachableNodes } = answer;
         if (session.isStructured) {
           await session.print(session.json("DiagnoseResponse")(answer));
@@ -38,6 +46,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
             io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
           io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}
 `);
+          for (const text of answer.recommendations) io.err(`Tip: ${text}\n`);
         }
         if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {
@@ -46,6 +55,20 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
         await checkHost(io, handlers, options.data, command);
       });
     });
+}
+
+function diagnose({ client, limits }: Session): Promise<DiagnoseResponse__Output> {
+  return client.call("DoctorService", "Diagnose", {}, { ...limits, timeoutMs: DOCTOR_TIMEOUT_MS });
+}
+
+/** Reports on standard error, because standard output is for the findings that remain. */
+async function repair(io: Io, { client, limits }: Session, offered: readonly OfferedRepair__Output[], yes: boolean): Promise<void> {
+  const descriptions = offered.map(({ description }) => description);
+  await confirm(io, descriptions, `Apply ${offered.length === 1 ? "this repair" : "these repairs"}?`, yes);
+  const request = { repairs: offered.map(({ id }) => id) };
+  const { repairs } = await client.call("DoctorService", "Repair", request, { ...limits, timeoutMs: DOCTOR_TIMEOUT_MS });
+  for (const { description, error } of repairs)
+    io.err(`${description}: ${error === "" ? "done" : `${colorize(io, "red", "failed", "err")}: ${error}`}\n`);
 }
 
 /** Whether the error means that nothing is listening on the local socket. */

@@ -5,6 +5,8 @@ import type { ObjectRef__Output, Remedy__Output } from "./common.ts";
 export interface DoctorService {
   /** Inspects all nodes. A finding is confirmed by a second inspection, so work in progress is not reported. */
   Diagnose: Rpc<DiagnoseRequest__Output, DiagnoseResponse__Output>;
+  /** Applies repairs that Diagnose has offered. One whose problem is gone is skipped. */
+  Repair: Rpc<RepairRequest__Output, RepairResponse__Output>;
 }
 
 export type DiagnoseRequest__Output = Record<never, never>;
@@ -20,8 +22,33 @@ export interface DiagnoseResponse__Output {
   resolvedAlerts: string[];
   /** Recommendations with the severity `info`. They raise no alerts, and do not affect the cluster's health. */
   hints: Finding__Output[];
+  /** The findings that Repair can fix. */
+  repairs: OfferedRepair__Output[];
+  /** Advice that does not count as a problem. */
+  recommendations: string[];
 }
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
+
+export interface OfferedRepair__Output {
+  id: string;
+  /** What it does, such as "Thaw the file systems of VM web1". */
+  description: string;
+  /** In a RepairResponse, why it failed. Empty on success. */
+  error: string;
+}
+export type OfferedRepair = Sent<OfferedRepair__Output>;
+
+export interface RepairRequest__Output {
+  /** Ids from a DiagnoseResponse. */
+  repairs: string[];
+}
+export type RepairRequest = Sent<RepairRequest__Output>;
+
+export interface RepairResponse__Output {
+  /** The repairs that were attempted. */
+  repairs: OfferedRepair__Output[];
+}
+export type RepairResponse = Sent<RepairResponse__Output>;
 
 export interface Finding__Output {
   /** The kind of problem, such as node-down, lost-volume or pool-room. Stable and machine-readable. */

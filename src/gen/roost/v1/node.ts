@@ -45,6 +45,8 @@ export interface NodeService {
   DescribeForeign: Rpc<DescribeForeignRequest__Output, DescribeForeignResponse__Output>;
   /** Lists the domains, volumes and keeper registrations on this node. */
   InspectNode: Rpc<InspectNodeRequest__Output, InspectNodeResponse__Output>;
+  /** Cleans up a leftover that InspectNode has reported on the serving node. */
+  RemoveLeftover: Rpc<RemoveLeftoverRequest__Output, RemoveLeftoverResponse__Output>;
 }
 
 export interface Node__Output {
@@ -536,8 +538,29 @@ export interface InspectNodeResponse__Output {
   /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
   detachedDisks: DetachedDisk__Output[];
+  leftovers: Leftover__Output[];
 }
 export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
+
+/** Something that the node can clean up by itself. */
+export interface Leftover__Output {
+  /** `scratch` for a pool's unused scratch files, `bitmaps` for a VM's broken bitmaps, or `quiesced` for a VM that was not thawed. */
+  kind: string;
+  /** The id of the pool or VM. */
+  id: string;
+  bytes: number;
+}
+export type Leftover = Sent<Leftover__Output>;
+
+export interface RemoveLeftoverRequest__Output {
+  /** As in Leftover. */
+  kind: string;
+  id: string;
+}
+export type RemoveLeftoverRequest = Sent<RemoveLeftoverRequest__Output>;
+
+export type RemoveLeftoverResponse__Output = Record<never, never>;
+export type RemoveLeftoverResponse = Sent<RemoveLeftoverResponse__Output>;
 
 export interface FoundDomain__Output {
   vmId: string;
@@ -562,6 +585,7 @@ export interface FoundVolume__Output {
   /** Only for nodes of feature level 4. */
   vmId: string;
   allocatedBytes: number;
+  sizeBytes: number;
 }
 export type FoundVolume = Sent<FoundVolume__Output>;
 

@@ -58,6 +58,12 @@ export interface PoolOnNode__Output {
   fileSystem: string;
   /** The provisioned size of its volumes. For a shared pool, one node reports it and the others report 0. */
   promisedBytes: number;
+  /** The space that snapshots and templates take, including blocks that they share with other volumes. Reported like `promised_bytes`. */
+  snapshotBytes: number;
+  /** The space that the scratch files of backups and unfinished copies take. */
+  scratchBytes: number;
+  /** Copies within the pool share their source's blocks, so snapshots and clones are instant. */
+  reflink: boolean;
 }
 export type PoolOnNode = Sent<PoolOnNode__Output>;
 

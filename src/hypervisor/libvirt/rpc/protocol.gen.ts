@@ -591,6 +591,8 @@ export interface DomainAuthorizedSshKeysGetRet { keys: string[] }
 export interface DomainAuthorizedSshKeysSetArgs { dom: NonnullDomain; user: string; keys: string[]; flags: number }
 export interface QemuDomainMonitorCommandArgs { dom: NonnullDomain; cmd: string; flags: number }
 export interface QemuDomainMonitorCommandRet { result: string }
+export interface QemuDomainAgentCommandArgs { dom: NonnullDomain; cmd: string; timeout: number; flags: number }
+export interface QemuDomainAgentCommandRet { result: string | null }
 export interface QemuConnectDomainMonitorEventRegisterArgs { dom: NonnullDomain | null; event: string | null; flags: number }
 export interface QemuConnectDomainMonitorEventRegisterRet { callbackID: number }
 export interface QemuDomainMonitorEventMsg { callbackID: number; dom: NonnullDomain; event: string; seconds: bigint; micros: number; details: string | null }
@@ -731,6 +733,8 @@ export const schema: Schema = {
     DomainAuthorizedSshKeysSetArgs: [["dom",["struct","NonnullDomain"]],["user",["string",4194304]],["keys",["array",2048,["string",4194304]]],["flags","uint"]],
     QemuDomainMonitorCommandArgs: [["dom",["struct","NonnullDomain"]],["cmd",["string",4194304]],["flags","uint"]],
     QemuDomainMonitorCommandRet: [["result",["string",4194304]]],
+    QemuDomainAgentCommandArgs: [["dom",["struct","NonnullDomain"]],["cmd",["string",4194304]],["timeout","int"],["flags","uint"]],
+    QemuDomainAgentCommandRet: [["result",["optional",["string",4194304]]]],
     QemuConnectDomainMonitorEventRegisterArgs: [["dom",["optional",["struct","NonnullDomain"]]],["event",["optional",["string",4194304]]],["flags","uint"]],
     QemuConnectDomainMonitorEventRegisterRet: [["callbackID","int"]],
     QemuDomainMonitorEventMsg: [["callbackID","int"],["dom",["struct","NonnullDomain"]],["event",["string",4194304]],["seconds","hyper"],["micros","uint"],["details",["optional",["string",4194304]]]],
@@ -816,6 +820,7 @@ export interface Calls {
   DOMAIN_AUTHORIZED_SSH_KEYS_GET: { args: DomainAuthorizedSshKeysGetArgs; ret: DomainAuthorizedSshKeysGetRet };
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { args: DomainAuthorizedSshKeysSetArgs; ret: null };
   QEMU_DOMAIN_MONITOR_COMMAND: { args: QemuDomainMonitorCommandArgs; ret: QemuDomainMonitorCommandRet };
+  QEMU_DOMAIN_AGENT_COMMAND: { args: QemuDomainAgentCommandArgs; ret: QemuDomainAgentCommandRet };
   QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER: { args: QemuConnectDomainMonitorEventRegisterArgs; ret: QemuConnectDomainMonitorEventRegisterRet };
 }
 
@@ -897,6 +902,7 @@ export const calls: {
   DOMAIN_AUTHORIZED_SSH_KEYS_GET: { number: 424, args: "DomainAuthorizedSshKeysGetArgs", ret: "DomainAuthorizedSshKeysGetRet" },
   DOMAIN_AUTHORIZED_SSH_KEYS_SET: { number: 425, args: "DomainAuthorizedSshKeysSetArgs", ret: null },
   QEMU_DOMAIN_MONITOR_COMMAND: { program: constants.QEMU_PROGRAM, number: 1, args: "QemuDomainMonitorCommandArgs", ret: "QemuDomainMonitorCommandRet" },
+  QEMU_DOMAIN_AGENT_COMMAND: { program: constants.QEMU_PROGRAM, number: 3, args: "QemuDomainAgentCommandArgs", ret: "QemuDomainAgentCommandRet" },
   QEMU_CONNECT_DOMAIN_MONITOR_EVENT_REGISTER: { program: constants.QEMU_PROGRAM, number: 4, args: "QemuConnectDomainMonitorEventRegisterArgs", ret: "QemuConnectDomainMonitorEventRegisterRet" },
 };
 

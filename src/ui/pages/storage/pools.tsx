@@ -93,6 +93,13 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
   );
 }
 
+function formatUsage({ promisedBytes, snapshotBytes, scratchBytes }: PoolOnNode__Output): string {
+  const parts = { provisioned: promisedBytes, "in snapshots": snapshotBytes, "of scratch space": scratchBytes };
+  return Object.entries(parts)
+    .flatMap(([label, bytes]) => (bytes > 0 ? `${formatBytes(bytes)} ${label}` : []))
+    .join(" · ");
+}
+
 function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): JSX.Element {
   return (
     <tr>
@@ -120,7 +127,7 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
           "–"
         )}
       </td>
-      <td class="n lo soft">{node.promisedBytes > 0 && `${formatBytes(node.promisedBytes)} provisioned`}</td>
+      <td class="n lo soft">{formatUsage(node)}</td>
     </tr>
   );
 }

@@ -1,0 +1,103 @@
+/** Finds and removes what interrupted captures and crashed guests have left on this node, for `roost doctor`. */
+import type { Leftover } from "../../model/health/doctor.ts";
+import { listBrokenBitmaps } from "../../model/storage/bitmaps.ts";
+import { findAttachedVolume, listNodesWithPool, volumeNodeId } from "../../model/storage/volume.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { readBitmaps } from "../../storage/images/bitmaps.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import type { Pools } from "../vms/disks/disks.ts";
+import type { CaptureDeps } from "./context.ts";
+
+interface Removable extends Leftover {
+  remove(): Promise<unknown>;
+}
+
+type Deps = Pick<CaptureDeps, "nodeId" | "store" | "pools" | "hypervisor" | "guests">;
+
+export class Leftovers {
+  readonly #deps: Deps;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  /** Leaves out what cannot be checked now. */
+  async list(): Promise<Leftover[]> {
+    return (await this.#find()).map(({ kind, id, bytes }) => ({ kind, id, bytes }));
+  }
+
+  /** Does nothing unless this node still finds it. */
+  async remove({ kind, id }: Pick<Leftover, "kind" | "id">): Promise<void> {
+    for (const found of await this.#find(id)) if (found.kind === kind) await found.remove();
+  }
+
+  async #find(onlyId?: string): Promise<Removable[]> {
+    const pools = await this.#deps.pools();
+    const isWanted = ({ id }: { id: string }): boolean => onlyId === undefined || id === onlyId;
+    const vms = [...this.#deps.store.view().vms.values()].filter(isWanted);
+    const searches = [
+      ...[...pools.values()].filter(({ pool }) => isWanted(pool)).map((pool) => () => this.#findScratch(pool)),
+      ...vms.flatMap((vm) => [() => this.#findQuiesced(vm), () => this.#findBitmaps(vm, pools)]),
+    ];
+    const found: Removable[] = [];
+    for (const search of searches) found.push(...(await search().catch(() => [])));
+    return found;
+  }
+
+  /** Other members may be using their files. They report them themselves. */
+  async #findScratch({ files, pool }: StoragePool): Promise<Removable[]> {
+    const { nodeId, store } = this.#deps;
+    if (files === undefined) return [];
+    const isAbandoned = (owner: string): boolean => store.view().nodes.get(owner)?.state === "removed" && this.#isResponsibleFor(pool);
+    const unused = (await files.listScratch()).filter((file) => (file.nodeId === nodeId ? !file.isInUse : isAbandoned(file.nodeId)));
+    if (unused.length === 0) return [];
+    const bytes = unused.reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
+    const owners = [...new Set(unused.map((file) => file.nodeId))];
+    return [{ kind: "scratch", id: pool.id, bytes, remove: () => Promise.all(owners.map((owner) => files.sweepScratch(owner))) }];
+  }
+
+  async #findQuiesced(vm: Vm): Promise<Removable[]> {
+    const { nodeId, guests } = this.#deps;
+    const guest = vm.claim?.nodeId === nodeId && vm.state === "running" ? guests?.get(vm) : undefined;
+    if (guest === undefined || !(await guest.isLeftQuiesced(vm))) return [];
+    return [{ kind: "quiesced", id: vm.id, bytes: 0, remove: () => guest.thawLeftover() }];
+  }
+
+  async #findBitmaps(vm: Vm, pools: Pools): Promise<Removable[]> {
+    const removals: (() => Promise<unknown>)[] = [];
+    for (const disk of vm.definition.disks) {
+      const view = this.#deps.store.view();
+      const volume = findAttachedVolume(view, vm.id, disk);
+      const pool = pools.get(volume?.pool ?? "");
+      if (volume === undefined || pool === undefined) continue;
+      const nodeId = vm.claim?.nodeId ?? volumeNodeId(view, volume);
+      const isHere = nodeId === null ? pool.pool.shared && this.#isResponsibleFor(pool.pool) : nodeId === this.#deps.nodeId;
+      if (!isHere || (await pool.stat(volume.file))?.hasBitmaps !== true) continue;
+      const removal = vm.claim === null ? await checkFile(pool, volume.file) : await this.#checkOpenDisk(vm, disk.target, pool, volume.file);
+      if (removal !== null) removals.push(removal);
+    }
+    return removals.length === 0 ? [] : [{ kind: "bitmaps", id: vm.id, bytes: 0, remove: () => Promise.all(removals.map((run) => run())) }];
+  }
+
+  /** In the file of an open disk, every bitmap looks broken. Only QEMU knows. */
+  async #checkOpenDisk(vm: Vm, target: string, pool: StoragePool, name: string): Promise<(() => Promise<unknown>) | null> {
+    const { hypervisor } = this.#deps;
+    const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
+    const source = await pool.attach(name, { format: null, exclusive: false });
+    const [disk] = await hypervisor.withSession((call) => call("inspecting disks", (session) => session.inspectDisks(ref, [{ target, source }])));
+    const change = { remove: listBrokenBitmaps(disk?.bitmaps ?? null), add: [] };
+    if (change.remove.length === 0) return null;
+    return () => hypervisor.withSession((call) => call("removing bitmaps", (session) => session.changeBitmaps(ref, target, change)));
+  }
+
+  /** One node checks a shared pool for all. */
+  #isResponsibleFor(pool: StoragePool["pool"]): boolean {
+    return !pool.shared || listNodesWithPool(this.#deps.store.view().nodes.values(), pool)[0] === this.#deps.nodeId;
+  }
+}
+
+async function checkFile(pool: StoragePool, name: string): Promise<(() => Promise<unknown>) | null> {
+  if (listBrokenBitmaps(await readBitmaps(await pool.file(name))).length === 0) return null;
+  // This removes them, once it has made sure that nothing has the file open.
+  return () => pool.attach(name, { format: null, exclusive: true });
+}

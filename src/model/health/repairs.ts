@@ -1,0 +1,81 @@
+/** What snapshots and backups can leave behind, and the repairs that `roost doctor --fix` offers. Pure. */
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes, formatDuration } from "../../base/units.ts";
+import { getSettings } from "../placement/constraints.ts";
+import { legacyVmId } from "../storage/volume-names.ts";
+import type { View } from "../view.ts";
+import { type Finding, findingSubject, findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
+
+export type Repair = { finding: Finding; description: string } & (
+  | { kind: "on-node"; nodeId: string; leftover: Leftover }
+  | { kind: "adopt"; file: OrphanedFile }
+);
+
+const FIX = "run `roost doctor --fix`";
+
+/** Orphaned volumes are findings of `diagnose`. */
+export function leftoverFindings(view: View, inspections: readonly Inspection[]): Finding[] {
+  return listNodeRepairs(view, inspections).map(({ finding }) => finding);
+}
+
+export function listRepairs(view: View, inspections: readonly Inspection[]): Repair[] {
+  const keep = formatDuration(getSettings(view)["trash.keepMs"]);
+  const adoptions = findOrphanedFiles(view, inspections)
+    .filter((file) => isAdoptable(view, file.pool, file.name))
+    .map((file): Repair => {
+      const description = `Move volume ${file.name} in ${file.finding.where} to the trash, which deletes it after ${keep}`;
+      return { kind: "adopt", file, finding: file.finding, description };
+    });
+  return [...listNodeRepairs(view, inspections), ...adoptions];
+}
+
+/** False if a VM or a volume expects a file with this name, perhaps on another node. It may then be the only copy of data that is still wanted. */
+export function isAdoptable(view: Pick<View, "volumes" | "vms" | "trash">, pool: string, file: string): boolean {
+  const vmId = legacyVmId(file) ?? "";
+  return !view.vms.has(vmId) && !view.trash.has(vmId) && ![...view.volumes.values()].some((one) => one.pool === pool && one.file === file);
+}
+
+function listNodeRepairs(view: View, inspections: readonly Inspection[]): Repair[] {
+  return inspections.flatMap(({ nodeId, leftovers = [] }) =>
+    leftovers.flatMap((leftover): Repair[] => {
+      const described = describeLeftover(view, view.nodes.get(nodeId)?.name ?? nodeId, leftover);
+      return described === null ? [] : [{ kind: "on-node", nodeId, leftover, ...described }];
+    }),
+  );
+}
+
+/** Null if its object no longer exists, or if a newer node reported an unknown kind. */
+function describeLeftover(view: View, where: string, { kind, id, bytes }: Leftover): Pick<Repair, "finding" | "description"> | null {
+  const name = kind === "scratch" ? view.pools.get(id)?.name : view.vms.get(id)?.definition.name;
+  if (name === undefined) return null;
+  const common = { where, ...findingSubject(kind === "scratch" ? "pool" : "vm", name), do: FIX };
+  switch (kind) {
+    case "scratch":
+      return {
+        finding: { code: "scratch-files", severity: "warning", ...common, what: `interrupted copies or backups left ${formatBytes(bytes)} behind` },
+        description: `Delete the unused scratch files in pool ${name} on ${where}`,
+      };
+    case "bitmaps": {
+      const what = "its QEMU process was killed, so the record of changed blocks is incomplete; its next backup will read whole disks";
+      return { finding: { code: "broken-bitmap", severity: "warning", ...common, what }, description: `Remove the broken bitmaps of VM ${name}` };
+    }
+    case "quiesced": {
+      const what = "its file systems are still frozen, so the guest cannot write to them";
+      const todo = `${FIX}; if the guest agent is not responding, run \`roost vm restart ${name} --force\``;
+      return { finding: { code: "guest-quiesced", severity: "error", ...common, what, do: todo }, description: `Thaw the file systems of VM ${name}` };
+    }
+    default:
+      return null;
+  }
+}
+
+/** Advice that is not a problem: pools with VM disks in which every snapshot and clone is a full copy. */
+export function listRecommendations(view: View): string[] {
+  const lacksReflink = (poolId: string): boolean =>
+    [...view.nodes.values()].some((node) => node.state !== "removed" && node.info?.pools.some((one) => one.poolId === poolId && one.reflink === false));
+  const used = new Set([...view.volumes.values()].flatMap(({ pool, vmId }) => (vmId === null ? [] : pool)));
+  const names = [...view.pools.values()].filter(({ id, name }) => used.has(name) && lacksReflink(id)).map(({ name }) => name);
+  if (names.length === 0) return [];
+  const pools = names.length === 1 ? `Pool ${names[0]} does` : `Pools ${formatList(names.toSorted())} do`;
+  return [`${pools} not support reflinks, so snapshots and clones are full copies. On XFS or btrfs they are instant (see \`roost docs pools\`).`];
+}

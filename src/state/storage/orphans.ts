@@ -1,0 +1,34 @@
+/** Gives an orphaned file a row in the trash, so that it can still be restored before it is deleted. */
+import { invalid, precondition } from "../../base/errors.ts";
+import { isAdoptable } from "../../model/health/repairs.ts";
+import { deriveVolumeId, isGeneratedFileName } from "../../model/storage/volume-names.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { getVolumePool } from "./volumes.ts";
+
+export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
+  // The name was reported by a node.
+  if (!isGeneratedFileName(file)) throw invalid("file", `${JSON.stringify(file)} is not the name of a disk file`);
+  if (!isAdoptable(tx.state, pool, file)) throw precondition(`${pool}/${file} belongs to a VM or a volume`);
+  const volume: Volume = {
+    id: deriveVolumeId(`orphan/${tx.index}`),
+    pool,
+    file,
+    nodeId: getVolumePool(tx, { pool }).shared ? null : tx.requireNode(nodeId).id,
+    sizeBytes: sizeBytes === 0 ? null : sizeBytes,
+    format: file.endsWith(".raw") ? "raw" : "qcow2",
+    vdc: DEFAULT_VDC,
+    vmId: null,
+    standalone: true,
+    removed: { vm: "", atMs: tx.atMs },
+    state: "ready",
+    source: "",
+    createdAtMs: tx.atMs,
+    revision: tx.index,
+  };
+  tx.put("volumes", volume.id, volume);
+  return { ids: [volume.id] };
+}
