@@ -371,7 +371,6 @@ export const comments: Readonly<Record<string, string>> = {
   "DetachedDisk.openAs": "Where the open file can be read on the node.",
   "DiagnoseResponse.checkedNodes": "The nodes that were inspected, and those that could not be.",
   "DiagnoseResponse.hints": "Recommendations with the severity `info`. They raise no alerts, and do not affect the cluster's health.",
-  "DiagnoseResponse.recommendations": "Advice that does not count as a problem.",
   "DiagnoseResponse.repairs": "The findings that Repair can fix.",
   "DiagnoseResponse.resolvedAlerts": "Ids of open alerts whose problem is gone. The leader resolves them at its next checks.",
   "DisableTotpRequest.code": "A code from the app, or a recovery code. Needed for the caller's own account.",

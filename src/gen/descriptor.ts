@@ -170,7 +170,7 @@ const json: unknown = { "nested": {
    "DetachVolumeResponse": {"fields":{"volume":{"type":"Volume","id":1},"taskId":{"type":"string","id":2}}},
    "DetachedDisk": {"fields":{"vmId":{"type":"string","id":1},"target":{"type":"string","id":2},"path":{"type":"string","id":3},"openAs":{"type":"string","id":4}}},
    "DiagnoseRequest": {"fields":{}},
-   "DiagnoseResponse": {"fields":{"findings":{"rule":"repeated","type":"Finding","id":1},"checkedNodes":{"rule":"repeated","type":"string","id":2},"unreachableNodes":{"rule":"repeated","type":"UnreachableNode","id":3},"revision":{"type":"int64","id":4},"resolvedAlerts":{"rule":"repeated","type":"string","id":5},"hints":{"rule":"repeated","type":"Finding","id":6},"repairs":{"rule":"repeated","type":"OfferedRepair","id":7},"recommendations":{"rule":"repeated","type":"string","id":8}}},
+   "DiagnoseResponse": {"fields":{"findings":{"rule":"repeated","type":"Finding","id":1},"checkedNodes":{"rule":"repeated","type":"string","id":2},"unreachableNodes":{"rule":"repeated","type":"UnreachableNode","id":3},"revision":{"type":"int64","id":4},"resolvedAlerts":{"rule":"repeated","type":"string","id":5},"hints":{"rule":"repeated","type":"Finding","id":6},"repairs":{"rule":"repeated","type":"OfferedRepair","id":7}}},
    "DisableNodeRequest": {"fields":{"node":{"type":"string","id":1},"requestId":{"type":"string","id":2}}},
    "DisableNodeResponse": {"fields":{"node":{"type":"Node","id":1}}},
    "DisableTotpRequest": {"fields":{"user":{"type":"string","id":1},"password":{"type":"string","id":2},"code":{"type":"string","id":3}}},

@@ -12,7 +12,7 @@ export async function checkBackups(t: Test, session: Session, spec: DomainSpec):
   t.equal(await session.currentBackup(spec), null);
   const first = await session.beginBackup(spec, disks);
   t.equal(first.locations.length, 1);
-  await t.rejects(session.beginBackup(spec, disks), { fault: { kind: "conflict" } });
+  await t.rejects(session.beginBackup(spec, disks), /another backup/);
   t.equal(await session.currentBackup(spec), first.id);
   await session.grow(spec, { target, sizeBytes: 4 * 2 ** 20 });
   t.equal(await session.currentBackup(spec), null, "a resize ends it");

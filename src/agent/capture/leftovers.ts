@@ -73,7 +73,8 @@ export class Leftovers {
       const nodeId = vm.claim?.nodeId ?? volumeNodeId(view, volume);
       const isHere = nodeId === null ? pool.pool.shared && this.#isResponsibleFor(pool.pool) : nodeId === this.#deps.nodeId;
       if (!isHere || (await pool.stat(volume.file))?.hasBitmaps !== true) continue;
-      const removal = vm.claim === null ? await checkFile(pool, volume.file) : await this.#checkOpenDisk(vm, disk.target, pool, volume.file);
+      const removal =
+        vm.claim === null ? await checkFile(pool, volume.file) : await this.#checkOpenDisk(vm, disk.target, pool, volume.file);
       if (removal !== null) removals.push(removal);
     }
     return removals.length === 0 ? [] : [{ kind: "bitmaps", id: vm.id, bytes: 0, remove: () => Promise.all(removals.map((run) => run())) }];
@@ -84,7 +85,9 @@ export class Leftovers {
     const { hypervisor } = this.#deps;
     const ref = { vmId: vm.id, generation: vm.claim?.generation ?? 0 };
     const source = await pool.attach(name, { format: null, exclusive: false });
-    const [disk] = await hypervisor.withSession((call) => call("inspecting disks", (session) => session.inspectDisks(ref, [{ target, source }])));
+    const [disk] = await hypervisor.withSession((call) =>
+      call("inspecting disks", (session) => session.inspectDisks(ref, [{ target, source }])),
+    );
     const change = { remove: listBrokenBitmaps(disk?.bitmaps ?? null), add: [] };
     if (change.remove.length === 0) return null;
     return () => hypervisor.withSession((call) => call("removing bitmaps", (session) => session.changeBitmaps(ref, target, change)));

@@ -1,5 +1,5 @@
 /** Captures a running or paused VM: by reflink during a short pause, or through the hypervisor's backup job without one. */
-import { asRoostError, RoostError } from "../../base/errors.ts";
+import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { BackupDisk, StartedBackup } from "../../hypervisor/backups.ts";
 import type { DomainRef, DomainStatus, Session } from "../../hypervisor/driver.ts";
@@ -11,6 +11,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
+import { InterruptedError } from "../jobs/handler.ts";
 import type { VmHold } from "../vms/executor.ts";
 import { readInPlace, trackChanges } from "./at-rest.ts";
 import { type CaptureContext, delay, type Instant, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
@@ -18,6 +19,7 @@ import type { Source } from "./sources.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
+const DAEMON_RESTART_MS = 30_000;
 /** How often a backup is begun again because the guest changed its UEFI or TPM state at that moment. */
 const MAX_BEGIN_ATTEMPTS = 5;
 const SCRATCH_HINT = "free up space in the pool (see `roost trash list`), or try again when the guest is writing less";
@@ -49,10 +51,35 @@ export class RunningCapture {
     this.#ref = ref;
   }
 
-  async capture(sources: readonly Source[]): Promise<Instant> {
+  capture(sources: readonly Source[]): Promise<Instant> {
+    return this.#capture(sources).catch((thrown: unknown) => {
+      throw this.#asInterruption(thrown);
+    });
+  }
+
+  /** The domain may be gone before the cluster state says so, and the hypervisor daemon may be restarting. */
+  #asInterruption(thrown: unknown): unknown {
+    if (!(thrown instanceof RoostError) || thrown instanceof InterruptedError) return thrown;
+    return isRetryable(thrown.fault) || thrown.fault.kind === "not-found" ? interruptedError(this.#context.vm, thrown.message) : thrown;
+  }
+
+  /** Repeats a query while the hypervisor daemon is restarting. */
+  async #persist<T>(query: () => Promise<T>): Promise<T> {
+    const { clock, signal } = this.#context;
+    for (const deadlineMs = clock.monotonicMs() + DAEMON_RESTART_MS; ; await delay(clock, WATCH_INTERVAL_MS, signal)) {
+      try {
+        return await query();
+      } catch (thrown) {
+        if (!isRetryable(asRoostError(thrown).fault) || signal.aborted || clock.monotonicMs() > deadlineMs)
+          throw this.#asInterruption(thrown);
+      }
+    }
+  }
+
+  async #capture(sources: readonly Source[]): Promise<Instant> {
     const nvram = sources.filter(({ disk }) => isNvram(disk));
     const writable = sources.filter(({ disk }) => !isNvram(disk) && !disk.readonly);
-    const live = await this.#inspect(writable);
+    const live = await this.#persist(() => this.#inspect(writable));
     const idle = sources.filter((source) => !nvram.includes(source) && !live.some(({ disk }) => disk === source.disk));
     const instant = (await this.#canReflink(live)) ? await this.#reflink(live, nvram) : await this.#pull(live, nvram);
     for (const source of idle) instant.disks.push(await readInPlace(this.#context, source, null));
@@ -83,7 +110,7 @@ export class RunningCapture {
     // Otherwise the page cache would be written back during the pause. If this is slow, the pause is merely longer.
     await Promise.allSettled(live.map(async ({ pool, name }) => await pool.files?.flush(name)));
     const instant = await this.#atOneInstant(async (hold, status) => {
-      if (status.stoppedBy !== undefined) throw interruptedError(vm, "the hypervisor paused its guest");
+      if (hasIoError(status)) throw interruptedError(vm, "an I/O error paused its guest");
       const startMs = clock.monotonicMs();
       const mustPause = status.state !== "paused";
       try {
@@ -115,7 +142,9 @@ export class RunningCapture {
     for (const source of live) disks.push(await this.#prepareDisk(source));
     const copies = await this.#planCopies(nvram);
     const started: { backup: StartedBackup | null; hadIoError: boolean } = { backup: null, hadIoError: false };
-    context.cleanup.defer(() => this.#finish(started.backup?.id ?? null, started.hadIoError));
+    let finishing: Promise<void> | null = null;
+    const finish = (): Promise<void> => (finishing ??= this.#finish(started.backup?.id ?? null, started.hadIoError));
+    context.cleanup.defer(finish);
     const instant = await this.#atOneInstant(async (_hold, status) => {
       started.hadIoError = hasIoError(status);
       // The backup job does not cover UEFI and TPM state. If that is the same before and after the job began, it belongs to the same instant.
@@ -128,6 +157,8 @@ export class RunningCapture {
         await this.#endBackup(started.backup?.id ?? null);
       }
     });
+    // A guest that is waiting for space must not also wait for the reader.
+    context.signal.addEventListener("abort", () => void finish(), { once: true });
     context.request.step("disks captured", "without pausing the guest");
     const { backup, hadIoError } = started;
     if (backup !== null) this.#watch(backup.id, new Set(live.map(({ pool }) => pool)), hadIoError);
@@ -161,6 +192,7 @@ export class RunningCapture {
         const isSame = now !== undefined && isSteady(now) && isDeepEqual(now.definition.disks, vm.definition.disks);
         const status = isSame ? await this.#status() : null;
         if (status?.state !== "running" && status?.state !== "paused") throw interruptedError(vm, "its state changed");
+        if (typeof status.stoppedBy === "string") throw interruptedError(vm, "its guest is frozen or being migrated");
         const atMs = clock.wallMs();
         await work(hold, status);
         return atMs;
@@ -194,7 +226,7 @@ export class RunningCapture {
       return (await this.#currentBackup()) === id ? null : interruptedError(vm, "it stopped, or another operation needed its disks");
     };
     checks.push(async () => {
-      const problem = await findProblem();
+      const problem = await this.#persist(findProblem);
       if (problem !== null) throw problem;
     });
     const poll = async (): Promise<void> => {

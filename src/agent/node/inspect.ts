@@ -89,7 +89,8 @@ async function listVolumes(pools: readonly StoragePool[]): Promise<Pick<Inspecti
     }
     const listed = await tryInspect([], `listing pool ${storage.pool.name}`, () => storage.list());
     if (listed.problem !== "") missingPools.push({ ...status, available: false, problem: listed.problem });
-    for (const { name, allocatedBytes, sizeBytes } of listed.value) volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes });
+    for (const { name, allocatedBytes, sizeBytes } of listed.value)
+      volumes.push({ poolId: storage.pool.id, name, allocatedBytes, sizeBytes });
   }
   return { volumes, missingPools };
 }

@@ -52,6 +52,7 @@ export type FindingCode =
   | "orphan-volume"
   | "lost-volume"
   | "scratch-files"
+  | "no-reflink"
   | "broken-bitmap"
   | "guest-quiesced"
   | "detached-disk"
@@ -432,7 +433,8 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
   for (const { nodeId, volumes } of inspections)
     for (const { poolId, name, sizeBytes = 0 } of volumes) {
       const { name: pool = poolId, shared = false } = view.pools.get(poolId) ?? {};
-      if (!isGeneratedFileName(name) || known.get(`${pool}/${name}`)?.some((home) => shared || (home ?? nodeId) === nodeId) === true) continue;
+      if (!isGeneratedFileName(name) || known.get(`${pool}/${name}`)?.some((home) => shared || (home ?? nodeId) === nodeId) === true)
+        continue;
       const where = describePool(view, poolId, nodeId);
       const finding: Finding = {
         code: "orphan-volume",
@@ -461,7 +463,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
   for (const { nodeId, volumes, missingPools } of inspections) {
     const missing = new Set(missingPools.map(({ poolId }) => poolId));
     for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
-    for (const { poolId, name } of volumes) there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
+    for (const { poolId, name } of volumes)
+      there.add(view.pools.get(poolId)?.shared === true ? `${poolId} ${name}` : `${nodeId} ${poolId} ${name}`);
   }
   const detached = new Set(inspections.flatMap(({ detachedDisks = [] }) => detachedDisks.map(({ vmId }) => vmId)));
   for (const vm of view.vms.values()) {

@@ -1,5 +1,4 @@
 /** What snapshots and backups can leave behind, and the repairs that `roost doctor --fix` offers. Pure. */
-import { formatList } from "../../base/text/format-list.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { legacyVmId } from "../storage/volume-names.ts";
@@ -52,30 +51,46 @@ function describeLeftover(view: View, where: string, { kind, id, bytes }: Leftov
   switch (kind) {
     case "scratch":
       return {
-        finding: { code: "scratch-files", severity: "warning", ...common, what: `interrupted copies or backups left ${formatBytes(bytes)} behind` },
+        finding: {
+          code: "scratch-files",
+          severity: "warning",
+          ...common,
+          what: `interrupted copies or backups left ${formatBytes(bytes)} behind`,
+        },
         description: `Delete the unused scratch files in pool ${name} on ${where}`,
       };
     case "bitmaps": {
       const what = "its QEMU process was killed, so the record of changed blocks is incomplete; its next backup will read whole disks";
-      return { finding: { code: "broken-bitmap", severity: "warning", ...common, what }, description: `Remove the broken bitmaps of VM ${name}` };
+      return {
+        finding: { code: "broken-bitmap", severity: "warning", ...common, what },
+        description: `Remove the broken bitmaps of VM ${name}`,
+      };
     }
     case "quiesced": {
       const what = "its file systems are still frozen, so the guest cannot write to them";
       const todo = `${FIX}; if the guest agent is not responding, run \`roost vm restart ${name} --force\``;
-      return { finding: { code: "guest-quiesced", severity: "error", ...common, what, do: todo }, description: `Thaw the file systems of VM ${name}` };
+      return {
+        finding: { code: "guest-quiesced", severity: "error", ...common, what, do: todo },
+        description: `Thaw the file systems of VM ${name}`,
+      };
     }
     default:
       return null;
   }
 }
 
-/** Advice that is not a problem: pools with VM disks in which every snapshot and clone is a full copy. */
-export function listRecommendations(view: View): string[] {
-  const lacksReflink = (poolId: string): boolean =>
-    [...view.nodes.values()].some((node) => node.state !== "removed" && node.info?.pools.some((one) => one.poolId === poolId && one.reflink === false));
+/** Not a problem: pools with VM disks in which every snapshot and clone is a full copy. */
+export function reflinkHints(view: View): Finding[] {
+  const statuses = [...view.nodes.values()].flatMap((node) => (node.state === "removed" ? [] : (node.info?.pools ?? [])));
   const used = new Set([...view.volumes.values()].flatMap(({ pool, vmId }) => (vmId === null ? [] : pool)));
-  const names = [...view.pools.values()].filter(({ id, name }) => used.has(name) && lacksReflink(id)).map(({ name }) => name);
-  if (names.length === 0) return [];
-  const pools = names.length === 1 ? `Pool ${names[0]} does` : `Pools ${formatList(names.toSorted())} do`;
-  return [`${pools} not support reflinks, so snapshots and clones are full copies. On XFS or btrfs they are instant (see \`roost docs pools\`).`];
+  return [...view.pools.values()]
+    .filter(({ id, name }) => used.has(name) && statuses.some(({ poolId, reflink }) => poolId === id && reflink === false))
+    .map(({ name }) => ({
+      code: "no-reflink",
+      severity: "warning",
+      where: "cluster",
+      ...findingSubject("pool", name),
+      what: `pool ${name} does not support reflinks, so its snapshots and clones are full copies`,
+      do: "use XFS or btrfs to make them instant (see `roost docs pools`)",
+    }));
 }

@@ -39,6 +39,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "no-leader": () => "The cluster has lost quorum",
   node: ({ where, isFenced }) => `Node ${where} ${isFenced ? "was fenced" : "is unreachable"}`,
   "node-down": ({ subject }) => (subject.startsWith("vm ") ? `VM ${subject.slice(3)} is unavailable` : `${subject} are unavailable`),
+  "no-reflink": ({ name }) => `Pool ${name} does not support reflinks`,
   "not-protected": ({ subject }) => `Not HA-protected: ${subject}`,
   "orphan-domain": ({ subject, where }) => `Orphaned ${subject} on ${where}`,
   "orphan-registration": ({ subject, where }) => `Stale keeper registration for ${subject.replace("vm", "VM")} on ${where}`,

@@ -133,9 +133,21 @@ function listPoolNodes(view: View, pool: Pool): PoolOnNode__Output[] {
   return nodes.flatMap((node) => {
     const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
     if (status === undefined) return [];
-    const { available, problem, totalBytes, freeBytes, mount, promisedBytes = 0, snapshotBytes = 0, scratchBytes = 0, reflink = false } = status;
+    const {
+      available,
+      problem,
+      totalBytes,
+      freeBytes,
+      mount,
+      promisedBytes = 0,
+      snapshotBytes = 0,
+      scratchBytes = 0,
+      reflink = false,
+    } = status;
     const fileSystem = mount === undefined ? "" : `${mount.type} ${mount.source}`;
-    return [{ node: node.name, available, problem, totalBytes, freeBytes, fileSystem, promisedBytes, snapshotBytes, scratchBytes, reflink }];
+    return [
+      { node: node.name, available, problem, totalBytes, freeBytes, fileSystem, promisedBytes, snapshotBytes, scratchBytes, reflink },
+    ];
   });
 }
 

@@ -41,5 +41,11 @@ export async function inspectVolumeFile(path: string, name: string, isRaw: boole
 export function toVolumeInfo(name: string, found: VolumeFile): VolumeInfo {
   const { header, allocatedBytes } = found;
   if (header.format === "foreign") throw invalid("name", `${name} is in ${header.name} format, which is not supported for volumes`);
-  return { name, format: header.format, sizeBytes: header.sizeBytes, allocatedBytes, ...(header.hasBitmaps === true && { hasBitmaps: true }) };
+  return {
+    name,
+    format: header.format,
+    sizeBytes: header.sizeBytes,
+    allocatedBytes,
+    ...(header.hasBitmaps === true && { hasBitmaps: true }),
+  };
 }

@@ -5,6 +5,9 @@ import { BITMAP_PREFIX, type Bitmap, type BitmapChange } from "../../model/stora
 // These calls take no signal, because killing qemu-img would break the image's other bitmaps.
 const OPTIONS = { what: "updating change tracking", timeoutMs: 60_000, package: "qemu-utils" };
 
+/** An uploaded image can have thousands. */
+const MAX_REMOVALS = 64;
+
 interface ImageInfo {
   "format-specific": { data: { compat: string; bitmaps?: { name: string; flags: string[] }[] } };
 }
@@ -26,5 +29,5 @@ export async function changeBitmaps(path: string, { remove, add }: BitmapChange)
 
 export async function removeBitmaps(path: string, which: "all" | "broken"): Promise<void> {
   const unwanted = ((await readBitmaps(path)) ?? []).filter(({ isBroken }) => isBroken || which === "all");
-  await changeBitmaps(path, { remove: unwanted.map(({ name }) => name), add: [] });
+  await changeBitmaps(path, { remove: unwanted.slice(0, MAX_REMOVALS).map(({ name }) => name), add: [] });
 }

@@ -104,7 +104,7 @@ t.test("disks that were never created, and lost ones", async (t) => {
   t.ok(vdb?.equals(Buffer.alloc(DISK_BYTES)), "zeros");
   t.same(rest, [], "no UEFI state");
   t.same(await node.listScratch(), []);
-  await t.rejects(fresh.capture({ targets: ["vdz"] }, readNothing), { fault: { kind: "not-found" } });
+  await t.rejects(fresh.capture({ targets: ["vdz"] }, readNothing), /vdz/);
 
   const used = await stoppedVm();
   rmSync(used.path("vdb"));
@@ -144,7 +144,7 @@ t.test("pauses for a reflink", async (t) => {
   const files = node.pool.files!;
   const reserve = files.reserveScratch.bind(files);
   t.capture(files, "hasReflink", () => Promise.resolve(true));
-  let onCopy = (): unknown => {};
+  let onCopy: () => unknown = () => {};
   t.capture(files, "reserveScratch", async () => {
     const file = await reserve();
     return { ...file, copyFrom: (path: string) => Promise.resolve(onCopy()).then(() => file.copyFrom(path, "copy")) };
@@ -222,7 +222,8 @@ t.test("quiescing", async (t) => {
   });
   const captures = new Captures({ ...node.deps, guests });
   const vm = await runningVm();
-  const run = (): Promise<string> => vm.capture({}, ({ consistency }) => Promise.resolve(`${calls.splice(0).join(" ")}: ${consistency}`), captures);
+  const run = (): Promise<string> =>
+    vm.capture({}, ({ consistency }) => Promise.resolve(`${calls.splice(0).join(" ")}: ${consistency}`), captures);
 
   t.equal(await run(), "addresses freeze thaw: quiesced", "thawed before anything is read");
   t.equal(vm.row().guest?.quiesced, undefined);

@@ -57,12 +57,13 @@ t.test("faults during a backup job", async (t) => {
       await node.untilWritten(vm);
       await shrinkPool(0);
       node.pool.status = () => Promise.resolve(status);
-      await untilAborted(capture);
+      const resumed = Promise.withResolvers<void>();
+      t.teardown(node.realDriver.watch(({ kind }) => void (kind === "resumed" && resumed.resolve())));
+      await Promise.all([untilAborted(capture), resumed.promise]);
       resize(2 ** 28);
     }),
     { fault: { kind: "exhausted" }, message: /could not write/ },
   );
-  t.match(await node.session((session) => session.state(vm.ref())), { state: "running" }, "the guest is resumed at once");
   await node.untilWritten(vm);
   t.match(await series.backUp(), { vda: Number });
   t.ok(countBlocks(series.disks.get("vda")!) > 0, "and has lost no write");

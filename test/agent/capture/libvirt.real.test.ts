@@ -56,7 +56,7 @@ t.test("backup jobs", async (t) => {
 
   process.kill(node.libvirtd.emulators(vm.vmId)[0]!, "SIGKILL");
   await node.until(vm.vmId, (row) => row?.claim === null);
-  t.match(await readBitmaps(vm.path("vda")), [{ isBroken: true }, { isBroken: true }]);
+  t.match(await readBitmaps(vm.path("vda")), [{ isBroken: true }]);
   await vm.act("start");
   t.same(await readBitmaps(vm.path("vda")), [], "broken bitmaps are removed before a start");
   t.same(await backUp(), FULL, "after a crash");

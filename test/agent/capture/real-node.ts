@@ -15,7 +15,8 @@ export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
   const root = await createGuestDir("capture");
   const path = join(root, "pool");
   mkdirSync(path);
-  const mount = fileSystem === "xfs" ? "truncate -s 512M xfs && mkfs.xfs -q xfs && mount -o loop xfs pool" : "mount -t tmpfs -o size=64m none pool";
+  const mount =
+    fileSystem === "xfs" ? "truncate -s 512M xfs && mkfs.xfs -q xfs && mount -o loop xfs pool" : "mount -t tmpfs -o size=64m none pool";
   execFileSync("sh", ["-c", mount], { cwd: root });
   t.teardown(() => {
     execFileSync("umount", ["--lazy", path]);

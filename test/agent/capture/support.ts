@@ -33,7 +33,11 @@ export function testDisk(target: string, fields: Partial<DiskDefinition> = {}): 
 export async function capturingNode(t: Parameters<typeof oneNode>[0], path: string, driver?: Driver) {
   const node = await oneNode(t, {
     ...(driver && { driver }),
-    pools: [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }],
+    info: {
+      pools: [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }],
+      firmwares: ["uefi"],
+      tpm: true,
+    },
     volumes: {
       prepare: async (vm, call) => {
         await captures.releaseDisks(vm.id);
@@ -91,7 +95,15 @@ export async function capturingNode(t: Parameters<typeof oneNode>[0], path: stri
       act,
       capture,
       ref: () => ({ vmId, generation: row().generation }),
-      path: (target: string) => join(path, diskFileName(store.view(), vmId, row().definition.disks.find((disk) => disk.target === target)!)),
+      path: (target: string) =>
+        join(
+          path,
+          diskFileName(
+            store.view(),
+            vmId,
+            row().definition.disks.find((disk) => disk.target === target)!,
+          ),
+        ),
     };
   };
   const session = <T>(work: (session: Session) => Promise<T>): Promise<T> => agent.hypervisor.withSession((call) => call("testing", work));

@@ -145,6 +145,29 @@ t.test("a quiesced guest goes on when its time is over, after a restart of the n
   await t.rejects(world.guest.unquiesce(), /not quiesced/, "or that the guest has rebooted meanwhile");
 });
 
+t.test("the doctor finds and thaws a guest that was left quiesced", async (t) => {
+  const world = new World();
+  const isLeft = (): Promise<boolean> => world.guest.isLeftQuiesced(world.log.vm("web"));
+  await world.quiesce();
+  await world.guest.thawLeftover();
+  t.same([await isLeft(), world.isQuiesced], [false, true], "not before its time is over");
+  world.trouble = "silent";
+  await world.pass(40);
+  t.ok(await isLeft(), "its thaw keeps failing");
+  world.trouble = null;
+  await world.guest.thawLeftover();
+  t.same([await isLeft(), world.isQuiesced], [false, false]);
+
+  world.trouble = "refused";
+  await world.pass(20);
+  t.notOk(await isLeft(), "an agent that only hides its addresses");
+  world.isQuiesced = true;
+  t.ok(await isLeft(), "frozen by another program");
+  world.trouble = null;
+  await world.guest.thawLeftover();
+  t.notOk(world.isQuiesced);
+});
+
 t.test("a quiesce that has failed is taken back", async (t) => {
   const world = new World();
   world.trouble = "absent";

@@ -1,17 +1,18 @@
 import t from "tap";
 import { doctorService } from "../../../src/api/services/cluster/doctor.ts";
-import { listRecommendations } from "../../../src/model/health/repairs.ts";
+import { reflinkHints } from "../../../src/model/health/repairs.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { poolStatus, testNode, testPool, testView } from "../../support/cluster/builders.ts";
 import type { Volume } from "../../../src/model/storage/volume.ts";
-import { testCluster } from "../../support/api/cluster.ts";
+import { nodeInfo, testCluster } from "../../support/api/cluster.ts";
 
 t.test("the doctor offers repairs, and applies only those that were confirmed", async (t) => {
-  const cluster = await testCluster({ nodes: 1 });
+  const cluster = await testCluster();
   const { store, nodeIds } = cluster;
   const [nodeId = ""] = nodeIds;
   await store.propose({ type: "pool.create", pool: { id: "p", name: "vms", kind: "dir", path: "/vms", shared: false } }, { actor: "test" });
-  if (store.view().cluster?.level !== PROGRAM_LEVEL) await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
+  await store.propose({ type: "node.info", nodeId, info: nodeInfo({ level: PROGRAM_LEVEL }) }, { actor: "test" });
+  await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
   const files = ["1", "2"].map((digit) => `vol-${digit.repeat(36)}.qcow2`);
   cluster.inspections.set(nodeId, {
     ...{ nodeId, domains: [], hypervisorProblem: "", registrations: [], keeperProblem: "", missingPools: [], sessions: 0 },
@@ -23,22 +24,26 @@ t.test("the doctor offers repairs, and applies only those that were confirmed", 
 
   const { findings, repairs } = await doctorService.Diagnose({}, cluster.as());
   t.match(findings, [{ code: "orphan-volume" }, { code: "orphan-volume" }, { code: "scratch-files", message: /1 MiB/ }]);
-  t.match(repairs, [{ description: /^Delete the unused scratch files in pool vms/ }, { description: /to the trash, which deletes it after/ }]);
+  t.match(repairs, [
+    { description: /^Delete the unused scratch files in pool vms/ },
+    { description: /to the trash, which deletes it after/ },
+  ]);
   const ids = (repairs ?? []).slice(0, 2).map(({ id }) => id ?? "");
   t.match(await doctorService.Repair({ repairs: ids }, cluster.as()), { repairs: { length: 2, 0: { error: /^$/ }, 1: { error: /^$/ } } });
   t.same(removed, [{ kind: "scratch", id: "p" }]);
   t.match([...store.view().volumes.values()], { length: 1, 0: { file: files[0], nodeId, sizeBytes: 1_024, removed: Object } });
 
-  const adopt = (file: string) => store.propose({ type: "volume.adopt-orphan", pool: "vms", file, nodeId, sizeBytes: 0 }, { actor: "test" });
+  const adopt = (file: string) =>
+    store.propose({ type: "volume.adopt-orphan", pool: "vms", file, nodeId, sizeBytes: 0 }, { actor: "test" });
   await t.rejects(adopt(files[0]!), /belongs to a VM or a volume/);
   await t.rejects(adopt("../base.qcow2"), /not the name of a disk file/);
 });
 
 t.test("XFS or btrfs is recommended for pools with VM disks and without reflinks", async (t) => {
-  const recommend = (reflink: boolean, vmId: string | null): string[] => {
+  const recommend = (reflink: boolean, vmId: string | null) => {
     const view = testView([testNode("n1", { pools: [{ ...poolStatus("vms", true), reflink }] })], [], [testPool("vms", false)]);
-    return listRecommendations({ ...view, volumes: new Map([["v", { pool: "vms", vmId } as Volume]]) as typeof view.volumes });
+    return reflinkHints({ ...view, volumes: new Map([["v", { pool: "vms", vmId } as Volume]]) as typeof view.volumes });
   };
-  t.match(recommend(false, "web"), [/^Pool vms does not support reflinks.*XFS or btrfs/]);
+  t.match(recommend(false, "web"), [{ code: "no-reflink", do: /XFS or btrfs/ }]);
   t.same([...recommend(true, "web"), ...recommend(false, null)], []);
 });

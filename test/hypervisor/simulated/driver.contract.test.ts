@@ -39,7 +39,16 @@ async function harness(backing: "memory" | "files", actions?: DriverAction[]): P
         cpus: 1,
         memoryMib: 64,
         boot: null,
-        disks: [{ source: { kind: "file", path: "/vda.raw", format: "raw" }, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "none" }],
+        disks: [
+          {
+            source: { kind: "file", path: "/vda.raw", format: "raw" },
+            target: "vda",
+            bus: "virtio",
+            device: "disk",
+            readonly: false,
+            cache: "none",
+          },
+        ],
         nics: [],
         serialLogPath: null,
       }),

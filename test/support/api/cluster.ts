@@ -153,7 +153,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
           ...found,
           leftovers: found.leftovers ?? [],
           missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
-          volumes: found.volumes.map((file) => ({ ...file, vmId: "" })),
+          volumes: found.volumes.map((file) => ({ sizeBytes: 0, ...file, vmId: "" })),
           detachedDisks: [],
           revision: 0,
         };

@@ -72,7 +72,7 @@ export interface OneNodeOptions {
   /** Replaces the simulated driver in the agent, whose time then runs at normal speed. */
   driver?: Driver;
   volumes?: Partial<VmVolumes>;
-  pools?: NodeInfo["pools"];
+  info?: Partial<NodeInfo>;
 }
 
 export async function oneNode(t: { teardown: (end: () => Promise<void>) => void }, options: OneNodeOptions = {}) {
@@ -144,7 +144,7 @@ export async function oneNode(t: { teardown: (end: () => Promise<void>) => void 
         },
         nodeInfo: () => {
           tuned.infos++;
-          return Promise.resolve({ ...nodeInfo("b"), guardian: keeper.guardian, ...(options.pools && { pools: options.pools }) });
+          return Promise.resolve({ ...nodeInfo("b"), guardian: keeper.guardian, ...options.info });
         },
         serialLogPath: () => null,
         isHostShuttingDown: () => Promise.resolve(tuned.hostEnds),

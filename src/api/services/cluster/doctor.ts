@@ -12,7 +12,7 @@ import { clockFindings, medianOffsetMs, type NodeClock } from "../../../model/he
 import { diagnose, type Finding, findingKey, findingSubject, type Inspection, type Leftover } from "../../../model/health/doctor.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
-import { leftoverFindings, listRecommendations, listRepairs, type Repair } from "../../../model/health/repairs.ts";
+import { leftoverFindings, listRepairs, reflinkHints, type Repair } from "../../../model/health/repairs.ts";
 import { formatProblemTitle } from "../../../model/health/titles.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
@@ -81,7 +81,10 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => toFinding(look.view, finding)),
-      hints: backupHints(look.view, findings).map((hint) => ({ ...toFinding(look.view, hint), severity: "info" })),
+      hints: [...backupHints(look.view, findings), ...reflinkHints(look.view)].map((hint) => ({
+        ...toFinding(look.view, hint),
+        severity: "info",
+      })),
       checkedNodes,
       unreachableNodes,
       // A node that could not be inspected may still have the problem.
@@ -90,7 +93,6 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       repairs: listRepairs(look.view, look.inspections)
         .map(({ finding, description }) => ({ id: findingKey(finding), description }))
         .filter(({ id }) => confirmed.has(id)),
-      recommendations: listRecommendations(look.view),
     };
   },
 

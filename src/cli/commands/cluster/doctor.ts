@@ -46,7 +46,6 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
             io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
           io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}
 `);
-          for (const text of answer.recommendations) io.err(`Tip: ${text}\n`);
         }
         if (findings.length > 0 || unreachableNodes.length > 0) throw new Exit(EXIT.failed);
       }).catch(async (thrown: unknown) => {

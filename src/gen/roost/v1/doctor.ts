@@ -24,8 +24,6 @@ export interface DiagnoseResponse__Output {
   hints: Finding__Output[];
   /** The findings that Repair can fix. */
   repairs: OfferedRepair__Output[];
-  /** Advice that does not count as a problem. */
-  recommendations: string[];
 }
 export type DiagnoseResponse = Sent<DiagnoseResponse__Output>;
 
