@@ -1,0 +1,109 @@
+/** Forms that restore, test and attach backups. */
+import type { Backup__Output, RestoreBackupResponse__Output } from "../../gen/roost/v1/backup.ts";
+import { nodes, type Vm, vms } from "../client/store.ts";
+import { formatCommand } from "../format/shell-commands.ts";
+import { formatTime } from "../format/text.ts";
+import { choices, confirmForm, form, type Form, parsePairs, splitPairs } from "./form.ts";
+
+function post({ id }: Backup__Output, verb: string, body: object) {
+  return { method: "POST", path: `/backups/${id}/${verb}`, body };
+}
+
+function listNodeChoices(): Record<string, string> {
+  return { "": "Automatic", ...choices(nodes.value.filter(({ state, witness }) => state === "ready" && !witness).map(({ name }) => name)) };
+}
+
+const splitNames = (text: string): string[] => text.split(/[\s,]+/).filter((name) => name !== "");
+
+export function restoreBackup(backup: Backup__Output): Form {
+  const { vm } = backup;
+  const exists = vms.value.some(({ name }) => name === vm);
+  const power = { stopped: "Leave it stopped", start: "Start it when all data is restored", live: "Start it now (live restore)" };
+  return form({
+    title: `Restore ${vm}`,
+    about: `Restores the backup of ${formatTime(backup.createdAtMs)}.`,
+    verb: "Restore backup",
+    isFinal: true,
+    fields: {
+      name: {
+        label: "VM name",
+        value: exists ? `${vm}-restored` : vm,
+        isNeeded: true,
+        ...(exists && { help: `Enter ${vm} to replace that VM. It must be stopped, and what is replaced goes to the trash` }),
+      },
+      power: { label: "After the restore", options: power },
+      disks: { label: "Only these disks", placeholder: "vdb", help: "Replaces single disks of the existing VM" },
+      pool: { label: "Pool", placeholder: "As in the backup" },
+      node: { label: "Node", options: listNodeChoices() },
+      networks: { label: "Network mapping", placeholder: "old=new", faults: /^network_map|^nics/ },
+    },
+    advanced: ["disks", "pool", "node", "networks"],
+    call: ({ name, power, disks, pool, node, networks }) =>
+      post(backup, "restore", {
+        ...(name === vm ? { replace: exists } : { name }),
+        start: power === "start",
+        live: power === "live",
+        disks: splitNames(disks),
+        pool,
+        node,
+        networkMap: parsePairs("network_map", networks),
+      }),
+    command: ({ name, power, disks, pool, node, networks }) =>
+      formatCommand(["restore", vm], {
+        backup: backup.id,
+        as: name !== vm && name,
+        start: power === "start",
+        live: power === "live",
+        disk: splitNames(disks),
+        pool: pool || false,
+        node: node || false,
+        "map-network": splitPairs(networks),
+      }),
+    warnings: ({ warnings }: RestoreBackupResponse__Output) => warnings,
+    redirectTo: () => "/tasks",
+  });
+}
+
+export function testBackup(backup: Backup__Output): Form {
+  return form({
+    title: `Test the backup of ${backup.vm}`,
+    about: "Boots a temporary copy without a network, records whether it comes up, and deletes it.",
+    verb: "Test backup",
+    fields: {
+      pattern: {
+        label: "Console text",
+        help: "Text that the guest prints on its serial console once it has booted. By default, a guest agent or a login prompt passes the test",
+        isWide: true,
+      },
+    },
+    call: ({ pattern }) => post(backup, "test", { pattern }),
+    command: ({ pattern }) => formatCommand(["backup", "test", backup.id], { pattern: pattern || false }),
+  });
+}
+
+export function attachBackup(backup: Backup__Output): Form {
+  const names = vms.value.filter((vm) => backup.foreign || (vm.definition?.vdc || "default") === backup.vdc).map(({ name }) => name);
+  return form({
+    title: `Attach the backup of ${backup.vm}`,
+    about: "Attaches one of its disks read-only, so that you can copy single files. It stays attached until the VM stops.",
+    verb: "Attach disk",
+    fields: {
+      vm: { label: "Attach to", options: choices(names), ...(names.includes(backup.vm) && { value: backup.vm }), isNeeded: true },
+      disk: { label: "Disk", placeholder: "The first disk" },
+    },
+    call: ({ vm, disk }) => post(backup, "attach", { vm, disk }),
+    command: ({ vm, disk }) => formatCommand(["backup", "attach", backup.id, ...splitNames(disk)], { to: vm }),
+    redirectTo: ({ vm }) => `/vms/${encodeURIComponent(vm)}`,
+  });
+}
+
+export function detachBackups({ id, name }: Vm): Form {
+  const call = { method: "POST", path: `/vms/${id}/detach-backup`, body: {} };
+  return confirmForm(`Detach backups from ${name}`, "Unmount them in the guest first.", call, ["backup", "detach", name]);
+}
+
+export function resumeRestore({ id, name }: Vm): Form {
+  const call = { method: "POST", path: `/vms/${id}/resume-restore`, body: {} };
+  const about = "Fetches the remaining data from the backup now. What the guest has written is kept.";
+  return confirmForm(`Resume the restore of ${name}`, about, call, ["restore", name, "--resume"]);
+}

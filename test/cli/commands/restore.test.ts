@@ -1,0 +1,69 @@
+/** Restores, tests and attachments of backups on the command line, over a cluster in memory. */
+import t from "tap";
+import type { BackupManifest } from "../../../src/storage/backup/contract.ts";
+import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+import { storeBackup } from "../../support/fakes/stored-backups.ts";
+
+t.test("restore", async (t) => {
+  const host = await cliHost();
+  const agents = startFakeAgents(host.cluster);
+  t.teardown(async () => {
+    agents();
+    await host.close();
+  });
+  const { store, server, nodeIds } = host.cluster;
+  const { state } = store;
+  const network = { id: "n", name: "default", base: "10.200.0.0", size: 250, prefix: 24, mtu: 1_450 };
+  await store.propose({ type: "network.create", network }, { actor: "test" });
+  await store.propose({ type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
+  await agents.quiet();
+  const node = state.nodes.get(nodeIds[0]!)!;
+  state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, bridges: ["br0", "roost1"] } } });
+  await host.run("vm create web1 --disk 1GiB --cpus 1 --memory 128MiB --wait".split(" "));
+  const web = state.vms.get(state.vmIdByName.get("web1")!)!;
+  const [disk] = web.definition.disks;
+  /** A VM of another cluster, with its pool, network, ISO and vdc. */
+  const foreign = (id: string, name: string, atMs: number, more: object[] = []): BackupManifest => {
+    const iso = { ...disk!, target: "sda", bus: "sata", device: "cdrom", source: "iso/setup.iso", clone: false, readonly: true };
+    const disks = [{ ...disk!, pool: "fast" }, iso, ...more];
+    const nics = [{ network: "lan", ip: "10.9.0.5", mac: `02:00:00:00:00:${id.slice(0, 2)}`, bridge: "roost7", model: "virtio" }];
+    const definition = { ...web.definition, name, vdc: "shop", disks, nics } as typeof web.definition;
+    return storeBackup(state, { ...web, id: `vm-${id}`, definition }, { id, atMs, foreign: true });
+  };
+  const manifests = [
+    storeBackup(state, web, { id: "aaaaaaaaaaaa", atMs: 100_000 }),
+    storeBackup(state, web, { id: "bbbbbbbbbbbb", atMs: 200_000 }),
+    storeBackup(state, web, { id: "cccccccccccc", atMs: 300_000, damaged: ["vda"] }),
+    foreign("dddddddddddd", "db", 100_000),
+    foreign("eeeeeeeeeeee", "db", 200_000),
+    foreign("ffffffffffff", "legacy", 200_000, [{ ...disk!, target: "vdb", source: "fast/old.img", clone: false, sizeBytes: null }]),
+  ];
+  server.hooks.backupStores.readManifest = async (id) => manifests.find((manifest) => manifest.id === id)!;
+  let text = "";
+  for (const line of [
+    "restore",
+    "restore nobody",
+    "restore web1 --backup dddd",
+    "restore web1 --backup cccc --yes",
+    "restore web1 --backup aaaa",
+    "restore web1 --yes --wait",
+    "restore web1 --backup aaaa --disk vda --yes --wait",
+    "restore web1 --backup aaaa --as web1",
+    "restore web1 --backup aaaa --as web2 --live --wait",
+    "restore web1 --backup aaaa --disk vda --as-volume files --wait",
+    "restore web2 --resume",
+    "restore --all --store nas",
+    "restore --all --store nas --yes",
+    "restore --all --store nas --yes --skip-missing --map-pool fast=default --map-network lan=none",
+    "vm list",
+    "backup test web1 --wait",
+    "backup attach web1 --to web2 --wait",
+    "backup detach web2 --wait",
+    "backup detach web2",
+  ]) {
+    await agents.quiet();
+    text += await transcript(host, [line]);
+  }
+  golden(t, "restore", text);
+});
