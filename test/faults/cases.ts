@@ -6,6 +6,7 @@ import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
 import { listDefinitions, type VmDefinition } from "../../src/model/vm/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { COPY_CASES } from "./copies.ts";
+import { LIVE_RESTORE, RESTORE_CASES } from "./restores.ts";
 import type { World } from "./world.ts";
 
 /** Of a VM, or (`present`) of a volume that belongs to none. */
@@ -30,7 +31,7 @@ export interface Case {
 export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   migrate: "no agent is sent it, two words in the log decide it: test/sim/ha/simulation.test.ts",
   "update-devices": "its jobs go to network devices: test/tasks/limits",
-  restore: "TODO",
+  "finish-restore": "it follows a live restore, whose case includes it",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
   backup: "its data is in a backup store: test/agent/backups/jobs.test.ts",
@@ -47,6 +48,7 @@ const desire =
 
 const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   ...COPY_CASES,
+  ...RESTORE_CASES,
   deploy: { before: "absent", after: "running", ask: create },
   recover: { before: "running", after: "running", ask: loseItsNode },
   shutdown: { before: "running", after: "stopped", ask: desire("shutdown") },
@@ -87,7 +89,7 @@ export function cases(): Case[] {
     const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
-  return [...all, { ...RESUME, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "local" }];
+  return [...all, LIVE_RESTORE, { ...RESUME, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "local" }];
 }
 
 function definition(disks: Case["disks"]): VmDefinition {

@@ -53,14 +53,14 @@ async function takeSnapshot(world: World, sourceId: string): Promise<void> {
   await world.request({ type: "snapshot.create", id, name: `s-${id}`, kind: "vm", description: "", sourceId });
 }
 
-async function write(world: World, vmId: string, text: string): Promise<void> {
+export async function write(world: World, vmId: string, text: string): Promise<void> {
   await world.request({ type: "level.raise", level: PROGRAM_LEVEL });
   await world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 });
   for (const volume of listAttachedVolumes(world.state, world.vm(vmId)!))
     findShelf(world, volume).written.set(volume.file, [{ position: 0, text }]);
 }
 
-function findShelf(world: World, volume: Volume): Shelf {
+export function findShelf(world: World, volume: Volume): Shelf {
   return world.shelfOf(world.state.pools.get(`p-${volume.pool}`)!, volumeNodeId(world.state, volume) ?? "");
 }
 
@@ -68,11 +68,11 @@ function read(world: World, volumes: readonly Volume[]): string {
   return volumes.map((volume) => findShelf(world, volume).written.get(volume.file)?.[0]?.text ?? "lost").join(" ");
 }
 
-function readVm(world: World, vmId: string): string {
+export function readVm(world: World, vmId: string): string {
   return read(world, listAttachedVolumes(world.state, world.vm(vmId)!));
 }
 
-function readSnapshots(world: World): string[] {
+export function readSnapshots(world: World): string[] {
   const { state } = world;
   return [...state.snapshots.values()]
     .map(({ disks }) =>
@@ -84,6 +84,6 @@ function readSnapshots(world: World): string[] {
     .toSorted();
 }
 
-function expect(found: readonly string[], wanted: readonly string[]): string | null {
+export function expect(found: readonly string[], wanted: readonly string[]): string | null {
   return found.join() === wanted.join() ? null : `the disks hold [${found.join(", ")}], not [${wanted.join(", ")}]`;
 }

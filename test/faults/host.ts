@@ -29,7 +29,8 @@ import type { Replica } from "./consensus.ts";
 import { MemoryPool, type Shelf } from "./memory-pool.ts";
 import type { World } from "./world.ts";
 import { NO_TUNNELS } from "../support/cluster/transports.ts";
-import { NO_RESTORES } from "../support/fakes/restores.ts";
+import type { BackupDiskExport } from "../../src/agent/backups/stores.ts";
+import { BackupExports } from "../../src/agent/restore/exports.ts";
 
 const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
@@ -163,6 +164,11 @@ export class Host {
   }
 }
 
+function openBackupDisk(): Promise<BackupDiskExport> {
+  const location = { kind: "nbd", socketPath: "/backup.sock", exportName: "base.raw", format: "raw" } as const;
+  return Promise.resolve({ location, sizeBytes: 2 ** 20, lastError: () => Promise.resolve(null), close: () => Promise.resolve() });
+}
+
 /** One run of the agent with the leader's services; what it has in memory is gone with it. */
 class AgentProcess {
   alive = true;
@@ -217,8 +223,18 @@ class AgentProcess {
         close: () => Promise.resolve(),
       }),
       backupStores: { use: () => Promise.reject(new Error("no backups here")) },
-      openBackupDisk: () => Promise.reject(new Error("no backups here")),
-      restores: NO_RESTORES,
+      openBackupDisk,
+      restores: {
+        exports: new BackupExports(host.nodeId, {
+          view: () => host.replica.view(),
+          hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
+          openBackupDisk,
+          clock: this.#clock,
+          log: world.log,
+        }),
+        readConsole: ({ state }) => Promise.resolve(state === "running" ? "login:" : ""),
+        isGuestAgentRunning: () => Promise.resolve(false),
+      },
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       openImage: () => {
         throw new Error("no other node has images here");

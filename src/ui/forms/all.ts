@@ -9,6 +9,7 @@ export * from "./node.ts";
 export * from "./policy.ts";
 export * from "./remedy.ts";
 export * from "./snapshot.ts";
+export * from "./restore.ts";
 export * from "./storage.ts";
 export * from "./vm-hardware.ts";
 export * from "./vm-lifecycle.ts";

@@ -1,6 +1,6 @@
 /** Forms that restore, test and attach backups. */
 import type { Backup__Output, RestoreBackupResponse__Output } from "../../gen/roost/v1/backup.ts";
-import { nodes, type Vm, vms } from "../client/store.ts";
+import { getVdcName, nodes, type Vm, vmsByName } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatTime } from "../format/text.ts";
 import { choices, confirmForm, form, type Form, parsePairs, splitPairs } from "./form.ts";
@@ -17,7 +17,7 @@ const splitNames = (text: string): string[] => text.split(/[\s,]+/).filter((name
 
 export function restoreBackup(backup: Backup__Output): Form {
   const { vm } = backup;
-  const exists = vms.value.some(({ name }) => name === vm);
+  const exists = vmsByName.value.has(vm);
   const power = { stopped: "Leave it stopped", start: "Start it when all data is restored", live: "Start it now (live restore)" };
   return form({
     title: `Restore ${vm}`,
@@ -82,7 +82,7 @@ export function testBackup(backup: Backup__Output): Form {
 }
 
 export function attachBackup(backup: Backup__Output): Form {
-  const names = vms.value.filter((vm) => backup.foreign || (vm.definition?.vdc || "default") === backup.vdc).map(({ name }) => name);
+  const names = [...vmsByName.value.values()].filter((vm) => backup.foreign || getVdcName(vm) === backup.vdc).map(({ name }) => name);
   return form({
     title: `Attach the backup of ${backup.vm}`,
     about: "Attaches one of its disks read-only, so that you can copy single files. It stays attached until the VM stops.",
