@@ -85,7 +85,7 @@ t.test("only operators of its vdc can use a backup", async (t) => {
 });
 
 t.test("a manifest cannot give a tenant more than `vm create` does", async (t) => {
-  const { root, ann, vm, original, backUp, state } = await setUp(t);
+  const { ann, vm, original, backUp, state } = await setUp(t);
   const restore = (backup: string) => ann("RestoreBackup", { backup, name: `from-${backup}` });
   const [disk] = original.definition.disks;
   const loot = `default/${state.volumes.get(vm("spy").definition.disks[0]!.volumeId!)!.file}`;
@@ -104,7 +104,7 @@ t.test("a manifest cannot give a tenant more than `vm create` does", async (t) =
   t.match((await restore("xml"))["warnings"], [/in use/, /standard virtual hardware/]);
   t.same([vm("from-xml").hardware, vm("from-xml").definition.vdc], [undefined, "web"]);
 
-  await root("UpdateVdc", { name: "web", vdc: { quota: { diskBytes: 5 * GIB } }, updateMask: ["quota"] }, "VdcService");
+  state.write({ table: "vdcs", key: "web", row: { ...state.vdcs.get("web")!, quota: { diskBytes: 5 * GIB } } });
   t.match(await catchError(restore("b1")), { kind: "exhausted" }, "quotas apply");
 });
 

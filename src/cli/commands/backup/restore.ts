@@ -38,6 +38,7 @@ interface Options {
   wait?: boolean;
 }
 
+const LIST_HINT = "list the backups with `roost backup list`";
 /** More would only compete for the store's bandwidth. */
 const CONCURRENT_RESTORES = 4;
 /** `--all` always waits, and one large VM can take hours. */
@@ -78,7 +79,7 @@ Examples:
     .sessionAction(async (session, name: string | undefined, options: Options) => {
       if (options.skipDamaged === true && options.resume !== true) throw invalid("--skip-damaged", "requires `--resume`");
       if (options.all === true) return await restoreAll(session, name, options);
-      if (name === undefined) throw invalid("", "expected the name of a VM, or `--all`", "list the backups with `roost backup list`");
+      if (name === undefined) throw invalid("", "expected the name of a VM, or `--all`", LIST_HINT);
       await (options.resume === true ? resume : restoreOne)(session, name, options);
     });
 }
@@ -104,7 +105,7 @@ async function findBackupOfVm(session: Session, vm: string, { backup: id, store 
   if (id !== undefined && matches.length > 1) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
   const backup = chooseNewest(matches);
   if (backup === undefined)
-    throw notFound(id === undefined ? "backup of VM" : `backup of VM ${vm}`, id ?? vm, "list the backups with `roost backup list`");
+    throw id === undefined ? notFound("backed-up VM", vm, LIST_HINT) : notFound(`backup of VM ${vm}`, id, LIST_HINT);
   const newer = matches.find(({ state, createdAtMs }) => state === "damaged" && createdAtMs > backup.createdAtMs);
   if (newer !== undefined) printWarnings(session.io, [`the newer backup ${newer.id} is damaged, so an older one is used`]);
   return backup;
