@@ -9,6 +9,7 @@ import { listStoreProblems } from "../model/resources/backup-store.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { listPastTicks } from "./cron.ts";
+import { restoreFindings } from "./restore-findings.ts";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
@@ -28,6 +29,7 @@ export function backupFindings(view: View, nowMs: number): Finding[] {
   return [
     ...damageFindings(view),
     ...storeFindings(view),
+    ...restoreFindings(view),
     ...failureFindings(view, nowMs),
     ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs)),
     ...noBackupFindings(view, neglected),

@@ -89,7 +89,13 @@ export function cases(): Case[] {
     const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
-  return [...all, LIVE_RESTORE, { ...RESUME, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "shared" }, { ...OUT_OF_THE_TRASH, disks: "local" }];
+  return [
+    ...all,
+    LIVE_RESTORE,
+    { ...RESUME, disks: "shared" },
+    { ...OUT_OF_THE_TRASH, disks: "shared" },
+    { ...OUT_OF_THE_TRASH, disks: "local" },
+  ];
 }
 
 function definition(disks: Case["disks"]): VmDefinition {

@@ -8,7 +8,15 @@ import type { Pool } from "../../src/model/storage/pool.ts";
 import { checkFileName, checkVolumeName } from "../../src/storage/names.ts";
 import { checkSize } from "../../src/storage/pool.ts";
 import type { GenerationMarks, Mark } from "../../src/storage/generation-marks.ts";
-import type { AttachRequest, CreateVolumeOptions, Overlays, StoragePool, VolumeHolder, VolumeInfo, VolumeLocation } from "../../src/storage/pool.ts";
+import type {
+  AttachRequest,
+  CreateVolumeOptions,
+  Overlays,
+  StoragePool,
+  VolumeHolder,
+  VolumeInfo,
+  VolumeLocation,
+} from "../../src/storage/pool.ts";
 import type { VolumeBytes } from "../contract/pool.ts";
 
 /** What lies there; shared by the nodes that see the same folder. */
@@ -53,7 +61,11 @@ export class MemoryPool implements StoragePool {
   readonly overlays: Overlays = {
     create: (name, { sizeBytes }, options) => this.#make("overlay", name, { format: "qcow2", sizeBytes, allocatedBytes: MIB }, options),
     fill: (name, { exportName }) =>
-      this.#gate("fill", name, () => void this.#shelf.written.set(this.#found(name).name, [...(this.#shelf.written.get(exportName) ?? [])])),
+      this.#gate(
+        "fill",
+        name,
+        () => void this.#shelf.written.set(this.#found(name).name, [...(this.#shelf.written.get(exportName) ?? [])]),
+      ),
   };
   readonly #shelf: Shelf;
   readonly #nodeId: string;

@@ -24,7 +24,8 @@ export const RESTORE_CASES = {
   restore: {
     ...OVER_VM,
     ask: (world, vmId) => restore(world, { kind: "vm", vmId }, false),
-    verify: (world, vmId, isDone) => expect([readVm(world, vmId), ...readSnapshots(world)], isDone ? ["then then", "now now"] : ["now now"]),
+    verify: (world, vmId, isDone) =>
+      expect([readVm(world, vmId), ...readSnapshots(world)], isDone ? ["then then", "now now"] : ["now now"]),
   },
   "test-backup": {
     before: "absent",
@@ -81,7 +82,8 @@ function buildDefinition({ disks }: World): VmDefinition {
 async function addBackup(world: World, id: string): Promise<void> {
   await world.request({ type: "level.raise", level: PROGRAM_LEVEL });
   await world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 });
-  for (const { state } of world.consensus.replicas) storeBackup(state, { id, definition: buildDefinition(world) } as Vm, { id: BACKUP, atMs: 0 });
+  for (const { state } of world.consensus.replicas)
+    storeBackup(state, { id, definition: buildDefinition(world) } as Vm, { id: BACKUP, atMs: 0 });
   for (const shelf of world.shelves.values()) shelf.written.set("base.raw", [{ position: 0, text: "then" }]);
 }
 

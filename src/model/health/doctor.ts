@@ -80,6 +80,8 @@ export type FindingCode =
   | "backup-failed"
   | "backup-damaged"
   | "backup-store"
+  | "backup-test"
+  | "restore-failed"
   | "clock"
   | "same-mac"
   | "certificate"

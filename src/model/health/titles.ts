@@ -21,6 +21,8 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "backup-overdue": ({ subject }) => `Backups of ${subject.replace("backup ", "")} are overdue`,
   "backup-store": ({ subject }) => `${capitalize(subject)} needs attention`,
   "broken-bitmap": ({ name }) => `Change tracking of VM ${name} is broken`,
+  "backup-test": () => "Restore tests have failed",
+  "restore-failed": ({ subject }) => `The restore of ${subject.replace("vm ", "VM ")} cannot finish`,
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
   clock: ({ where }) => `The clock on ${where} is wrong`,
   command: ({ where }) => `The cluster could not apply a change sent by ${where}`,

@@ -14,6 +14,7 @@ import type { BackupManifest } from "../../../src/storage/backup/contract.ts";
 import { type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
+import { restoreFindings } from "../../../src/tasks/restore-findings.ts";
 
 const GIB = 2 ** 30;
 const FAILURE = { ok: false, error: { code: "unavailable", message: "the store is gone", hint: "" } } as const;
@@ -29,11 +30,15 @@ async function setUp(t: Test) {
     state.write({ table: "nodes", key: node.id, row: { ...node, role: "voter", info: { ...node.info!, bridges: ["br0", "roost1"] } } });
   /** Outcomes by action. Null leaves the job unanswered. */
   const outcomes: Partial<Record<Task["action"], ReturnType<JobResponder>>> = {};
-  const agents = startFakeAgents(api.cluster, nodeIds[1], ({ action }) => (outcomes[action] === undefined ? { ok: true } : outcomes[action]));
+  const agents = startFakeAgents(api.cluster, nodeIds[1], ({ action }) =>
+    outcomes[action] === undefined ? { ok: true } : outcomes[action],
+  );
   t.teardown(agents);
   await agents.quiet();
-  const call = (client: RpcClient) => (method: string, request: object, service = "BackupService") =>
-    (client.call(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>).finally(agents.quiet);
+  const call =
+    (client: RpcClient) =>
+    (method: string, request: object, service = "BackupService") =>
+      (client.call(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>).finally(agents.quiet);
   await create(api.root, "admin", "admin");
   await create(api.root, "ann", "", { web: "operator" });
   await create(api.root, "bob", "", { db: "operator" });
@@ -116,7 +121,11 @@ t.test("a restore never succeeds with a disk missing", async (t) => {
   t.equal(vm("copy").definition.disks.length, 1);
   backUp("rotten", {}, { damaged: ["vdb"] });
   t.match(await catchError(ann("RestoreBackup", { backup: "rotten", name: "other" })), { reason: /vdb of backup rotten is damaged/ });
-  t.equal(await catchError(ann("RestoreBackup", { backup: "rotten", disks: ["vda"], volume: "files" })), null, "its other disks are usable");
+  t.equal(
+    await catchError(ann("RestoreBackup", { backup: "rotten", disks: ["vda"], volume: "files" })),
+    null,
+    "its other disks are usable",
+  );
 });
 
 t.test("a second VM gets a new identity, and a successor keeps the old one", async (t) => {
@@ -152,6 +161,7 @@ t.test("a live restore is retried until its volumes are complete", async (t) => 
   const countBacked = (): number => [...state.volumes.values()].filter(({ backing }) => backing !== undefined).length;
   t.same([vm("live").state, countBacked(), tasks("finish-restore").length], ["running", 2, 1]);
   t.match(await ann("GetVm", { vm: "live" }, "VmService"), { vm: { warnings: [/restore failed: the store is gone/] } });
+  t.match(restoreFindings(state), [{ code: "restore-failed", subject: "vm live" }]);
   t.match(findSourceBlocker(state, vm("live")), { detail: /still being restored/ });
   t.match(await catchError(root("DeleteBackups", { backups: ["b1"] })), { reason: /VM live/ });
   t.match(await catchError(ann("CreateSnapshot", { vm: "live", name: "s" }, "SnapshotService")), { reason: /still being restored/ });
@@ -173,7 +183,8 @@ t.test("the copy of a test is isolated, and always deleted", async (t) => {
   const { root, ann, vm, state, outcomes, names, tasks, tick } = await setUp(t);
   const result = () => state.vmBackups.get("b1")!.test;
   const start = async (): Promise<string> => (await ann("TestBackup", { backup: "b1", node: "n2" }))["task"] as string;
-  const requireCleanedUp = (what: string): void => void t.same([names(), state.trash.size, state.volumes.size], [["app", "spy"], 0, 4], what);
+  const requireCleanedUp = (what: string): void =>
+    void t.same([names(), state.trash.size, state.volumes.size], [["app", "spy"], 0, 4], what);
 
   outcomes["test-backup"] = null;
   const task = await start();
@@ -194,6 +205,7 @@ t.test("the copy of a test is isolated, and always deleted", async (t) => {
   await start();
   requireCleanedUp("after its disks could not be created");
   t.match(result(), { passed: false, message: "the store is gone" });
+  t.match(restoreFindings(state), [{ code: "backup-test", what: /app failed: the store is gone/ }]);
 
   outcomes.restore = null;
   const early = await start();
@@ -205,6 +217,7 @@ t.test("the copy of a test is isolated, and always deleted", async (t) => {
   await start();
   requireCleanedUp("after it passed");
   t.match(result(), { passed: true });
+  t.same(restoreFindings(state), []);
 });
 
 t.test("a schedule tests the newest backup of each VM once per run", async (t) => {
@@ -248,7 +261,8 @@ t.test("an attachment lasts until it is detached, or the VM stops", async (t) =>
 });
 
 t.test("firmware messages do not prove a boot", async (t) => {
-  const firmware = "SeaBIOS\r\nBooting from Hard Disk...\r\n\u001b[0mNo bootable device.\r\n\u001b[01;01HBdsDxe: failed to load Boot0001\r\n";
+  const firmware =
+    "SeaBIOS\r\nBooting from Hard Disk...\r\n\u001b[0mNo bootable device.\r\n\u001b[01;01HBdsDxe: failed to load Boot0001\r\n";
   for (const text of ["boot", "Boot", "device"]) t.notOk(hasGuestPrinted(firmware, text), text);
   t.ok(hasGuestPrinted(`${firmware}\u001b[1mweb1\u001b[0m login: `, "web1 login:"));
 });

@@ -16,7 +16,10 @@ t.test("restore", async (t) => {
   const { state } = store;
   const network = { id: "n", name: "default", base: "10.200.0.0", size: 250, prefix: 24, mtu: 1_450 };
   await store.propose({ type: "network.create", network }, { actor: "test" });
-  await store.propose({ type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/p", shared: false } }, { actor: "test" });
+  await store.propose(
+    { type: "pool.create", pool: { id: "p", name: "default", kind: "dir", path: "/p", shared: false } },
+    { actor: "test" },
+  );
   await agents.quiet();
   const node = state.nodes.get(nodeIds[0]!)!;
   state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, bridges: ["br0", "roost1"] } } });
