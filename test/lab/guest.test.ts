@@ -6,6 +6,7 @@ import { join } from "node:path";
 import t from "tap";
 import { bootSector, diskCounter } from "../../scripts/guest/boot-sector.ts";
 import { markerGuestDisk } from "../../scripts/guest/marker.ts";
+import { memoryGuestDisk } from "../../scripts/guest/memory.ts";
 import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { tryRun } from "../../scripts/lab/run.ts";
 import { lastRunMarks } from "../../scripts/guest/serial.ts";
@@ -30,6 +31,7 @@ await t.test(
       return readFileSync(join(dir, "b.bin")).toString("hex");
     };
     t.same(Buffer.from(bootSector("-")).toString("hex"), assembled("boot-sector.S"));
+    t.same(memoryGuestDisk(0, 0).toString("hex", 0, 512), assembled("memory.S"));
     const marker = assembled("marker.S");
     t.same(Buffer.from(markerGuestDisk("-")).toString("hex").slice(0, marker.length), marker);
   },

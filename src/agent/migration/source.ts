@@ -83,6 +83,7 @@ export async function sendMigration(
       const streams = chooseStreams(settings, vm, deps.transport);
       wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams });
       const { ticket, tunnel } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);
+      const pushStartedMs = performance.now();
       const ended = AbortSignal.any([signal, wire.closed, late, tunnelLost.signal]);
       const bandwidth = settings["vm.migrateMibps"];
       const receipt = await emigration.push(fromBase64(ticket), tunnel === undefined ? relayToTarget(wire) : openTunnel(tunnel), {
@@ -98,6 +99,7 @@ export async function sendMigration(
           },
         ),
       });
+      const transferMs = Math.round(performance.now() - pushStartedMs);
       // A file may have been replaced during the transfer.
       await checkDisks();
       const path = deps.serialLogPath(vm);
@@ -105,7 +107,7 @@ export async function sendMigration(
       const printed = path === null ? Buffer.alloc(0) : await readBacklog(path).catch(() => Buffer.alloc(0));
       wire.send({ say: "receipt", receipt: toBase64(receipt), printed: toBase64(printed) });
       await wire.receive("complete", COMPLETE_TIMEOUT_MS);
-      log.info("pushed", { tookMs: Math.round(performance.now() - startedMs) });
+      log.info("pushed", { tookMs: Math.round(performance.now() - startedMs), transferMs });
       return { over };
     } finally {
       await emigration.close();

@@ -13,17 +13,25 @@ export function chooseEndpoint(
 ): ReturnType<TransportDeps["endpoint"]> {
   const toTransfer = (address: string) => ({ host: splitListen(address).host, port: transferPort(splitListen(address).port) });
   const [listen, advertise] = [toTransfer(node.apiListen), toTransfer(node.apiAddress)];
-  const range = parseCidr(network);
-  if (range === null) return { listen, advertise };
-  const isInRange = (address: string): boolean => (parseIp(address) ?? -1) >= range.first && (parseIp(address) ?? -1) <= range.last;
   // The cluster address comes first, because the host may have others in the same subnet that move, such as a floating IP.
-  if (isInRange(advertise.host)) return { listen, advertise };
-  const host = hostAddresses().find(isInRange);
+  const host = network === "" ? advertise.host : findAddress(network, [advertise.host, ...hostAddresses()]);
+  if (host === advertise.host) return { listen, advertise };
   if (host !== undefined) return { listen: { ...listen, host }, advertise: { ...listen, host } };
   throw precondition(
     `node ${node.name} has no address in the migration network ${network}`,
     "give it one, or run `roost settings reset transfer.network`",
   );
+}
+
+/** For the node's report, so that the operator finds out before a drain fails. */
+export function listEndpointProblems(apiAddress: string, network: string): string[] {
+  const canServe = network === "" || findAddress(network, [splitListen(apiAddress).host, ...listHostAddresses()]) !== undefined;
+  return canServe ? [] : [`it has no address in the migration network ${network}, so VMs and disks cannot be transferred`];
+}
+
+function findAddress(network: string, addresses: readonly string[]): string | undefined {
+  const { first, last } = parseCidr(network) ?? { first: 0, last: 0 };
+  return addresses.find((address) => (parseIp(address) ?? -1) >= first && (parseIp(address) ?? -1) <= last);
 }
 
 function listHostAddresses(): string[] {

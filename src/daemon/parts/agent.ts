@@ -19,6 +19,7 @@ import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
 import { SeedStore } from "../../agent/vms/cloud-init/seed.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
+import { listEndpointProblems } from "../../agent/transfer/endpoint.ts";
 import type { Tunnels } from "../../agent/transfer/transport.ts";
 import { VolumeTransfers } from "../../agent/transfer/volumes.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -28,6 +29,7 @@ import { expiresAtMs, fingerprints, issuerFingerprint } from "../../cluster/cert
 import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments, DiskAttachment } from "../../hypervisor/driver.ts";
 import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import type { Pool } from "../../model/storage/pool.ts";
@@ -138,6 +140,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   });
   const addressWatch = new AddressMonitor();
   const troubles = new Map<string, string>();
+  // A witness transfers nothing.
+  const getTransferNetwork = (): string => (identity.witness === true ? "" : getSettings(replica.view())["transfer.network"]);
   const describe = async (notReady: NotReadyReason | null): Promise<NodeInfo> => {
     const me = replica.view().nodes.get(nodeId);
     const info = await collectNodeInfo({
@@ -158,7 +162,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       keeper: () => keeper.client.list(),
       wantedGuardian: keeper.guardian,
       diskStuck: replica.diskStuck,
-      problems: troubles.values(),
+      problems: [...troubles.values(), ...listEndpointProblems(me?.apiAddress ?? apiAddress, getTransferNetwork())],
       lostAddress: addressWatch.findLost(me?.apiAddress ?? apiAddress),
       resetFor,
       isAdopted: (id) => replica.view().vms.has(id),
@@ -214,7 +218,10 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       stopping.onStop(() => agent.stop());
       agent.start();
       stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
-      stopping.onStop(reportStuckDisk(replica, () => void report("disk status")));
+      // Other nodes record that this node's disk is stuck, since it cannot write that itself.
+      const isDiskStuck = (): boolean => replica.diskStuck;
+      stopping.onStop(reportOnChange(replica, isDiskStuck, false, () => void report("disk status")));
+      stopping.onStop(reportOnChange(replica, getTransferNetwork, getTransferNetwork(), () => void report("the migration network")));
       stopping.onStop(() => captures.stop());
       if (identity.witness !== true) captures.start();
       stopping.onStop(() => jobs.stop());
@@ -333,12 +340,12 @@ function pruneSeeds(replica: Replica, seeds: SeedStore, ready: Promise<void>): (
   });
 }
 
-/** Has other nodes record that this node's disk is stuck, since it cannot write that itself. Returns a function that stops this. */
-function reportStuckDisk(replica: Replica, report: () => void): () => void {
-  let known = false;
+/** Calls `report` whenever the replica changes what `read` returns. Returns a function that stops this. */
+function reportOnChange<T>(replica: Replica, read: () => T, initial: T, report: () => void): () => void {
+  let known = initial;
   return replica.subscribe(() => {
-    if (known === replica.diskStuck) return;
-    known = replica.diskStuck;
+    if (known === read()) return;
+    known = read();
     report();
   });
 }

@@ -1,6 +1,6 @@
 /** Port forwards, from a port on every node to a port of a VM. Pure. */
 import type { Violation } from "../../base/errors.ts";
-import { splitHostPort, webPort } from "../../base/host-port.ts";
+import { splitHostPort, TRANSFER_PORT_COUNT, transferPort, webPort } from "../../base/host-port.ts";
 import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node/node.ts";
 
@@ -31,14 +31,19 @@ export function formatPort({ port, protocol }: { port: number; protocol: string 
   return `${port}/${protocol}`;
 }
 
-/** Returns why the nodes need this port, or null. Unlike `validatePortForward`, which replays old logs, it checks the web port. */
+/** Returns why the nodes need this port, or null. Unlike `validatePortForward`, which replays old logs, it checks the web and transfer ports. */
 export function findPortConflict(
   forward: ForwardedPort,
   nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>,
 ): string | null {
   const port = (address: string): number => splitHostPort(address).port ?? NaN;
+  const listPorts = (api: number): number[] => [
+    api,
+    webPort(api),
+    ...Array.from({ length: TRANSFER_PORT_COUNT }, (_, index) => transferPort(api) + index),
+  ];
   const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
-    state !== "removed" && [port(apiAddress), port(peerAddress), webPort(port(apiAddress))].includes(forward.port);
+    state !== "removed" && [port(peerAddress), ...listPorts(port(apiAddress))].includes(forward.port);
   const use = forward.protocol === "tcp" && [...nodes].some(isRoostPort) ? "roost" : RESERVED_PORTS[formatPort(forward)];
   return use === undefined ? null : `${formatPort(forward)} is reserved on the nodes for ${use}`;
 }
