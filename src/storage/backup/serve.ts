@@ -1,6 +1,7 @@
 /** Serves a disk of a backup over NBD. */
 import { asRoostError, notFound, type RoostError } from "../../base/errors.ts";
 import { type BlockSource, serveNbd } from "../copy/nbd-server.ts";
+import { free } from "./codec.ts";
 import { countChunks, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
 import { CHUNK_BYTES, type ChunkId, CHUNKS_PER_PAGE, type StoredDisk, ZERO_ID } from "./format.ts";
 import { Lease } from "./leases.ts";
@@ -8,27 +9,52 @@ import type { Repository } from "./repository.ts";
 
 const READ_AHEAD_CHUNKS = 6;
 
+interface CacheEntry<T> {
+  value: Promise<T>;
+  /** The callers that are using the value, plus one while it is in the cache. */
+  holders: number;
+}
+
 /** Keeps the most recently used results. A failed load is forgotten, so the next call tries again. */
 class Cache<T> {
-  readonly #entries = new Map<string, Promise<T>>();
+  readonly #entries = new Map<string, CacheEntry<T>>();
   readonly #limit: number;
+  readonly #dispose: ((value: T) => void) | undefined;
 
-  constructor(limit: number) {
+  /** @param dispose is called once a value is neither cached nor in use */
+  constructor(limit: number, dispose?: (value: T) => void) {
     this.#limit = limit;
+    this.#dispose = dispose;
   }
 
-  get(key: string, load: () => Promise<T>): Promise<T> {
-    let entry = this.#entries.get(key);
-    if (entry === undefined) (entry = load()).catch(() => this.#entries.delete(key));
+  async use<R>(key: string, load: () => Promise<T>, work: (value: T) => R | Promise<R>): Promise<R> {
+    const entry = this.#entries.get(key) ?? { value: load(), holders: 1 };
+    entry.holders++;
     this.#entries.delete(key);
     this.#entries.set(key, entry);
-    if (this.#entries.size > this.#limit) this.#entries.delete(this.#entries.keys().next().value!);
-    return entry;
+    if (this.#entries.size > this.#limit) this.#evict(this.#entries.keys().next().value!);
+    try {
+      return await work(await entry.value);
+    } catch (error) {
+      if (this.#entries.get(key) === entry) this.#evict(key);
+      throw error;
+    } finally {
+      this.#release(entry);
+    }
+  }
+
+  #evict(key: string): void {
+    this.#release(this.#entries.get(key)!);
+    this.#entries.delete(key);
+  }
+
+  #release(entry: CacheEntry<T>): void {
+    if (--entry.holders === 0) void entry.value.then(this.#dispose, () => {});
   }
 }
 
 /** Shared by all exports, so that memory does not grow with their number. */
-const chunkCache = new Cache<Buffer>(24);
+const chunkCache = new Cache<Buffer>(24, free);
 const pageCache = new Cache<ChunkId[]>(64);
 let nextExport = 0;
 
@@ -94,9 +120,9 @@ class BackupSource implements BlockSource {
   }
 
   async withBlock(chunk: number, use: (data: Buffer | null) => Promise<void>): Promise<void> {
-    const data = this.#load(chunk);
+    const done = this.#lend(chunk, use);
     this.#readAhead(chunk);
-    await use(await this.#recordError(data));
+    await this.#recordError(done);
   }
 
   #readAhead(chunk: number): void {
@@ -106,25 +132,26 @@ class BackupSource implements BlockSource {
     const end = Math.min(chunk + 1 + READ_AHEAD_CHUNKS, countChunks(this.sizeBytes));
     for (let next = chunk + 1; next < end && this.#readsAhead < 2 * READ_AHEAD_CHUNKS; next++) {
       this.#readsAhead++;
-      void this.#load(next)
+      void this.#lend(next, async () => {})
         .catch(() => {}) // reported if a client reads that chunk
         .then(() => this.#readsAhead--);
     }
   }
 
-  async #load(chunk: number): Promise<Buffer | null> {
+  async #lend(chunk: number, use: (data: Buffer | null) => Promise<void>): Promise<void> {
     const id = await this.#findId(chunk);
-    if (id === ZERO_ID) return null;
+    if (id === ZERO_ID) return await use(null);
     const length = getChunkLength(this.sizeBytes, chunk);
-    return await chunkCache.get(`${this.#cachePrefix}${length}/${id}`, () => this.#repository.readChunk(id, length, { alwaysHash: false }));
+    const load = (): Promise<Buffer> => this.#repository.readChunk(id, length, { alwaysHash: false });
+    await chunkCache.use(`${this.#cachePrefix}${length}/${id}`, load, use);
   }
 
   async #findId(chunk: number): Promise<ChunkId> {
     const page = Math.floor(chunk / CHUNKS_PER_PAGE);
     const pageId = this.#pageIds[page]!;
     if (pageId === ZERO_ID) return ZERO_ID;
-    const ids = await pageCache.get(this.#cachePrefix + page, () => readPage(this.#repository, this.sizeBytes, page, pageId));
-    return ids[chunk % CHUNKS_PER_PAGE]!;
+    const load = (): Promise<ChunkId[]> => readPage(this.#repository, this.sizeBytes, page, pageId);
+    return await pageCache.use(this.#cachePrefix + page, load, (ids) => ids[chunk % CHUNKS_PER_PAGE]!);
   }
 
   #recordError<T>(operation: Promise<T>): Promise<T> {

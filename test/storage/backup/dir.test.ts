@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { zstdCompressSync } from "node:zlib";
 import t from "tap";
+import type { NbdAddress } from "../../../src/model/storage/disk.ts";
 import { DirBackend, hasHungCalls } from "../../../src/storage/backup/backends/dir.ts";
 import { Codec } from "../../../src/storage/backup/codec.ts";
 import { collectGarbage } from "../../../src/storage/backup/collect.ts";
@@ -13,7 +14,7 @@ import { readStoreId } from "../../../src/storage/backup/header.ts";
 import { Repository } from "../../../src/storage/backup/repository.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { testBackupStore } from "../../contract/backup-store.ts";
-import { backUp, createPattern, createTempDir, MIB, serveBuffer } from "./support.ts";
+import { backUp, createPattern, createTempDir, MIB, readExport, restore, serveBuffer } from "./support.ts";
 
 const CREATE = { nodeId: "n1", mayInitialize: true };
 
@@ -36,6 +37,17 @@ await t.test("a store that is unmounted while it is open does not look empty, an
   await t.rejects(backend.put("backups/b1", [Buffer.from("x")]), missing);
   await t.rejects(backend.remove("backups/b1"), missing);
   t.same(await readdir(path), []);
+});
+
+await t.test("several clients can read more than the cache holds", async (t) => {
+  const dir = await createTempDir(t);
+  const store = await openBackupStore({ location: { kind: "dir", path: join(dir, "store") }, key: null }, CREATE);
+  t.teardown(() => store.close());
+  const data = Buffer.concat(Array.from({ length: 30 }, (_, chunk) => createPattern(String(chunk))));
+  await backUp(store, "b1", await serveBuffer(t, dir, data));
+  const { location } = await store.serve("b1", "vda", join(dir, "shared"));
+  const copies = await Promise.all([readExport(location as NbdAddress), readExport(location as NbdAddress), restore(store, dir, "b1")]);
+  t.ok(copies.every((copy) => copy.equals(data)));
 });
 
 await t.test("a hung mount fails calls instead of taking more threads, and recovers", async (t) => {
