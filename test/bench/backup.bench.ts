@@ -79,9 +79,10 @@ function compare(what: string, ours: Cost, theirs: Cost, goal: number): void {
 
 async function backUpImage(store: BackupStore, name: string, id: string, baseId: string | null): Promise<void> {
   const image = { kind: "file", path: join(dir, name), format: "qcow2" } as const;
-  const { address, close } = await exportVolume(image, { socketPath: join(dir, "source"), bitmap: "changes" });
+  const served = await exportVolume(image, { socketPath: join(dir, "source"), bitmap: "changes" });
   const base = baseId === null ? null : { backupId: baseId, changedContext: "qemu:dirty-bitmap:changes" };
-  await backUp(store, id, { target: "vda", volumeId: name, sizeBytes: 0, address, base }).finally(close);
+  await backUp(store, id, { target: "vda", volumeId: name, sizeBytes: 0, address: served.address, base });
+  await served.close();
 }
 
 async function createImage(name: string, gib: number): Promise<void> {
@@ -147,7 +148,8 @@ try {
     await rm(join(dir, "copy.qcow2"));
     const restore = await measure("roost: restore", async () => {
       const disk = await store.serve("full", "vda", join(dir, "restore"));
-      await convert("raw", formatDiskAddress(disk.location)).finally(() => disk.close());
+      await convert("raw", formatDiskAddress(disk.location));
+      await disk.close();
     });
     await run("qemu-img", "compare", "copy.qcow2", "disk.qcow2");
     await rm(join(dir, "copy.qcow2"));

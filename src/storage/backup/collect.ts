@@ -83,7 +83,11 @@ class Collector {
   async #removeExpired(): Promise<void> {
     const { backend } = this.#repository;
     const probe = new Lease(this.#repository, []);
-    this.#startMs = await this.#withReserve(() => probe.writeAndReadClock()).finally(() => probe.release());
+    try {
+      this.#startMs = await this.#withReserve(() => probe.writeAndReadClock());
+    } finally {
+      await probe.release();
+    }
     for (const { key, modifiedMs } of [...(await listLeases(this.#repository)), ...(await listByUuid(this.#repository, TEMPORARY_PREFIX))])
       if (this.#startMs - modifiedMs > LEASE_EXPIRY_MS) await backend.remove(key);
   }

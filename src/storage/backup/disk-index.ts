@@ -33,7 +33,7 @@ export function readPage(repository: Repository, sizeBytes: number, page: number
 }
 
 async function readIds(repository: Repository, id: ChunkId, count: number): Promise<ChunkId[]> {
-  if (id === ZERO_ID) return new Array<ChunkId>(count).fill(ZERO_ID);
+  if (id === ZERO_ID) return Array.from({ length: count }, () => ZERO_ID);
   const data = await repository.readChunk(id, count * ID_BYTES);
   return Array.from({ length: count }, (_, entry) => data.toString("hex", entry * ID_BYTES, (entry + 1) * ID_BYTES));
 }

@@ -90,6 +90,7 @@ export function isValidManifest({ id, clusterId, vmId, config, atMs, disks, read
   );
 }
 
-export function toBackupManifest({ version: _, disks, ...rest }: StoredManifest): BackupManifest {
+export function toBackupManifest(stored: StoredManifest): BackupManifest {
+  const { version: _, disks, ...rest } = stored;
   return { ...rest, disks: disks.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes })) };
 }

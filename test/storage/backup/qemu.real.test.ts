@@ -24,7 +24,10 @@ await t.test("full and incremental backups of a qcow2 image restore byte for byt
   const backUpImage = async (id: string, base: DiskToStore["base"]): Promise<BackupManifest> => {
     const served = await exportVolume({ kind: "file", path, format: "qcow2" }, { socketPath: join(dir, "source"), bitmap: "changes" });
     const disk = { target: "vda", volumeId: "v1", sizeBytes: SIZE_BYTES, address: served.address, base };
-    return await backUp(store, id, disk).finally(() => served.close());
+    t.teardown(() => served.close());
+    const manifest = await backUp(store, id, disk);
+    await served.close();
+    return manifest;
   };
   const compare = async (id: string): Promise<void> => {
     const disk = await store.serve(id, "vda", join(dir, "restore"));

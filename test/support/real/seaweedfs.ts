@@ -31,9 +31,9 @@ export async function startSeaweedfs(): Promise<{ location: StoreLocation & { ki
   const location = { kind: "s3", endpoint: "http://127.0.0.1:8333", region: "us-east-1", bucket: "backups", prefix: "", ...keys } as const;
   const identity = { name: "roost", credentials: [{ accessKey: keys.accessKeyId, secretKey: keys.secretAccessKey }], actions: ["Admin"] };
   const args = [
-    ...["server", "-dir=/tmp", "-ip=127.0.0.1", "-master.telemetry=false", "-master.raftHashicorp", "-master.volumeSizeLimitMB=256"],
-    ...["-volume.max=32", "-volume.minFreeSpace=0", "-s3", "-s3.config=/tmp/s3.json", "-s3.port.iceberg=0"],
-  ];
+    ["server", "-dir=/tmp", "-ip=127.0.0.1", "-master.telemetry=false", "-master.raftHashicorp", "-master.volumeSizeLimitMB=256"],
+    ["-volume.max=32", "-volume.minFreeSpace=0", "-s3", "-s3.config=/tmp/s3.json", "-s3.port.iceberg=0"],
+  ].flat();
   // It creates sockets with fixed names in /tmp, so it gets a /tmp of its own, which may hide the program.
   const script = 'exec 3<"$0" && mount -t tmpfs tmpfs /tmp && cd /tmp && echo "$CONFIG" > s3.json && exec /proc/self/fd/3 "$@"';
   const server = spawn("setpriv", ["--pdeathsig", "KILL", "unshare", "--mount", "sh", "-c", script, WEED, ...args], {
