@@ -175,7 +175,13 @@ export class S3Backend implements Backend {
   async #send(method: string, url: string, parts: readonly Buffer[], maxBytes: number): Promise<Reply> {
     const { accessKeyId, secretAccessKey, region } = this.#location;
     const signed = await new AwsV4Signer({
-      method, url, accessKeyId, secretAccessKey, region: region || "us-east-1", service: "s3", cache: this.#signingKeys,
+      method,
+      url,
+      accessKeyId,
+      secretAccessKey,
+      region: region || "us-east-1",
+      service: "s3",
+      cache: this.#signingKeys,
       datetime: new Date(Date.now() + this.#clockOffsetMs).toISOString().replace(/[:-]|\.\d{3}/g, ""),
       // With the hash, the server rejects a body that was damaged on the way.
       headers: { "x-amz-content-sha256": parts.reduce((hash, part) => hash.update(part), createHash("sha256")).digest("hex") },
