@@ -142,7 +142,7 @@ const VM: Overview = {
         pause: "Pause VMs without releasing their memory",
         unpause: "Resume paused VMs",
         suspend: "Save the memory of VMs to disk and stop them",
-        resume: "Resume suspended VMs",
+        resume: "Resume suspended or paused VMs",
       },
     },
     {

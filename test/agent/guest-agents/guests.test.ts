@@ -123,6 +123,17 @@ t.test("the clock is set once after each pause and each freeze", async (t) => {
   t.equal(world.clockSets, 2, "also if the agent answers only later");
 });
 
+t.test("the clock is set after a resume from disk", async (t) => {
+  const world = new World();
+  const vm = world.log.vm("web");
+  const history = vm.history.toSpliced(-1, 0, { state: "suspended", atMs: 0, nodeId: null, generation: 0, why: "" });
+  world.log.state.write({ table: "vms", key: vm.id, row: { ...vm, history } });
+  world.guests.stop();
+  world.guests = world.start();
+  await world.pass(100);
+  t.equal(world.clockSets, 1);
+});
+
 t.test("a quiesced guest goes on when its time is over, after a restart of the node's agent and without a quorum", async (t) => {
   const world = new World();
   await t.rejects(world.guest.quiesce(), /not quiesced/, "never without a deadline in the state");

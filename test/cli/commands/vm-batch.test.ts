@@ -24,11 +24,11 @@ t.test("the selection must be unambiguous and match something", async (t) => {
     t.match(await run(`vm stop ${line} --yes`), { code: 2, err: /cannot be combined/ });
   t.match(await run("vm stop -l app --yes"), { code: 2, err: /^error: --selector: / });
   t.match(await run("vm delete -l app=none --yes"), { code: 3, err: "error: no VMs match app=none\n" });
-  t.match(await run("vm resume --all"), { code: 3, err: "error: no paused VMs found\n" });
+  t.match(await run("vm resume --all"), { code: 3, err: "error: no suspended or paused VMs found\n" });
 });
 
 t.test("disruptive commands list the VMs and ask first", async (t) => {
-  for (const verb of ["stop", "force-shutdown", "restart", "pause", "migrate", "move-disks --pool p", "delete"]) {
+  for (const verb of ["stop", "force-shutdown", "restart", "pause", "suspend", "migrate", "move-disks --pool p", "delete"]) {
     t.match(
       await run(`vm ${verb} -l app=web`),
       { code: 2, err: /^VM web1 is running on n1\nVM web2 is running on n1\nerror: --yes/ },

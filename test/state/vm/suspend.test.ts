@@ -5,7 +5,7 @@ import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
-import { CommandLog, definition, diskIn, pool } from "../log.ts";
+import { checkpointText, CommandLog, definition, diskIn, pool } from "../log.ts";
 
 const INFO = { level: PROGRAM_LEVEL, actions: ["migrate", "suspend"] };
 const SUSPEND: Command = { type: "vm.suspend", vmId: "v" };
@@ -64,7 +64,7 @@ t.test("a suspended VM has no claim, and its image counts toward the quota until
   log.place("v", "n3");
   t.equal(log.vm("v").memoryImage, undefined, "a failover boots the guest");
   t.notOk(wasSuspended(log.vm("v")));
-  t.same(log.replayed(3), log.state);
+  t.equal(checkpointText(log.replayed(3)), checkpointText(log.state));
 });
 
 t.test("a resume that fails, is cancelled or loses its node keeps the image", async (t) => {

@@ -167,12 +167,12 @@ function addPowerVerbs(vm: RoostCommand, io: Io): void {
     });
 
   addBatchCommand(vm, "resume")
-    .description("Resume suspended or paused VMs. With `-l` or `--all`, only suspended VMs are selected.")
+    .description("Resume suspended or paused VMs")
     .option("--node <node>", "Resume on this node (default: chosen by the scheduler)")
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
       const { node = "" } = options;
-      const vms = await selectVms(session, names, options, { state: "suspended" });
+      const vms = await selectVms(session, names, options, { state: ["suspended", "paused"] });
       await forEachVm(session, vms, options, (id) => session.call("VmService", "ResumeVm", { vm: id, node, requestId: io.newId() }));
     });
 }

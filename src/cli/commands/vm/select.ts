@@ -76,7 +76,7 @@ export interface SelectionRules {
   /** Rejects short ID prefixes. */
   destroys?: boolean;
   /** With `-l` or `--all`, VMs in other states are skipped. */
-  state?: VmState | undefined;
+  state?: VmState | readonly VmState[] | undefined;
   /** With `-l` or `--all`, lists the VMs and asks "VERB 3 VMs?". */
   confirmVerb?: string | undefined;
 }
@@ -95,11 +95,12 @@ export async function selectVms(
   if (ways > 1) throw invalid("", "VM names, `-l` and `--all` cannot be combined");
   if (names.length > 0) return await resolveVms(session, names, destroys);
   for (const label of labels) parseKeyValue("--selector", label);
+  const states: readonly string[] = [state ?? []].flat();
   const vms = (await listAllVms(session, { labels })).filter(
-    (vm) => vm.desired !== "deleted" && (state === undefined || vm.state === state),
+    (vm) => vm.desired !== "deleted" && (state === undefined || states.includes(vm.state)),
   );
   if (vms.length === 0) {
-    const what = state === undefined ? "VMs" : `${state} VMs`;
+    const what = state === undefined ? "VMs" : `${states.join(" or ")} VMs`;
     printError(session.io, invalid("", all ? `no ${what} found` : `no ${what} match ${labels.join(" ")}`));
     throw new Exit(EXIT.notFound);
   }

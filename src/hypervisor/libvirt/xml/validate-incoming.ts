@@ -14,9 +14,9 @@ const GUEST_ELEMENTS = [
   /^devices graphics listen$/,
 ];
 
-/** Attributes that select a device's backend. */
+/** Attributes that select a device's backend, and actions such as a core dump or a restart that libvirt would take by itself. */
 const HOST_ATTRIBUTES =
-  /^devices (?:(?!controller|disk)\w+ @_type|\w+ (?:source|backend|script) .*|interface target @_.*)$| @_(?:file|path|dir|socket|xmlns.*)$/;
+  /^devices (?:(?!controller|disk)\w+ @_type|\w+ (?:source|backend|script) .*|interface target @_.*)$| @_(?:file|path|dir|socket|xmlns.*)$|^on_\w+ #text$/;
 
 /** Values of those attributes that stay within QEMU. */
 const QEMU_INTERNAL = /^devices (?:input @_type=(?:mouse|keyboard|tablet)|audio @_type=(?:none|spice)|graphics @_type=vnc|hub @_type=usb)$/;
