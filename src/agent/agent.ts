@@ -243,7 +243,7 @@ export class Agent {
           this.#running &&
           !this.#hello.isDue &&
           executor?.runExclusive({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
-        prepareIncoming: (vm, signal) => volumes.prepareIncoming(vm, signal),
+        prepareIncoming: (vm, signal, files) => volumes.prepareIncoming(vm, signal, files),
         transport: this.#deps.transport,
         nicsUp: this.#deps.nicsUp,
         spec: (vm, ref, attachments) => buildDomainSpec(vm, ref, attachments, place),
@@ -471,7 +471,8 @@ export class Agent {
         push: (session, vm, ref, signal) => {
           const { identity, transport } = this.#deps;
           const source = { nodeId, view: () => store.view(), identity, transport, serialLogPath, propose: this.#propose, log: this.#log };
-          return sendMigration(source, session, vm, ref, signal);
+          const describeLocalFiles = volumes.describeLocalFiles?.bind(volumes) ?? (() => Promise.resolve([]));
+          return sendMigration({ ...source, describeLocalFiles }, session, vm, ref, signal);
         },
         cache: this.#cache,
         reporter: createStatusReporter(this.#options, () => store.view().nodes.get(nodeId)?.run ?? null, this.#propose, this.#log),

@@ -161,7 +161,7 @@ const VM: Overview = {
         edit: "Edit the definition of a VM in your editor",
         rename: "Rename a VM",
         migrate: "Migrate VMs to another node",
-        "move-disks": "Move the disks of stopped VMs to another pool",
+        "move-disks": "Move the disks of VMs to another pool",
         password: "Set a user's password in a VM",
       },
       rare: {

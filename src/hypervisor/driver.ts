@@ -22,6 +22,7 @@ import type { DetachedDisk } from "../model/storage/detached-disks.ts";
 import type { DiskBackups } from "./backups.ts";
 import type { GuestAgents } from "./guest-agents.ts";
 import type { ProbeResult } from "./libvirt/kvm-probe.ts";
+import type { DiskMirrors } from "./disk-mirrors.ts";
 
 export interface DriverContext {
   config: NodeConfig;
@@ -75,7 +76,8 @@ export type Session = CoreSession &
   UsageStats &
   BackedDisks &
   Adoption &
-  DiskBackups;
+  DiskBackups &
+  DiskMirrors;
 
 /** What every driver implements. */
 export interface CoreSession {
@@ -112,6 +114,7 @@ export interface SessionParts {
   hotplug: Hotplug;
   migration: LiveMigration;
   suspension: Suspension;
+  mirrors: DiskMirrors;
   pinning: CpuPinning;
   usage: UsageStats;
   backedDisks: BackedDisks;
@@ -143,10 +146,10 @@ interface Hotplug {
 
 interface LiveMigration {
   /** Starts an outgoing migration, without affecting the guest yet. A domain has at most one migration at a time. */
-  migrateOut(ref: DomainRef): Promise<OutgoingMigration>;
+  migrateOut(ref: DomainRef, options?: Pick<IncomingOptions, "disks">): Promise<OutgoingMigration>;
   /**
    * Prepares for an incoming migration.
-   * @param spec has the domain's generation on this node. Its volumes are shared with the source, and are never created here.
+   * @param spec has the domain's generation on this node. Its volumes must exist, and are shared with the source unless they are copied.
    * @param offer from the source's `OutgoingMigration`
    */
   migrateIn(spec: DomainSpec, offer: Uint8Array, options?: IncomingOptions): Promise<IncomingMigration>;
@@ -282,12 +285,16 @@ export type OpenChannel = (place: { socketPath: string; owner: { uid: number; gi
 export interface IncomingOptions {
   /** How many connections carry memory in parallel. Default: 1. */
   streams?: number;
+  /** The targets of the disks that are copied from the source, over the content of their volumes here. Default: none. */
+  disks?: readonly string[];
 }
 
 export interface IncomingMigration {
   readonly ticket: Uint8Array;
   /** Where the source's channel leads. It accepts connections until `complete` or `close`. */
   readonly socketPath: string;
+  /** The same for the disks' channel, if any are copied. */
+  readonly diskSocketPath?: string;
   /** Waits until the complete domain is here, paused. If this fails, nothing of it is left. */
   complete(receipt: Uint8Array): Promise<void>;
   /** Destroys an incomplete incoming domain. A complete one is left as it is. */
@@ -296,6 +303,8 @@ export interface IncomingMigration {
 
 export interface PushOptions {
   signal: AbortSignal;
+  /** Required if disks are copied. */
+  openDiskChannel?: OpenChannel;
   /** Null for no limit. */
   bandwidthMibPerSecond: number | null;
   /** The maximum pause for the final transfer. A busy guest is throttled until that is enough. */

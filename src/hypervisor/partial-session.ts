@@ -4,14 +4,16 @@ import type { CoreSession, DomainRef, DomainStatus, Session, SessionParts } from
 
 /** Stubs a driver's missing parts: they list nothing and throw `unsupported`, which defers a hotplug to the VM's next start. */
 export function composeSession(core: CoreSession, parts: Partial<SessionParts> = {}, refuse = unsupported): Session {
-  const { consoles, hotplug, migration, suspension, pinning, usage, adoption } = parts;
+  const { consoles, hotplug, migration, suspension, mirrors, pinning, usage, adoption } = parts;
   const suspend = refuse("suspending to disk");
+  const mirror = refuse("copying the disks of a running VM");
   return {
     ...core,
     ...(consoles ?? { openSerial: refuse("a serial console"), openScreen: refuse("a screen") }),
     ...(hotplug ?? { plug: refuse("hot plug"), unplug: refuse("hot unplug"), grow: refuse("online disk resizing") }),
     ...(migration ?? { migrateOut: refuse("live migration"), migrateIn: refuse("live migration") }),
     ...(suspension ?? { save: suspend, abortSave: suspend, isSaved: suspend, restore: suspend }),
+    ...(mirrors ?? { diskStatus: mirror, startMirror: mirror, endMirror: mirror }),
     ...(pinning ?? { confine: refuse("CPU pinning") }),
     ...(usage ?? { stats: () => Promise.resolve([]) }),
     ...(parts.backedDisks ?? WITHOUT_OPEN_DISKS),

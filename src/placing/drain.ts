@@ -16,6 +16,7 @@ import type { Vm } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
 import { planMigrations, type PlannedMigration } from "./migration-plan.ts";
 import { formatVmState } from "../model/vm/lifecycle.ts";
+import { findCopyBlocker } from "../model/storage/disk-transfer.ts";
 
 export interface DrainStep {
   vm: Vm;
@@ -33,18 +34,18 @@ const PROPOSE_TIMEOUT_MS = 5_000;
 const SHUTDOWN_PARALLEL = 4;
 
 /** What a drain of the node would do now with each of its VMs, sorted by name. Also the drain's preview. */
-export function planDrain(view: View, node: Node, wish: { allowRestart: boolean }): DrainStep[] {
+export function planDrain(view: View, node: Node, wish: { allowRestart: boolean; keepsDisks?: boolean }): DrainStep[] {
   const vms = [...(view.claimsByNode.get(node.id) ?? [])]
     .flatMap((id) => view.vms.get(id) ?? [])
     .filter((vm) => vm.claim?.nodeId === node.id);
   const settled = vms.filter(
-    (vm) => isLiveMigratable(view, vm) && vm.migration === undefined && vm.desired.power === "on" && !vm.desired.deleted,
+    (vm) => isLiveMigratable(view, vm) && (vm.migration ?? vm.diskMove) === undefined && vm.desired.power === "on" && !vm.desired.deleted,
   );
   // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
   const { moves, blocked } = planMigrations(
     view,
     settled.map((vm) => vm.id),
-    { seed: node.id },
+    { seed: node.id, keepsDisks: wish.keepsDisks === true },
   );
   const byVm = new Map(moves.map((move) => [move.vmId, move]));
   const reason = new Map(blocked.map(({ vmId, reasons }) => [vmId, reasons]));
@@ -57,10 +58,11 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean 
       return { vm, action: "blocked", move: null, reasons: [`${notReady.why}, so ${how}`] };
     }
     const reasons = reason.get(vm.id);
-    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [`it is ${formatVmState(vm.state)}`] };
+    const busy = vm.diskMove === undefined ? `it is ${formatVmState(vm.state)}` : "its disks are being moved";
+    if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [busy] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
-    const hints = local === null ? [] : [localPoolHint(view, vm.definition, true)];
+    const hints = findCopyBlocker(view, vm) === null ? [] : [localPoolHint(view, vm.definition, true)];
     return { vm, action: "blocked", move: null, reasons: [...reasons, ...hints] };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));
@@ -174,7 +176,8 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
 
   /** Evacuates a host that is shutting down. Nothing is recorded: the node waits, and shuts down the VMs that remain. */
   const empty = async (node: Node): Promise<void> => {
-    const steps = planDrain(store.view(), node, { allowRestart: false });
+    // The host does not wait long enough for disks to be copied.
+    const steps = planDrain(store.view(), node, { allowRestart: false, keepsDisks: true });
     const nowMs = effects.clock.monotonicMs();
     const movable = steps.flatMap(({ move, vm }) => (move === null || (pauses.get(vm.id)?.untilMs ?? 0) > nowMs ? [] : [{ move, vm }]));
     const free = SHUTDOWN_PARALLEL - steps.filter(({ vm }) => vm.state === "migrating").length;

@@ -3,6 +3,7 @@ import { computeUsage } from "../model/placement/capacity.ts";
 import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
 import type { View } from "../model/view.ts";
 import { planPlacements } from "../scheduler/plan.ts";
+import { findPoolWithoutSpace, listLocalDisks, withoutHomeNode } from "../model/storage/disk-transfer.ts";
 
 export interface PlannedMigration {
   vmId: string;
@@ -19,26 +20,38 @@ export interface BlockedMigration {
   reasons: string[];
 }
 
-/** `only`: the one node that may be the target; any if null or absent. `seed` decides ties. */
+/** `only`: the one node that may be the target; any if null or absent. `keepsDisks`: VMs with local disks stay. `seed` decides ties. */
 export function planMigrations(
   view: View,
   vmIds: readonly string[],
-  options: { seed: string; only?: string | null },
+  options: { seed: string; only?: string | null; keepsDisks?: boolean },
 ): { moves: PlannedMigration[]; blocked: BlockedMigration[] } {
   const blocked: BlockedMigration[] = [];
   const movable: string[] = [];
   const vms = new Map(view.vms);
+  const avoid = new Map<string, string[]>();
   for (const id of vmIds) {
     const vm = view.vms.get(id);
     if (vm === undefined) continue;
     const blocker = findSourceBlocker(view, vm);
     if (blocker !== null) blocked.push({ vmId: id, reasons: [blocker.detail] });
     else movable.push(id);
+    // Disks are thin, so such a node may have enough space all the same. Its agent checks that.
+    if (listLocalDisks(view, vm).length > 0) {
+      const tight = [...view.nodes.values()].filter((node) => findPoolWithoutSpace(view, vm, node, "all") !== undefined);
+      avoid.set(
+        id,
+        tight.map((node) => node.id),
+      );
+    }
     // Ignore the node requested at creation, which applied only to the first placement.
-    vms.set(id, { ...vm, desired: { ...vm.desired, nodeId: options.only ?? null } });
+    vms.set(id, {
+      ...(options.keepsDisks === true ? vm : withoutHomeNode(view, vm)),
+      desired: { ...vm.desired, nodeId: options.only ?? null },
+    });
   }
   if (movable.length === 0) return { moves: [], blocked };
-  const request = { vms: movable, mode: "batch", kind: "migrate", live: true, scoring: null, manual: true } as const;
+  const request = { vms: movable, mode: "batch", kind: "migrate", live: true, scoring: null, manual: true, avoid } as const;
   const made = planPlacements({ ...view, vms }, request, options.seed, view.usage ?? computeUsage(view));
   for (const { vmId, reasons } of made.rejections) {
     // Leave out the reason why the VM cannot stay on its present node.

@@ -28,6 +28,8 @@ import { nodesToAvoid } from "./request.ts";
 import { PendingQueue } from "./pending-vms.ts";
 import { shouldStayPaused } from "../model/vm/lifecycle.ts";
 import type { Statement } from "./what-if-script.ts";
+import { sumLocalDiskBytes } from "../model/storage/disk-transfer.ts";
+import { formatCopyEstimate } from "../model/storage/pool.ts";
 
 export interface WhatIfMigration {
   vmId: string;
@@ -274,6 +276,9 @@ class Simulation {
   /** Simulates a live migration: the leader's command, then both agents' reports. @returns false if it was rejected. */
   #migrate(move: PlannedMove): boolean {
     if (this.#tryApply({ type: "vm.migrate", ...move, why: "what-if" }) !== null) return false;
+    const vm = this.state.vms.get(move.vmId)!;
+    if (vm.migration?.copies !== undefined)
+      this.#notes.push(`migrating ${vm.definition.name} copies ${formatCopyEstimate(sumLocalDiskBytes(this.state, vm))}`);
     this.#arrive(move.vmId);
     return true;
   }

@@ -25,6 +25,7 @@ import { planPlacements } from "../scheduler/plan.ts";
 import type { PlanRequest } from "../scheduler/types.ts";
 import { cloneSchedulerState } from "../state/history.ts";
 import type { RowChange, State } from "../state/state.ts";
+import { findCopyBlocker } from "../model/storage/disk-transfer.ts";
 
 /** From gentle to harsh. Between sets of equally many changes, the gentler one is preferred. */
 const KINDS = ["state", "label", "request", "move", "policy", "network", "storage", "stop", "shrink", "definition", "setting"] as const;
@@ -297,7 +298,10 @@ function candidateChanges(state: State, vm: Vm, node: Node, refusal: Rejection, 
       return [nodeAs(text, "storage", (row) => withInfo(row, emptied))];
     }
     case "home-node": {
-      const text = `stop using the local pool ${findLocalPool(state, vm.definition) ?? ""}: ${localPoolHint(state, vm.definition, vm.claim !== null)}`;
+      const text =
+        findCopyBlocker(state, vm) === null
+          ? `copy its local disks there with \`roost vm migrate ${vm.definition.name} --node ${node.name}\`, while the VM is running or stopped`
+          : `stop using the local pool ${findLocalPool(state, vm.definition) ?? ""}: ${localPoolHint(state, vm.definition, vm.claim !== null)}`;
       return [vmAs(text, "storage", (row) => ({ ...row, homeNodeId: node.id }))];
     }
     case "requirements":

@@ -22,6 +22,7 @@ import {
   satisfiesPolicy,
 } from "../model/placement/policy.ts";
 import type { PlanRequest } from "./types.ts";
+import { listLocalDisks } from "../model/storage/disk-transfer.ts";
 
 export interface FilterContext extends PlacementContext {
   readonly request: PlanRequest;
@@ -67,7 +68,10 @@ const liveFilter: Filter = {
   code: "live",
   about: "the node is compatible with the running guest",
   kind: "fixed",
-  key: (context, vm) => (context.request.live === true ? `${vm.claim?.nodeId ?? ""} ${vm.definition.cpu?.model ?? ""}` : ""),
+  key: ({ view, request }, vm) =>
+    request.live === true
+      ? [vm.claim?.nodeId, vm.definition.cpu?.model, ...listLocalDisks(view, vm).map(({ pool }) => pool)].join(" ")
+      : "",
   check(context, vm, node) {
     const blocker = context.request.live === true ? findTargetBlocker(context.view, vm, node) : null;
     return blocker === null ? null : { code: "live", detail: blocker.detail, numbers: {} };

@@ -14,6 +14,7 @@ import type { Arena } from "./arena.ts";
 import type { FilterContext } from "./filters.ts";
 import { createClassifier, createOverlay, createPinning, type Item } from "./items.ts";
 import { arenaReservations } from "./explain/pending-reasons.ts";
+import { findPoolWithoutSpace, withoutHomeNode } from "../model/storage/disk-transfer.ts";
 
 export interface RebalanceOptions {
   /** Most memory that may be moved in total, MiB; null for no limit. */
@@ -21,6 +22,8 @@ export interface RebalanceOptions {
   maxSteps?: number | null;
   /** Each step must lower the score by at least this much. */
   minGain?: number;
+  /** Also migrate VMs with local disks, which copies these. */
+  withLocalDisks?: boolean;
 }
 
 export interface RebalanceStep {
@@ -92,7 +95,10 @@ class Rebalancer {
     // Use the kind `start`, because the present node of a VM is checked further below. VMs that differ only in their node then share a class.
     const classOf = createClassifier({ ...this.context, request: { ...request, kind: "start" } }, this.arena);
     const ready = new Set(this.nodes);
-    for (const vm of [...view.vms.values()].filter(canMigrate).toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1))) {
+    const movable = [...view.vms.values()]
+      .filter(canMigrate)
+      .map((vm) => (options.withLocalDisks === true ? withoutHomeNode(view, vm) : vm));
+    for (const vm of movable.toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1))) {
       const from = this.arena.indexOf.get(vm.claim!.nodeId);
       if (from === undefined || !ready.has(from)) continue;
       const own = classOf(vm);
@@ -131,6 +137,7 @@ class Rebalancer {
     const { arena, nodes } = this;
     const { cells } = arena;
     const n = nodes.length;
+    const { withLocalDisks = false } = this.options;
     // Compare by the slope of the score in both variances, so that the inner
     // loop needs no square root. The full score is computed for the winner only.
     const perMemory = 1 / Math.max(stdDev(this.memorySum, this.memorySquares, n), 1e-9);
@@ -169,6 +176,7 @@ class Rebalancer {
             continue;
           if (overlay !== null && overlay.blocked[to] !== 0) continue;
           if (tiers !== null && tiers[to]! > tiers[from]!) continue;
+          if (withLocalDisks && findPoolWithoutSpace(this.view, item.vm, arena.nodes[to]!, "all") !== undefined) continue;
           [bestItem, bestFrom, bestTo, bestWorth] = [item, from, to, worth];
         }
       }
@@ -242,7 +250,7 @@ class Rebalancer {
 
 /** True if the VM is running and should stay running. */
 function canMigrate(vm: Vm): boolean {
-  return vm.claim !== null && vm.state === "running" && vm.desired.power === "on" && !vm.desired.deleted;
+  return vm.claim !== null && vm.state === "running" && vm.desired.power === "on" && !vm.desired.deleted && vm.diskMove === undefined;
 }
 
 function largest(on: readonly Item[][]): number {

@@ -57,6 +57,7 @@ import type { RowChange, State } from "./state.ts";
 import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
+import { settleDiskTransfers } from "./storage/disk-transfer.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -251,6 +252,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     fencing.cancelFenceAttempt(tx, tx.envelope.origin);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
     suspension.discardStaleImages(tx);
+    settleDiskTransfers(tx);
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
     settleVolumeCopies(tx);

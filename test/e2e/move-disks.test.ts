@@ -12,20 +12,17 @@ t.test("what the guest wrote before the move, it finds on another node", { skip:
   await writeFile(join(cluster.lab.sharedDir, "web.img"), Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES));
   const input = "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: default, source: shared/web.img, bus: ide}]\n";
   await cluster.must(["vm", "create", "-f", "-", "--wait"], { input });
+  const first = cluster.node((await cluster.vm("web")).node);
+  const before = await cluster.waitForMarks(first, "web");
+  await cluster.must(["node", "drain", first.name, "--wait"]);
+  await cluster.must(["node", "undrain", first.name]);
   const home = cluster.node((await cluster.vm("web")).node);
-  await cluster.waitForMarks(home, "web");
-  const drained = await cluster.roost(["node", "drain", home.name, "--wait"]);
-  t.match(drained.stderr, /roost vm move-disks web --pool shared[^]*the drain cannot finish/);
-  await cluster.must(["node", "undrain", home.name]);
+  t.not(home.name, first.name, "a drain takes the local disk along");
 
-  await cluster.must(["vm", "force-shutdown", "web", "--wait"]);
-  const before = await readSerial(home, "web");
   t.equal(await cluster.must(["vm", "move-disks", "web", "--pool", "shared", "--wait"]), "web: disks are in pool shared\n");
   t.match(await cluster.must(["volume", "list"]), /^default\/vol-\S+.qcow2 .*trash/m);
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume|not HA-protected/i);
-  await cluster.must(["vm", "start", "web", "--node", home.name, "--wait"]);
-  const after = await cluster.waitForMarks(home, "web", Date.now());
-  t.ok(before !== null && before.lastN > 0 && after.foundN >= before.lastN, "the new disk has all that the guest wrote");
+  t.ok((await cluster.waitForMarks(home, "web", Date.now())).lastN > before.lastN, "the guest has kept running");
 
   await home.kill("all");
   const rows = await cluster.until("running elsewhere", ["web"], (vm) => vm.state === "running" && vm.node !== home.name);

@@ -60,6 +60,8 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   suspend: { before: "running", after: "suspended", ask: suspend },
   reconfigure: { before: "running", after: "running", ask: changeDisks },
   "move-disks": { before: "stopped", after: "stopped", ask: moveDisks },
+  "live-move-disks": { before: "running", after: "running", ask: moveDisksLive },
+  "cold-migrate": { before: "stopped", after: "stopped", ask: migrateCold },
   delete: { before: "running", after: "absent", ask: desire("delete") },
   "import-volume": { before: "absent", after: "present", ask: importVolume },
   "create-volume": { before: "absent", after: "present", ask: createVolume },
@@ -85,8 +87,17 @@ export function cases(): Case[] {
       if (NOT_COVERED[action] === undefined) throw new Error(`no case for ${action}`);
       return [];
     }
-    const both: readonly TaskAction[] = ["deploy", "snapshot", "rollback", "move-disks", "delete", "import-volume", "delete-volume"];
-    const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : ["shared"];
+    const both: readonly TaskAction[] = [
+      "deploy",
+      "snapshot",
+      "rollback",
+      "move-disks",
+      "live-move-disks",
+      "delete",
+      "import-volume",
+      "delete-volume",
+    ];
+    const kinds: Case["disks"][] = both.includes(action) ? ["shared", "local"] : [action === "cold-migrate" ? "local" : "shared"];
     return kinds.map((disks): Case => ({ action, disks, ...asked }));
   });
   return [
@@ -181,6 +192,16 @@ async function changeDisks(world: World, vmId: string): Promise<void> {
 /** To the pool in which they are not. */
 async function moveDisks(world: World, vmId: string): Promise<void> {
   await world.request({ type: "vm.move-disks", vmId, pool: world.vm(vmId)?.definition.disks[0]?.pool === "local" ? "images" : "local" });
+}
+
+async function moveDisksLive(world: World, vmId: string): Promise<void> {
+  await world.request({ type: "level.raise", level: PROGRAM_LEVEL });
+  await world.request({ type: "setting.update", key: "volume.importTimeoutMs", value: 120_000 });
+  await moveDisks(world, vmId);
+}
+
+async function migrateCold(world: World, vmId: string): Promise<void> {
+  await world.request({ type: "vm.rehome", vmId, nodeId: world.vm(vmId)?.homeNodeId === "n2" ? "n3" : "n2" });
 }
 
 async function putIntoTrash(world: World, vmId: string): Promise<void> {

@@ -9,7 +9,7 @@ import { JobWorker } from "../../src/agent/jobs/worker.ts";
 import type { Keeper, KeeperReply } from "../../src/agent/keeper/client.ts";
 import { initialKeeperState, type KeeperInput, type KeeperState, keeperStatus, step, wakeAtMs } from "../../src/agent/keeper/machine.ts";
 import type { KeeperResponse, KeeperRequest } from "../../src/agent/keeper/protocol.ts";
-import { cleanDisks, vmOwner, prepareDisks, requirePool, rollbackPrepare } from "../../src/agent/vms/disks/disks.ts";
+import { cleanDisks, vmOwner, prepareDisks, rollbackPrepare } from "../../src/agent/vms/disks/disks.ts";
 import { createMemoryImage, findMemoryImage } from "../../src/agent/vms/disks/memory-image.ts";
 import { detachVolumes } from "../../src/agent/vms/disks/pool-access.ts";
 import type { Clock } from "../../src/base/clock.ts";
@@ -31,6 +31,7 @@ import type { World } from "./world.ts";
 import { NO_TUNNELS } from "../support/cluster/transports.ts";
 import type { BackupDiskExport } from "../../src/agent/backups/stores.ts";
 import { BackupExports } from "../../src/agent/restore/exports.ts";
+import { volumeNodeId } from "../../src/model/storage/volume.ts";
 
 const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
@@ -52,6 +53,8 @@ const CHANGES = [
   "pauseForCapture",
   "beginBackup",
   "endBackup",
+  "startMirror",
+  "endMirror",
 ] as const;
 
 export class Host {
@@ -217,11 +220,6 @@ class AgentProcess {
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),
-      openVolume: async ({ pool, file, sizeBytes }) => ({
-        location: await requirePool(this.pools(), pool, file).attach(file, { format: null, exclusive: false }),
-        sizeBytes: sizeBytes ?? 0,
-        close: () => Promise.resolve(),
-      }),
       backupStores: { use: () => Promise.reject(new Error("no backups here")) },
       openBackupDisk,
       restores: {
@@ -234,6 +232,15 @@ class AgentProcess {
         }),
         readConsole: ({ state }) => Promise.resolve(state === "running" ? "login:" : ""),
         isGuestAgentRunning: () => Promise.resolve(false),
+      },
+      openVolume: async (volume) => {
+        const { pools, poolIdByName } = host.replica.view();
+        const nodeId = volumeNodeId(host.replica.view(), volume) ?? host.nodeId;
+        const found = world.shelfOf(pools.get(poolIdByName.get(volume.pool)!)!, nodeId).volumes.get(volume.file);
+        if (found === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volume.file });
+        const name = `${poolIdByName.get(volume.pool)} ${nodeId}/${volume.file}`;
+        const location = { kind: "network", protocol: "rbd", name, format: found.format } as const;
+        return { location: { ...location, hosts: [] }, sizeBytes: found.sizeBytes, close: () => Promise.resolve() };
       },
       openHostImage: (path) => Promise.resolve({ kind: "network", protocol: "rbd", name: `images${path}`, hosts: [], format: "raw" }),
       openImage: () => {
@@ -303,7 +310,10 @@ class AgentProcess {
       const gate = <T>(operation: string, subject: string, change: () => T): Promise<T> =>
         this.#gate(`pool.${operation}`, subject, () => Promise.resolve(change()));
       shelves.set(pool.name, shelf);
-      pools.set(pool.name, new MemoryPool(pool, shelf, this.#host.nodeId, gate, (name) => shelves.get(name)));
+      pools.set(
+        pool.name,
+        new MemoryPool(pool, shelf, this.#host.nodeId, gate, (name) => shelves.get(name) ?? this.#world.shelves.get(name)),
+      );
     }
     return pools;
   }

@@ -140,7 +140,7 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
   const isLast = [...world.state.tasks.values()].every(({ number }) => number <= task.number);
   if (task.state === "done" && isLast && is !== one.after) throw wrong(`done, and it is ${is}, not ${one.after}`);
   if (task.state === "failed" || task.state === "cancelled") {
-    const open = task.jobs.filter((job) => job.state === "done" && job.name !== "shutdown");
+    const open = task.jobs.filter((job) => job.state === "done" && job.name !== "shutdown" && job.name !== "mirror-disks");
     if (open.length > 0 && one.action !== "shutdown")
       throw wrong(`${task.state}, and ${open.map(({ name }) => name).join(", ")} is not undone`);
   }
@@ -163,6 +163,13 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
     const files = volumesOf(world).filter((name) => name.endsWith(".raw"));
     if (files.filter((name) => name.startsWith(`p-${old}`)).length !== 2 || files.length !== (isMoved ? 4 : 2))
       throw wrong(`${task.state}, and there are ${files.join(", ")}`);
+  }
+  if (one.action === "live-move-disks" && is === "paused") throw wrong("the move has left it paused");
+  if (one.action === "live-move-disks" || one.action === "cold-migrate") {
+    const files = volumesOf(world).filter((name) => name.endsWith(".raw"));
+    // Complete copies are kept in the trash.
+    const isCopied = task.jobs[0]?.state === "done";
+    if (files.length !== (isCopied ? 4 : 2)) throw wrong(`${task.state}, and there are ${files.join(", ")}`);
   }
   const domains = await domainsOf(world, VM);
   const expected = is === "running" || is === "paused" ? 1 : 0;

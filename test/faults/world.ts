@@ -15,6 +15,7 @@ import { VirtualClock } from "./clock.ts";
 import { Consensus, Replica } from "./consensus.ts";
 import { Host } from "./host.ts";
 import { Shelf } from "./memory-pool.ts";
+import { findAttachedVolume, volumeReference } from "../../src/model/storage/volume.ts";
 
 const HEARTBEAT_MS = 500;
 const CLAIM_MS = 4_000;
@@ -118,6 +119,19 @@ export class World {
     this.effects.set(key, (this.effects.get(key) ?? 0) + 1);
     if (operation === "resume") for (const image of this.#images.values()) image.isStale = true;
     void this.#neverTwice(vmId);
+    if (operation === "resume" || operation === "endMirror") void this.#writesToKnownFiles(vmId);
+  }
+
+  /** A guest must never run on a file that a restart would not use. */
+  async #writesToKnownFiles(vmId: string): Promise<void> {
+    for (const host of this.hosts) {
+      const [domain, view] = [await host.domains.get(vmId), host.replica.view()];
+      for (const { target, address = "" } of domain?.state === "running" ? (domain.disks ?? []) : []) {
+        const disk = view.vms.get(vmId)?.definition.disks.find((one) => one.target === target);
+        const volume = disk === undefined ? undefined : findAttachedVolume(view, vmId, disk);
+        if (volume !== undefined && !address.endsWith(volumeReference(volume))) this.violation ??= `${vmId} writes to ${address}`;
+      }
+    }
   }
 
   emptyImage(path: string): string {

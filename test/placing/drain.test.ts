@@ -111,13 +111,13 @@ t.test("what did not work is tried again after a pause, and said", async (t) => 
 
 t.test("blockers are named; what may be is restarted elsewhere, and noted before it is shut down", async (t) => {
   const { log, leader, say, drain, moving, node, vm } = cluster(1);
-  log.running("stuck", "n1", { disks: [diskIn("local")] });
+  log.running("stuck", "n1", { disks: [{ ...diskIn("local"), readonly: true }] });
   for (const nodeId of ["n2", "n3"]) log.hello(nodeId, { actions: [], level: PROGRAM_LEVEL });
   await drain();
   await leader().run(1);
   t.same(moving(), []);
   t.match(node().drain?.blocked, [
-    { name: "stuck", reasons: [/pool local, which is local to its node/, /roost vm move-disks stuck --pool/] },
+    { name: "stuck", reasons: [/read-only or shareable/, /roost vm move-disks stuck --pool/] },
     { name: "v0", reasons: [/does not support live migration/] },
   ]);
   await drain({ allowRestart: true });
@@ -136,7 +136,7 @@ t.test("blockers are named; what may be is restarted elsewhere, and noted before
 
 t.test("its time is over: the node is as it was, and what is left is named", async (t) => {
   const { log, leader, drain, node, time, store } = cluster(0);
-  log.running("stuck", "n1", { disks: [diskIn("local")] });
+  log.running("stuck", "n1", { disks: [{ ...diskIn("local"), readonly: true }] });
   await drain({ limitMs: 10_000 });
   const service = leader();
   await service.run(1);
@@ -152,7 +152,7 @@ t.test("its time is over: the node is as it was, and what is left is named", asy
 t.test("clocks an hour apart: a leader gives a drain the time that was meant, from when it knows of it", async (t) => {
   for (const offMs of [-3_600_000, 3_600_000]) {
     const { log, leader, drain, node, time, store } = cluster(0);
-    log.running("stuck", "n1", { disks: [diskIn("local")] });
+    log.running("stuck", "n1", { disks: [{ ...diskIn("local"), readonly: true }] });
     // Asked for on a node whose clock is so far off; the leader's own is right.
     store.nowMs += offMs;
     await drain({ limitMs: 10_000 });

@@ -16,17 +16,18 @@ import { listDefinitions, type DiskDefinition, type Vm } from "../../model/vm/vm
 import type { StoragePool } from "../../storage/pool.ts";
 import { diskLostError, vmOwner, requirePool, type Pools, type VolumeCall } from "../vms/disks/disks.ts";
 import { type JobHandler, requireVm } from "./handler.ts";
+import { findClaim } from "../../model/ha/claim.ts";
 
 export const copyDisksJob: JobHandler<"copy-disks"> = {
-  async run(context, { pool }) {
+  async run(context, { pool, disks }) {
     const target = requirePool(context.pools, pool, "target of the move");
-    return { copied: await copyDisks(context.view(), requireVm(context), context.job.generation, target, context) };
+    return { copied: await copyDisks(context.view(), requireVm(context), context.job.generation, target, { ...context, disks }) };
   },
   async undo(context, { pool }) {
     const target = requirePool(context.pools, pool, "target of the move");
     const { id } = requireVm(context);
     await deleteCopies(id, context.job.generation, target, context);
-    await unmarkIfUnused(context.view(), id, target);
+    await unmarkIfUnused(context.view(), id, target, context.job.nodeId);
   },
 };
 
@@ -39,12 +40,12 @@ export async function copyDisks(
   vm: Vm,
   generation: number,
   to: StoragePool,
-  call: VolumeCall & { pools: Pools },
+  call: VolumeCall & { pools: Pools; disks?: readonly string[] | undefined },
 ): Promise<string[]> {
   const owner = vmOwner(vm.id);
   const making = { ...(await to.marks.add(owner, generation)).making };
   const copied: string[] = [];
-  for (const disk of listDisksToMove(vm.definition, to.pool.name)) {
+  for (const disk of listDisksToMove(vm.definition, to.pool.name, call.disks)) {
     const { target, format } = disk;
     const name = diskFileName(view, vm.id, disk);
     if ((await to.stat(name)) !== null) {
@@ -82,7 +83,7 @@ export async function copyDisks(
 }
 
 /** Other files are created at the VM's next start, in whichever pool it has then. */
-function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
+export function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
   return !isNvram(disk) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
 }
 
@@ -101,13 +102,14 @@ export async function deleteCopies(vmId: string, generation: number, pool: Stora
 }
 
 /** Deletes the VM's marks from a pool where it has no disk. Nothing else would: deleting a VM only cleans up its current pools. */
-export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool): Promise<void> {
+export async function unmarkIfUnused(view: View, vmId: string, pool: StoragePool, nodeId: string | null): Promise<void> {
   const vm = view.vms.get(vmId) ?? view.trash.get(vmId)?.vm;
   if (vm === undefined) return await pool.marks.remove(vmOwner(vmId), Number.MAX_SAFE_INTEGER);
   const pools = listDefinitions(vm).flatMap(({ disks }) =>
-    disks.map((disk) => (isOwnDisk(disk) ? disk.pool : parsePoolName(disk.source ?? ""))),
+    disks.flatMap((disk) => (isOwnDisk(disk) ? [disk.pool, disk.nvramPool] : parsePoolName(disk.source ?? ""))),
   );
   const arriving = (view.tasksByObject.get(vmId) ?? []).map((id) => view.tasks.get(id)).filter((task) => task?.state !== "rolling-back");
-  if (pools.includes(pool.pool.name) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
+  const hasLeft = !pool.pool.shared && vm.homeNodeId !== nodeId && findClaim(vm, nodeId ?? "") === null;
+  if ((pools.includes(pool.pool.name) && !hasLeft) || arriving.some((task) => task?.targetPool === pool.pool.name)) return;
   await pool.marks.remove(vmOwner(vmId), vm.generation);
 }

@@ -12,6 +12,7 @@ import { attachBackupJob, detachBackupJob } from "./backup-disks.ts";
 import { finishRestoreJob } from "./finish-restore.ts";
 import { testBackupJob } from "./test-backup.ts";
 import { copyImageJob, createVolumeJob, removeVolumeJob, resizeVolumeJob } from "./volumes.ts";
+import { fetchDisksJob, mirrorDisksJob } from "./disk-transfer.ts";
 
 const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "configure-device": { run: applyAtConnection, undo: undoAtConnection },
@@ -30,6 +31,8 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "detach-backup": detachBackupJob,
   "create-volume": createVolumeJob,
   "resize-volume": resizeVolumeJob,
+  "mirror-disks": mirrorDisksJob,
+  "fetch-disks": fetchDisksJob,
   "remove-volume": removeVolumeJob,
 };
 

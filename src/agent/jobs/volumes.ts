@@ -191,7 +191,7 @@ async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Prom
   if (moveGeneration === undefined && (await pool.delete(volume.file, { signal: call.signal })))
     call.step?.(STEPS.diskDeleted, volumeReference(volume));
   await pool.marks.remove(volumeMarkOwner(volume), generation);
-  if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool);
+  if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool, call.job.nodeId);
 }
 
 async function readMetadata(volume: Volume, pool: StoragePool, { format, sizeBytes }: VolumeInfo, call: Call): Promise<VolumeMetadata> {

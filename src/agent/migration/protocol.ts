@@ -9,6 +9,7 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Tunnels } from "../transfer/transport.ts";
+import type { LocalFile } from "./local-disks.ts";
 
 /** Looks like a gRPC method. Only nodes may call it. */
 export const MIGRATION_METHOD = "/roost.agent.Migration/Immigrate";
@@ -23,9 +24,9 @@ const MESSAGE_FRAME = 0;
 /** The messages of each side, in order. `over` and `failed` may come at any time. */
 export type WireMessage =
   /** `streams`: how many parallel connections the source would like. Level 4 does not send it, and has no tunnels. */
-  | { say: "offer"; vmId: string; generation: number; offer: string; streams?: number }
-  /** `ticket` is for the hypervisor driver, and `tunnel` for the transport. */
-  | { say: "ticket"; ticket: string; tunnel?: string | undefined }
+  | { say: "offer"; vmId: string; generation: number; offer: string; streams?: number; files?: LocalFile[] }
+  /** `ticket` is for the hypervisor driver, and the tunnels are for the transport. */
+  | { say: "ticket"; ticket: string; tunnel?: string | undefined; diskTunnel?: string | undefined }
   /** With the last output on its serial console. Versions before level 4 do not send it. */
   | { say: "receipt"; receipt: string; printed?: string }
   | { say: "complete" }

@@ -17,12 +17,15 @@ import { relayToTarget } from "./legacy-relay.ts";
 import { chooseStreams, MIGRATION_METHOD, MigrationWire } from "./protocol.ts";
 import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { Command } from "../../state/commands.ts";
+import { withoutCopied } from "../../model/storage/disk-transfer.ts";
+import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 
 export interface SourceDeps {
   nodeId: string;
   view(): View;
   identity(): TlsIdentity;
   transport: Tunnels;
+  describeLocalFiles(vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]>;
   serialLogPath(vm: Vm): string | null;
   /** Reports progress. */
   propose(command: Command<"task.progress">): Promise<unknown>;
@@ -55,10 +58,12 @@ export async function sendMigration(
   if (migration === undefined || target === undefined)
     throw new RoostError({ kind: "conflict", reason: "the migration is no longer in progress" });
   const log = deps.log.child("migration", { vmId: vm.id, to: target.name });
-  const timeoutMs = settings["vm.migrateTimeoutMs"];
-  const late = AbortSignal.timeout(timeoutMs);
+  const timeout = getMigrationTimeout(settings, vm);
+  const late = AbortSignal.timeout(timeout.afterMs);
+  const disks = listMirroredDisks(vm);
   const checkDisks = async (): Promise<void> => {
-    if (migration.force !== true) requireNoDetached(vm.definition.name, (await session.detachedDisks?.(ref)) ?? []);
+    if (migration.force === true) return;
+    requireNoDetached(vm.definition.name, withoutCopied(view, vm, (await session.detachedDisks?.(ref)) ?? []));
   };
   await checkDisks();
   const connection = await connect({ address: target.apiAddress, nodeId: target.id }, deps.identity());
@@ -78,16 +83,18 @@ export async function sendMigration(
     };
   try {
     const startedMs = performance.now();
-    const emigration = await session.migrateOut(ref);
+    const files = await deps.describeLocalFiles(vm, session, ref);
+    const emigration = await session.migrateOut(ref, { disks });
     try {
       const streams = chooseStreams(settings, vm, deps.transport);
-      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams });
-      const { ticket, tunnel } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);
+      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams, files });
+      const { ticket, tunnel, diskTunnel } = await wire.receive("ticket", settings["vm.bootTimeoutMs"]);
       const pushStartedMs = performance.now();
       const ended = AbortSignal.any([signal, wire.closed, late, tunnelLost.signal]);
       const bandwidth = settings["vm.migrateMibps"];
       const receipt = await emigration.push(fromBase64(ticket), tunnel === undefined ? relayToTarget(wire) : openTunnel(tunnel), {
         signal: ended,
+        ...(diskTunnel !== undefined && { openDiskChannel: openTunnel(diskTunnel) }),
         bandwidthMibPerSecond: bandwidth === 0 ? null : bandwidth,
         downtimeMs: settings["vm.migrateDowntimeMs"],
         generation: migration.claim.generation,
@@ -95,7 +102,7 @@ export async function sendMigration(
           () => performance.now(),
           (progress) => {
             log.info("pushing", { ...progress });
-            reportProgress(deps, vm.id, toJobProgress(progress, target.name), log);
+            reportProgress(deps, vm.id, toJobProgress(progress, target.name, disks.length > 0), log);
           },
         ),
       });
@@ -116,8 +123,7 @@ export async function sendMigration(
     // An error from the peer is more useful than that of a closed stream.
     const reply = wire.closed.aborted ? await wire.receive("complete", 100).catch((thrown: unknown) => asRoostError(thrown)) : null;
     over();
-    if (late.aborted && !signal.aborted)
-      throw new RoostError({ kind: "timeout", what: "the migration", afterMs: timeoutMs, setting: "vm.migrateTimeoutMs" });
+    if (late.aborted && !signal.aborted) throw new RoostError({ kind: "timeout", what: "the migration", ...timeout });
     throw reply instanceof RoostError && asRoostError(error).fault.kind !== "timeout" ? reply : error;
   }
 }
@@ -146,8 +152,13 @@ function reportProgress(deps: SourceDeps, vmId: string, progress: JobProgress, l
 }
 
 /** A guest that dirties memory adds to the total, so the percentage may decrease. */
-function toJobProgress({ sentBytes, leftBytes }: PushProgress, target: string): JobProgress {
-  return { what: `copying memory to ${target}`, done: sentBytes, total: sentBytes + leftBytes, unit: "bytes" };
+function toJobProgress({ sentBytes, leftBytes }: PushProgress, target: string, hasDisks: boolean): JobProgress {
+  return {
+    what: `copying ${hasDisks ? "disks and " : ""}memory to ${target}`,
+    done: sentBytes,
+    total: sentBytes + leftBytes,
+    unit: "bytes",
+  };
 }
 
 /** Uses this node's own certificate, and expects the certificate of exactly the target. */

@@ -13,6 +13,7 @@ import type { NicUpHook } from "../networks/nic-scripts.ts";
 import type { Tunnels } from "../transfer/transport.ts";
 import { relayFromSource } from "./legacy-relay.ts";
 import { chooseStreams, MigrationWire } from "./protocol.ts";
+import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 
 export interface TargetDeps {
   nodeId: string;
@@ -23,7 +24,7 @@ export interface TargetDeps {
     ref: DomainRef,
     run: (tools: { session: Session; signal: AbortSignal; register: () => Promise<void> }) => Promise<void>,
   ): boolean;
-  prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
+  prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
   transport: Tunnels;
   nicsUp?: NicUpHook | undefined;
@@ -43,7 +44,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     wire.close();
   };
   try {
-    const { vmId, generation, offer, streams: wantedStreams } = await wire.receive("offer", OFFER_TIMEOUT_MS);
+    const { vmId, generation, offer, streams: wantedStreams, files = [] } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     const vm = view.vms.get(vmId);
     const { migration } = vm ?? {};
@@ -56,21 +57,24 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     const ref = { vmId, generation };
     const log = deps.log.child("migration", { vmId, from: caller });
     const settings = getSettings(view);
-    const timeoutMs = settings["vm.migrateTimeoutMs"];
+    const timeoutMs = getMigrationTimeout(settings, vm).afterMs;
     const streams = Math.max(1, Math.min(Math.trunc(Number(wantedStreams)) || 1, chooseStreams(settings, vm, deps.transport)));
     const taken = deps.runExclusive(ref, async ({ session, signal, register }) => {
       try {
         await register();
-        const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal);
+        const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal, files);
         const spec = deps.spec(vm, ref, attachments);
-        const immigration = await session.migrateIn(spec, Buffer.from(offer, "base64"), { streams });
+        const immigration = await session.migrateIn(spec, Buffer.from(offer, "base64"), { streams, disks: listMirroredDisks(vm) });
         const ended = AbortSignal.any([signal, wire.closed]);
         try {
           await deps.nicsUp?.(vm, vm.definition.nics, () => session.devices(ref), ended);
           let tunnel: string | undefined;
           if (wantedStreams === undefined) relayFromSource(wire, immigration.socketPath);
           else tunnel = (await deps.transport.offer(immigration.socketPath, { peerId: caller, streams, signal: wire.closed })).ticket;
-          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64"), tunnel });
+          const { diskSocketPath } = immigration;
+          const disks =
+            diskSocketPath === undefined ? null : await deps.transport.offer(diskSocketPath, { peerId: caller, signal: wire.closed });
+          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64"), tunnel, diskTunnel: disks?.ticket });
           const { receipt, printed = "" } = await abortable(wire.receive("receipt", timeoutMs), ended);
           // Written before the guest prints here, so that an open console continues where it left off.
           if (spec.serialLogPath !== null) {

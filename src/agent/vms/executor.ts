@@ -303,6 +303,7 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
     case "register":
     case "begin":
     case "confirm":
+    case "switch-disks":
     case "unregister":
     case "discard-image":
     case "report":

@@ -22,6 +22,8 @@ import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 import { formatDiscardHint, requireCurrentImage } from "../../model/vm/memory-image.ts";
+import { switchDisks } from "./disks/switch-disks.ts";
+import type { LocalFile } from "../migration/local-disks.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
 export interface VmVolumes {
@@ -40,8 +42,10 @@ export interface VmVolumes {
   createMemoryImage(vm: Vm, signal: AbortSignal): Promise<string>;
   /** Null if the file does not exist. */
   findMemoryImage(vm: Vm): Promise<string | null>;
-  /** Returns the disks of an incoming live migration. They are open on another node, and a missing one is never created. */
-  prepareIncoming(vm: Vm, signal: AbortSignal): Promise<Attachments>;
+  /** Returns the disks of an incoming live migration. Shared ones are open on another node. Only `files`, the local ones, are created. */
+  prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
+  /** The files that the target of the VM's migration must create. Absent: the node has no local pools. */
+  describeLocalFiles?(vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]>;
 }
 
 /** Moves a running domain to the node of `migration`. Resolves when the domain is paused here and complete there. `over` ends the connection. */
@@ -150,6 +154,13 @@ export class Operations {
         return await this.#prepareDevices(onVolumes);
       case "plug":
         return await hypervisor("updating devices", (session) => this.#hotplug(session));
+      case "switch-disks": {
+        const vm = this.#requireVm();
+        if (vm.diskMove?.phase !== "switching") return;
+        let targets: string[] = [];
+        await hypervisor("switching disks", async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref)));
+        return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "disks-switched", targets }));
+      }
       case "clean-made":
         await volumes.detach(ref);
         await onVolumes("rolling back disks", (call) => volumes.rollbackPrepare(this.#requireVm(), call));

@@ -36,6 +36,8 @@ export type Action =
   | { op: "prepare-devices" }
   /** Hot plugs and unplugs disks and NICs to match the definition. */
   | { op: "plug" }
+  /** Pauses the guest, switches it to the copies of a live disk move, and reports which files it has open. */
+  | { op: "switch-disks" }
   /** Deletes what this generation created. */
   | { op: "clean-made" }
   /** Deletes everything that was created for the VM. */

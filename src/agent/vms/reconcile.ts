@@ -221,6 +221,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
       case "reboot":
       case "reset":
       case "migrate":
+      case "switch-disks":
         return plan("job", [reportAction(unsupportedJobError(job))]);
     }
   }
@@ -246,6 +247,7 @@ function planWithoutDomain({ vm, claim, kept, memory, job, input }: VmContext): 
     case "place":
     case "unconfigure":
     case "migrate":
+    case "switch-disks":
       return plan("job", [reportAction(unsupportedJobError(job))]);
   }
 }
@@ -327,6 +329,9 @@ function planWithDomain(
   if (stoppedBy === "freeze" && kept.pause !== undefined) return null;
   // The keeper kills the VM and retries until it is gone, but helping does no harm.
   if (kept.phase !== "live") return { ...plan("end", [{ op: "destroy" }]), job: null };
+  const switching = job?.name === "power-off" || domain === "unseen" ? null : diskSwitchActions(vm);
+  // It goes before any job, because nothing else may resume the guest.
+  if (switching !== null) return { ...plan("settle", switching), job: null };
   // A capture resumes its guest before any plan can run, so this one was cut short.
   if (stoppedBy === "capture" && !shouldStayPaused(vm) && job?.name !== "power-off")
     return { ...plan("settle", [{ op: "confirm" }, { op: "resume" }]), job: null };
@@ -423,8 +428,18 @@ function planWithDomain(
     case "place":
     case "unconfigure":
     case "migrate":
+    case "switch-disks":
       return plan("job", [reportAction(unsupportedJobError(job))]);
   }
+}
+
+/** The end of a live disk move; null if none is due. The VM's state ignores this pause, so it says whether the guest was running. */
+function diskSwitchActions(vm: Vm): Action[] | null {
+  // The keeper must know the copies before the guest depends on them.
+  if (vm.diskMove?.phase === "switching") return [{ op: "register" }, { op: "switch-disks" }];
+  if (vm.diskMove?.phase !== "resuming") return null;
+  const resume: Action[] = lastKnownState(vm) === "paused" ? [] : [{ op: "confirm" }, { op: "resume" }];
+  return [...resume, { op: "report", observed: { kind: "disk-move-finished" } }];
 }
 
 /** The hypervisor daemon is unresponsive. The VM can still be killed; everything else waits for the daemon until the job times out. */

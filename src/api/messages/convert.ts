@@ -9,7 +9,6 @@ import { redactContext } from "../../model/vm/cloud-init.ts";
 import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
 import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/storage/mount.ts";
-import { findLocalPool } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import { ignoredLimits, parseLimitKey } from "../../model/task/limit-settings.ts";
@@ -25,6 +24,7 @@ import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMess
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/backup.ts";
 import { describeBackupUse, listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
+import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -302,6 +302,6 @@ function toDrain(view: View, { beganMs, blocked, ...drain }: NonNullable<Node["d
 function toDrainBlock(view: View, { vmId, name, reasons }: DrainBlock): { vm: string; reasons: string[]; permanent: boolean } {
   const vm = view.vms.get(vmId);
   // The leader's report may be older than a shutdown of the VM.
-  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && findLocalPool(view, vm.definition) !== null;
+  const stays = vm !== undefined && vm.claim !== null && vm.desired.power === "on" && findCopyBlocker(view, vm) !== null;
   return { vm: name, reasons, permanent: stays };
 }

@@ -17,6 +17,7 @@ import type {
   WhyNot as WhyNotMessage,
 } from "../../gen/roost/v1/scheduler.ts";
 import { nodeName } from "./convert.ts";
+import { sumLocalDiskBytes } from "../../model/storage/disk-transfer.ts";
 
 export function toDecision(view: View, { decision, certificate }: VmExplanation): PlacementDecision | null {
   if (decision === null) return null;
@@ -127,9 +128,11 @@ export function toRebalance(view: View, { scoreBefore, scoreAfter, movedMib, sto
     movedMib,
     stopReason: stopped,
     steps: steps.map(({ vmId, fromNodeId, toNodeId, target: { usedMib, limitMib, usedCpus, limitCpus }, ...step }) => {
-      const definition = view.vms.get(vmId)?.definition;
+      const vm = view.vms.get(vmId);
+      const definition = vm?.definition;
       return {
         vm: definition?.name ?? vmId,
+        diskBytes: vm === undefined ? 0 : sumLocalDiskBytes(view, vm),
         from: nodeName(view, fromNodeId),
         to: nodeName(view, toNodeId),
         memoryMib: step.memoryMib,

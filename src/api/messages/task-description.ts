@@ -66,6 +66,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   "create-volume": "volume deleted",
   "copy-disks": "original disks still in use",
   "perform-backup": "no backup was kept",
+  "mirror-disks": "original disks still in use",
   pause: "VM unpaused",
   unpause: "VM paused again",
   save: "VM still running",
@@ -265,7 +266,10 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
-  if (task.action === "move-disks") return "The VM is still using its original disks. Any copies are deleted by separate tasks.";
+  if (task.action === "live-move-disks" && task.jobs.every(({ attempt }) => attempt > 0))
+    return `The move ended while the VM was switching to the copies. \`roost vm show ${task.object.name}\` lists the pool that each disk is in.`;
+  if (task.action === "move-disks" || task.action === "live-move-disks" || task.action === "cold-migrate")
+    return "The VM is still using its original disks. Any copies are deleted by separate tasks.";
   if (task.copy !== undefined) return "Nothing was changed. Any partial copies are deleted by separate tasks.";
   const job = findMigrationJob(task);
   if (job === undefined) return "Nothing had to be rolled back.";
@@ -288,7 +292,8 @@ function describeRetry(task: Task): string {
 /** The command that retries the task, or null if no single command does. */
 export function retryCommand({ action, connection, copy, targetPool = "", object: { kind, name } }: Task): string | null {
   if (copy !== undefined) return null;
-  if (action === "move-disks") return formatDiskMoveCommand(name, targetPool, false);
+  if (action === "move-disks" || action === "live-move-disks") return formatDiskMoveCommand(name, targetPool);
+  if (action === "cold-migrate") return `roost vm migrate ${name} --node NODE`;
   if (action === "reconfigure") return `roost vm restart ${name}`;
   if (action === "backup") return `roost backup create ${name} --store ${connection}`;
   if (action === "verify-backups") return null;
@@ -325,7 +330,7 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     const node = job === undefined ? "" : nodeName(view, job.nodeId ?? targetNodeId(view, task, job));
     if (wait.kind === "node")
       add(`bring ${node} back online, or, if you are sure that it is powered off, run \`roost node fence ${node} --confirmed\``);
-    if (wait.kind === "node" && task.action === "move-disks")
+    if (wait.kind === "node" && (task.action === "move-disks" || task.action === "cold-migrate"))
       add(`to stop waiting, run \`roost task cancel ${task.id}\`; ${name} keeps its original disks`);
     if (wait.kind === "slot")
       add(

@@ -2,7 +2,7 @@
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
 import { isResponsive } from "../../model/node/node.ts";
-import { requireNoDetached } from "../../model/storage/detached-disks.ts";
+import { type DetachedDisk, requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { View } from "../../model/view.ts";
 import { listGatedFields } from "../../model/vm/validate.ts";
 import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
@@ -70,12 +70,16 @@ const TIMEOUT_MS = 5_000;
  * @param targets the disks that the request closes; default: all
  */
 export async function requireDisksInPlace(context: CallContext, view: View, vm: Vm, targets?: readonly string[]): Promise<void> {
+  requireNoDetached(vm.definition.name, await listDetachedDisks(context, view, vm, targets));
+}
+
+/** Empty if the VM's node does not respond. */
+export async function listDetachedDisks(context: CallContext, view: View, vm: Vm, targets?: readonly string[]): Promise<DetachedDisk[]> {
   const node = view.nodes.get(vm.claim?.nodeId ?? "");
-  if (node === undefined || !isResponsive(node) || targets?.length === 0) return;
+  if (node === undefined || !isResponsive(node) || targets?.length === 0) return [];
   const { hooks, signal } = context;
   const requested =
     node.id === context.nodeId ? hooks.inspect(vm.id) : hooks.inspectRemote(node.apiAddress, { timeoutMs: TIMEOUT_MS, signal }, vm.id);
   const found = await requested.catch(() => null);
-  const disks = (found?.detachedDisks ?? []).filter(({ vmId, target }) => vmId === vm.id && (targets?.includes(target) ?? true));
-  requireNoDetached(vm.definition.name, disks);
+  return (found?.detachedDisks ?? []).filter(({ vmId, target }) => vmId === vm.id && (targets?.includes(target) ?? true));
 }

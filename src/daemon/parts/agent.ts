@@ -48,6 +48,9 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import { BackupExports } from "../../agent/restore/exports.ts";
 import { createRestoreServices } from "./restores.ts";
+import { createLocalFiles, describeLocalFiles } from "../../agent/migration/local-disks.ts";
+import { previewHandover } from "../../model/storage/disk-transfer.ts";
+import type { View } from "../../model/view.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -266,9 +269,9 @@ function createVmVolumes(
   pools: PoolManager,
   { waitForImages, releaseDisks, createSeed, exports }: DiskSources,
 ): VmVolumes {
-  const withSeed = async (vm: Vm, options: PrepareOptions): Promise<Attachments> => {
+  const withSeed = async (vm: Vm, options: PrepareOptions, rows?: Pick<View, "volumes">): Promise<Attachments> => {
     await releaseDisks(vm);
-    const prepared = await prepareDisks(replica.view(), vm, await pools.current(), {
+    const prepared = await prepareDisks(rows ?? replica.view(), vm, await pools.current(), {
       ...options,
       backings: await exports.openBackings(vm),
     });
@@ -281,10 +284,13 @@ function createVmVolumes(
       await waitForImages(vm, call.signal);
       return await withSeed(vm, call);
     },
-    async prepareIncoming(vm, signal) {
+    async prepareIncoming(vm, signal, files) {
       await waitForImages(vm, signal);
-      return await withSeed(vm, { signal, arriving: true });
+      await createLocalFiles(replica.view(), vm, await pools.current(), files, signal);
+      const arrived = previewHandover(replica.view(), vm);
+      return await withSeed(arrived.vm, { signal, arriving: true }, arrived.view);
     },
+    describeLocalFiles: async (vm, session, ref) => await describeLocalFiles(replica.view(), vm, await pools.current(), session, ref),
     createMemoryImage: async (vm, signal) => await createMemoryImage(replica.view(), vm, await pools.current(), { signal }),
     findMemoryImage: async (vm) => await findMemoryImage(replica.view(), vm, await pools.current()),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),

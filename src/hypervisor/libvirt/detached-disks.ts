@@ -6,9 +6,12 @@ import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarg
 
 const STAT_TIMEOUT_MS = 4_000;
 
+export function findDetachedDisks(xml: string, pid: number): Promise<DetachedDisk[]> {
+  return findClosedFiles(listWritableFiles(xml), pid);
+}
+
 /** Compares device and inode, not names, so NFS silly renames (`.nfsXXXX`) and symbolic links need no special handling. */
-export async function findDetachedDisks(xml: string, pid: number): Promise<DetachedDisk[]> {
-  const disks = listWritableFiles(xml);
+export async function findClosedFiles(disks: readonly { target: string; path: string }[], pid: number): Promise<DetachedDisk[]> {
   if (disks.length === 0) return [];
   const directory = `/proc/${pid}/fd`;
   const links = await Promise.all(

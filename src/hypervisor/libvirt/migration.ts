@@ -48,19 +48,19 @@ const PROGRESS_MS = 250;
 const UNIX_PATH_MAX = 107;
 const MAX_STREAMS = 16;
 
-export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef): Promise<OutgoingMigration> {
+export async function migrateOut(context: LibvirtDriverContext, ref: DomainRef, disks: readonly string[]): Promise<OutgoingMigration> {
   const { client, inventory } = context;
   const dom = await inventory.find(ref);
   if (dom === null) throw noSuchDomain(ref);
   await endCurrentBackup(context, dom);
-  const begun = await client.call("DOMAIN_MIGRATE_BEGIN3_PARAMS", { dom, params: [], flags: FLAGS });
+  const begun = await client.call("DOMAIN_MIGRATE_BEGIN3_PARAMS", { dom, params: diskParams(disks), flags: FLAGS | diskFlags(disks) });
   const offer = encodeHandshake({ xml: begun.xml, cookie: begun.cookie_out });
   let over = false;
   return {
     offer,
     push: async (ticket, openChannel, options) => {
       if (over) throw precondition("the migration was aborted");
-      return await push(context, ref, dom, decodeHandshake(ticket), openChannel, options);
+      return await push(context, ref, dom, decodeHandshake(ticket), openChannel, { ...options, disks });
     },
     close: () => {
       // Without CHANGE_PROTECTION a BEGIN leaves nothing behind, and a migration that has ended has cleaned up.
@@ -76,22 +76,25 @@ async function push(
   dom: NonnullDomain,
   { cookie, streams = 1 }: Handshake,
   openChannel: OpenChannel,
-  { signal, bandwidthMibPerSecond, downtimeMs, progress }: PushOptions,
+  { signal, bandwidthMibPerSecond, downtimeMs, progress, openDiskChannel, disks }: PushOptions & { disks: readonly string[] },
 ): Promise<Uint8Array> {
   const { client } = context;
   signal.throwIfAborted();
   const place = await createSocketDir(context, null);
   try {
-    // libvirt opens a single connection for QEMU. For parallel ones, QEMU connects by itself.
-    const owner = streams > 1 ? await qemuOwner(client) : null;
-    if (owner !== null) await chmod(place, 0o711);
-    const path = await openChannel({ socketPath: getSocketPath(place, "m", dom.name), owner: owner?.uid === 0 ? null : owner });
+    // libvirt opens a single connection for QEMU. For parallel ones and for disks, QEMU connects by itself.
+    const qemu = streams > 1 || disks.length > 0 ? await qemuOwner(client) : null;
+    if (qemu !== null) await chmod(place, 0o711);
+    const owner = qemu?.uid === 0 ? null : qemu;
+    const path = await openChannel({ socketPath: getSocketPath(place, "m", dom.name), owner: streams > 1 ? owner : null });
+    const diskPath = await openDiskChannel?.({ socketPath: getSocketPath(place, "d", dom.name), owner });
+    if (disks.length > 0 && diskPath === undefined) throw precondition("the target node did not accept the VM's local disks");
     // QEMU goes on until the rest can be sent within this time.
     await client.call("DOMAIN_MIGRATE_SET_MAX_DOWNTIME", { dom, downtime: BigInt(downtimeMs), flags: 0 });
-    const params = [stringParam("migrate_uri", `unix://${path}`), ...parallelParams(streams)];
+    const params = [stringParam("migrate_uri", `unix://${path}`), ...parallelParams(streams), ...diskParams(disks, diskPath)];
     if (bandwidthMibPerSecond !== null)
       params.push({ field: "bandwidth", value: { type: constants.VIR_TYPED_PARAM_ULLONG, value: BigInt(bandwidthMibPerSecond) } });
-    const args = { dom, dconnuri: null, params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) };
+    const args = { dom, dconnuri: null, params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) | diskFlags(disks) };
     const performing = client.call("DOMAIN_MIGRATE_PERFORM3_PARAMS", args, { timeoutMs: PUSH_TIMEOUT_MS });
     // Recorded even if the caller has given up, because only a migration that is known to have finished can be rolled back.
     performing.then(
@@ -125,18 +128,19 @@ export async function migrateIn(
   context: LibvirtDriverContext,
   spec: DomainSpec,
   offer: Uint8Array,
-  { streams = 1 }: IncomingOptions,
+  { streams = 1, disks = [] }: IncomingOptions,
 ): Promise<IncomingMigration> {
   const { client, inventory, arriving, startTimeoutMs, migrationDir } = context;
   const other = await inventory.lookup(spec.vmId);
   if (other !== null) throw precondition(`this VM is already running as domain ${other.name}`);
   const { xml, cookie } = decodeHandshake(offer);
   const host = await prepareHost(context, spec);
-  const dom_xml = buildMigratedXml(xml, spec, host);
+  const dom_xml = buildMigratedXml(xml, spec, host, disks);
   const { owner } = host;
   const place = await createSocketDir(context, owner);
   const name = domainName(spec, spec.name);
   const path = getSocketPath(place, "m", name);
+  const diskSocketPath = disks.length === 0 ? undefined : getSocketPath(place, "d", name);
   const removeSockets = (): Promise<void> => rm(place, { recursive: true, force: true });
   const mark = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
   const finish = async (cookieIn: Uint8Array, cancelled: 0 | 1): Promise<void> => {
@@ -168,14 +172,16 @@ export async function migrateIn(
       stringParam("destination_xml", dom_xml),
       stringParam("migrate_uri", `unix://${path}`),
       ...parallelParams(streams),
+      ...diskParams(disks, diskSocketPath),
     ];
-    const args = { params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) };
+    const args = { params, cookie_in: cookie, flags: FLAGS | parallelFlag(streams) | diskFlags(disks) };
     await startTpm(migrationDir, spec, owner);
     const prepared = await client.call("DOMAIN_MIGRATE_PREPARE3_PARAMS", args, { timeoutMs: startTimeoutMs });
-    await sealSocketDir(place, [path]);
+    await sealSocketDir(place, diskSocketPath === undefined ? [path] : [path, diskSocketPath]);
     return {
       ticket: encodeHandshake({ xml: "", cookie: prepared.cookie_out, streams }),
       socketPath: path,
+      ...(diskSocketPath !== undefined && { diskSocketPath }),
       complete: async (receipt) => {
         if (stage !== "incoming") throw precondition("the migration was aborted");
         try {
@@ -207,6 +213,17 @@ async function sealSocketDir(place: string, paths: readonly string[]): Promise<v
 /** libvirt's AppArmor profile allows a domain's QEMU to use sockets with such a name (virt-aa-helper.c). `prefix` is one letter. */
 function getSocketPath(place: string, prefix: string, domain: string): string {
   return join(place, `${prefix}.tunnelmigrate.dest.${domain}`);
+}
+
+/** libvirt mirrors the disks to an NBD server in the target's QEMU, and then sends the memory. Synchronous writes make that converge. */
+function diskFlags(disks: readonly string[]): number {
+  return disks.length === 0 ? 0 : constants.VIR_MIGRATE_NON_SHARED_DISK | constants.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES;
+}
+
+/** Without the list, libvirt would copy shared disks too, onto themselves. */
+function diskParams(disks: readonly string[], socketPath?: string): TypedParam[] {
+  const uri = socketPath === undefined ? [] : [stringParam("disks_uri", `unix://${socketPath}`)];
+  return [...disks.map((target) => stringParam("migrate_disks", target)), ...uri];
 }
 
 function parallelFlag(streams: number): number {

@@ -8,6 +8,7 @@ import type { Counters } from "../../model/health/usage.ts";
 import type {
   Device,
   DeviceName,
+  DiskAttachment,
   DomainDevices,
   DomainRef,
   DomainSpec,
@@ -48,6 +49,8 @@ import { findDetachedDisks } from "./detached-disks.ts";
 import { findExportSocket, getPull, startPull } from "./block-pull.ts";
 import { prepareHost } from "./file-ownership.ts";
 import { abortSave, isSaved, NO_TIMEOUT_MS, prepareRestore, save } from "./suspend.ts";
+import type { DiskStatus } from "../disk-mirrors.ts";
+import { endMirror, getDiskStatus, startMirror } from "./disk-mirrors.ts";
 
 /** Delay before retrying a destroy that failed because the process is blocked on a disk. */
 const DESTROY_RETRY_MS = 200;
@@ -303,6 +306,18 @@ export class LibvirtSession implements Session {
     return await getPull(this.context, await this.require(ref), target);
   }
 
+  async diskStatus(ref: DomainRef, target: string): Promise<DiskStatus> {
+    return await getDiskStatus(this.context, await this.require(ref), target);
+  }
+
+  async startMirror(ref: DomainRef, target: string, to: DiskAttachment["source"]): Promise<void> {
+    await startMirror(this.context, await this.require(ref), target, to);
+  }
+
+  async endMirror(ref: DomainRef, target: string, how: "pivot" | "abort"): Promise<string> {
+    return await endMirror(this.context, await this.require(ref), ref, target, how);
+  }
+
   async detachedDisks(ref: DomainRef): Promise<DetachedDisk[]> {
     const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
     return qemu === undefined ? [] : await findDetachedDisks(await this.definition(ref), qemu.pid);
@@ -349,9 +364,9 @@ export class LibvirtSession implements Session {
     return describeUnmanaged(this.context.client, name);
   }
 
-  migrateOut(ref: DomainRef): Promise<OutgoingMigration> {
+  migrateOut(ref: DomainRef, options: Pick<IncomingOptions, "disks"> = {}): Promise<OutgoingMigration> {
     this.requireOpen();
-    return migrateOut(this.context, ref);
+    return migrateOut(this.context, ref, options.disks ?? []);
   }
 
   async migrateIn(spec: DomainSpec, offer: Uint8Array, options: IncomingOptions = {}): Promise<IncomingMigration> {

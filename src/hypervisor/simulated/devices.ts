@@ -4,12 +4,16 @@ import { Duplex } from "node:stream";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Device, DeviceName, DiskAttachment, DomainDevices, Driver, NicAttachment } from "../driver.ts";
 import type { StoredDomain } from "./store.ts";
+import { formatDiskAddress } from "../../model/storage/disk.ts";
 
 export interface SimulatedDisk {
   target: string;
   device: DiskAttachment["device"];
   /** A drive with nothing in it. Absent: no. */
   isEmpty?: true;
+  /** Of its volume, and of the volume that it is being mirrored to. */
+  address?: string;
+  mirror?: string;
 }
 
 interface DeviceSet {
@@ -17,8 +21,8 @@ interface DeviceSet {
   nics?: DomainDevices["nics"];
 }
 
-export function simulatedDisk({ target, device }: DiskAttachment): SimulatedDisk {
-  return { target, device };
+export function simulatedDisk({ target, device, source }: DiskAttachment): SimulatedDisk {
+  return { target, device, address: formatDiskAddress(source) };
 }
 
 export function simulatedNic({ mac, bridge, port }: NicAttachment): DomainDevices["nics"][number] {

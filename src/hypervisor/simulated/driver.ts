@@ -32,6 +32,7 @@ import { decodeHandshake, encodeHandshake, openMigrationSink, pushBytes } from "
 import { type DomainStore, MemoryDomainStore, type StoredDomain, storedDomain } from "./store.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { type ImageFiles, REAL_IMAGE_FILES } from "./memory-images.ts";
+import { simulateMirrors } from "./disk-mirrors.ts";
 
 export interface SimulatedDriverDeps {
   clock: Clock;
@@ -306,10 +307,11 @@ export class SimulatedDriver implements Driver {
           this.backups.end(await this.require(ref));
           count("grow", ref);
         }),
+      ...simulateMirrors({ run, require: (ref) => this.require(ref), alter: (ref, to) => this.alter(ref, to) }),
       listUnmanaged: () => Promise.resolve([]),
       describeUnmanaged: (name) => Promise.reject(new RoostError({ kind: "not-found", what: "domain", name })),
-      migrateOut: (ref) => run("emigrate", ref, "migrate", () => this.migrateOut(ref)),
-      migrateIn: (spec, offer) => run("immigrate", spec, "migrate", () => this.migrateIn(spec, offer)),
+      migrateOut: (ref, options) => run("emigrate", ref, "migrate", () => this.migrateOut(ref, options?.disks ?? [])),
+      migrateIn: (spec, offer, options) => run("immigrate", spec, "migrate", () => this.migrateIn(spec, offer, options?.disks ?? [])),
       logout: () => {
         open = false;
         release();
@@ -352,8 +354,8 @@ export class SimulatedDriver implements Driver {
     if (paused) this.emit({ kind: "paused", vmId, generation });
   }
 
-  private async migrateOut(ref: DomainRef): Promise<OutgoingMigration> {
-    const { vmId, generation, memoryMib, state } = await this.require(ref);
+  private async migrateOut(ref: DomainRef, copied: readonly string[]): Promise<OutgoingMigration> {
+    const { vmId, generation, memoryMib, state, disks = [] } = await this.require(ref);
     if (state !== "running" && state !== "paused") throw precondition(`domain ${refKey(ref)} is ${state}, not running`);
     this.backups.end(ref);
     const words = { vmId, generation, totalBytes: memoryMib * STREAM_BYTES_PER_MIB };
@@ -364,7 +366,8 @@ export class SimulatedDriver implements Driver {
         if (over) throw precondition("the migration was aborted");
         decodeHandshake(ticket);
         await this.applyFault("push", ref);
-        await pushBytes(openChannel, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, options);
+        const local = disks.filter(({ target }) => copied.includes(target));
+        await pushBytes(openChannel, words.totalBytes, this.options.pushStepMs ?? 5, this.clock, { ...options, disks: local });
         await this.exclusive(() => this.change(ref, "paused", "migration"));
         return encodeHandshake(words);
       },
@@ -375,7 +378,7 @@ export class SimulatedDriver implements Driver {
     };
   }
 
-  private async migrateIn(spec: DomainSpec, offer: Uint8Array): Promise<IncomingMigration> {
+  private async migrateIn(spec: DomainSpec, offer: Uint8Array, copied: readonly string[]): Promise<IncomingMigration> {
     requireValidSpec(spec, this.options.clusterId);
     const { vmId, generation } = spec;
     const words = decodeHandshake(offer);
@@ -387,7 +390,7 @@ export class SimulatedDriver implements Driver {
     this.reported.set(vmId, domain);
     this.emit({ kind: "started", vmId, generation });
     this.emit({ kind: "paused", vmId, generation });
-    const sink = await openMigrationSink();
+    const sink = await openMigrationSink((domain.disks ?? []).filter(({ target }) => copied.includes(target)));
     let stage: "incoming" | "complete" | "over" = "incoming";
     const close = async (): Promise<void> => {
       if (stage !== "incoming") return;
@@ -412,7 +415,7 @@ export class SimulatedDriver implements Driver {
         throw error;
       }
     };
-    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), socketPath: sink.socketPath, complete, close };
+    return { ticket: encodeHandshake({ vmId, generation, totalBytes: words.totalBytes }), ...sink.paths, complete, close };
   }
 
   /** Pauses the guest, as a hypervisor does when a disk has failed. */

@@ -1,14 +1,17 @@
 /** Both parts of a simulated live migration. Its stream carries one KiB for each MiB of the guest, so that tests can see that the stream is used. */
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { readFile, writeFile } from "node:fs/promises";
 import { connect, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { DomainRef, OpenChannel, PushOptions } from "../driver.ts";
+import type { SimulatedDisk } from "./devices.ts";
 
 const STEPS = 16;
 
@@ -18,8 +21,9 @@ export async function pushBytes(
   totalBytes: number,
   stepMs: number,
   clock: Clock,
-  { signal, progress }: PushOptions,
+  { signal, progress, openDiskChannel, disks }: PushOptions & { disks: readonly SimulatedDisk[] },
 ): Promise<void> {
+  if (openDiskChannel !== undefined) await pushDisks(disks, openDiskChannel, signal);
   const stream = connect(await openChannel({ socketPath: newSocketPath(), owner: null }));
   const chunk = new Uint8Array(Math.ceil(totalBytes / STEPS));
   let broken: Error | null = null;
@@ -55,13 +59,14 @@ export async function pushBytes(
 }
 
 export interface MigrationSink {
-  socketPath: string;
+  paths: { socketPath: string; diskSocketPath?: string };
   requireBytes(totalBytes: number): void;
   close(): void;
 }
 
 /** Counts what arrives, and confirms its end. */
-export async function openMigrationSink(): Promise<MigrationSink> {
+export async function openMigrationSink(disks: readonly SimulatedDisk[]): Promise<MigrationSink> {
+  const diskSink = disks.length === 0 ? null : await openDiskSink(disks);
   const socketPath = newSocketPath();
   const sockets: Socket[] = [];
   let bytes = 0;
@@ -73,15 +78,44 @@ export async function openMigrationSink(): Promise<MigrationSink> {
   });
   await once(server.listen(socketPath).unref(), "listening");
   return {
-    socketPath,
+    paths: { socketPath, ...(diskSink !== null && { diskSocketPath: diskSink.socketPath }) },
     requireBytes(totalBytes) {
       if (bytes !== totalBytes) throw unavailable(`received only ${formatBytes(bytes)} of ${formatBytes(totalBytes)} of guest memory`);
     },
     close() {
       server.close();
+      diskSink?.close();
       for (const socket of sockets) socket.destroy();
     },
   };
+}
+
+/** Sends the files of a migrating domain's local disks, one for each connection, each after a line with its target. */
+async function pushDisks(disks: readonly SimulatedDisk[], openChannel: OpenChannel, signal: AbortSignal): Promise<void> {
+  const socketPath = await openChannel({ socketPath: newSocketPath(), owner: null });
+  for (const { target, address = "" } of disks) {
+    const content = await readFile(address);
+    const socket = connect({ path: socketPath, signal }).end(Buffer.concat([Buffer.from(`${target}\n`), content]));
+    if ((await text(socket)) !== "ok") throw unavailable(`the target did not receive disk ${target}`);
+  }
+}
+
+async function openDiskSink(disks: readonly SimulatedDisk[]): Promise<{ socketPath: string; close(): void }> {
+  const receive = async (socket: Socket): Promise<void> => {
+    const chunks: Buffer[] = [];
+    await once(
+      socket.on("data", (chunk: Buffer) => chunks.push(chunk)),
+      "end",
+    );
+    const data = Buffer.concat(chunks);
+    const at = data.indexOf("\n");
+    await writeFile(disks.find(({ target }) => target === data.toString("utf8", 0, at))?.address ?? "", data.subarray(at + 1));
+    socket.end("ok");
+  };
+  const socketPath = newSocketPath();
+  const server = createServer({ allowHalfOpen: true }, (socket) => void receive(socket).catch(() => socket.destroy()));
+  await once(server.listen(socketPath).unref(), "listening");
+  return { socketPath, close: () => void server.close() };
 }
 
 function newSocketPath(): string {

@@ -235,6 +235,7 @@ export function listRequiredPools(definition: VmDefinition): string[] {
   const names = new Set<string>();
   for (const disk of definition.disks) {
     names.add(disk.pool);
+    if (disk.nvramPool !== undefined) names.add(disk.nvramPool);
     if (disk.source !== null) names.add(parsePoolName(disk.source));
   }
   const boot = definition.boot;

@@ -5,7 +5,8 @@
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import type { Node } from "../node/node.ts";
 import { formatVmState, isStoppedBySignal, STOPPED_BY_SIGNAL } from "../vm/lifecycle.ts";
-import { findLocalPool } from "./constraints.ts";
+import { findCopyBlocker, findPendingLocalVolume, findPoolWithoutSpace } from "../storage/disk-transfer.ts";
+import { volumeReference } from "../storage/volume.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { checkIndependentOfBackups } from "../storage/backup-dependencies.ts";
@@ -43,8 +44,15 @@ export function findSourceBlocker(view: View, vm: Vm): MigrationBlocker | null {
     const detail = `the guest OS of VM ${name} has detached ${vm.detachedDevices.join(", ")}; wait for the VM's reconfigure task to finish, or restart the VM`;
     return { code: "under-way", detail };
   }
-  const local = findLocalPool(view, vm.definition);
-  if (local !== null) return { code: "local-disks", detail: `VM ${name} has disks in pool ${local}, which is local to its node` };
+  if (vm.diskMove !== undefined) return { code: "under-way", detail: `the disks of VM ${name} are being moved (${vm.diskMove.taskId})` };
+  const local = findCopyBlocker(view, vm);
+  if (local !== null) return { code: "local-disks", detail: local };
+  const pending = clusterLevel(view) >= LEVEL_5 ? findPendingLocalVolume(view, vm) : undefined;
+  if (pending !== undefined)
+    return {
+      code: "local-disks",
+      detail: `local volume ${volumeReference(pending)} is not yet plugged into VM ${name}; restart the VM first`,
+    };
   const source = view.nodes.get(vm.claim.nodeId);
   return source === undefined ? null : checkMigrationSupport(source);
 }
@@ -54,6 +62,8 @@ export function findTargetBlocker(view: View, vm: Vm, target: Node): MigrationBl
   const source = view.nodes.get(vm.claim?.nodeId ?? "");
   const without = checkMigrationSupport(target);
   if (without !== null) return without;
+  const full = findPoolWithoutSpace(view, vm, target, "any");
+  if (full !== undefined) return { code: "local-disks", detail: `${target.name}: pool ${full} is too full for the VM's local disks` };
   const [from, to] = [source?.info ?? null, target.info];
   if (from === null || to === null || source === undefined) return null;
   if (from.driver !== to.driver)

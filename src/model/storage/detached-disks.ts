@@ -1,5 +1,6 @@
 /** Disks whose file was deleted, renamed or replaced while the VM is running. */
 import { RoostError } from "../../base/errors.ts";
+import { isGeneratedFileName } from "./volume-names.ts";
 
 export interface DetachedDisk {
   /** Such as `vda`, or `nvram`. */
@@ -15,6 +16,10 @@ export function describeDetached(disks: readonly DetachedDisk[]): string {
 }
 
 export function describeRescue(vmName: string, disks: readonly DetachedDisk[]): string {
+  const flags = disks.map(({ target }) => `--disk ${target}`).join(" ");
+  // A live move copies neither UEFI variables nor files that the VM uses in place.
+  if (disks.every(({ target, path }) => target !== "nvram" && isGeneratedFileName(path.slice(path.lastIndexOf("/") + 1))))
+    return `do not stop or migrate the VM yet. To save its data while it keeps running, run \`roost vm move-disks ${vmName} ${flags} --pool POOL --wait\`; POOL may be the current pool`;
   const copies = disks.map(
     ({ openAs, path }) => `cp --sparse=always ${openAs} ${path}.saved && mv --backup=numbered ${path}.saved ${path}`,
   );

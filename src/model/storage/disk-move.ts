@@ -1,18 +1,35 @@
-/** Moving a stopped VM's disks to another pool: the rules shared by the state machine, the agents and messages. Pure. */
+/** Moving a VM's disks to another pool: the rules shared by the state machine, the agents and messages. Pure. */
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
-import { listPossibleNvramDisks } from "./nvram.ts";
+import { listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./written-disks.ts";
+import type { JobParams } from "../task/worker-jobs.ts";
+import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 
-/** What must be copied: the VM's own disks in other pools, and any firmware or TPM state. */
-export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string): DiskDefinition[] {
-  return [...disks, ...listPossibleNvramDisks(disks)].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
+/**
+ * What a stopped VM's move must copy: its own disks in other pools, and any firmware or TPM state, which goes with the first disk.
+ * @param targets the disks to move; by default all
+ */
+export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string, targets?: readonly string[]): DiskDefinition[] {
+  const chosen = disks.filter(({ target }) => targets?.includes(target) !== false);
+  const first = disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+  const nvram = first !== undefined && chosen.includes(first) ? listPossibleNvramDisks(disks) : [];
+  return [...chosen, ...nvram].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
 }
 
-/** The definition after the move. Files that the VM uses in place stay where they are. */
-export function withDisksInPool(definition: VmDefinition, pool: string): VmDefinition {
-  return { ...definition, disks: definition.disks.map((disk) => (isOwnDisk(disk) ? { ...disk, pool } : disk)) };
+/** The definition after a stopped VM's move. Files that the VM uses in place stay where they are. */
+export function withDisksInPool(definition: VmDefinition, pool: string, targets?: readonly string[]): VmDefinition {
+  const disks = definition.disks.map((disk) => {
+    const { nvramPool: _, ...rest } = disk;
+    return isOwnDisk(disk) && targets?.includes(disk.target) !== false ? { ...rest, pool } : disk;
+  });
+  return { ...definition, disks };
+}
+
+/** The disks that a stopped VM's move is limited to; undefined if it moves all. */
+export function getMoveTargets({ jobs }: Task): readonly string[] | undefined {
+  return (jobs[0]?.params as JobParams<"copy-disks"> | undefined)?.disks;
 }
 
 /** The move among the unfinished tasks of a VM. */
@@ -20,18 +37,21 @@ export function findDiskMoveTask(tasks: readonly (Task | undefined)[]): Task | u
   return tasks.find((task) => task?.action === "move-disks");
 }
 
-/** The command to suggest. A running VM must be shut down first and started again afterwards. */
-export function formatDiskMoveCommand(name: string, pool: string, runs: boolean): string {
+/** The command to suggest. With `stops`, the VM is shut down first and started again afterwards. */
+export function formatDiskMoveCommand(name: string, pool: string, stops = false): string {
   const move = `roost vm move-disks ${name} --pool ${pool} --wait`;
-  return runs ? `roost vm stop ${name} --wait && ${move} && roost vm start ${name}` : move;
+  return stops ? `roost vm stop ${name} --wait && ${move} && roost vm start ${name}` : move;
 }
 
 /** Explains how to stop a VM from depending on a local pool. */
-export function localPoolHint({ pools }: Pick<View, "pools">, { name, disks }: VmDefinition, runs: boolean): string {
-  const shared = [...pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
-  if (disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))
+export function localPoolHint(view: Pick<View, "pools" | "cluster">, definition: VmDefinition, runs: boolean): string {
+  const { name, disks } = definition;
+  const shared = [...view.pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
+  const hasLocalNvram = listNvramDisks(definition).some(({ pool }) => !shared.includes(pool));
+  const stops = runs && (hasLocalNvram || clusterLevel(view) < LEVEL_5);
+  if (!hasLocalNvram && disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))
     return `${name} uses a file directly from that pool, such as an ISO or a kernel; run \`roost vm edit ${name}\` to detach the file or switch to a copy in a shared pool`;
   const [only = "POOL"] = shared.length === 1 ? shared : [];
   const first = shared.length === 0 ? "create a shared pool with `roost pool create --shared`, then " : "";
-  return `${first}move its disks ${shared.length === 0 ? "there" : "to a shared pool"} with \`${formatDiskMoveCommand(name, only, runs)}\``;
+  return `${first}move its disks ${shared.length === 0 ? "there" : "to a shared pool"} with \`${formatDiskMoveCommand(name, only, stops)}\``;
 }

@@ -43,5 +43,5 @@ function toDisks(disks: readonly DiskDefinition[], targets: readonly string[]): 
     readonly: false,
     cache: "default",
   } as const;
-  return targets.map((target) => ({ ...rest, pool: beside.pool, target }));
+  return targets.map((target) => ({ ...rest, pool: beside.nvramPool ?? beside.pool, target }));
 }

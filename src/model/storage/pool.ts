@@ -93,3 +93,8 @@ export function formatPoolSpace({ totalBytes, freeBytes }: PoolSpace): string {
   const percent = Math.floor(100 * (1 - freeBytes / Math.max(1, totalBytes)));
   return `${percent}% full, ${formatBytes(freeBytes)} free of ${formatBytes(totalBytes)}`;
 }
+
+/** @param bytes the size of the disks that a migration copies, of which only the allocated parts are transferred */
+export function formatCopyEstimate(bytes: number): string {
+  return `up to ${formatBytes(bytes)} of local disks`;
+}

@@ -164,10 +164,10 @@ export function mayHoldData(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefin
 /** Definition files need not name volumes: an own disk without a `volumeId` keeps the volume that its target has. */
 export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDefinition[]): VmDefinition {
   const disks = wanted.disks.map((disk) => {
-    const { volumeId, ...rest } = disk;
-    const inherited = present.find((other) => other.target === disk.target && other.volumeId !== undefined)?.volumeId;
-    if (inherited === undefined || (volumeId ?? inherited) !== inherited) return disk;
-    return isOwnDisk(disk) ? { ...rest, volumeId: inherited } : rest;
+    const { volumeId, nvramPool: _, ...rest } = disk;
+    const { volumeId: inherited, nvramPool } = present.find((other) => other.target === disk.target && other.volumeId !== undefined) ?? {};
+    if (inherited === undefined || (volumeId ?? inherited) !== inherited) return volumeId === undefined ? rest : { ...rest, volumeId };
+    return isOwnDisk(disk) ? { ...rest, volumeId: inherited, ...(nvramPool !== undefined && { nvramPool }) } : rest;
   });
   return { ...wanted, disks };
 }

@@ -22,6 +22,8 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   migrate: job("migrate"),
   reconfigure: job("reconfigure"),
   "move-disks": job("copy-disks"),
+  "live-move-disks": sequence(job("mirror-disks"), job("switch-disks")),
+  "cold-migrate": job("fetch-disks"),
   "update-devices": job("configure-device"),
   backup: job("perform-backup"),
   "scan-backups": job("scan-backups"),
@@ -157,6 +159,7 @@ export const JOBS: Record<JobName, JobRule> = {
     onFailure: "rollback",
     repeatable: true,
   },
+  "switch-disks": { limit: null, undo: null, pool: "compute", takes: "none", onFailure: "retry", repeatable: true },
   ...WORKER_JOBS,
 };
 

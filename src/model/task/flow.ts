@@ -2,7 +2,7 @@
 import { FINISHED_STATES, type Job, type JobName, type Task } from "./task.ts";
 
 /** Jobs that are not sent to a worker. Their state follows from what is applied to the VM. */
-export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>(["place", "migrate"]);
+export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>(["place", "migrate", "switch-disks"]);
 
 export interface ReadyJob {
   job: Job;

@@ -26,11 +26,12 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   if (vm === undefined) return null;
   if (task.copy !== undefined && task.targetNodeId !== null) return { nodeId: task.targetNodeId, generation: 0 };
   if (JOBS[job.name].background === true && STARTING.has(vm.state)) return null;
-  if (job.name === "copy-disks") return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
+  if (job.name === "copy-disks" || job.name === "fetch-disks")
+    return task.targetNodeId === null ? null : { nodeId: task.targetNodeId, generation: vm.generation };
   // It is on its way into the trash.
   if (vm.desired.keepDisks === true && job.name === "unconfigure") return null;
   // Both nodes must have the same devices until the migration finishes.
-  if (vm.state === "migrating" && job.name === "reconfigure") return null;
+  if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
   // Jobs for a stopped VM: its entries on a device, or its backup.

@@ -26,6 +26,10 @@ export type TaskAction =
   | "reconfigure"
   /** Moves a stopped VM's disks to another pool. */
   | "move-disks"
+  /** Moves a running VM's disks to another pool. */
+  | "live-move-disks"
+  /** Copies a stopped VM's local disks to another node. */
+  | "cold-migrate"
   /** Operations on network devices and backup stores, which have their own slot pools. */
   | "update-devices"
   | "backup"
@@ -69,6 +73,8 @@ export type HypervisorJob =
   /** The guest is asked to reboot. */
   | "reboot"
   | "reset"
+  /** The end of a live disk move. Never sent to an agent: the node acts on the VM's row. */
+  | "switch-disks"
   /** Live migration. Never sent to an agent: both nodes act on the VM's row, and this job only records the outcome. */
   | "migrate";
 

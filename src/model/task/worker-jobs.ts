@@ -97,7 +97,7 @@ export const WORKER_JOBS = {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
     undo: "delete the copies",
-    params: object({ pool: text }),
+    params: object({ pool: text, disks: optional(list(text)) }),
     /** The targets of the disks, NVRAM and TPM state that existed and were copied. */
     result: object({ copied: optional(list(text)) }),
   },
@@ -124,6 +124,9 @@ export const WORKER_JOBS = {
   "detach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
   "create-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", undo: "delete the volume" },
   "resize-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs" },
+  "mirror-disks": { ...BACKGROUND, limit: "volume.importTimeoutMs", undo: "stop mirroring", params: object({ pool: text }) },
+  /** It needs no undo, because separate tasks delete its copies. */
+  "fetch-disks": { ...DEFAULTS, limit: "volume.importTimeoutMs", result: object({ copied: optional(list(text)) }) },
   "remove-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", onFailure: "retry" },
 } as const satisfies Record<string, JobDeclaration>;
 

@@ -6,6 +6,7 @@ import type { MachineLayout } from "./machine-layout.ts";
 import type { VmDecision } from "../placement/plan-record.ts";
 import type { Proof } from "../ha/proof.ts";
 import type { DiskIoError } from "../storage/io-errors.ts";
+import type { DiskMove, DiskTransfer } from "../storage/disk-transfer.ts";
 
 /** The allowed values. Where the default is fixed, it comes first. */
 export const VM_CHOICES = {
@@ -36,6 +37,8 @@ const disk = object({
   volumeId: optional(text),
   /** The pool of the disk's volume. */
   pool: text,
+  /** On the VM's first own disk: the pool in which its UEFI and TPM state stayed during a live move. Absent: this disk's pool. Users cannot set it. */
+  nvramPool: optional(text),
   /** The `POOL/FILE` that the disk is created from; null for a blank disk. */
   source: nullable(text),
   /** Size in bytes; null: that of the source. */
@@ -214,6 +217,8 @@ export interface Migration {
   why: string | null;
   /** Migrate even if QEMU holds the only current copy of a disk. Since level 5. */
   force?: true;
+  /** The local disks that are copied to the target. Since level 5. */
+  copies?: DiskTransfer[];
   /** The command that began the migration, and its purpose. After the hand-over this is the VM's last decision. */
   decided?: { index: number; atMs: number; for: string };
 }
@@ -320,6 +325,8 @@ export interface Vm {
   migration?: Migration;
   /** Set from the request to suspend the VM until its vCPUs may run again. */
   memoryImage?: MemoryImage;
+  /** Absent if no live disk move or cold migration is under way. */
+  diskMove?: DiskMove;
   /** Highest generation ever given; never goes down. */
   generation: number;
   /** Disks to which a guest may have written, by target, with the first generation that may have; see src/model/storage/written-disks.ts. */

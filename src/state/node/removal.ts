@@ -79,7 +79,7 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
   ];
   throw new RoostError(
     { kind: "precondition", reason: `node ${node.name} ${parts.join(" and ")}` },
-    `migrate its VMs with \`roost node drain ${node.name} --wait\`; shut down any that remain, then delete them or move their disks to a shared pool with \`roost vm move-disks\``,
+    `migrate its VMs with \`roost node drain ${node.name} --wait\`; migrate stopped VMs that have local disks with \`roost vm migrate VM --node NODE\`, or delete them`,
   );
 }
 

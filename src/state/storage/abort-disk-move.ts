@@ -3,13 +3,14 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { findDiskMoveTask } from "../../model/storage/disk-move.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import type { Task } from "../../model/task/task.ts";
-import { updateTask, enqueue } from "../tasks/queue.ts";
+import { enqueue, requireTask, tryUpdateTask, updateTask } from "../tasks/queue.ts";
 import { listMoveCopies } from "../tasks/volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { volumeTaskObject } from "./volumes.ts";
 
 /** Aborts stuck moves. Separate tasks delete their copies, so that no VM has to wait. */
 export function abortStuckDiskMoves(tx: Transaction): void {
+  abortStuckColdMigrations(tx);
   for (const row of tx.rows("volumes", ({ state, moveGeneration }) => state === "making" && moveGeneration !== undefined)) {
     const task = findDiskMoveTask(tx.listOpenTasks(volumeTaskObject(row)));
     const node = tx.get("nodes", task?.targetNodeId ?? "");
@@ -29,4 +30,14 @@ function isStuck({ state, jobs }: Task, node: Node): boolean {
   if (state !== "rolling-back") return !isResponsive(node) && node.state !== "unreachable";
   const hasUndoFailed = jobs.some((job) => job.state === "undo-waiting" && job.retryAtMs > 0);
   return hasUndoFailed || !isResponsive(node);
+}
+
+/** A cold migration must not keep its VM from starting while the target is gone. It waits for an unreachable node, which may return soon. */
+function abortStuckColdMigrations(tx: Transaction): void {
+  for (const { diskMove } of tx.rows("vms", (vm) => vm.diskMove?.generation === null)) {
+    const task = requireTask(tx, diskMove?.taskId ?? "");
+    const node = tx.get("nodes", task.targetNodeId ?? "");
+    if (node === undefined || isResponsive(node) || node.state === "unreachable") continue;
+    tryUpdateTask(tx, task, { kind: "abandoned", error: { code: "lost", message: `node ${node.name} is ${node.state}`, hint: "" } });
+  }
 }

@@ -3,29 +3,37 @@
  * and moves the old files to the trash. Until then each copy has its own row, which counts toward quotas and reserves its name.
  */
 import { findCopyTask } from "./volume-copy-result.ts";
-import { RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { findDiskMoveTask, formatDiskMoveCommand, listDisksToMove, withDisksInPool } from "../../model/storage/disk-move.ts";
-import { listNvramDisks } from "../../model/storage/nvram.ts";
-import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/storage/pool.ts";
+import {
+  findDiskMoveTask,
+  formatDiskMoveCommand,
+  getMoveTargets,
+  listDisksToMove,
+  withDisksInPool,
+} from "../../model/storage/disk-move.ts";
+import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
+import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/storage/pool.ts";
 import { vmFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { Task } from "../../model/task/task.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
-import type { DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
-import { LEVEL_5 } from "../feature-levels.ts";
+import { checkFeatureLevel, LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue } from "../tasks/queue.ts";
-import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { getVolumePool, checkDisksDeletable } from "./volumes.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { requireNotSuspended } from "../vm/suspend.ts";
+import { findLocalPool } from "../../model/placement/constraints.ts";
+import { diskMoveInProgressError, startLiveMove } from "./disk-transfer.ts";
+import { getDiskVolume, secondCopy } from "./copy-rows.ts";
+import { checkRestored } from "../../model/storage/backup-dependencies.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -39,12 +47,21 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
       `copy the files to pool ${pool.name}, then point the VM at the copies with \`roost vm edit ${name}\``,
     );
   // If the move is under way or done, this is no error, because scripts repeat requests.
-  const same = findDiskMoveTask(tx.listOpenTasks(vm.id));
-  if (same?.targetPool === pool.name && same.state !== "rolling-back") return { ids: [vm.id], taskIds: [same.id] };
+  const same = findDiskMoveTask(tx.listOpenTasks(vm.id)) ?? tx.get("tasks", vm.diskMove?.taskId ?? "");
+  const moving = vm.diskMove?.copies.map(({ target }) => target) ?? (same && getMoveTargets(same));
+  const wanted = listDisksToMove(definition, pool.name, command.disks).filter((disk) => !isNvram(disk));
+  const isCovered = wanted.every(({ target }) => moving?.includes(target) !== false);
+  if (same?.targetPool === pool.name && same.state !== "rolling-back" && isCovered) return { ids: [vm.id], taskIds: [same.id] };
   requireNoDiskMove(tx, vm);
   requireNotSuspended(tx, vm);
-  const disks = listDisksToMove(definition, pool.name);
+  const incomplete = checkRestored(tx.state, vm);
+  if (incomplete !== null) throw incomplete;
+  const targets = command.disks;
+  if (targets !== undefined) requireOwnDisks(tx, vm, targets);
+  if (vm.claim !== null && tx.hasLevel(LEVEL_5)) return moveLive(tx, vm, vm.claim, pool, command);
+  const disks = listDisksToMove(definition, pool.name, targets);
   if (disks.length === 0) return { ids: [vm.id] };
+  if (vm.desired.power === "on" && tx.hasLevel(LEVEL_5)) throw unsettledError(vm);
   if (vm.claim !== null || vm.migration !== undefined || vm.desired.power === "on")
     throw new RoostError(
       { kind: "precondition", reason: `VM ${name} is ${formatVmState(vm.state)}; disks can only be moved while it is stopped` },
@@ -57,14 +74,14 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
         { kind: "precondition", reason: `VM ${name} has not been placed yet, so no node can copy its volumes` },
         `choose a node with \`roost vm migrate ${name} --node NODE\``,
       );
-    switchToCopies(tx, vm, { pool, nodeId: null, copied: [] });
+    switchToCopies(tx, vm, { pool, nodeId: null, copied: [], targets });
     return { ids: [vm.id] };
   }
   // Another VM would silently keep using the old file.
   const lent = checkDisksDeletable(tx, vm);
   if (lent !== null) throw lent;
   const node = chooseCopyNode(tx, vm, pool, disks);
-  requireNamesFree(tx, { ...vm, homeNodeId: node.id }, withDisksInPool(definition, pool.name));
+  requireNamesFree(tx, { ...vm, homeNodeId: node.id }, withDisksInPool(definition, pool.name, targets));
   // A new generation gives the move its own mark in the pool, which locks out a node that is still running an earlier move.
   const generation = Math.max(vm.generation, tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION) + 1;
   const copies = definition.disks
@@ -84,13 +101,73 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     cause: `to pool ${pool.name}, copied by ${node.name}`,
     targetNodeId: node.id,
     targetPool: pool.name,
+    ...(targets !== undefined && { params: { pool: pool.name, disks: targets } }),
     uses: copies.map(({ id }) => ({ kind: "volume", id, access: "exclusive" })),
   });
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
+function requireOwnDisks(tx: Transaction, { definition }: Vm, targets: readonly string[]): void {
+  const notYet = checkFeatureLevel(tx.state, LEVEL_5, "moving single disks");
+  if (notYet !== null) throw notYet;
+  const own = definition.disks.filter(isOwnDisk).map(({ target }) => target);
+  const unknown = targets.find((target) => !own.includes(target));
+  if (unknown !== undefined)
+    throw invalid("disks", `VM ${definition.name} does not own a disk named ${unknown}`, `choose from ${own.join(", ")}`);
+}
+
+function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Command<"vm.move-disks">): CommandResult {
+  const { name, disks: all } = vm.definition;
+  const chosen = all.filter((disk) => isOwnDisk(disk) && command.disks?.includes(disk.target) !== false);
+  const disks = chosen.filter((disk) => disk.pool !== pool.name || command.detached?.includes(disk.target) === true);
+  if (disks.length === 0) {
+    if (listDisksToMove(vm.definition, pool.name, command.disks).length === 0) return { ids: [vm.id] };
+    const migrate = findLocalPool(tx.state, vm.definition) === null ? "" : `migrate the VM with \`roost vm migrate ${name}\`, or `;
+    throw precondition(
+      `only the UEFI or TPM state of VM ${name} is left to move, and it stays open while the VM is running`,
+      `${migrate}run \`${formatDiskMoveCommand(name, pool.name, true)}\``,
+    );
+  }
+  if ((vm.state !== "running" && vm.state !== "paused") || vm.migration !== undefined || vm.desired.power === "off")
+    throw unsettledError(vm);
+  if (
+    vm.plugging !== undefined ||
+    vm.detachedDevices !== undefined ||
+    tx.listOpenTasks(vm.id).some(({ action }) => action === "reconfigure")
+  )
+    throw precondition(
+      `the devices of VM ${name} are being changed`,
+      `wait for the tasks in \`roost vm tasks ${name}\`, or restart the VM`,
+    );
+  const lent = checkDisksDeletable(tx, vm);
+  if (lent !== null) throw lent;
+  const node = tx.requireNode(claim.nodeId);
+  const space = node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available);
+  if (space === undefined)
+    throw precondition(`node ${node.name} cannot reach pool ${pool.name}`, "check which nodes can reach each pool with `roost pool list`");
+  requireSpace(pool, space);
+  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks).id] };
+}
+
+function unsettledError({ definition: { name }, state, migration }: Vm): RoostError {
+  return precondition(
+    `VM ${name} is ${formatVmState(migration === undefined ? state : "migrating")}; disks can only be moved while it is running, paused or stopped`,
+    `try again later, or first run \`roost vm stop ${name} --wait\``,
+  );
+}
+
+function requireSpace(pool: Pool, space: PoolSpace): void {
+  if (getSpaceLevel(space) !== "full") return;
+  throw new RoostError(
+    { kind: "exhausted", reason: `pool ${pool.name} is ${formatPoolSpace(space)}` },
+    "free up space in the pool, or use another one",
+  );
+}
+
 /** The copies reflect the VM as it was when the move started, so it must not start, change or be deleted until the move finishes. */
-export function requireNoDiskMove(tx: Transaction, { id, definition }: Vm): void {
+export function requireNoDiskMove(tx: Transaction, vm: Vm): void {
+  const { id, definition, diskMove } = vm;
+  if (diskMove !== undefined) throw diskMoveInProgressError(tx, vm, diskMove);
   const copy = findCopyTask(tx, id);
   if (copy !== undefined)
     throw new RoostError(
@@ -166,47 +243,31 @@ function chooseCopyNode(tx: Transaction, vm: Vm, target: Pool, disks: readonly D
     );
   }
   const space = statusOf(node, target);
-  if (space !== undefined && getSpaceLevel(space) === "full")
-    throw new RoostError(
-      { kind: "exhausted", reason: `pool ${target.name} is ${formatPoolSpace(space)}` },
-      "free up space in the pool, or use another one",
-    );
+  if (space !== undefined) requireSpace(target, space);
   return node;
-}
-
-/** The row of one of the VM's files. Firmware and TPM state have none, so one is synthesized. */
-function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
-  const id = diskVolumeId(vm.id, disk);
-  const row = tx.get("volumes", id);
-  if (row?.vmId === vm.id) return { ...row, revision: tx.index };
-  const { pool, format, sizeBytes } = disk;
-  const file = { id, pool, file: vmFileName(vm.id, disk), nodeId: null, format, sizeBytes, source: "" };
-  return { ...file, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
-}
-
-/** The row for another copy of the volume. The volume keeps its id wherever its data is stored. */
-function secondCopy(tx: Transaction, vm: Vm, volume: Volume, suffix: string): Volume {
-  const { standalone: _standalone, generation: _generation, ...row } = volume;
-  const key = `${volume.id}-${suffix}`;
-  if (!tx.hasLevel(LEVEL_5)) return { ...row, id: key, vmId: null };
-  return { ...row, id: newVolumeId(tx, key), vmId: null, lastVmId: vm.id, copyOf: volume.id };
 }
 
 /**
  * Called once all copies are complete.
  * @param copied targets of the files that the node found and copied
  */
-export function onDisksCopied(tx: Transaction, { object, targetPool = "", targetNodeId }: Task, copied: readonly string[]): void {
-  switchToCopies(tx, tx.requireVm(object.id), { pool: getVolumePool(tx, { pool: targetPool }), nodeId: targetNodeId, copied });
+export function onDisksCopied(tx: Transaction, task: Task, copied: readonly string[]): void {
+  const pool = getVolumePool(tx, { pool: task.targetPool ?? "" });
+  switchToCopies(tx, tx.requireVm(task.object.id), { pool, nodeId: task.targetNodeId, copied, targets: getMoveTargets(task) });
 }
 
 function switchToCopies(
   tx: Transaction,
   vm: Vm,
-  { pool, nodeId, copied }: { pool: Pool; nodeId: string | null; copied: readonly string[] },
+  {
+    pool,
+    nodeId,
+    copied,
+    targets,
+  }: { pool: Pool; nodeId: string | null; copied: readonly string[]; targets: readonly string[] | undefined },
 ): void {
   const { name } = vm.definition;
-  for (const disk of listDisksToMove(vm.definition, pool.name)) {
+  for (const disk of listDisksToMove(vm.definition, pool.name, targets)) {
     const old = getDiskVolume(tx, vm, disk);
     if (vm.definition.disks.includes(disk) || tx.get("volumes", old.id)?.vmId === vm.id)
       tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
@@ -215,7 +276,7 @@ function switchToCopies(
     const place = getVolumePool(tx, old).shared ? null : nodeId;
     tx.put("volumes", copy.id, { ...copy, nodeId: place, state: "ready", removed: { vm: name, atMs: tx.atMs } });
   }
-  const definition = withDisksInPool(vm.definition, pool.name);
+  const definition = withDisksInPool(vm.definition, pool.name, targets);
   // The volume rows are already updated; this only reassesses HA.
   tx.putVm(redefineVm(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
   const trash = copied.length === 0 ? "" : "; the old files are in the trash";

@@ -130,7 +130,10 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
     const id = copyDisk(disk, from, request.pool ?? old?.pool ?? disk.pool, replaces);
     const { pool, format } = tx.get("volumes", id) as Volume & Pick<DiskDefinition, "format">;
     const sizeBytes = disk.sizeBytes === null && hasSource ? null : from.sizeBytes;
-    return { ...disk, volumeId: replaces ?? id, pool, format, sizeBytes, source: hasSource ? disk.source : null };
+    // Where the source kept its UEFI and TPM state says nothing about this VM's.
+    const { nvramPool: _, ...rest } = disk;
+    const nvram = current?.nvramPool === undefined ? {} : { nvramPool: current.nvramPool };
+    return { ...rest, ...nvram, volumeId: replaces ?? id, pool, format, sizeBytes, source: hasSource ? disk.source : null };
   });
   const bootOrder = wanted.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
   const definition: VmDefinition = { ...wanted, disks, ...(bootOrder !== undefined && { bootOrder }) };

@@ -1,10 +1,11 @@
 /** The task of a live migration. The VM's row drives the migration and the task only mirrors it, so other tasks wait no longer than necessary. */
 import { findJob, findMigrationJob } from "../../model/task/flow.ts";
 import { STEPS } from "../../model/task/definitions.ts";
-import type { Job, Task } from "../../model/task/task.ts";
+import type { Job, ResourceUse, Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask, enqueue } from "./queue.ts";
+import { deleteMigratedFiles } from "../storage/copy-rows.ts";
 
 /** The VM's unfinished migration task. A VM has at most one. */
 export function findMigrationTask(tx: Transaction, vmId: string): Task | undefined {
@@ -12,8 +13,8 @@ export function findMigrationTask(tx: Transaction, vmId: string): Task | undefin
 }
 
 /** Starts with the migration even if the VM has an unfinished task. The node runs that task's job before it sends the guest. */
-export function startMigrationTask(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string): Task {
-  const task = enqueue(tx, { action: "migrate", vm, cause, targetNodeId: to.nodeId });
+export function startMigrationTask(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string, uses: ResourceUse[]): Task {
+  const task = enqueue(tx, { action: "migrate", vm, cause, targetNodeId: to.nodeId, uses });
   const { nodeId, generation } = from;
   return updateTask(tx, task, { kind: "sent", path: "0", attempt: 1, undo: false, nodeId, generation, slot: null });
 }
@@ -33,6 +34,7 @@ export function completeMigrationTask(tx: Transaction, vm: Vm): void {
   const [task, job] = findDispatchedJob(tx, vm.id);
   if (task === undefined || vm.migration !== undefined) return;
   updateTask(tx, task, { kind: "answered", path: job.path, attempt: job.attempt, outcome: { ok: true }, steps: [] });
+  deleteMigratedFiles(tx, task);
 }
 
 /** The VM stays on its source. If the migration was cancelled, the task has already finished. */

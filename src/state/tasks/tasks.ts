@@ -25,6 +25,7 @@ import { reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
 import { requireResumeCancellable } from "../vm/suspend.ts";
+import { onDisksFetched, onDisksMirrored } from "../storage/disk-transfer.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -126,6 +127,8 @@ export function progress(tx: Transaction, command: Command<"task.progress">): Co
 const RESULT_APPLIERS: { [Name in WorkerJob]?: (tx: Transaction, task: Task, result: JobResult<Name>) => void } = {
   "copy-image": (tx, task, { volume }) => onVolumeCreated(tx, task, volume),
   "copy-disks": (tx, task, { copied = [] }) => void (task.state === "done" && onDisksCopied(tx, task, copied)),
+  "mirror-disks": onDisksMirrored,
+  "fetch-disks": (tx, task, { copied = [] }) => void (task.state === "done" && onDisksFetched(tx, task, copied)),
 };
 
 export function recordResult(tx: Transaction, command: Command<"task.answer">): CommandResult {

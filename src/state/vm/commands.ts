@@ -25,6 +25,10 @@ export type VmObservation =
   | { kind: "handed-over"; generation: number }
   /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. Since level 5. */
   | { kind: "deadline-armed" }
+  /** The guest is paused for a live disk move, and QEMU has the copies of these disks open. Since level 5. */
+  | { kind: "disks-switched"; targets: string[] }
+  /** The pause for a live disk move is over. Since level 5. */
+  | { kind: "disk-move-finished" }
   /** From either side of a live migration: it was aborted. */
   | { kind: "not-migrated"; detail: string }
   /** From the target: the incoming domain is gone and will never run. */
@@ -44,6 +48,8 @@ const vmObservation = tagged<VmObservation, "kind">("kind", {
   "image-obsolete": {},
   "handed-over": { generation: wholeNumber },
   "deadline-armed": {},
+  "disks-switched": { targets: list(text) },
+  "disk-move-finished": {},
   "not-migrated": { detail: text },
   "incoming-gone": { detail: text },
 });
@@ -88,9 +94,16 @@ export const VM_COMMANDS = {
   "vm.change": command({ vmId: text, definition: vmDefinitionSchema, revision: optional(wholeNumber) }),
   /** Sets deletion protection. */
   "vm.protect": command({ vmId: text, protected: flag }),
-  /** Moves a stopped VM's disks to this pool. */
-  "vm.move-disks": command({ vmId: text, pool: text }),
-  /** Cold migration: a stopped VM gets another home node. */
+  /** Moves a VM's disks to this pool. Since level 5, the VM may be running. */
+  "vm.move-disks": command({
+    vmId: text,
+    pool: text,
+    /** The targets of the disks to move; absent: all. Since level 5. */
+    disks: optional(list(text)),
+    /** Disks of which QEMU holds the only current copy. They are copied even if they are in the pool already. Since level 5. */
+    detached: optional(list(text)),
+  }),
+  /** Cold migration: a stopped VM gets another home node. Since level 5, its local disks are copied there first. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
   /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over. */
   "vm.migrate": command({

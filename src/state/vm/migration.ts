@@ -24,6 +24,9 @@ import { startMigrationTask, cancelMigrationTask, recordHandover, findMigrationT
 import type { Transaction } from "../transaction.ts";
 import { abandonMigration, withoutMigration } from "./transitions.ts";
 import type { Command } from "../commands.ts";
+import { withoutHomeNode } from "../../model/storage/disk-transfer.ts";
+import { addMigrationCopies, toCopyUses } from "../storage/copy-rows.ts";
+import { swapFiles } from "../storage/disk-transfer.ts";
 
 export function migrate(tx: Transaction, command: Command<"vm.migrate">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -50,7 +53,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
     throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
   const { cpus } = command;
   const force = command.force === true && tx.hasLevel(LEVEL_5) ? { force: true as const } : {};
-  const free: Vm = { ...vm, desired: { ...vm.desired, nodeId: null } };
+  const free: Vm = { ...withoutHomeNode(tx.state, vm), desired: { ...vm.desired, nodeId: null } };
   const refusal = verifyPlacement(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? findTargetBlocker(tx.state, vm, target);
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
   const floor = tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION;
@@ -62,6 +65,7 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
     sinceMs: tx.atMs,
     ...(cpus === undefined ? {} : { cpus }),
   };
+  const copies = addMigrationCopies(tx, vm, target.id);
   const from = tx.get("nodes", vm.claim.nodeId)?.name ?? vm.claim.nodeId;
   const why = command.why === "" ? `requested by ${tx.envelope.actor}` : command.why;
   tx.emit(
@@ -76,14 +80,21 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
       {
         ...vm,
         generation,
-        migration: { phase: "incoming", claim, why: null, ...force, decided: { index: tx.index, atMs: tx.atMs, for: why } },
+        migration: {
+          phase: "incoming",
+          claim,
+          why: null,
+          ...force,
+          ...(copies.length > 0 && { copies }),
+          decided: { index: tx.index, atMs: tx.atMs, for: why },
+        },
       },
       "migrating",
       `live migration to ${target.name} (${why})`,
     ),
   );
   tx.touchClaims(target.id);
-  const task = startMigrationTask(tx, vm, vm.claim, claim, command.why === "" ? "asked" : command.why);
+  const task = startMigrationTask(tx, vm, vm.claim, claim, command.why === "" ? "asked" : command.why, toCopyUses(copies));
   return { ids: [vm.id], taskIds: [task.id] };
 }
 
@@ -131,7 +142,8 @@ export function onHandover(tx: Transaction, vm: Vm, claim: Claim, generation: nu
     }
   }
   // The VM is still migrating. It is paused until the target reports that it runs.
-  const row = { ...withoutMigration(vm), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
+  const switched = swapFiles(tx, vm, migration.copies ?? [], claim.nodeId);
+  const row = { ...withoutMigration(switched), claim: { ...migration.claim, sinceMs: tx.atMs }, homeNodeId: target, reason: null };
   const { decided } = migration;
   return decided === undefined ? row : { ...row, ...recordMigrationDecision(vm, target, decided) };
 }

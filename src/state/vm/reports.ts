@@ -14,6 +14,7 @@ import { onHandover } from "./migration.ts";
 import { onDiskIoError } from "./disks.ts";
 import { releaseVm, abandonMigration } from "./transitions.ts";
 import { onImageObsolete, onSaved } from "./suspend.ts";
+import { onDiskMoveResumed, onDisksSwitched } from "../storage/disk-transfer.ts";
 
 /** After this much uptime, a VM's earlier failures no longer count. */
 const STABLE_UPTIME_MS = 60_000;
@@ -43,6 +44,10 @@ export function applyObservation(tx: Transaction, vm: Vm, claim: Claim, observed
       if (claim.deadline || !hasDeadline(tx.state, vm, claim.nodeId) || !tx.hasLevel(LEVEL_5)) return vm;
       tx.emit("vm.changed", vm.id, vm.definition.name, "HA is active again", claim.nodeId);
       return { ...vm, claim: { ...claim, deadline: true } };
+    case "disks-switched":
+      return onDisksSwitched(tx, vm, claim, observed.targets);
+    case "disk-move-finished":
+      return onDiskMoveResumed(tx, vm);
     case "gone":
       return onVmGone(tx, vm, claim, observed);
     case "saved":

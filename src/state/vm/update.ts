@@ -6,7 +6,7 @@ import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
 import { checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
-import { diskVolumeId, volumeReference, listVolumeUsers, type Volume } from "../../model/storage/volume.ts";
+import { diskVolumeId, inheritVolumeIds, volumeReference, listVolumeUsers, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk, listRemovedDisks, initWritten } from "../../model/storage/written-disks.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { DiskDefinition, VmSpec, Vm, VmDefinition } from "../../model/vm/vm.ts";
@@ -109,7 +109,7 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     }
     if (vm.claim === null && volume?.state === "planned") return [];
     if (after.pool !== before.pool && data({ ...after, pool: before.pool }) === data(before)) {
-      const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on");
+      const move = formatDiskMoveCommand(vm.definition.name, after.pool, vm.desired.power === "on" && !tx.hasLevel(LEVEL_5));
       return [
         {
           field,
@@ -146,7 +146,7 @@ function requireProtectionKept(vm: Vm, wanted: VmDefinition): void {
 /** NVRAM is stored in the pool of the first own disk. Changing that pool would block live migration, and the next start would find empty NVRAM. */
 function requireNvramKept(vm: Vm, wanted: VmDefinition): void {
   if (vm.homeNodeId === null) return;
-  const wish = listNvramDisks(wanted);
+  const wish = listNvramDisks(inheritVolumeIds(wanted, vm.definition.disks));
   const moved = listNvramDisks(vm.nextDefinition ?? vm.definition).find(({ target, pool }) =>
     wish.some((after) => after.target === target && after.pool !== pool),
   );

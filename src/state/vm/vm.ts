@@ -34,6 +34,8 @@ import { checkDisksDeletable } from "../storage/volumes.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
 import { discardImage, requireImagesKept, requireNotSuspended } from "./suspend.ts";
+import { listLocalDisks, withoutHomeNode } from "../../model/storage/disk-transfer.ts";
+import { startColdMigration } from "../storage/disk-transfer.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -94,7 +96,8 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
       legal: [...legal],
     });
   }
-  requireNoDiskMove(tx, vm);
+  // A live move ends with the claim.
+  if (vm.claim === null) requireNoDiskMove(tx, vm);
   if (vm.desired.deleted && command.action === "delete") return { ids: [vm.id], taskIds: listActiveTaskIds(tx, vm) };
   if (vm.desired.deleted) throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is being deleted`, legal: [] });
   if (vm.desired.power === "off" && vm.claim !== null && !STOP_ACTIONS.has(command.action))
@@ -350,10 +353,15 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
     );
   }
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };
+  const running = tx.get("tasks", vm.diskMove?.taskId ?? "");
+  if (running?.targetNodeId === node.id) return { ids: [vm.id], taskIds: [running.id] };
   requireNoDiskMove(tx, vm);
   requireImportNode(tx, vm, node.id);
-  const refusal = checkPlacement(tx.state, { ...vm, desired: { ...vm.desired, nodeId: null } }, node, { usage: tx.state.usage });
+  const free: Vm = { ...withoutHomeNode(tx.state, vm), desired: { ...vm.desired, nodeId: null } };
+  const refusal = checkPlacement(tx.state, free, node, { usage: tx.state.usage });
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail }, rejectionHint(tx, vm, refusal));
+  if (vm.homeNodeId !== null && listLocalDisks(tx.state, vm).length > 0)
+    return { ids: [vm.id], taskIds: [startColdMigration(tx, vm, tx.requireNode(vm.homeNodeId), node).id] };
   tx.putVm({ ...vm, homeNodeId: node.id });
   tx.emit("vm.rehomed", vm.id, name, `cold-migrated to ${node.name}`, node.id);
   return { ids: [vm.id] };

@@ -36,6 +36,8 @@ const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   "test-backup": ["test a backup as", "Testing a backup as", "Tested a backup as"],
   "attach-backup": ["attach a backup to", "Attaching a backup to", "Attached a backup to"],
   "detach-backup": ["detach a backup from", "Detaching a backup from", "Detached a backup from"],
+  "live-move-disks": ["move the disks of", "Moving the disks of", "Moved the disks of"],
+  "cold-migrate": ["migrate", "Migrating", "Migrated"],
   "import-volume": ["import", "Importing", "Imported"],
   "copy-image": ["copy", "Copying", "Copied"],
   "create-volume": ["create", "Creating", "Created"],

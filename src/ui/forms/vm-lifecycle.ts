@@ -59,8 +59,8 @@ export function migrateVm(vm: Vm): Form {
   return form({
     title: `Migrate ${vm.name}`,
     about: isOff
-      ? "The VM is stopped. The next time it starts, it will run on the target node."
-      : "The VM keeps running during a live migration.",
+      ? "The VM is stopped. The next time it starts, it will run on the target node. Any local disks are copied there first."
+      : "The VM keeps running during a live migration. Any local disks are copied to the target node.",
     verb: `Migrate ${vm.name}`,
     fields: {
       node: { label: "Target node", options, ...(isOff ? {} : { value: "" }), isWide: true },

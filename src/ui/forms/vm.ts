@@ -73,13 +73,17 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   const own = (vm.definition?.disks ?? []).filter(isOwnDisk);
   const others = pools.filter(({ name }) => own.some(({ pool }) => pool !== name)).toSorted((a, b) => Number(b.shared) - Number(a.shared));
   const options = Object.fromEntries(others.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const disks = { "": "All disks", ...Object.fromEntries(own.map(({ target, pool }) => [target, `${target} (in ${pool})`])) };
   return form({
     title: `Move the disks of ${vm.name}`,
-    about: "The VM must stay stopped during the move. Once all copies are verified, the original files move to the trash.",
+    about:
+      vm.desired === "on"
+        ? "The VM keeps running, apart from a brief pause when it switches to the copies. The original files then move to the trash."
+        : "The VM must stay stopped during the move. Once all copies are verified, the original files move to the trash.",
     verb: "Move disks",
-    fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true } },
-    call: ({ pool }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool } }),
-    command: ({ pool }) => formatCommand(["vm", "move-disks", vm.name], { pool }),
+    fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true }, disk: { label: "Disk", options: disks, value: "" } },
+    call: ({ pool, disk }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool, ...(disk !== "" && { disks: [disk] }) } }),
+    command: ({ pool, disk }) => formatCommand(["vm", "move-disks", vm.name], { pool, disk }),
   });
 }
 

@@ -133,7 +133,7 @@ t.test("a plan of rebalancing, each step with its proof", async (t) => {
   const cluster = await placementCluster(2);
   const context = contextOf(cluster);
   const plan = (limits: { maxMib?: number; maxSteps?: number; minGain?: number }) =>
-    schedulerService.PlanRebalance({ ...limits, consistency: CONSISTENCY }, context);
+    schedulerService.PlanRebalance({ withLocalDisks: false, ...limits, consistency: CONSISTENCY }, context);
   for (const [id, memoryMib, cpus] of [
     ["a", 1_024, 1],
     ["b", 2_048, 1],

@@ -1,7 +1,5 @@
 /** From a VM that cannot leave its node to one that can, word for word: ROOST_GOLDEN=write rewrites test/golden/cli/move-disks.txt. */
 import t from "tap";
-import { systemClock } from "../../../src/base/clock.ts";
-import { drainService } from "../../../src/placing/drain.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { cliHost, startFakeAgents } from "../../support/api/cli.ts";
 import { golden, transcript } from "../../support/api/golden.ts";
@@ -29,17 +27,25 @@ t.test("each dead end names the way out", async (t) => {
     }
   };
   await host.run(["pool", "create", "local", "--path", "/srv/local"]);
-  await type("vm create -f web.yaml --wait", "vm migrate web");
+  await type("vm create -f web.yaml --wait");
   await host.run(["pool", "create", "vms", "--path", "/srv/vms", "--shared"]);
-  await type("vm apply -f shared.yaml", "vm move-disks web --pool vms", "node drain n1");
-  await drainService(store, { clock: systemClock, nodeId: "n1" }).run(store.term);
-  await type("node drain n1 --wait", "vm shutdown web --wait", "vm migrate web --node n2", "vm start web --node n2");
+  await type("vm apply -f shared.yaml", "vm shutdown web --wait", "vm start web --node n2", "vm migrate web --node n2 --dry-run");
+  await type("vm migrate web --node n2 --wait");
   await type("vm move-disks web --pool vms --wait");
   copy = null;
   await type("vm move-disks web --pool vms", "vm start web", "volume list");
   copy = { ok: true };
-  await type("task cancel t4 --wait", "vm move-disk web --pool vms --wait", "volume list", "vm apply -f web.yaml");
-  await type("vm migrate web --node n2", "node undrain n1", "vm migrate web --node n1", "vm move-disks web --pool local");
+  await type("task cancel t5 --wait", "vm move-disk web --pool vms --wait", "volume list", "vm apply -f web.yaml");
+  await type(
+    "vm move-disks web --pool local",
+    "vm migrate web --node n1",
+    "vm move-disks web --pool local --disk vdb",
+    "vm start web --wait",
+  );
+  await type("vm move-disks web --pool local --dry-run", "vm move-disks web --pool local --disk vda --wait", "volume list");
+  for (const { id, info } of store.view().nodes.values())
+    store.state.write({ table: "nodes", key: id, row: { ...store.view().nodes.get(id)!, info: { ...info!, actions: ["migrate"] } } });
+  await type("node drain n1 --dry-run");
   golden(t, "move-disks", text);
 });
 

@@ -95,7 +95,7 @@ t.test("what is refused at once", async (t) => {
   t.match(log.refused(to("shared")), { reason: /is in use by guest/ });
   t.match(log.refused({ type: "vm.move-disks", vmId: "guest", pool: "shared" }), { reason: /no disks of its own/ });
   log.ok(desire("start"));
-  t.match(log.refused(to("shared")), { reason: /is pending; disks can only be moved while it is stopped/ });
+  t.match(log.refused(to("shared")), { reason: /is pending; disks can only be moved while it is running, paused or stopped/ });
 });
 
 t.test("the copy counts for the quota from the beginning, and the old file as long as it is in the trash", async (t) => {

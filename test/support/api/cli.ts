@@ -246,12 +246,20 @@ export function startFakeAgents(
     for (const ids of store.view().tasksByNode.values()) {
       for (const task of [...ids].flatMap((id) => store.view().tasks.get(id) ?? [])) {
         for (const job of task.jobs) {
+          if (job.name === "switch-disks" && isDispatched(job)) {
+            const { id: vmId, diskMove } = store.view().vms.get(task.object.id)!;
+            const report = { type: "vm.report", vmId, nodeId: job.nodeId!, generation: job.generation } as const;
+            const targets = diskMove?.copies.map(({ target }) => target) ?? [];
+            await as(report.nodeId, { ...report, observed: { kind: "disks-switched", targets } });
+            await as(report.nodeId, { ...report, observed: { kind: "disk-move-finished" } });
+            continue;
+          }
           const outcome = isDispatched(job) ? answers(task, job) : null;
           if (outcome === null || job.nodeId === null) continue;
           const key = { taskId: task.id, path: job.path, attempt: job.attempt };
           if (!JOBS[job.name].repeatable) await as(job.nodeId, { type: "task.begin", ...key, nodeId: job.nodeId, run: "run-1" });
           const disks = store.view().vms.get(task.object.id)?.definition.disks ?? [];
-          const copied = job.name === "copy-disks" ? { copied: disks.map(({ target }) => target) } : {};
+          const copied = job.name === "copy-disks" || job.name === "fetch-disks" ? { copied: disks.map(({ target }) => target) } : {};
           const steps = outcome.ok && job.state === "sent" ? stepsOf(job, store.nowMs) : [];
           await as(job.nodeId, {
             type: "task.answer",

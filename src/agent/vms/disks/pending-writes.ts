@@ -8,13 +8,14 @@ import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import { FileGuard } from "../../../storage/dir/io-timeout.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
+import { resolveTransfers } from "../../../model/storage/disk-transfer.ts";
 
 const TIMEOUT_MS = 10_000;
 
 /** Paths of the VM's shared disks. They come from the cluster state, regardless of which pools this node has open. */
 export function sharedDiskPaths(
   view: Pick<View, "pools" | "poolIdByName" | "volumes">,
-  { id, definition, plugging }: Pick<Vm, "id" | "definition" | "plugging">,
+  { id, definition, plugging, diskMove }: Pick<Vm, "id" | "definition" | "plugging" | "diskMove">,
 ): string[] {
   const paths = [...definition.disks, ...listNvramDisks(definition), ...(plugging?.disks ?? [])].flatMap((disk) => {
     const inPlace = disk.source !== null && !disk.clone ? parseVolumeReference(disk.source) : null;
@@ -24,6 +25,10 @@ export function sharedDiskPaths(
       ? []
       : [join(pool.path, inPlace?.file ?? view.volumes.get(diskVolumeId(id, disk))?.file ?? vmFileName(id, disk))];
   });
+  for (const { copy } of resolveTransfers(view, { definition }, diskMove?.copies ?? [])) {
+    const pool = view.pools.get(view.poolIdByName.get(copy.pool) ?? "");
+    if (pool?.shared === true && pool.path !== undefined) paths.push(join(pool.path, copy.file));
+  }
   return [...new Set(paths)];
 }
 

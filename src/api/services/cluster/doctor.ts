@@ -281,7 +281,7 @@ export function unprotectedFindings(view: View): Finding[] {
       where: "cluster",
       subject: formatList(names.toSorted()),
       what: `${names.length === 1 ? "its" : "their"} disks are in a local pool, so ${names.length === 1 ? "it" : "they"} cannot restart elsewhere after a node failure`,
-      do: `${first}stop each VM and move its disks with \`roost vm move-disks VM --pool POOL\`; or accept the risk with \`roost vm set VM --ha off\``,
+      do: `${first}move each VM's disks with \`roost vm move-disks VM --pool POOL\`; or accept the risk with \`roost vm set VM --ha off\``,
     },
   ];
 }

@@ -26,6 +26,7 @@ import { fencingMethods, toFencing } from "../ha/fencing.ts";
 import { addressMethods } from "./readdress.ts";
 import { logMethods } from "./log.ts";
 import { upgradeMethods } from "./upgrade.ts";
+import { sumLocalDiskBytes } from "../../../model/storage/disk-transfer.ts";
 
 const DEFAULT_DRAIN_PARALLEL = 2;
 /** If another node must become a voter first, Raft needs about a second. */
@@ -143,6 +144,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       action,
       to: move === null ? "" : (view.nodes.get(move.nodeId)?.name ?? move.nodeId),
       reasons,
+      diskBytes: move === null ? 0 : sumLocalDiskBytes(view, vm),
     }));
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
     const answer = await changeNode(context, request, (nodeId) => ({

@@ -73,7 +73,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(asState(view), statements, models))), read: info };
   },
 
-  async PlanRebalance({ maxMib = null, maxSteps = null, minGain, consistency }, context) {
+  async PlanRebalance({ maxMib = null, maxSteps = null, minGain, withLocalDisks, consistency }, context) {
     const violations: Violation[] = [];
     for (const [field, value] of Object.entries({ max_mib: maxMib, max_steps: maxSteps, min_gain: minGain ?? null })) {
       if (value !== null && !(Number.isFinite(value) && value >= 0))
@@ -81,7 +81,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     }
     if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
     const { view, info } = await readState(context, consistency);
-    const options = { maxMib, maxSteps, ...(minGain === undefined ? {} : { minGain }) };
+    const options = { maxMib, maxSteps, withLocalDisks, ...(minGain === undefined ? {} : { minGain }) };
     return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };
   },
 

@@ -22,7 +22,14 @@ import { findDeletion, findNode, findVm, tryFindVolume, paginate, asState } from
 import { trashMethods } from "./trash.ts";
 import { adoptMethods } from "./adopt.ts";
 import { changeVm } from "./update.ts";
-import { checkMacs, requireDisksInPlace, requireLevels, type VmCandidate, warnUnknownBridges } from "../../vm/admission.ts";
+import {
+  checkMacs,
+  listDetachedDisks,
+  requireDisksInPlace,
+  requireLevels,
+  type VmCandidate,
+  warnUnknownBridges,
+} from "../../vm/admission.ts";
 import { describeVmWait } from "../../messages/wait-reasons.ts";
 import { requireInVdcs } from "../../auth/vdc-scope.ts";
 import { runPacedOnce } from "../../time-slicing.ts";
@@ -38,6 +45,8 @@ import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature
 import type { Command } from "../../../state/commands.ts";
 import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts.ts";
 import { resolveOrigin } from "../../vm/origin.ts";
+import { requireNoDetached } from "../../../model/storage/detached-disks.ts";
+import { findCopyBlocker, withoutCopied } from "../../../model/storage/disk-transfer.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -121,7 +130,9 @@ function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean)
     throw precondition(
       `${node.name} cannot run VM ${name} right now: ${reasons.join("; ")}`,
       isTied
-        ? localPoolHint(view, vm.definition, vm.desired.power === "on")
+        ? findCopyBlocker(view, vm) === null
+          ? `first copy its local disks there with \`roost vm migrate ${name} --node ${node.name} --wait\``
+          : localPoolHint(view, vm.definition, vm.desired.power === "on")
         : "fix the cause, choose another node, or omit `--node`; `--force` does not override this",
     );
   requirePreferencesMet(view, vm, node, force);
@@ -166,8 +177,8 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (request.node === "") throw invalid("node", "is required to migrate a stopped VM");
   const node = findNode(view, request.node);
   requirePreferencesMet(view, vm, node, request.force);
-  await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
-  return { vm: currentVm(context, vm), task: "" };
+  const { taskIds } = await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
+  return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
 }
 
 async function migrateLive(
@@ -186,9 +197,10 @@ async function migrateLive(
   if (!isThere && move === undefined)
     throw precondition(
       `cannot migrate VM ${vm.definition.name}: ${reason === "" ? "no other node can run it" : reason}`,
-      findLocalPool(view, vm.definition) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
+      findCopyBlocker(view, vm) === null ? undefined : localPoolHint(view, vm.definition, vm.desired.power === "on"),
     );
-  if (!isThere && !request.force) await requireDisksInPlace(context, view, vm);
+  if (!isThere && !request.force)
+    requireNoDetached(vm.definition.name, withoutCopied(view, vm, await listDetachedDisks(context, view, vm)));
   const force = request.force && clusterLevel(view) >= LEVEL_5 ? { force: true as const } : {};
   const chosen = move ?? { nodeId: node?.id ?? "", generation: vm.claim?.generation ?? 0 };
   const { taskIds } = await propose(context, { type: "vm.migrate", vmId: vm.id, ...chosen, ...force, why: "" }, request.requestId);
@@ -459,11 +471,13 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vm: currentVm(context, vm) };
   },
 
-  async MoveDisks({ vm: name, pool, requestId }, context) {
+  async MoveDisks({ vm: name, pool, disks, requestId }, context) {
     if (pool === "") throw invalid("pool", "expected the pool to move the disks to", "list pools with `roost pool list`");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, name);
-    const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool }, requestId);
+    const detached = clusterLevel(view) >= LEVEL_5 ? (await listDetachedDisks(context, view, vm)).map(({ target }) => target) : [];
+    const which = { ...(disks.length > 0 && { disks }), ...(detached.length > 0 && { detached }) };
+    const { taskIds } = await propose(context, { type: "vm.move-disks", vmId: vm.id, pool, ...which }, requestId);
     return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
   },
 

@@ -13,6 +13,7 @@ import { watchWithRetry } from "../../client/watch.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
 import { addNodeBatchCommand, changeNodes, getNode, selectNodes } from "./select.ts";
 import type { Selection } from "../vm/select.ts";
+import { formatCopyEstimate } from "../../../model/storage/pool.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
@@ -79,7 +80,10 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
       { header: "VM", cell: (step) => step.vm },
       { header: "ACTION", cell: (step) => step.action },
       { header: "TO", cell: (step) => step.to },
-      { header: "REASON", cell: (step) => step.reasons.join("; ") },
+      {
+        header: "REASON",
+        cell: ({ reasons, diskBytes }) => (diskBytes > 0 ? `copies ${formatCopyEstimate(diskBytes)}` : reasons.join("; ")),
+      },
     ],
   );
 }
@@ -104,7 +108,9 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
     lastPrinted = line;
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
-    io.err(`${colorize(io, "red", "error:", "err")} the drain cannot finish: the disks of ${formatList(stay)} are local to ${name}\n`);
+    io.err(
+      `${colorize(io, "red", "error:", "err")} the drain cannot finish: the local files of ${formatList(stay)} cannot be copied from ${name}\n`,
+    );
     const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain stays active until you run \`roost node undrain ${name}\``;
     io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
     throw new Exit(EXIT.goal);

@@ -9,6 +9,7 @@ import type { Io } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import { type Session, withSession } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
+import { formatCopyEstimate } from "../../../model/storage/pool.ts";
 
 export interface RebalanceFlags {
   maxMib?: string;
@@ -52,30 +53,40 @@ export function addRebalance(cluster: RoostCommand, io: Io): void {
       .option("--dry-run", "Show the migrations without running them")
       .option("--execute", "Run the migrations one at a time, stopping at the first failure"),
   )
+    .option("--with-local-disks", "Also migrate VMs with local disks, which copies the disks")
     .option("--explain", "Show the checks behind each step")
     .addHelpText(
       "after",
       "\nExamples:\n  roost cluster rebalance --dry-run\n  roost cluster rebalance --execute --max-steps 10\n  roost cluster rebalance --dry-run --max-mib 64GiB --max-steps 10\n  roost cluster rebalance --dry-run --explain -o json\n",
     )
-    .action(async (flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean }, command: RoostCommand) => {
-      const limits = rebalanceLimits(flags);
-      if ((flags.dryRun === true) === (flags.execute === true))
-        throw invalid(
-          "--dry-run",
-          "either `--dry-run` or `--execute` is required",
-          "preview the migrations with `roost cluster rebalance --dry-run`",
-        );
-      await withSession(io, command, async (session) => {
-        const answer = await session.call("SchedulerService", "PlanRebalance", { ...limits, consistency: session.consistency });
-        if (flags.execute === true) await execute(session, answer.steps);
-        const form = command.outputFormat();
-        if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
-        io.out(
-          formatSummary(answer) +
-            (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? formatChecks(answer) : stepTable(answer.steps)}`),
-        );
-      });
-    });
+    .action(
+      async (
+        flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean; withLocalDisks?: boolean },
+        command: RoostCommand,
+      ) => {
+        const limits = rebalanceLimits(flags);
+        if ((flags.dryRun === true) === (flags.execute === true))
+          throw invalid(
+            "--dry-run",
+            "either `--dry-run` or `--execute` is required",
+            "preview the migrations with `roost cluster rebalance --dry-run`",
+          );
+        await withSession(io, command, async (session) => {
+          const answer = await session.call("SchedulerService", "PlanRebalance", {
+            ...limits,
+            withLocalDisks: flags.withLocalDisks === true,
+            consistency: session.consistency,
+          });
+          if (flags.execute === true) await execute(session, answer.steps);
+          const form = command.outputFormat();
+          if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
+          io.out(
+            formatSummary(answer) +
+              (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? formatChecks(answer) : stepTable(answer.steps)}`),
+          );
+        });
+      },
+    );
 }
 
 /** Runs the steps in order, because each was validated assuming that the earlier ones are done. Each is checked again when it starts. */
@@ -97,8 +108,10 @@ async function execute(session: Session, steps: readonly RebalanceStep__Output[]
 }
 
 function formatSummary({ steps, scoreBefore, scoreAfter, movedMib, stopReason }: PlanRebalanceResponse__Output): string {
+  const diskBytes = steps.reduce((sum, step) => sum + step.diskBytes, 0);
+  const disks = diskBytes === 0 ? "" : ` and ${formatCopyEstimate(diskBytes)}`;
   return formatFields([
-    ["Steps", steps.length === 0 ? "none" : `${steps.length}, migrating ${formatMib(movedMib)} of memory`],
+    ["Steps", steps.length === 0 ? "none" : `${steps.length}, migrating ${formatMib(movedMib)} of memory${disks}`],
     ["Score", `${scoreBefore.toFixed(4)} → ${scoreAfter.toFixed(4)} (0 is perfectly balanced)`],
     ["Stopped", STOP_REASONS[stopReason] ?? stopReason],
   ]);

@@ -180,7 +180,7 @@ function addPowerVerbs(vm: RoostCommand, io: Io): void {
 function addMigrate(vm: RoostCommand, io: Io): void {
   addBatchCommand(vm, "migrate")
     .alias("move")
-    .description("Migrate VMs to another node. Running VMs are migrated live.")
+    .description("Migrate VMs to another node. Running VMs are migrated live, and local disks are copied.")
     .option("--node <node>", "Target node; required for stopped VMs (default: chosen by the scheduler)")
     .option("--live", "Require a live migration; fail if the VM is not running")
     .option("--cold", "Require a cold migration; fail if the VM is not stopped")
@@ -207,24 +207,26 @@ function addMigrate(vm: RoostCommand, io: Io): void {
 function addMoveDisks(vm: RoostCommand, io: Io): void {
   addBatchCommand(vm, "move-disks")
     .alias("move-disk")
-    .description("Move the disks of stopped VMs to another pool. The old copies go to the trash.")
-    .requiredOption("--pool <pool>", "Target pool; live migration and HA require a shared pool")
+    .description("Move the disks of running or stopped VMs to another pool. The old copies go to the trash.")
+    .requiredOption("--pool <pool>", "Target pool; HA requires a shared pool")
+    .option("--disk <disk>", "Move only this disk, such as vdb; can be repeated", (disk, disks: string[] = []) => [...disks, disk])
     .option(...YES)
     .option(...WAIT)
-    .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string }) => {
-      const { pool } = options;
+    .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string; disk?: string[] }) => {
+      const { pool, disk: disks = [] } = options;
       await forEachVm(
         session,
         await selectVms(session, names, options, { confirmVerb: "Move the disks of" }),
         options,
-        (id) => session.call("VmService", "MoveDisks", { vm: id, pool, requestId: io.newId() }),
-        (moved) => formatDiskMove(moved, pool),
+        (id) => session.call("VmService", "MoveDisks", { vm: id, pool, disks, requestId: io.newId() }),
+        (moved) => formatDiskMove(moved, pool, disks),
       );
     });
 }
 
-function formatDiskMove({ definition, warnings }: Vm__Output, pool: string): string {
-  const isDone = (definition?.disks ?? []).every((disk) => !isOwnedDisk(disk) || disk.pool === pool);
+function formatDiskMove({ definition, warnings }: Vm__Output, pool: string, targets: readonly string[]): string {
+  const chosen = (definition?.disks ?? []).filter(({ target }) => targets.length === 0 || targets.includes(target));
+  const isDone = chosen.every((disk) => !isOwnedDisk(disk) || disk.pool === pool);
   return isDone ? [`disks are in pool ${pool}`, ...warnings].join("; ") : `moving disks to pool ${pool}`;
 }
 

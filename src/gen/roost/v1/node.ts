@@ -163,6 +163,8 @@ export interface DrainStep__Output {
   /** The target node, for `migrate`. */
   to: string;
   reasons: string[];
+  /** The size of the local disks that the migration copies. Unallocated parts are skipped. */
+  diskBytes: number;
 }
 export type DrainStep = Sent<DrainStep__Output>;
 

@@ -259,6 +259,8 @@ export interface PlanRebalanceRequest__Output {
   minGain?: number | undefined;
   _minGain?: "minGain" | undefined;
   consistency: Consistency;
+  /** Also migrate VMs with local disks, which copies the disks. */
+  withLocalDisks: boolean;
 }
 export type PlanRebalanceRequest = Sent<PlanRebalanceRequest__Output>;
 
@@ -296,6 +298,8 @@ export interface RebalanceStep__Output {
   _limitVcpus?: "limitVcpus" | undefined;
   /** The CPUs dedicated to the VM on the target, if it is pinned. */
   cpus: number[];
+  /** The size of the local disks that the migration copies. Unallocated parts are skipped. */
+  diskBytes: number;
 }
 export type RebalanceStep = Sent<RebalanceStep__Output>;
 

@@ -16,7 +16,7 @@ export interface VmService {
   /** Replaces the VM's definition. Changes that cannot be applied to a running VM take effect after its next restart. */
   UpdateVm: Rpc<UpdateVmRequest__Output, UpdateVmResponse__Output>;
   StartVm: Rpc<StartVmRequest__Output, StartVmResponse__Output>;
-  /** Starts the live migration of a running VM, or assigns a stopped VM to another node. */
+  /** Starts the live migration of a running VM, or assigns a stopped VM to another node. Local disks are copied there. */
   MigrateVm: Rpc<MigrateVmRequest__Output, MigrateVmResponse__Output>;
   /** Aborts a live migration, so that the VM keeps running on its source. Has no effect after the handover. */
   AbortMigration: Rpc<AbortMigrationRequest__Output, AbortMigrationResponse__Output>;
@@ -42,7 +42,7 @@ export interface VmService {
   RestartVm: Rpc<RestartVmRequest__Output, RestartVmResponse__Output>;
   /** Gives up the data of lost disks, so that the next start recreates their volumes. A volume that has reappeared by then is used as it is. */
   ReplaceDisks: Rpc<ReplaceDisksRequest__Output, ReplaceDisksResponse__Output>;
-  /** Moves a stopped VM's disks, and its firmware and TPM state, to another pool. The originals go to the trash only after all copies are verified. The VM cannot be started, changed or deleted in the meantime. */
+  /** Moves a VM's disks to another pool, also while it is running. The originals go to the trash once the VM uses the copies. Firmware and TPM state moves with the first disk, but only while the VM is stopped. The VM cannot be started, changed or migrated in the meantime. */
   MoveDisks: Rpc<MoveDisksRequest__Output, MoveDisksResponse__Output>;
   /** Streams the VM, now and after every change. */
   WatchVm: Rpc<WatchVmRequest__Output, WatchVmResponse__Output>;
@@ -500,7 +500,7 @@ export type MigrateVmRequest = Sent<MigrateVmRequest__Output>;
 
 export interface MigrateVmResponse__Output {
   vm: Vm__Output | null;
-  /** The live migration's task. Empty for a stopped VM, or one that is already on the target. */
+  /** Empty for a stopped VM without local disks, or a VM that is already on the target. */
   task: string;
 }
 export type MigrateVmResponse = Sent<MigrateVmResponse__Output>;
@@ -623,6 +623,8 @@ export interface MoveDisksRequest__Output {
   /** Required. The target pool. For a local pool, the disks go to the VM's home node. */
   pool: string;
   requestId: string;
+  /** The disks to move, such as vdb. Empty for all. */
+  disks: string[];
 }
 export type MoveDisksRequest = Sent<MoveDisksRequest__Output>;
 

@@ -29,8 +29,11 @@ const LOCAL_ELEMENTS = ["metadata", "vcpu", "cputune", "numatune", "seclabel", "
 const DISK_ELEMENTS = ["source", "auth", "backingStore", "readonly", "shareable"];
 const NIC_ELEMENTS = ["source", "target", "virtualport"];
 
-/** Throws `invalid` if source and spec describe different VMs: other disks, or other memory. */
-export function buildMigratedXml(source: string, spec: DomainSpec, options: DomainXmlOptions): string {
+/**
+ * Throws `invalid` if source and spec describe different VMs: other disks, or other memory.
+ * @param copied the targets of the disks that get a new file here
+ */
+export function buildMigratedXml(source: string, spec: DomainSpec, options: DomainXmlOptions, copied: readonly string[] = []): string {
   const ownDomain = parseDomain(
     spec.hardware === undefined ? buildDomainXml(spec, options) : buildAdoptedXml(spec.hardware, spec, options),
   );
@@ -69,7 +72,8 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source node but is not in the VM's definition`);
       disks.delete(target);
       const ours = ownDisks.get(target)!;
-      requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
+      if (!copied.includes(target))
+        requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
       device[":@"] = { ...getAttributes(device), "@_type": getAttributes(ours)["@_type"] ?? "file" };
       replaceLocalParts(device, ours, DISK_ELEMENTS);
       // As qcow2, a raw disk could name any file of this host.

@@ -57,7 +57,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         {dialog("Clone", null, (forms) => forms.cloneVm(vm))}
         {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
         {dialog("Create image", null, (forms) => forms.captureImage(vm))}
-        {dialog("Move disks", vm.desired === "on" ? "stop the VM first" : null, (forms) => forms.moveDisks(vm))}
+        {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
         <hr />
         {direct(vm.definition?.protected === true ? VM_ACTIONS.unprotect : VM_ACTIONS.protect)}
         {dialog("Delete", disabledReason(vm, { action: "delete" }), (forms) => forms.deleteVm(vm))}

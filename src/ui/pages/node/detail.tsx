@@ -15,6 +15,7 @@ import { UsageCharts } from "../../components/charts/usage.tsx";
 import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
 import { compareNames, formatSeconds, formatTime } from "../../format/text.ts";
+import { formatCopyEstimate } from "../../../model/storage/pool.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -291,8 +292,9 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
   );
 }
 
-function DrainStepRow({ step: { action, to, reasons } }: { step: DrainStep__Output }): JSX.Element {
-  if (action === "migrate") return <StatusBadge shape="go">migrates to {to}</StatusBadge>;
+function DrainStepRow({ step: { action, to, reasons, diskBytes } }: { step: DrainStep__Output }): JSX.Element {
+  const disks = diskBytes > 0 ? ` with ${formatCopyEstimate(diskBytes)}` : "";
+  if (action === "migrate") return <StatusBadge shape="go">{`migrates to ${to}${disks}`}</StatusBadge>;
   if (action === "restart") return <StatusBadge shape="go">restarts on another node</StatusBadge>;
   return <StatusBadge shape="wait">{`cannot migrate: ${reasons.join("; ")}`}</StatusBadge>;
 }

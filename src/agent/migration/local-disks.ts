@@ -1,0 +1,87 @@
+/** What the agents do for a live migration with local disks. The hypervisors copy the disks' content (docs/design/037-disk-moves.md). */
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { gunzip, gzip } from "node:zlib";
+import { invalid } from "../../base/errors.ts";
+import type { DomainRef, Session } from "../../hypervisor/driver.ts";
+import type { Settings } from "../../model/settings.ts";
+import { resolveTransfers } from "../../model/storage/disk-transfer.ts";
+import { isNvram } from "../../model/storage/nvram.ts";
+import { diskFileName, type Volume } from "../../model/storage/volume.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { type Pools, requirePool } from "../vms/disks/disks.ts";
+import { createEmptyCopy, requireSpaceFor } from "../vms/disks/empty-copy.ts";
+
+/** What the target needs to create one of the VM's files. */
+export interface LocalFile {
+  target: string;
+  sizeBytes: number;
+  allocatedBytes: number;
+  /**
+   * UEFI or TPM state, compressed, in base64. The current state arrives with the guest's memory, but QEMU writes UEFI variables to their file only
+   * when the guest resumes, so the file must be valid before that.
+   */
+  content?: string;
+}
+
+type Rows = Pick<View, "volumes">;
+
+const MAX_STATE_BYTES = 64 * 2 ** 20;
+
+/** The targets of the disks that the hypervisors copy. */
+export function listMirroredDisks({ migration }: Vm): string[] {
+  return (migration?.copies ?? []).filter((copy) => !isNvram(copy)).map(({ target }) => target);
+}
+
+/** Copying disks gets the time of a disk move in addition. */
+export function getMigrationTimeout(settings: Settings, vm: Vm): { afterMs: number; setting: string } {
+  const afterMs = settings["vm.migrateTimeoutMs"];
+  if (listMirroredDisks(vm).length === 0) return { afterMs, setting: "vm.migrateTimeoutMs" };
+  return { afterMs: Math.min(2 ** 31 - 1, afterMs + settings["volume.importTimeoutMs"]), setting: "volume.importTimeoutMs" };
+}
+
+export async function describeLocalFiles(view: Rows, vm: Vm, pools: Pools, session: Session, ref: DomainRef): Promise<LocalFile[]> {
+  const files: LocalFile[] = [];
+  for (const { disk, copy } of resolveTransfers(view, vm, vm.migration?.copies ?? [])) {
+    const { target } = disk;
+    if (isNvram(disk)) {
+      const data = await readFile(await requirePool(pools, disk.pool, target).file(diskFileName(view, vm.id, disk)));
+      const content = (await promisify(gzip)(data)).toString("base64");
+      files.push({ target, sizeBytes: data.length, allocatedBytes: data.length, content });
+      continue;
+    }
+    const { sizeBytes, allocatedBytes } = await session.diskStatus(ref, target);
+    // QEMU's NBD server allocates the zeros that it receives for a raw file.
+    files.push({ target, sizeBytes, allocatedBytes: copy.format === "raw" ? sizeBytes : allocatedBytes });
+  }
+  return files;
+}
+
+/** Creates exactly the files that the cluster state names. `files` comes from the source, which may be hostile. */
+export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: readonly LocalFile[], signal: AbortSignal): Promise<void> {
+  const needed = new Map<StoragePool, number>();
+  for (const { disk, copy } of resolveTransfers(view, vm, vm.migration?.copies ?? [])) {
+    const pool = requirePool(pools, copy.pool, `disk ${disk.target}`);
+    const file = files.find(({ target }) => target === disk.target);
+    if (file === undefined || !(file.allocatedBytes >= 0)) throw invalid("disks", `the source node did not describe ${disk.target}`);
+    needed.set(pool, (needed.get(pool) ?? 0) + file.allocatedBytes);
+    await requireSpaceFor(pool, needed.get(pool) ?? 0, "copying the VM's disks");
+    if (isNvram(disk)) await createStateFile(pool, copy, file.content ?? "", signal);
+    else await createEmptyCopy(pool, copy, file, { signal });
+  }
+}
+
+async function createStateFile(pool: StoragePool, { file }: Volume, content: string, signal: AbortSignal): Promise<void> {
+  const dir = await mkdtemp(join(tmpdir(), "roost-nvram-"));
+  try {
+    const path = join(dir, "state.raw");
+    await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
+    await pool.clone({ kind: "file", path, format: "raw" }, file, { format: "raw", sizeBytes: null }, { signal });
+  } finally {
+    await rm(dir, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,30 @@
+/** The volumes that QEMU fills during a live disk move or a live migration. */
+import { RoostError, unavailable } from "../../../base/errors.ts";
+import { formatBytes } from "../../../base/units.ts";
+import { formatPoolSpace, getSpaceLevel } from "../../../model/storage/pool.ts";
+import type { Volume } from "../../../model/storage/volume.ts";
+import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
+
+/** Keeps the volume of an earlier attempt, because a mirror overwrites all of it. */
+export async function createEmptyCopy(
+  pool: StoragePool,
+  { file, format }: Volume,
+  { sizeBytes, allocatedBytes }: { sizeBytes: number; allocatedBytes: number },
+  { signal }: CallOptions,
+): Promise<void> {
+  if ((await pool.stat(file)) !== null) return;
+  await requireSpaceFor(pool, allocatedBytes, "copying the disk");
+  await pool.create(file, { format: format ?? "raw", sizeBytes }, { signal });
+}
+
+/** @throws RoostError `exhausted` if the pool is full, or would be after this much more */
+export async function requireSpaceFor(pool: StoragePool, bytes: number, what: string): Promise<void> {
+  const status = await pool.status();
+  if (!status.available) throw unavailable(`${what}: ${status.problem}`);
+  if (getSpaceLevel({ ...status, freeBytes: status.freeBytes - bytes }) !== "full") return;
+  const needs = bytes === 0 ? "" : `, and the copy requires ${formatBytes(bytes)}`;
+  throw new RoostError(
+    { kind: "exhausted", reason: `${what}: pool ${pool.pool.name} is ${formatPoolSpace(status)}${needs}` },
+    "free up space (see `roost trash list`), or choose another target",
+  );
+}

@@ -1,0 +1,19 @@
+/** The end of a live disk move. */
+import { basename } from "node:path";
+import type { DomainRef, Session } from "../../../hypervisor/driver.ts";
+import { resolveTransfers } from "../../../model/storage/disk-transfer.ts";
+import type { View } from "../../../model/view.ts";
+import type { Vm } from "../../../model/vm/vm.ts";
+
+/**
+ * Pauses the guest and pivots its mirrors. Both files of a disk are then equal, and stay so until the guest resumes, so a restart may use whichever
+ * the cluster state names. Idempotent.
+ * @returns the targets of the disks whose copy the hypervisor has open
+ */
+export async function switchDisks(session: Session, view: Pick<View, "volumes">, vm: Vm, ref: DomainRef): Promise<string[]> {
+  if ((await session.state(ref))?.state !== "paused") await session.pause(ref);
+  const switched: string[] = [];
+  for (const { disk, copy } of resolveTransfers(view, vm, vm.diskMove?.copies ?? []))
+    if (basename(await session.endMirror(ref, disk.target, "pivot")) === copy.file) switched.push(disk.target);
+  return switched;
+}

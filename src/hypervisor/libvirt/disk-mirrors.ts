@@ -1,0 +1,105 @@
+/** Live disk copies with libvirt's block copy jobs. */
+import { sleep } from "../../base/async/sleep.ts";
+import { notFound, unavailable } from "../../base/errors.ts";
+import type { DiskStatus } from "../disk-mirrors.ts";
+import type { DiskAttachment, DomainRef } from "../driver.ts";
+import { findProcesses } from "../process/kill.ts";
+import type { LibvirtDriverContext } from "./context.ts";
+import { findClosedFiles } from "./detached-disks.ts";
+import { processMark } from "./domain-mark.ts";
+import { chownForQemu, qemuOwner } from "./file-ownership.ts";
+import { LibvirtFailure } from "./rpc/errors.ts";
+import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
+import { buildDeviceXml } from "./xml/domain.ts";
+import { childElements, diskTarget, type Element, findChild, getAttributes, parseDomain, tagName } from "./xml/elements.ts";
+import { endCurrentBackup } from "./backups.ts";
+
+type Calls = Pick<LibvirtDriverContext, "client">;
+
+/** With synchronous writes the copy converges however fast the guest writes, and nothing is left to copy at the pivot. */
+const COPY_FLAGS = constants.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT | constants.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES;
+const END_TIMEOUT_MS = 10_000;
+const POLL_MS = 5;
+
+export async function getDiskStatus({ client }: Calls, dom: NonnullDomain, target: string): Promise<DiskStatus> {
+  const { address, mirror } = await readDisk(client, dom, target);
+  const { capacity, allocation } = await client.call("DOMAIN_GET_BLOCK_INFO", { dom, path: target, flags: 0 });
+  const sizes = { sizeBytes: Number(capacity), allocatedBytes: Number(allocation) };
+  if (mirror === null) return { address, ...sizes, mirror };
+  const { cur, end } = await client.call("DOMAIN_GET_BLOCK_JOB_INFO", { dom, path: target, flags: 0 });
+  const progress = { doneBytes: Number(cur), totalBytes: Number(end) };
+  return { address, ...sizes, mirror: { address: mirror.address, isReady: mirror.state === "yes", ...progress } };
+}
+
+export async function startMirror(
+  context: LibvirtDriverContext,
+  dom: NonnullDomain,
+  target: string,
+  to: DiskAttachment["source"],
+): Promise<void> {
+  const { client } = context;
+  await endCurrentBackup(context, dom);
+  // libvirt reads only the source and the format. The rest, including the cache mode, stays as it is.
+  const disk: DiskAttachment = { source: to, target, bus: "virtio", device: "disk", readonly: false, cache: "default" };
+  const destxml = buildDeviceXml({ disk }, await chownForQemu(await qemuOwner(client), { disks: [disk] }));
+  await client.call("DOMAIN_BLOCK_COPY", { dom, path: target, destxml, params: [], flags: COPY_FLAGS });
+}
+
+export async function endMirror(
+  { client }: Calls,
+  dom: NonnullDomain,
+  ref: DomainRef,
+  target: string,
+  how: "pivot" | "abort",
+): Promise<string> {
+  const deadlineMs = performance.now() + END_TIMEOUT_MS;
+  let copy: string | null = null;
+  let mayPivot = how === "pivot";
+  for (;;) {
+    const { address, mirror } = await readDisk(client, dom, target);
+    // libvirt's records must agree with the files that QEMU has open.
+    if (mirror === null && (copy === null || copy === address || (await isOpen(ref, copy)) !== true)) return address;
+    if (performance.now() > deadlineMs) throw unavailable(`the mirror of disk ${target} is still running`);
+    if (mirror === null || mirror.state === "pivot" || mirror.state === "abort") {
+      await sleep(POLL_MS);
+      continue;
+    }
+    copy = mirror.address;
+    const pivots = mayPivot && mirror.state === "yes" && (await isOpen(ref, copy)) !== false;
+    const flags = constants.VIR_DOMAIN_BLOCK_JOB_ABORT_ASYNC | (pivots ? constants.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT : 0);
+    await client.call("DOMAIN_BLOCK_JOB_ABORT", { dom, path: target, flags }).catch(async (error: unknown) => {
+      if (!(error instanceof Error && error.cause instanceof LibvirtFailure)) throw error;
+      // The job has just failed, or cannot pivot.
+      mayPivot = false;
+      await sleep(POLL_MS);
+    });
+  }
+}
+
+/** Null if that cannot be seen from here. */
+async function isOpen(ref: DomainRef, address: string): Promise<boolean | null> {
+  const [qemu] = await findProcesses({ uuid: ref.vmId, processMark: processMark(ref) });
+  if (qemu === undefined || !address.startsWith("/")) return null;
+  return (await findClosedFiles([{ target: "", path: address }], qemu.pid)).length === 0;
+}
+
+/** A mirror's `state` is empty while it copies, `yes` once it is in sync, and `pivot` or `abort` while it ends. */
+async function readDisk(
+  client: Calls["client"],
+  dom: NonnullDomain,
+  target: string,
+): Promise<{ address: string; mirror: { address: string; state: string } | null }> {
+  const { xml } = await client.call("DOMAIN_GET_XML_DESC", { dom, flags: 0 });
+  const disk = childElements(findChild(parseDomain(xml), "devices")).find((one) => tagName(one) === "disk" && diskTarget(one) === target);
+  if (disk === undefined) throw notFound("disk", target);
+  const mirror = findChild(disk, "mirror");
+  return {
+    address: readAddress(disk),
+    mirror: mirror === undefined ? null : { address: readAddress(mirror), state: getAttributes(mirror)["@_ready"] ?? "" },
+  };
+}
+
+function readAddress(parent: Element): string {
+  const source = getAttributes(findChild(parent, "source"));
+  return source["@_file"] ?? source["@_dev"] ?? `${source["@_protocol"] ?? ""}:${source["@_name"] ?? ""}`;
+}
