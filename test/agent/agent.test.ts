@@ -95,9 +95,9 @@ t.test("a push that ends when its migration is long over stops nobody; a pause b
   const signal = new AbortController().signal;
   const options = { signal, bandwidthMibPerSecond: null, downtimeMs: 1, generation: 9, progress: () => {} };
   const resumed = new Promise<void>((resolve) => void driver.watch(({ kind }) => kind === "resumed" && resolve()));
-  const sink = await openMigrationSink();
+  const sink = await openMigrationSink([]);
   t.teardown(() => sink.close());
-  await emigration.push(emigration.offer, () => Promise.resolve(sink.socketPath), options);
+  await emigration.push(emigration.offer, () => Promise.resolve(sink.paths.socketPath), options);
   await resumed;
   t.strictSame(await domains(), [`${ID}/1 running`]);
   t.equal(confirmed(), before + 1, "with the keeper's word that the claim holds");
