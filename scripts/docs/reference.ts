@@ -6,7 +6,8 @@ import { TOPICS } from "../../src/cli/help.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 import { comments } from "../../src/gen/comments.ts";
 import { CONFIG_KEYS, CONFIG_RULES, fileKey, flagName } from "../../src/model/node/config.ts";
-import { describeAllowedValues, SETTING_KEYS, SETTING_PROFILES, SETTING_RULES } from "../../src/model/settings.ts";
+import { describeAllowedValues } from "../../src/model/parse-settings.ts";
+import { SETTING_KEYS, SETTING_PROFILES, SETTING_RULES } from "../../src/model/settings.ts";
 import { listDefinitionKeys } from "../../src/model/vm/definition-format.ts";
 
 function page(title: string, ...sections: string[]): string {

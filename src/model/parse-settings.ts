@@ -1,8 +1,69 @@
-/** Parses several settings that a user gave as text, and reports all errors at once. */
+/** Parses the settings that a user gave as text. */
 import { RoostError, type Violation } from "../base/errors.ts";
-import { parseSetting, type Settings } from "./settings.ts";
+import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
+import { parseKeyLines } from "../base/crypto/authorized-keys.ts";
+import { checkRank, formatExpressionError } from "./expression/check.ts";
+import { validateSshKeys } from "./vm/cloud-init.ts";
+import { parseFirewallRule, splitRules } from "./network/firewall.ts";
+import { parseCidr } from "./network/ipv4.ts";
+import { SETTING_KEYS, SETTING_RULES, type SettingKey, type Settings } from "./settings.ts";
 
-/** @param prefix precedes the key in error messages */
+const MAX_KEYS_LENGTH = 16 * 1024;
+const MAX_RULES = 64;
+
+/** Parses a setting's value, or returns what was expected. Settings introduced after `level` count as unknown. */
+export function parseSetting(
+  key: string,
+  text: string,
+  level = Infinity,
+): { ok: true; key: SettingKey; value: string | number } | { ok: false; expected: string } {
+  const keys = SETTING_KEYS.filter((one) => (SETTING_RULES[one].level ?? 0) <= level);
+  if (!keys.includes(key as SettingKey)) return { ok: false, expected: `one of ${keys.join(", ")}` };
+  const known = key as SettingKey;
+  const rule = SETTING_RULES[known];
+  if (rule.kind === "choice") {
+    return rule.choices.includes(text) ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
+  }
+  if (rule.kind === "rank") {
+    const checked = checkRank(text);
+    return checked.ok
+      ? { ok: true, key: known, value: text }
+      : { ok: false, expected: `a rank expression (${formatExpressionError(text, checked.fault)})` };
+  }
+  if (rule.kind === "rules") {
+    const rules = splitRules(text);
+    const isValid = rules.length <= MAX_RULES && rules.every((one) => parseFirewallRule(one) !== null);
+    return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: describeAllowedValues(known) };
+  }
+  if (rule.kind === "cidr") {
+    const isValid = text === "" || parseCidr(text) !== null;
+    return isValid ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
+  }
+  if (rule.kind !== "number") {
+    const keys = parseKeyLines(text);
+    const fits = text.length <= MAX_KEYS_LENGTH && validateSshKeys(keys).length === 0;
+    return fits ? { ok: true, key: known, value: keys.join("\n") } : { ok: false, expected: describeAllowedValues(known) };
+  }
+  const united = key.endsWith("Ms") ? parseDuration(text) : /Mib(?:ps)?$/.test(key) ? parseMib(text.replace(/\/s$/, "")) : null;
+  const value = united?.ok === true ? united.value : Number(text);
+  const fits = text.trim() !== "" && value >= rule.min && value <= rule.max && rule.among?.includes(value) !== false;
+  return fits ? { ok: true, key: known, value } : { ok: false, expected: describeAllowedValues(known) };
+}
+
+export function describeAllowedValues(key: SettingKey): string {
+  const rule = SETTING_RULES[key];
+  if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
+  if (rule.kind === "rank") return "an expression over node attributes";
+  if (rule.kind === "rules") return `up to ${MAX_RULES} firewall rules, such as "tcp/22 tcp/7712@app=monitoring", or "" for none`;
+  if (rule.kind === "cidr") return 'an IPv4 subnet such as 10.1.0.0/24, or "" for none';
+  if (rule.kind !== "number") return `public keys, one per line and at most 16 KiB, such as "$(cat ~/.ssh/id_ed25519.pub)"`;
+  if (rule.among !== undefined) return `one of ${rule.among.join(", ")}`;
+  const range = `from ${formatSetting(key, String(rule.min))} to ${formatSetting(key, String(rule.max))}`;
+  if (/Mib(?:ps)?$/.test(key)) return `a size ${range} (in MiB if no unit is given)`;
+  return key.endsWith("Ms") ? `a duration ${range} (in ms if no unit is given)` : `a number ${range}`;
+}
+
+/** Reports all errors at once. @param prefix precedes the key in error messages */
 export function parseSettings(wanted: Record<string, string>, prefix: string): Partial<Settings> {
   const violations: Violation[] = [];
   const settings: Record<string, string | number> = {};

@@ -7,7 +7,7 @@ import { getNodeLimits, nodeUsage } from "../model/placement/capacity.ts";
 import { withoutAddresses } from "../model/network/network.ts";
 import type { Node } from "../model/node/node.ts";
 import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
-import { parseSetting } from "../model/settings.ts";
+import { parseSetting } from "../model/parse-settings.ts";
 import type { Claim, PendingReason, Vm, VmDefinition } from "../model/vm/vm.ts";
 import type { PlanKind } from "../scheduler/types.ts";
 import { apply } from "../state/apply.ts";

@@ -4,7 +4,8 @@
  */
 import type { Cluster } from "../cluster/cluster.ts";
 import type { Node } from "../node/node.ts";
-import { defaultSettings, parseSetting, SETTING_RULES, type SettingKey } from "../settings.ts";
+import { parseSetting } from "../parse-settings.ts";
+import { defaultSettings, SETTING_RULES, type SettingKey } from "../settings.ts";
 import type { PoolKind } from "./job-rule.ts";
 
 type LimitField = "size" | "byvdc" | "faststatechanges";

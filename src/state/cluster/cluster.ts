@@ -3,10 +3,10 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { MIN_LEVEL } from "../../model/cluster/feature-level.ts";
 import { parseLimit } from "../../model/task/limit-settings.ts";
+import { parseSetting } from "../../model/parse-settings.ts";
 import {
   resolveSettings,
   defaultSettings,
-  parseSetting,
   isUnsettable,
   findSettingsConflict,
   storedDefaults,

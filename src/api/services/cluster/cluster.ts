@@ -15,10 +15,10 @@ import { formatDuration } from "../../../base/units.ts";
 import { latestStateBackup } from "../../../model/cluster/state-backup.ts";
 import { checkElectionTiming, checkWatchdogTiming, electionBudgetMs, maxWatchdogTimeoutMs } from "../../../model/ha/timing.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../../../model/vm/validate.ts";
+import { parseSetting } from "../../../model/parse-settings.ts";
 import {
   findSettingsConflict,
   isUnsettable,
-  parseSetting,
   resolveSettings,
   SETTING_KEYS,
   SETTING_PROFILES,
