@@ -63,7 +63,7 @@ t.test("snapshots and templates", { skip: await labSkipReason() }, async (t) => 
       const node = cluster.node(nodeName);
       const xml = await node.must(["virsh", "dumpxml", id]);
       await roost(`vm stop ${name} --force --wait`);
-      const nvram = /<nvram[^>]*>([^<]+)/.exec(xml)?.[1] ?? "";
+      const nvram = /<nvram[^]*?<source file=.([^']+)/.exec(xml)?.[1] ?? "";
       return { node, nvram, isMarked: async () => (await node.must(`tail -c 6 ${nvram}`)) === "marked" };
     };
     const original = await stop("efi");

@@ -14,6 +14,8 @@ import { codeBlocks, fillForm, findA11yProblems, serveSite } from "../support/we
 import { seedCluster } from "../support/web/sample-resources.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { createShell } from "../support/web/shell.ts";
+import type { Case } from "../support/web/form-case.ts";
+import { listSnapshotCases } from "./snapshot-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -95,24 +97,6 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
   );
 }
 
-interface Case {
-  before?: () => Promise<unknown>;
-  at: string;
-  /** Buttons to press, in order. A trailing `*` matches the start of a name. */
-  press: string[];
-  /** A text of the table's row that has the button. */
-  row?: string;
-  /** Values with which that field has a fault, before anything is sent. */
-  wrong?: [field: string, value: string];
-  fill?: Record<string, string>;
-  /** Of the plan. null: it has none. */
-  would: RegExp | null;
-  /** On the page, afterwards. */
-  shows?: string | RegExp;
-  /** What it has begun is left under way. */
-  isLeft?: true;
-}
-
 const HARDWARE = "/vms/shop1?tab=hardware";
 const ADD = "Add hardware";
 
@@ -188,48 +172,7 @@ const CASES: Record<string, Case> = {
     would: /golden/,
     shows: "golden",
   },
-  createSnapshot: {
-    at: "/vms/shop1?tab=snapshots",
-    press: ["Create snapshot"],
-    wrong: ["name", "No Name"],
-    fill: { name: "clean", description: "it's $(mine)" },
-    would: /snapshot/,
-    shows: /clean[^]*ready/,
-  },
-  rollBack: { at: "/vms/shop1?tab=snapshots", press: ["Roll back to clean"], would: /rollback/, shows: /before-t\d+[^]*in trash/ },
-  createVmFromSnapshot: {
-    at: "/snapshots",
-    row: "it's $(mine)",
-    press: ["More", "Create VM"],
-    fill: { name: "rebuilt" },
-    would: /rebuilt/,
-    shows: "rebuilt",
-  },
-  copySnapshot: {
-    at: "/snapshots",
-    row: "it's $(mine)",
-    press: ["More", "Copy to volume"],
-    fill: { name: "old-files" },
-    would: /clone/,
-    shows: "old-files",
-  },
-  createVolumeSnapshot: {
-    at: "/snapshots",
-    press: ["Create volume snapshot"],
-    fill: { name: "single" },
-    would: /snapshot/,
-    shows: "single",
-  },
-  deleteSnapshot: { at: "/trash", press: ["More", "Delete snapshot before-*"], would: /before-t\d+/ },
-  cloneVm: { at: "/vms/shop1", press: ["More", "Clone"], fill: { name: "twin" }, would: /twin/, shows: "twin" },
-  createTemplate: {
-    at: "/vms/shop1",
-    press: ["More", "Create template"],
-    fill: { name: "shop" },
-    would: /template shop/,
-    shows: "1 template",
-  },
-  deleteTemplate: { at: "/templates", press: ["Delete template shop"], would: /shop/, shows: "No templates yet." },
+  ...listSnapshotCases(must),
   replaceDisk: {
     before: () => alert({ code: "lost-volume", ...findingSubject("vm", "shop1") }),
     at: "/alerts",

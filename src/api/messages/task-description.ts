@@ -17,6 +17,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { listSlotPools, type PoolView } from "../../tasks/queue-view.ts";
 import { nodeName, resolveNodeNames } from "./convert.ts";
+import { isGeneratedFileName } from "../../model/storage/volume-names.ts";
 
 export interface Wait {
   /** Path of the job; empty: the task as a whole. */
@@ -299,6 +300,8 @@ export function retryCommand({ action, connection, copy, targetPool = "", object
   if (action === "verify-backups") return null;
   if (kind === "backup-store") return `roost backup store ${action === "scan-backups" ? "scan" : "gc"} ${name}`;
   if (action === "copy-image" || action === "update-devices") return null;
+  // Only the disks of templates are imported under such names.
+  if (action === "import-volume" && isGeneratedFileName(name.slice(name.indexOf("/") + 1))) return "roost template upload NAME FILE";
   if (Object.hasOwn(VM_JOBS, action)) return `roost task start ${action} ${name}`;
   const verb = ACTION_VERBS[action] ?? action;
   const image = kind === "volume" ? parseImageName(name) : null;

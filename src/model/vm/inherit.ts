@@ -55,10 +55,11 @@ function inheritDisks(base: readonly Disk[], overrides: readonly Disk[]): Disk[]
 
 function overlay<T>(base: T, override: T): T {
   if (isRecord(base) && isRecord(override)) {
-    const keys = Object.keys({ ...base, ...override });
+    const merged = new Map(Object.entries(base));
     // An optional flag is absent unless it is set, so `false` counts for those.
-    const merge = (key: string): unknown => (OPTIONAL_FLAGS.has(key) ? (override[key] ?? base[key]) : overlay(base[key], override[key]));
-    return Object.fromEntries(keys.map((key) => [key, merge(key)])) as T;
+    for (const [key, value] of Object.entries(override))
+      merged.set(key, OPTIONAL_FLAGS.has(key) ? (value ?? merged.get(key)) : overlay(merged.get(key), value));
+    return Object.fromEntries(merged) as T;
   }
   const isSet = Array.isArray(override) ? override.length > 0 : Boolean(override);
   return isSet ? override : (base ?? override);

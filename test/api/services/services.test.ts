@@ -12,6 +12,7 @@ import { parseToken } from "../../../src/cluster/joining/tokens.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { nodeInfo, testCluster, type TestCluster } from "../../support/api/cluster.ts";
 import { asReceived } from "../../support/api/received-definition.ts";
+import { withDefaults } from "../../../src/base/rpc/rpc.ts";
 
 async function faultOf(call: Promise<unknown>): Promise<ErrorInfo> {
   try {
@@ -34,20 +35,7 @@ async function place({ store }: TestCluster, vmId: string, nodeId: string): Prom
 }
 
 function create(cluster: TestCluster, names: string[], changes: Partial<Create> = {}): ReturnType<typeof vmService.CreateVm> {
-  const request: Create = {
-    definitions: names.map((name) => definition(name)),
-    node: "",
-    hold: false,
-    stopped: false,
-    dryRun: false,
-    password: "",
-    template: "",
-    fromSnapshot: "",
-    fromVm: "",
-    force: false,
-    requestId: "",
-    ...changes,
-  };
+  const request = withDefaults<Create>("CreateVmRequest", { definitions: names.map((name) => definition(name)), ...changes });
   return withDryRunField(vmService).CreateVm(request, cluster.as());
 }
 

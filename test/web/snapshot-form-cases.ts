@@ -1,0 +1,55 @@
+/** Cases of page-forms.real.test.ts. They need the stopped VM shop1. */
+import type { Case } from "../support/web/form-case.ts";
+
+export function listSnapshotCases(run: (line: string) => Promise<void>): Record<string, Case> {
+  return {
+    createSnapshot: {
+      at: "/vms/shop1?tab=snapshots",
+      press: ["Create snapshot"],
+      wrong: ["name", "No Name"],
+      fill: { name: "clean", description: "it's $(mine)" },
+      would: /snapshot/,
+      shows: /clean[^]*ready/,
+    },
+    rollBack: { at: "/vms/shop1?tab=snapshots", press: ["Roll back to clean"], would: /rollback/, shows: /before-t\d+[^]*in trash/ },
+    createVmFromSnapshot: {
+      at: "/snapshots",
+      row: "it's $(mine)",
+      press: ["More", "Create VM"],
+      fill: { name: "rebuilt" },
+      would: /rebuilt/,
+      shows: "rebuilt",
+    },
+    copySnapshot: {
+      at: "/snapshots",
+      row: "it's $(mine)",
+      press: ["More", "Copy to volume"],
+      fill: { name: "old-files" },
+      would: /clone/,
+      shows: "old-files",
+    },
+    createVolumeSnapshot: {
+      at: "/snapshots",
+      press: ["Create volume snapshot"],
+      fill: { name: "single" },
+      would: /snapshot/,
+      shows: "single",
+    },
+    deleteSnapshot: { at: "/trash", press: ["More", "Delete snapshot before-*"], would: /before-t\d+/ },
+    cloneVm: { at: "/vms/shop1", press: ["More", "Clone"], fill: { name: "twin" }, would: /twin/, shows: "twin" },
+    createTemplate: {
+      at: "/vms/shop1",
+      press: ["More", "Create template"],
+      fill: { name: "shop" },
+      would: /template shop/,
+      shows: "1 template",
+    },
+    deleteTemplate: {
+      before: () => run("roost vm delete rebuilt twin --now --yes"),
+      at: "/templates",
+      press: ["Delete template shop"],
+      would: /shop/,
+      shows: "No templates yet.",
+    },
+  };
+}
