@@ -209,8 +209,15 @@ export class RunningCapture {
     for (;;) {
       signal.throwIfAborted();
       const hold = holdVm(this.#ref);
-      if (hold !== null) return await work(hold).finally(() => hold.release());
-      await delay(clock, HOLD_RETRY_MS, signal);
+      if (hold === null) {
+        await delay(clock, HOLD_RETRY_MS, signal);
+        continue;
+      }
+      try {
+        return await work(hold);
+      } finally {
+        await hold.release();
+      }
     }
   }
 

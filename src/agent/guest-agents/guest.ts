@@ -134,14 +134,19 @@ export class Guest {
   /** Runs `work` in any case. `problem` says why the file systems were not frozen for all of that time, or is null if they were. */
   async whileQuiesced<T>(work: () => Promise<T>): Promise<{ value: T; problem: string | null }> {
     const toProblem = (thrown: unknown): string => asRoostError(thrown).message;
-    let problem: string | null = null;
     try {
       await this.#enqueue((vm) => this.#requestQuiesce(vm));
       await this.quiesce();
     } catch (thrown) {
       return { value: await work(), problem: toProblem(thrown) };
     }
-    const value = await work().finally(() => this.unquiesce().catch((thrown: unknown) => (problem = toProblem(thrown))));
+    let value: T;
+    let problem: string | null;
+    try {
+      value = await work();
+    } finally {
+      problem = await this.unquiesce().then(() => null, toProblem);
+    }
     return { value, problem };
   }
 

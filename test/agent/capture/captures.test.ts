@@ -116,7 +116,10 @@ t.test("a snapshot displaces a backup, and a backup waits for its turn", async (
   const order: string[] = [];
   const began = Promise.withResolvers<void>();
   const first = t.rejects(
-    vm.capture({ checkpoint }, (capture) => Promise.all([began.resolve(), untilAborted(capture)])),
+    vm.capture({ checkpoint }, (capture) => {
+      began.resolve();
+      return untilAborted(capture);
+    }),
     /a snapshot or clone needed them/,
   );
   await began.promise;

@@ -11,7 +11,7 @@ import { capturingNode, type TestVm } from "./support.ts";
 
 /** Returns nothing, and skips the test, if libvirtd cannot run here. */
 export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
-  if (process.getuid?.() !== 0) return void t.plan(0, "mounting needs root");
+  if (process.getuid?.() !== 0) return t.plan(0, "mounting needs root");
   const root = await createGuestDir("capture");
   const path = join(root, "pool");
   mkdirSync(path);
@@ -24,7 +24,7 @@ export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
   });
   // After the mount, which it sees in a namespace of its own.
   const libvirtd = await startLibvirtd();
-  if ("skip" in libvirtd) return void t.plan(0, libvirtd.skip);
+  if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
   const driver = new LibvirtDriver(
     { clusterId: "c", acceleration: "tcg", client: { socketPaths: [libvirtd.socketPath] }, migrationDir: join(root, "m") },

@@ -73,7 +73,14 @@ export async function capturingNode(t: Parameters<typeof oneNode>[0], path: stri
   const createVm = async (fields: Partial<VmDefinition> = {}) => {
     const vmId = `0c0c0c0c-0000-4000-8000-${String(++count).padStart(12, "0")}`;
     const definition: VmDefinition = {
-      ...{ name: `vm${count}`, cpus: 1, memoryMib: 32, arch: "x86_64", boot: null, nics: [], labels: {}, restart: "never" },
+      name: `vm${count}`,
+      cpus: 1,
+      memoryMib: 32,
+      arch: "x86_64",
+      boot: null,
+      nics: [],
+      labels: {},
+      restart: "never",
       disks: [testDisk("vda", { source: "vms/writer.raw" }), testDisk("vdb")],
       ha: { enabled: false, priority: 0, onQuorumLoss: "stop" },
       ...fields,

@@ -15,7 +15,13 @@ t.test("the doctor offers repairs, and applies only those that were confirmed", 
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
   const files = ["1", "2"].map((digit) => `vol-${digit.repeat(36)}.qcow2`);
   cluster.inspections.set(nodeId, {
-    ...{ nodeId, domains: [], hypervisorProblem: "", registrations: [], keeperProblem: "", missingPools: [], sessions: 0 },
+    nodeId,
+    domains: [],
+    hypervisorProblem: "",
+    registrations: [],
+    keeperProblem: "",
+    missingPools: [],
+    sessions: 0,
     volumes: files.map((name) => ({ poolId: "p", name, allocatedBytes: 512, sizeBytes: 1_024 })),
     leftovers: [{ kind: "scratch", id: "p", bytes: 2 ** 20 }],
   });
