@@ -19,6 +19,7 @@ export interface BackupDisk {
   target: string;
   /** The volume that was read. */
   volumeId: string;
+  /** A manifest records the size of the NBD export, which QEMU rounds up to a multiple of 512. */
   sizeBytes: number;
 }
 
