@@ -12,7 +12,7 @@ import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./client/s
 /** The sidebar's entries, by heading. */
 const SIDEBAR = {
   "": ["Overview"],
-  Resources: ["VMs", "Nodes", "Storage", "Networks"],
+  Resources: ["VMs", "Nodes", "Storage", "Backups", "Networks"],
   Operations: ["High availability", "Policies", "Alerts", "Activity"],
   Administration: ["Access", "Settings"],
 } as const;
@@ -73,6 +73,9 @@ const PAGES: readonly Page[] = [
   { path: "/templates", entry: "Storage", name: "Templates", keywords: "golden clones", docs: "how-to/templates", view: lazyView("Templates") },
   { path: "/snapshots", entry: "Storage", name: "Snapshots", keywords: "roll back rollback", docs: "how-to/snapshots", view: lazyView("Snapshots") },
   { path: "/trash", entry: "Storage", name: "Trash", keywords: "deleted restore", docs: "how-to/delete-vms", view: lazyView("Trash") },
+  { path: "/backups", entry: "Backups", name: "Backups", key: "b", keywords: "restore", docs: "how-to/backups", view: lazyView("Backups") },
+  { path: "/backup-schedules", entry: "Backups", name: "Backup schedules", keywords: "cron retention", isVisible: canViewCluster, view: lazyView("BackupSchedules") },
+  { path: "/backup-stores", entry: "Backups", name: "Backup stores", keywords: "s3 nfs", view: lazyView("BackupStores") },
   { path: "/networks", entry: "Networks", name: "Networks", keywords: "subnets firewalls port forwards nat", docs: "how-to/networks", view: lazyView("Networks") },
   { path: "/failovers", entry: "High availability", name: "Failovers", key: "f", keywords: "ha", isVisible: canViewCluster, docs: "how-to/ha", view: lazyView("Failovers") },
   { path: "/failovers/:name", entry: "High availability", title: "Failover", isVisible: canViewCluster, view: lazyView("Failovers") },

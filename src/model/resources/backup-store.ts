@@ -122,7 +122,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
   },
   warnings: ({ problems, scannedAtMs }) => [
     ...problems,
-    ...(scannedAtMs === 0 ? ["any backups in the store have not been imported yet; follow the scan with `roost task list --open`"] : []),
+    ...(scannedAtMs === 0 ? ["if the store already holds backups, they are listed once its first scan has finished"] : []),
   ],
   shownOnce: ({ key }) =>
     key === ""
@@ -131,7 +131,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
           label: "Encryption key",
           value: key,
           warning:
-            "Save this key outside the cluster now. It is not shown again, and if the cluster is lost, the backups cannot be restored without it.",
+            "Save the encryption key outside the cluster now. It is not shown again, and if the cluster is lost, the backups cannot be restored without it.",
         },
   validate: (store, view, before) => [
     ...validateAddress(store),

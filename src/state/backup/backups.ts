@@ -109,7 +109,7 @@ function addBackup(
   { atMs: capturedAtMs, consistency, sizeBytes, addedBytes }: JobResult<"perform-backup">,
 ): void {
   // By a clock that is behind, the newest backup would look like the oldest, and expire at once.
-  const atMs = Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs));
+  const atMs = Math.round(Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs)));
   const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   tx.put("vmBackups", id, backup);
   tx.put("backupStores", store.id, { ...store, usedBytes: (store.usedBytes ?? 0) + addedBytes });

@@ -25,6 +25,8 @@ const ROW = [
   "node",
   "reason",
   "pendingReasons",
+  "lastBackupAtMs",
+  "lastRestoreTestAtMs",
   "revision",
 ] as const;
 const ROW_DEFINITION = ["cpus", "memoryMib", "vdc", "labels", "protected"] as const;

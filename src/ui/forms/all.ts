@@ -2,6 +2,7 @@
 export { FormDialog } from "../components/form/dialog.tsx";
 export * from "./access.ts";
 export * from "./alerts.ts";
+export * from "./backup.ts";
 export * from "./cluster.ts";
 export * from "./firewall.ts";
 export * from "./resource.ts";

@@ -59,7 +59,7 @@ export interface Form<Key extends string = string> {
   /** Prefilled values, which count as edits. */
   typed?: Record<string, string>;
   /** A secret from the response that is shown only once. */
-  oneTimeSecret?(response: never): { about: string; text: string };
+  oneTimeSecret?(response: never): { about: string; text: string } | null;
   /** The page to open on success. */
   redirectTo?(values: Record<Key, string>): string;
 }

@@ -10,7 +10,7 @@ import {
   type Values,
   writeManifest,
 } from "../../model/resource-fields.ts";
-import { kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
+import { apiNames, kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { read, send } from "../client/api.ts";
 import { nodes, vmsByName } from "../client/store.ts";
@@ -42,6 +42,10 @@ export async function createResource(kindName: string, typed: Texts = {}): Promi
         ? null
         : { command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) },
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
+    oneTimeSecret(response: Record<string, ResourceMessage>) {
+      const secret = kind.shownOnce?.(response[apiNames(kind).field]!);
+      return secret ? { about: secret.warning, text: secret.value } : null;
+    },
   };
 }
 

@@ -2,6 +2,8 @@
 export { Account } from "./access/account.tsx";
 export { Alerts } from "./alerts.tsx";
 export { Audit } from "./access/audit-log.tsx";
+export { Backups } from "./backups/list.tsx";
+export { BackupSchedules, BackupStores } from "./backups/stores.tsx";
 export { CreateVm } from "./vm/create.tsx";
 export { Failovers } from "./ha/failovers.tsx";
 export { Images } from "./storage/images.tsx";

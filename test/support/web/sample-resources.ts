@@ -1,5 +1,6 @@
 /** Something for each list of the web page to show, in a cluster in memory. */
 import type { UsageSource } from "../../../src/agent/usage/meter.ts";
+import type { VmBackup } from "../../../src/model/backup/backup.ts";
 import type { Rates } from "../../../src/model/health/usage.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
@@ -51,6 +52,7 @@ export async function seedCluster(cluster: AutoCluster, text = "the people of th
   await cluster.settle();
   await vmService.DeleteVm({ vm: "old", now: false, force: false, keepVolumes: false, revision: 0, requestId: "" }, cluster.as());
   await cluster.settle();
+  await seedBackups(cluster, vms[0]!.id, text);
   const { hooks } = cluster.server;
   hooks.usage = madeUsage(cluster);
   hooks.consoles.serial = async function* ({ definition: { name } }) {
@@ -86,4 +88,26 @@ export async function seedCluster(cluster: AutoCluster, text = "the people of th
   } as const;
   await lead({ type: "alert.change", begin: ["over", "lasts"].map((id) => ({ id, problem })), end: [] });
   await lead({ type: "alert.change", begin: [], end: ["over"] });
+}
+
+async function seedBackups({ store, server }: AutoCluster, vmId: string, text: string): Promise<void> {
+  const storeId = server.newId();
+  const nas = { id: storeId, name: "nas", address: { kind: "dir", path: "/mnt/nas" }, secrets: {}, vdcs: [], markerId: "nas" };
+  await store.propose({ type: "resource.create", kind: "backup-store", spec: nas }, { actor: "user:root@n1" });
+  const keep = { last: 0, daily: 7, weekly: 4, monthly: 6 };
+  const nightly = { id: server.newId(), name: "nightly", storeId, crons: { backup: "0 2 * * *" }, timeZone: "UTC", vmIds: [vmId], keep };
+  await store.propose({ type: "resource.create", kind: "backup-schedule", spec: nightly }, { actor: "user:root@n1" });
+  const variants: Partial<VmBackup>[] = [
+    { schedule: "nightly", test: { atMs: store.nowMs - 3_600_000, passed: true, message: text } },
+    { description: text },
+    { schedule: "nightly", damaged: ["vda"] },
+    { vmId: "elsewhere", vmName: "crm", foreign: true },
+  ];
+  for (const [i, variant] of variants.entries()) {
+    const id = `b0b0b0b0b0b${i}`;
+    const sizes = { sizeBytes: 2 ** 33, addedBytes: 2 ** (26 + i) };
+    const atMs = store.nowMs - i * 86_400_000 - 7_200_000;
+    const row: VmBackup = { id, storeId, vmId, vmName: "shop1", vdc: "shop", atMs, consistency: "quiesced", ...sizes, ...variant };
+    store.state.write({ table: "vmBackups", key: id, row });
+  }
 }

@@ -11,7 +11,7 @@ import type { Command } from "../../../state/commands.ts";
 import type { CommandResult } from "../../../state/outcome.ts";
 import { unfiltered, visibleVdcs } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
-import { findVm, paginateByKey, type Purpose } from "../../lookup.ts";
+import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
 
@@ -40,9 +40,17 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
   };
 }
 
-/** Sorts the newest first. */
-function toPageKey({ atMs, id }: VmBackup): string {
-  return `${2e15 - Math.round(atMs)} ${id}`;
+/** Later than any backup, so that a key made from the difference sorts the newest first. */
+const END_OF_TIME_MS = 2e15;
+
+/** Builds and sorts keys only for the rows that can be on the page, because there may be hundreds of thousands. */
+function paginateBackups(backups: readonly VmBackup[], request: { pageSize: number; pageToken: string }) {
+  const [position = ""] = Buffer.from(request.pageToken, "base64url").toString().split(" ");
+  const afterMs = END_OF_TIME_MS - (Number(position) || 0);
+  const times = new Float64Array(backups.map(({ atMs }) => atMs)).filter((atMs) => atMs < afterMs).sort();
+  const oldestMs = times.at(-MAX_PAGE_SIZE - 1) ?? 0;
+  const candidates = backups.filter(({ atMs }) => atMs >= oldestMs && atMs <= afterMs);
+  return paginateByKey(candidates, ({ atMs, id }) => `${END_OF_TIME_MS - atMs} ${id}`, request);
 }
 
 function findBackups(view: View, texts: readonly string[], purpose: Purpose): VmBackup[] {
@@ -73,12 +81,12 @@ export const backupService: ServiceMethods<"BackupService", CallContext> = {
   async ListBackups(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const storeId = request.store === "" ? null : chooseStore(view, request.store).id;
-    const keyed = (request.vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, request.vm))
-      .filter((backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || backup.damaged !== undefined))
-      .map((backup) => ({ backup, key: toPageKey(backup) }));
-    const { rows, nextPageToken } = paginateByKey(keyed, ({ key }) => key, request);
+    const backups = (request.vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, request.vm)).filter(
+      (backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || backup.damaged !== undefined),
+    );
+    const { rows, nextPageToken } = paginateBackups(backups, request);
     const uses = indexBackupUses(view);
-    return { backups: rows.map(({ backup }) => toBackup(view, backup, uses)), nextPageToken, read: info };
+    return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken, read: info };
   },
 
   async GetBackup(request, context) {

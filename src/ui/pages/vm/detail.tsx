@@ -17,6 +17,7 @@ import { LastOutput } from "../../components/vm/console-preview.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
 import { UsageCharts } from "../../components/charts/usage.tsx";
 import { PlacementTab } from "../../components/charts/placement.tsx";
+import { BackupsTab } from "../backups/list.tsx";
 import { navigate } from "../../router.ts";
 import {
   eventVmId,
@@ -43,6 +44,7 @@ const TABS = {
   hardware: "Hardware",
   network: "Network",
   snapshots: "Snapshots",
+  backups: "Backups",
   where: "Placement",
   definition: "Definition",
   history: "History",
@@ -85,6 +87,7 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
       {tab === "hardware" && <HardwareTab vm={vm} />}
       {tab === "network" && <NetworkTab vm={vm} />}
       {tab === "snapshots" && <SnapshotsTab vm={vm} />}
+      {tab === "backups" && <BackupsTab vm={vm} />}
       {tab === "where" && <PlacementTab vm={vm} />}
       {tab === "definition" && <DefinitionTab vm={vm} />}
       {tab === "history" && <History vm={vm} />}
@@ -162,6 +165,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
             <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
+            <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
             <DetailRow name="Automatic restart" value={RESTART_POLICIES[restart || "on-failure"]} />
             {isProtected && <DetailRow name="Deletion protection" value="Enabled" />}
             {vm.policies.length > 0 && <DetailRow name="Policies" value={formatNames(vm.policies, 9)} />}

@@ -72,6 +72,7 @@ export function VmList(): JSX.Element {
   const all = useMemo(() => sortVms([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
   const shown = all.filter(parseFilter(filter.value));
   const verdicts = useHaVerdicts();
+  const hasBackups = all.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
   const isAll = shown.length > 0 && shown.every((vm) => selected.value.has(vm.id));
   return (
     <>
@@ -120,6 +121,7 @@ export function VmList(): JSX.Element {
                 <SortHeader column="node" text="Node" order={order.value} />
                 <th class="address lo">IP address</th>
                 <th class="ha lo">HA</th>
+                {hasBackups && <th class="backup lo">Backup / test</th>}
                 <th class="labels lo">Labels</th>
                 <SortHeader column="cpus" text="CPUs" order={order.value} kind="n lo" />
                 <SortHeader column="memory" text="Memory" order={order.value} kind="n" />
@@ -135,6 +137,7 @@ export function VmList(): JSX.Element {
                   key={line.vm.id}
                   vm={line.vm}
                   index={i}
+                  hasBackups={hasBackups}
                   verdict={verdicts?.get(line.vm.id) ?? null}
                   load={loads.value === null ? null : loads.value.get(line.vm.id)}
                 />
@@ -195,12 +198,14 @@ function SortHeader({ column, text, order, kind = "" }: SortHeaderProps): JSX.El
 interface RowProps {
   vm: VmRow;
   index: number;
+  /** Whether the list has a backup column. */
+  hasBackups: boolean;
   verdict: HaVerdict__Output | null;
   /** undefined if unknown for this VM; null if the column is omitted. */
   load: number | undefined | null;
 }
 
-function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
+function Row({ vm, index, hasBackups, verdict, load }: RowProps): JSX.Element {
   const labels = Object.entries(vm.definition?.labels ?? {})
     .map(([key, value]) => `${key}=${value}`)
     .join(", ");
@@ -223,6 +228,11 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
       <td class="lo" title={verdict?.reason || undefined}>
         {formatHa(vm, verdict)}
       </td>
+      {hasBackups && (
+        <td class="clip backup lo" title="The age of the last backup, and of the last restore test that passed">
+          <Age ms={vm.lastBackupAtMs} /> / <Age ms={vm.lastRestoreTestAtMs} />
+        </td>
+      )}
       <td class="clip labels lo" title={labels || undefined}>
         {labels || "–"}
       </td>
@@ -237,6 +247,10 @@ function Row({ vm, index, verdict, load }: RowProps): JSX.Element {
       <td class="n uptime lo">{vm.startedAtMs === 0 ? "–" : <Since ms={vm.startedAtMs} />}</td>
     </tr>
   );
+}
+
+function Age({ ms }: { ms: number }): JSX.Element {
+  return ms === 0 ? <>–</> : <Since ms={ms} />;
 }
 
 function Reason({ vm }: { vm: VmRow }): JSX.Element {

@@ -1,0 +1,27 @@
+/** Backup stores and schedules. */
+import type { JSX } from "preact";
+import type { BackupStore__Output } from "../../../gen/roost/v1/backup.ts";
+import { FormButton } from "../../components/form/button.tsx";
+import { Menu } from "../../components/menu.tsx";
+import { ResourceSection } from "../resources.tsx";
+
+export function BackupSchedules(): JSX.Element {
+  return <ResourceSection kind="backup-schedule" isPage refreshOn={["vm.created", "vm.changed", "vm.deleted"]} />;
+}
+
+export function BackupStores(): JSX.Element {
+  return (
+    <ResourceSection<BackupStore__Output>
+      kind="backup-store"
+      isPage
+      refreshOn={["backup", "node", "task.done", "task.failed"]}
+      actions={({ name }) => (
+        <Menu label="Actions" subject={name}>
+          <FormButton form={(forms) => forms.scanBackupStore(name)}>Scan for backups</FormButton>
+          <FormButton form={(forms) => forms.verifyBackupStore(name)}>Verify all backups</FormButton>
+          <FormButton form={(forms) => forms.collectBackupGarbage(name)}>Free unused space</FormButton>
+        </Menu>
+      )}
+    />
+  );
+}

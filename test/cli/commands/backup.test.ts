@@ -1,0 +1,58 @@
+/** `roost backup …`, word for word. ROOST_GOLDEN=write rewrites test/golden/cli/backups.txt; read the difference first. */
+import t from "tap";
+import { cliHost } from "../../support/api/cli.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+import { startBackups } from "../../support/cluster/backups.ts";
+
+t.test("stores, backups and schedules", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  const { createVm, contents, settle } = await startBackups(t, host.cluster);
+  await createVm("web", { labels: { app: "shop" } });
+  await createVm("db");
+  const ids = (): string[] => [...store.state.vmBackups.keys()];
+  let text = "";
+  const run = async (...lines: (string | string[])[]): Promise<void> => {
+    for (const line of lines) {
+      text += await transcript(host, [line]);
+      await settle();
+      store.nowMs += 1_000;
+    }
+  };
+  await run(
+    "backup create web",
+    "backup store create nas",
+    "backup store create nas --path /mnt/nas --encrypt",
+    "backup store create inner --path /mnt/nas/inner",
+    ["backup", "create", "web", "--description", "before the upgrade", "--wait"],
+    "backup create -l app=shop --dry-run",
+    "backup create -l app=shop",
+    "backup list",
+    "backup show web",
+    "backup show db",
+    "vm list",
+    "backup verify",
+    "backup verify --all --wait",
+  );
+  contents.damage.set(ids()[1]!, ["vda"]);
+  await run(
+    "backup verify web --wait",
+    "backup list --damaged",
+    "backup delete web --yes",
+    `backup delete ${ids().join(" ")}`,
+    `backup delete ${ids()[1]} --yes --wait`,
+    "backup store scan nas --wait",
+    "backup store gc nas",
+    "backup store list",
+    "backup schedule create nightly --cron often --all --time-zone UTC",
+    "backup schedule create nightly --cron @daily",
+    "backup schedule create nightly --cron @daily --all",
+    "backup schedule set nightly --no-all -l app=shop --vms db --keep-daily 7 --keep-weekly 4 --time-zone Europe/Berlin",
+    "backup schedule show nightly",
+    "backup store delete nas --yes",
+    "backup schedule delete nightly --yes",
+    "backup store delete nas",
+  );
+  golden(t, "backups", text);
+});

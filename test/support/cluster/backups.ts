@@ -1,0 +1,107 @@
+/** Real backup jobs and leader services on a test cluster's first node, over a store in memory. */
+import type { CaptureRequest, CaptureVm } from "../../../src/agent/capture/contract.ts";
+import type { NodeServices } from "../../../src/agent/jobs/handler.ts";
+import { JobWorker } from "../../../src/agent/jobs/worker.ts";
+import { systemClock } from "../../../src/base/clock.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { toVmConfig } from "../../../src/model/storage/snapshot.ts";
+import { isHypervisorJob } from "../../../src/model/task/definitions.ts";
+import type { VmDefinition } from "../../../src/model/vm/vm.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { backupScheduleService } from "../../../src/tasks/backup-schedules.ts";
+import { backupStoreService } from "../../../src/tasks/backup-stores.ts";
+import { definition, diskIn } from "../../state/log.ts";
+import { startFakeAgents } from "../api/cli.ts";
+import type { TestCluster } from "../api/cluster.ts";
+import { MemoryBackupStore, type StoreGate } from "../fakes/backup-store.ts";
+
+export async function startBackups(t: { teardown: (end: () => void) => void }, cluster: TestCluster) {
+  const { store, server } = cluster;
+  const [nodeId = ""] = cluster.nodeIds;
+  const contents = new MemoryBackupStore();
+  const captures: CaptureRequest[] = [];
+  const faults: { gate: StoreGate | undefined } = { gate: undefined };
+  const clock = { ...systemClock, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
+  const ask = (command: Command) => store.propose(command, { actor: "user:test" });
+
+  const pool = { id: server.newId(), name: "default", kind: "dir", shared: false };
+  await ask({ type: "resource.create", kind: "pool", spec: pool });
+
+  const captureVm: CaptureVm = (request, use) => {
+    captures.push(request);
+    const vm = store.state.vms.get(request.vmId)!;
+    const location = { kind: "nbd", socketPath: "", exportName: "", format: "raw" } as const;
+    const changedContext = request.checkpoint?.since ? "changed" : null;
+    const disks = vm.definition.disks.map((disk) => ({ disk, location, sizeBytes: 2 ** 30, changedContext }));
+    return use({ atMs: store.nowMs, consistency: "crash", config: toVmConfig(vm), disks, signal: request.signal });
+  };
+  const services: Partial<NodeServices> = {
+    captureVm,
+    backupStores: { use: (_storeId, work) => work(contents.open(faults.gate)) },
+    clock,
+    log: silentLogger,
+  };
+  const startWorker = (): JobWorker => {
+    const worker = new JobWorker(nodeId, store, { ...(services as NodeServices), pools: () => Promise.resolve(new Map()) });
+    worker.start();
+    return worker;
+  };
+  let worker = startWorker();
+  const agents = startFakeAgents(cluster, nodeId, (_task, job) => (isHypervisorJob(job.name) ? { ok: true } : null));
+  t.teardown(() => (agents(), worker.stop()));
+
+  // Every node sees every store at once.
+  store.subscribe(({ events }) => {
+    if (!events.some(({ kind }) => kind === "backup-store.created")) return;
+    const backupStores = [...store.state.backupStores.keys()].map((storeId) => ({ storeId, problem: "" }));
+    for (const node of store.state.nodes.values())
+      store.state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, backupStores } } });
+    setImmediate(() => void lead());
+  });
+
+  /** Until no job makes progress any more. */
+  const settle = async (): Promise<void> => {
+    for (let index = -1; index !== store.state.index; ) {
+      ({ index } = store.state);
+      await agents.quiet();
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+  };
+  const newLeader = () => [backupScheduleService(store, { clock, newId: server.newId }), backupStoreService(store, { clock })];
+  const leader = newLeader();
+  /** Runs the leader's services until they have nothing left to do. */
+  const lead = async (services = leader): Promise<void> => {
+    for (let index = -1; index !== store.state.index; ) {
+      ({ index } = store.state);
+      for (const service of services) await service.run(store.term);
+      await settle();
+    }
+  };
+  return {
+    contents,
+    captures,
+    faults,
+    ask,
+    settle,
+    lead,
+    newLeader,
+    /** Whatever its jobs were doing is never reported. */
+    restartAgent(): void {
+      worker.stop();
+      worker = startWorker();
+    },
+    async createVm(name: string, changes: Partial<VmDefinition> = {}): Promise<string> {
+      const id = server.newId();
+      const vm = definition(name, { memoryMib: 16, disks: [{ ...diskIn("default"), sizeBytes: 2 ** 30 }], ...changes });
+      await ask({ type: "vm.create", vms: [{ id, definition: vm, hold: false, nodeId: null, power: "on" }] });
+      await settle();
+      return id;
+    },
+    async createStore(name = "nas", vdcs: string[] = []): Promise<string> {
+      const spec = { id: server.newId(), name, address: { kind: "dir", path: `/mnt/${name}` }, secrets: {}, vdcs, markerId: name };
+      await ask({ type: "resource.create", kind: "backup-store", spec });
+      await lead();
+      return spec.id;
+    },
+  };
+}

@@ -1,0 +1,51 @@
+/** A backup store that keeps manifests in memory and reads no disks. */
+import { RoostError } from "../../../src/base/errors.ts";
+import type { BackupManifest, BackupStore, DiskToStore } from "../../../src/storage/backup/contract.ts";
+
+/** Runs one call of the store, and may delay it or make it fail. `subject` is the id of the VM, if it is known. */
+export type StoreGate = <T>(operation: string, subject: string, change: () => T) => Promise<T>;
+
+export class MemoryBackupStore {
+  readonly manifests = new Map<string, BackupManifest>();
+  /** The targets of damaged disks, by backup id. */
+  readonly damage = new Map<string, string[]>();
+  /** The disks of each call of `write`. */
+  readonly writes: (readonly DiskToStore[])[] = [];
+  collections = 0;
+
+  open(gate: StoreGate = async (_operation, _subject, change) => change(), subject = ""): BackupStore {
+    const call = <T>(operation: string, change: () => T): Promise<T> => gate(operation, subject, change);
+    return {
+      id: "memory",
+      write: (disks) =>
+        call("write", () => {
+          this.writes.push(disks);
+          return { commit: (description) => call("commit", () => this.#commit(description, disks)), abort: () => Promise.resolve() };
+        }),
+      list: () => call("list", () => ({ backups: [...this.manifests.values()], unreadable: [] })),
+      read: (id) => call("read", () => this.manifests.get(id) ?? null),
+      serve: () => Promise.reject(new Error("this store has no data")),
+      delete: (id) => call("delete", () => void this.manifests.delete(id)),
+      verify: () =>
+        call("verify", () => ({
+          checkedBytes: 2 ** 20,
+          damagedChunks: this.damage.size,
+          damaged: [...this.damage].map(([backupId, targets]) => ({ backupId, targets })),
+        })),
+      collectGarbage: () =>
+        call("collectGarbage", () => {
+          this.collections++;
+          return { deletedChunks: 1, freedBytes: 2 ** 20, usedBytes: this.manifests.size * 2 ** 20 };
+        }),
+      close: () => Promise.resolve(),
+    };
+  }
+
+  #commit(description: Omit<BackupManifest, "disks" | "readBytes" | "addedBytes">, written: readonly DiskToStore[]): BackupManifest {
+    if (this.manifests.has(description.id)) throw new RoostError({ kind: "exists", what: "backup", name: description.id });
+    const disks = written.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
+    const manifest = { ...description, disks, readBytes: 2 ** 21, addedBytes: 2 ** 20 };
+    this.manifests.set(manifest.id, manifest);
+    return manifest;
+  }
+}
