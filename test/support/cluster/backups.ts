@@ -2,7 +2,7 @@
 import type { CaptureRequest, CaptureVm } from "../../../src/agent/capture/contract.ts";
 import type { NodeServices } from "../../../src/agent/jobs/handler.ts";
 import { JobWorker } from "../../../src/agent/jobs/worker.ts";
-import { systemClock } from "../../../src/base/clock.ts";
+import type { Clock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { toVmConfig } from "../../../src/model/storage/snapshot.ts";
 import { isHypervisorJob } from "../../../src/model/task/definitions.ts";
@@ -21,7 +21,8 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
   const contents = new MemoryBackupStore();
   const captures: CaptureRequest[] = [];
   const faults: { gate: StoreGate | undefined } = { gate: undefined };
-  const clock = { ...systemClock, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
+  // No timer ever fires, so a job that hangs neither times out nor keeps the process alive.
+  const clock: Clock = { after: () => () => {}, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
   const ask = (command: Command) => store.propose(command, { actor: "user:test" });
 
   const pool = { id: server.newId(), name: "default", kind: "dir", shared: false };
