@@ -85,7 +85,7 @@ await t.test("a node gets a store's secrets only while it has a job there", asyn
   const [worker, idle] = await Promise.all([first, second].map(async (nodeId) => client(await cluster.identity({ kind: "node", nodeId }))));
   const ask = async (by = root) => (await catchError(by.call("BackupService", "GetBackupStoreSecrets", { storeId }, LIMITS)))?.kind;
   const { promise: released, resolve: release } = Promise.withResolvers<void>();
-  backups.faults.gate = (_operation, _subject, change) => released.then(change);
+  backups.faults.gate = (_operation, change) => released.then(change);
   await backUp("web1", "nas");
   t.same([await ask(worker), await ask(idle), await ask(root)], [undefined, "denied", "denied"]);
   release();

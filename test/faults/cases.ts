@@ -5,6 +5,7 @@ import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
 import { listDefinitions, type VmDefinition } from "../../src/model/vm/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { BACKUP_CASES } from "./backups.ts";
 import { COPY_CASES } from "./copies.ts";
 import { LIVE_RESTORE, RESTORE_CASES } from "./restores.ts";
 import type { World } from "./world.ts";
@@ -34,10 +35,6 @@ export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   "finish-restore": "it follows a live restore, whose case includes it",
   "copy-image": "it has the one job of import-volume",
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
-  backup: "its data is in a backup store: test/agent/backups/jobs.test.ts",
-  "scan-backups": "its data is in a backup store: test/agent/backups/jobs.test.ts",
-  "verify-backups": "its data is in a backup store: test/agent/backups/jobs.test.ts",
-  "collect-garbage": "its data is in a backup store: test/agent/backups/jobs.test.ts",
 };
 
 const desire =
@@ -49,6 +46,7 @@ const desire =
 const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   ...COPY_CASES,
   ...RESTORE_CASES,
+  ...BACKUP_CASES,
   deploy: { before: "absent", after: "running", ask: create },
   recover: { before: "running", after: "running", ask: loseItsNode },
   shutdown: { before: "running", after: "stopped", ask: desire("shutdown") },

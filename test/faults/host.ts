@@ -24,6 +24,8 @@ import type { NodeInfo } from "../../src/model/node/node.ts";
 import { placementService } from "../../src/placing/loop.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import type { StoragePool } from "../../src/storage/pool.ts";
+import type { BackupStore } from "../../src/storage/backup/contract.ts";
+import { backupStoreService } from "../../src/tasks/backup-stores.ts";
 import { tasksService } from "../../src/tasks/loop.ts";
 import type { Replica } from "./consensus.ts";
 import { MemoryPool, type Shelf } from "./memory-pool.ts";
@@ -220,7 +222,7 @@ class AgentProcess {
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),
-      backupStores: { use: () => Promise.reject(new Error("no backups here")) },
+      backupStores: { use: (storeId, work) => work(this.#openBackupStore(storeId)) },
       openBackupDisk,
       restores: {
         exports: new BackupExports(host.nodeId, {
@@ -285,6 +287,7 @@ class AgentProcess {
     const services = [
       placementService(replica, { clock: this.#clock, newId: () => this.#world.newId() }),
       tasksService(replica, { clock: this.#clock }),
+      backupStoreService(replica, { clock: this.#clock }),
     ];
     this.#stopLeading = runWhileLeading(replica, services, { clock: this.#clock, log: this.#world.log });
     this.#agent.start();
@@ -316,6 +319,11 @@ class AgentProcess {
       );
     }
     return pools;
+  }
+
+  #openBackupStore(storeId: string): BackupStore {
+    const [vmId = storeId] = this.#host.replica.view().vms.keys();
+    return this.#world.backups.open((operation, change) => this.#gate(`store.${operation}`, vmId, () => Promise.resolve(change())));
   }
 
   /** For ever, once it is dead: nobody of it hears the answer. */

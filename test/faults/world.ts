@@ -16,6 +16,7 @@ import { Consensus, Replica } from "./consensus.ts";
 import { Host } from "./host.ts";
 import { Shelf } from "./memory-pool.ts";
 import { findAttachedVolume, volumeReference } from "../../src/model/storage/volume.ts";
+import { MemoryBackupStore } from "../support/fakes/backup-store.ts";
 
 const HEARTBEAT_MS = 500;
 const CLAIM_MS = 4_000;
@@ -57,6 +58,7 @@ export class World {
   readonly clock = new VirtualClock();
   readonly consensus: Consensus;
   readonly hosts: Host[] = [];
+  readonly backups = new MemoryBackupStore();
   readonly log: Logger;
   /** Asked at each call; what it answers is thrown. */
   onCall: (call: Call) => RoostError | null = () => null;

@@ -66,7 +66,7 @@ t.test("each tick runs once, even with two leaders, and one run catches up after
 
 t.test("runs do not pile up behind a slow backup, which becomes overdue", async (t) => {
   const { store, state, until, faults, count } = await setUp(t);
-  faults.gate = (operation, _subject, change) => (operation === "write" ? new Promise(() => {}) : Promise.resolve(change()));
+  faults.gate = (operation, change) => (operation === "write" ? new Promise(() => {}) : Promise.resolve(change()));
   const overdue = () => backupFindings(state, store.nowMs).filter(({ code }) => code === "backup-overdue");
   await until("01-02T02:00");
   await until("01-03T02:00");

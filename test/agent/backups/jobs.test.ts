@@ -59,7 +59,7 @@ t.test("a backup builds on the previous one only if that is intact and of the sa
 
 t.test("an agent that is killed after the commit neither loses nor repeats the backup", async (t) => {
   const { backUp, scan, faults, contents, restartAgent, settle, rows } = await setUp(t);
-  faults.gate = async (operation, _subject, change) => {
+  faults.gate = async (operation, change) => {
     const result = change();
     return operation === "commit" ? await NEVER : result;
   };

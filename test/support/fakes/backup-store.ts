@@ -2,8 +2,8 @@
 import { RoostError } from "../../../src/base/errors.ts";
 import type { BackupManifest, BackupStore, DiskToStore } from "../../../src/storage/backup/contract.ts";
 
-/** Runs one call of the store, and may delay it or make it fail. `subject` is the id of the VM, if it is known. */
-export type StoreGate = <T>(operation: string, subject: string, change: () => T) => Promise<T>;
+/** Runs one call of the store, and may delay it or make it fail. */
+export type StoreGate = <T>(operation: string, change: () => T) => Promise<T>;
 
 export class MemoryBackupStore {
   readonly manifests = new Map<string, BackupManifest>();
@@ -13,8 +13,7 @@ export class MemoryBackupStore {
   readonly writes: (readonly DiskToStore[])[] = [];
   collections = 0;
 
-  open(gate: StoreGate = async (_operation, _subject, change) => change(), subject = ""): BackupStore {
-    const call = <T>(operation: string, change: () => T): Promise<T> => gate(operation, subject, change);
+  open(call: StoreGate = async (_operation, change) => change()): BackupStore {
     return {
       id: "memory",
       write: (disks) =>
