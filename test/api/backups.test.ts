@@ -32,7 +32,11 @@ await t.test("a generated key is returned once, and is stored encrypted", async 
   const { backupStore, warnings } = await root.call("ResourceService", "CreateBackupStore", request, LIMITS);
   const key = backupStore?.key ?? "";
   t.same([/^roost-backup-key-\w{64}$/.test(key), warnings], [true, []]);
-  t.equal((await root.call("ResourceService", "CreateBackupStore", request, LIMITS)).backupStore?.key, key, "a lost response can be retried");
+  t.equal(
+    (await root.call("ResourceService", "CreateBackupStore", request, LIMITS)).backupStore?.key,
+    key,
+    "a lost response can be retried",
+  );
   const later = [
     await root.call("ResourceService", "GetBackupStore", { name: "nas" }, LIMITS),
     await root.call("ResourceService", "UpdateBackupStore", { name: "nas", vdcs: ["db"] }, LIMITS),
@@ -76,7 +80,9 @@ await t.test("a tenant sees their own backups, and can change them only in store
   t.equal(await attempt("VerifyBackups", []), "denied");
   t.match(await catchError(backUp("web1", "nas", olga)), { kind: "not-found" });
   t.match(await catchError(olga.call("BackupService", "ScanBackupStore", { store: "shared" }, LIMITS)), { kind: "denied" });
-  t.match(await catchError(olga.call("ResourceService", "UpdateBackupStore", { name: "shared", vdcs: ["db"] }, LIMITS)), { kind: "denied" });
+  t.match(await catchError(olga.call("ResourceService", "UpdateBackupStore", { name: "shared", vdcs: ["db"] }, LIMITS)), {
+    kind: "denied",
+  });
   await backups.settle();
 });
 

@@ -44,7 +44,9 @@ export const BACKUP_CASES = {
     ...ON_STORE,
     ask: async (world, storeId) => void (await world.request({ type: "vm-backup.verify", storeId })),
     verify: (world, _storeId, isDone) =>
-      [...world.state.vmBackups.values()].some(({ verifiedAtMs, damaged }) => damaged !== undefined || (isDone && verifiedAtMs === undefined))
+      [...world.state.vmBackups.values()].some(
+        ({ verifiedAtMs, damaged }) => damaged !== undefined || (isDone && verifiedAtMs === undefined),
+      )
         ? "a backup has the wrong mark"
         : null,
   },
@@ -72,7 +74,17 @@ async function createStore(world: World, id: string): Promise<void> {
 function addManifest({ backups }: World, id: string): void {
   const config = toVmConfig({ definition: definition("old") } as Vm);
   const sizes = { disks: [], readBytes: 0, addedBytes: 0 };
-  backups.manifests.set(id, { id, clusterId: "c", vmId: "old", config, atMs: 1, consistency: "crash", schedule: null, description: "", ...sizes });
+  backups.manifests.set(id, {
+    id,
+    clusterId: "c",
+    vmId: "old",
+    config,
+    atMs: 1,
+    consistency: "crash",
+    schedule: null,
+    description: "",
+    ...sizes,
+  });
 }
 
 function compareWithStore({ state, backups }: World): string | null {

@@ -90,7 +90,9 @@ t.test("a new leader continues a run that has queued only some of its VMs", asyn
 });
 
 t.test("retention deletes only the schedule's own backups", async (t) => {
-  const { state, until, ask, settle, contents, days, vmId, storeId, spec } = await setUp(t, { keep: { last: 2, daily: 0, weekly: 0, monthly: 0 } });
+  const { state, until, ask, settle, contents, days, vmId, storeId, spec } = await setUp(t, {
+    keep: { last: 2, daily: 0, weekly: 0, monthly: 0 },
+  });
   await ask({ type: "vm-backup.create", vmId, storeId, backupId: "manual", description: "" });
   await settle();
   const manual = contents.manifests.get("manual")!;

@@ -312,7 +312,12 @@ const CASES: Record<string, Case> = {
     would: /runs at 0 \* \* \* \*/,
     shows: "24 last",
   },
-  createBackup: { at: "/vms/guest?tab=backups", press: ["Create backup"], fill: { description: "before the upgrade" }, would: /backup guest/ },
+  createBackup: {
+    at: "/vms/guest?tab=backups",
+    press: ["Create backup"],
+    fill: { description: "before the upgrade" },
+    would: /backup guest/,
+  },
   verifyBackup: { at: "/backups", press: ["Verify backup b0b0b0b0b0b1"], would: /verify-backups nas/ },
   deleteBackup: { at: "/backups", press: ["Delete backup b0b0b0b0b0b1"], would: /backup of VM shop1 deleted/ },
   scanBackupStore: { at: "/backup-stores", press: ["Actions for nas", "Scan for backups"], row: "nas", would: /scan-backups nas/ },

@@ -10,7 +10,15 @@ import {
   type Values,
   writeManifest,
 } from "../../model/resource-fields.ts";
-import { apiNames, kindCommand, kindNoun, qualifiedName, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
+import {
+  apiNames,
+  kindCommand,
+  kindNoun,
+  qualifiedName,
+  resourceKey,
+  type ResourceKind,
+  type ResourceMessage,
+} from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { read, send } from "../client/api.ts";
 import { nodes, vmsByName } from "../client/store.ts";

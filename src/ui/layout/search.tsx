@@ -52,7 +52,12 @@ const ACTIONS: readonly SearchAction[] = [
   { name: "Create port forward", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("port-forward") },
   { name: "Create storage pool", href: "/storage", isAllowed: isAdmin, form: (forms) => forms.createResource("pool") },
   { name: "Create backup store", href: "/backup-stores", isAllowed: isAdmin, form: (forms) => forms.createResource("backup-store") },
-  { name: "Create backup schedule", href: "/backup-schedules", isAllowed: isOperator, form: (forms) => forms.createResource("backup-schedule") },
+  {
+    name: "Create backup schedule",
+    href: "/backup-schedules",
+    isAllowed: isOperator,
+    form: (forms) => forms.createResource("backup-schedule"),
+  },
   { name: "Create placement policy", href: "/policies", isAllowed: isOperator, form: (forms) => forms.createResource("policy") },
   { name: "Create alert receiver", href: "/alerts", isAllowed: isAdmin, form: (forms) => forms.createResource("receiver") },
   { name: "Create vdc", href: "/vdcs", isAllowed: isAdmin, form: (forms) => forms.createResource("vdc") },

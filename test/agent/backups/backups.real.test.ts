@@ -23,7 +23,8 @@ t.test("backups are incremental, verified, repaired, rediscovered and deleted", 
   await cluster.waitForMarks(cluster.node("n1"), "web");
 
   const path = join(sharedDir, "..", "backups");
-  const [, key = ""] = /^Encryption key: (\S+)$/m.exec(await cluster.must(["backup", "store", "create", "nas", "--path", path, "--encrypt"])) ?? [];
+  const [, key = ""] =
+    /^Encryption key: (\S+)$/m.exec(await cluster.must(["backup", "store", "create", "nas", "--path", path, "--encrypt"])) ?? [];
   const listBackups = (): Promise<Backup__Output[]> => cluster.json(["backup", "list"]);
   const listChunks = async (): Promise<string[]> => {
     const files = await Array.fromAsync(glob(join(path, "chunks", "*", "*")));

@@ -159,7 +159,11 @@ t.test("a store's task moves to another node when its own cannot reach the store
   t.match(task().jobs, [{ state: "sent", nodeId: second, attempt: 2 }]);
   const late = { type: "vm-backup.index", taskId: task().id, attempt: 1, nodeId: first, removed: [] as string[] } as const;
   t.match(await catchError(store.propose(late, { actor: "test" })), { reason: /is not running on node n1/ });
-  t.match(await catchError(store.propose({ ...late, attempt: 2, nodeId: second }, { actor: "test" })), {}, "nor can it speak for the other");
+  t.match(
+    await catchError(store.propose({ ...late, attempt: 2, nodeId: second }, { actor: "test" })),
+    {},
+    "nor can it speak for the other",
+  );
 });
 
 t.test("a VM without a backup is a hint at first, and one warning for all of them after a day", async (t) => {

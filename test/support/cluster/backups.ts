@@ -62,7 +62,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
 
   /** Until no job makes progress any more. */
   const settle = async (): Promise<void> => {
-    for (let index = -1; index !== store.state.index; ) {
+    for (let index = -1; index !== store.state.index;) {
       ({ index } = store.state);
       await agents.quiet();
       await new Promise((resolve) => setImmediate(resolve));
@@ -72,7 +72,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
   const leader = newLeader();
   /** Runs the leader's services until they have nothing left to do. */
   const lead = async (services = leader): Promise<void> => {
-    for (let index = -1; index !== store.state.index; ) {
+    for (let index = -1; index !== store.state.index;) {
       ({ index } = store.state);
       for (const service of services) await service.run(store.term);
       await settle();

@@ -30,7 +30,8 @@ export function findBackup(view: View, text: string, purpose: Purpose = "use"): 
     const backups = own.length > 0 ? own : listBackupsOfName(view, text);
     const newest = backups.find(isIntact) ?? backups[0];
     if (newest !== undefined) return newest;
-    if (view.vmIdByName.has(text)) throw notFound("backup", text, `VM ${text} has no backup; create one with \`roost backup create ${text}\``);
+    if (view.vmIdByName.has(text))
+      throw notFound("backup", text, `VM ${text} has no backup; create one with \`roost backup create ${text}\``);
   }
   const found = findRow(view.vmBackups, new Map(), text);
   if (found.kind === "none") throw notFound("backup", text, LIST_HINT);
