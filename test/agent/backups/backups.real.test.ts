@@ -1,5 +1,7 @@
 /** Backups of a guest that is writing to its disk, through the CLI, libvirt and an encrypted store. */
-import { glob, readFile, stat, writeFile } from "node:fs/promises";
+import { randomBytes } from "node:crypto";
+import { globSync } from "node:fs";
+import { readFile, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { bootSector } from "../../../scripts/guest/boot-sector.ts";
@@ -7,7 +9,6 @@ import type { Backup__Output } from "../../../src/gen/roost/v1/backup.ts";
 import type { Task__Output } from "../../../src/gen/roost/v1/task.ts";
 import { clusterForTest } from "../../support/real/e2e.ts";
 import { labSkipReason } from "../../support/real/lab.ts";
-import { randomBytes } from "node:crypto";
 
 const MIB = 2 ** 20;
 
@@ -26,10 +27,7 @@ t.test("backups are incremental, verified, repaired, rediscovered and deleted", 
   const [, key = ""] =
     /^Encryption key: (\S+)$/m.exec(await cluster.must(["backup", "store", "create", "nas", "--path", path, "--encrypt"])) ?? [];
   const listBackups = (): Promise<Backup__Output[]> => cluster.json(["backup", "list"]);
-  const listChunks = async (): Promise<string[]> => {
-    const files = await Array.fromAsync(glob(join(path, "chunks", "*", "*")));
-    return files.toSorted();
-  };
+  const listChunks = (): string[] => globSync(join(path, "chunks", "*", "*"));
   /** Returns how much of the disk it read. */
   const backUp = async (): Promise<string> => {
     const [{ taskId }] = await cluster.json<[{ taskId: string }]>(["backup", "create", "web", "--wait"]);
@@ -40,7 +38,7 @@ t.test("backups are incremental, verified, repaired, rediscovered and deleted", 
   t.match(await backUp(), /^[0-4](\.\d)? MiB$|KiB$/, "the second backup reads only what the guest has written");
   t.match(await cluster.must(["backup", "verify", "--all", "--wait"]), /backups verified \(2 backups/);
 
-  const sizes = await Promise.all((await listChunks()).map(async (file) => ({ file, size: (await stat(file)).size })));
+  const sizes = await Promise.all(listChunks().map(async (file) => ({ file, size: (await stat(file)).size })));
   const { file } = sizes.toSorted((a, b) => b.size - a.size)[0]!;
   await writeFile(file, (await readFile(file)).fill(1, 100, 200));
   t.match(await cluster.roost(["backup", "verify", "web", "--wait"]), { code: 8, stderr: /is damaged/ });
@@ -63,5 +61,5 @@ t.test("backups are incremental, verified, repaired, rediscovered and deleted", 
   await cluster.must(["backup", "delete", found[1]!.id, found[2]!.id, "--yes", "--wait"]);
   t.match(await cluster.must(["backup", "verify", "web", "--wait"]), /1 backup,/, "the newest backup does not need the older ones");
   await cluster.must(["backup", "delete", found[0]!.id, "--yes", "--wait"]);
-  t.same([await listBackups(), await listChunks()], [[], []]);
+  t.same([await listBackups(), listChunks()], [[], []]);
 });
