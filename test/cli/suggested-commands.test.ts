@@ -18,7 +18,7 @@ function findUnknownWord(line: string): string | undefined {
     if (next !== undefined) command = next;
     else if (command === program || word === "--") return undefined;
     else if (/^--?[a-z]/.test(word)) {
-      const flag = /^[a-z-]+/.exec(word)?.[0];
+      const flag = /^[a-z0-9-]+/.exec(word)?.[0];
       if (flag !== "--help" && ![...command.options, ...program.options].some(({ long, short }) => flag === long || flag === short))
         return word;
     } else if (command.commands.length > 0) return /^[a-z-]+$/.test(word) && !PROSE.has(word) ? word : undefined;

@@ -29,6 +29,7 @@ const MISSING: Readonly<Record<string, string>> = {
   zone: "create delete",
   node: "create",
   // Immutable.
+  backup: "set",
   context: "set",
   image: "set",
   snapshot: "set",

@@ -16,6 +16,7 @@ import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { createShell } from "../support/web/shell.ts";
 import type { Case } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
+import { BACKUP_CASES } from "./backup-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -296,33 +297,7 @@ const CASES: Record<string, Case> = {
   suspendVm: { at: "/vms/guest", press: ["More", "Suspend to disk"], would: /guest/ },
   deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
-  "createResource backup-store": {
-    at: "/backup-stores",
-    press: ["Create backup store"],
-    wrong: ["path", "relative"],
-    fill: { name: "usb", path: "/mnt/usb" },
-    would: /store at \/mnt\/usb/,
-    shows: "/mnt/usb",
-  },
-  "createResource backup-schedule": {
-    at: "/backup-schedules",
-    press: ["Create backup schedule"],
-    wrong: ["cron", "often"],
-    fill: { name: "hourly", cron: "0 * * * *", store: "nas", vms: "guest", keepLast: "24" },
-    would: /runs at 0 \* \* \* \*/,
-    shows: "24 last",
-  },
-  createBackup: {
-    at: "/vms/guest?tab=backups",
-    press: ["Create backup"],
-    fill: { description: "before the upgrade" },
-    would: /backup guest/,
-  },
-  verifyBackup: { at: "/backups", press: ["Verify backup b0b0b0b0b0b1"], would: /verify-backups nas/ },
-  deleteBackup: { at: "/backups", press: ["Delete backup b0b0b0b0b0b1"], would: /backup of VM shop1 deleted/ },
-  scanBackupStore: { at: "/backup-stores", press: ["Actions for nas", "Scan for backups"], row: "nas", would: /scan-backups nas/ },
-  verifyBackupStore: { at: "/backup-stores", press: ["Actions for nas", "Verify all backups"], row: "nas", would: /verify-backups nas/ },
-  collectBackupGarbage: { at: "/backup-stores", press: ["Actions for nas", "Free unused space"], row: "nas", would: /collect-garbage nas/ },
+  ...BACKUP_CASES,
 
   "createResource network": {
     at: "/networks",

@@ -298,7 +298,8 @@ export function retryCommand({ action, connection, copy, targetPool = "", object
   if (action === "reconfigure") return `roost vm restart ${name}`;
   if (action === "backup") return `roost backup create ${name} --store ${connection}`;
   if (action === "verify-backups") return null;
-  if (kind === "backup-store") return `roost backup store ${action === "scan-backups" ? "scan" : "gc"} ${name}`;
+  if (action === "scan-backups") return `roost backup store scan ${name}`;
+  if (action === "collect-garbage") return `roost backup store gc ${name}`;
   if (action === "copy-image" || action === "update-devices") return null;
   // Only the disks of templates are imported under such names.
   if (action === "import-volume" && isGeneratedFileName(name.slice(name.indexOf("/") + 1))) return "roost template upload NAME FILE";

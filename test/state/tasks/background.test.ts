@@ -8,6 +8,8 @@ import { Transaction } from "../../../src/state/transaction.ts";
 import { listJobCandidates } from "../../../src/tasks/candidates.ts";
 import { CommandLog } from "../log.ts";
 
+const RESULT = { atMs: 0, consistency: "crash", sizeBytes: 1, addedBytes: 1 };
+
 /** VM `v` is running on n1, where its backup has been sent. */
 function setUp() {
   const log = CommandLog.withNodes(3, { actions: ["migrate"], level: PROGRAM_LEVEL });
@@ -108,6 +110,6 @@ t.test("deleting the VM cancels it, and does not wait for it", async (t) => {
 
 t.test("an oversized result fails the job and is not stored", async (t) => {
   const { log, job, answer } = setUp();
-  log.ok(...answer(job(), { padding: "x".repeat(20_000) }));
+  log.ok(...answer(job(), { ...RESULT, padding: "x".repeat(20_000) }));
   t.match(job(), { state: "undo-waiting", result: undefined, error: { message: /invalid result: expected at most/ } });
 });

@@ -1,0 +1,32 @@
+/** The cases of page-forms.real.test.ts for backups, their stores and their schedules. */
+import type { Case } from "../support/web/form-case.ts";
+
+export const BACKUP_CASES: Record<string, Case> = {
+  "createResource backup-store": {
+    at: "/backup-stores",
+    press: ["Create backup store"],
+    wrong: ["path", "relative"],
+    fill: { name: "usb", path: "/mnt/usb" },
+    would: /store at \/mnt\/usb/,
+    shows: "/mnt/usb",
+  },
+  "createResource backup-schedule": {
+    at: "/backup-schedules",
+    press: ["Create backup schedule"],
+    wrong: ["cron", "often"],
+    fill: { name: "hourly", cron: "0 * * * *", store: "nas", vms: "guest", keepLast: "24" },
+    would: /runs at 0 \* \* \* \*/,
+    shows: "24 last",
+  },
+  createBackup: {
+    at: "/vms/guest?tab=backups",
+    press: ["Create backup"],
+    fill: { description: "before the upgrade" },
+    would: /backup guest/,
+  },
+  verifyBackup: { at: "/backups", press: ["Verify backup b0b0b0b0b0b1"], would: /verify-backups nas/ },
+  deleteBackup: { at: "/backups", press: ["Delete backup b0b0b0b0b0b1"], would: /backup of VM shop1 deleted/ },
+  scanBackupStore: { at: "/backup-stores", press: ["Actions for nas", "Scan for backups"], row: "nas", would: /scan-backups nas/ },
+  verifyBackupStore: { at: "/backup-stores", press: ["Actions for nas", "Verify all backups"], row: "nas", would: /verify-backups nas/ },
+  collectBackupGarbage: { at: "/backup-stores", press: ["Actions for nas", "Free unused space"], row: "nas", would: /collect-garbage nas/ },
+};
