@@ -349,7 +349,9 @@ export function rehome(tx: Transaction, command: Command<"vm.rehome">): CommandR
         reason: `VM ${name} is ${formatVmState(vm.state)}; cold migration requires a stopped VM`,
         legal: [...allowedActions(vm.state)],
       },
-      `stop it first with \`roost vm stop ${name}\``,
+      vm.state === "suspended"
+        ? `first resume it with \`roost vm resume ${name}\`; with shared disks, add \`--node ${node.name}\` instead of migrating it`
+        : `stop it first with \`roost vm stop ${name}\``,
     );
   }
   if (vm.homeNodeId === node.id) return { ids: [vm.id] };

@@ -60,7 +60,7 @@ async function setUp(t: Test) {
 t.test("a job without a handler fails, and deletes nothing", async (t) => {
   const { work, files } = await setUp(t);
   await work("sent");
-  for (const name of ["resize-volume", "constructor"]) await t.rejects(work("sent", { name }), { message: /job .* on this node/ });
+  for (const name of ["shrink-volume", "constructor"]) await t.rejects(work("sent", { name }), { message: /job .* on this node/ });
   await t.rejects(work("undo-sent", { name: "remove-volume" }), { message: /job .* on this node/ });
   t.ok((await files()).includes("debian.raw"));
 });

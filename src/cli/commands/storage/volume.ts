@@ -159,6 +159,7 @@ function addChanges(volume: RoostCommand, io: Io): void {
 
   volume
     .command("set <volume>")
+    .summary("Rename a volume")
     .description("Rename a volume. Its file stays as it is.")
     .requiredOption("--name <name>", "New name")
     .sessionAction(async (session, text: string, { name }: { name: string }) => {
@@ -168,6 +169,7 @@ function addChanges(volume: RoostCommand, io: Io): void {
 
   volume
     .command("resize <volume> <size>")
+    .summary("Grow a volume")
     .description("Grow a volume, even while its VM is running. The size is absolute (50GiB) or relative (+10GiB).")
     .sessionAction(async (session, text: string, size: string) => {
       const { id, sizeBytes: before } = await getVolume(session, text);
@@ -182,6 +184,7 @@ function addChanges(volume: RoostCommand, io: Io): void {
 
   volume
     .command("attach <volume> <vm>")
+    .summary("Attach a volume to a VM")
     .description("Attach a volume to a VM, even while it is running. The volume is not deleted with the VM.")
     .option("--bus <bus>", "virtio (default), scsi or sata")
     .option("--readonly", "Do not let the guest write to the volume")
@@ -192,6 +195,7 @@ function addChanges(volume: RoostCommand, io: Io): void {
 
   volume
     .command("detach <volume>")
+    .summary("Detach a volume from its VM")
     .description("Detach a volume from its VM, and keep its data. Unmount it in the guest first.")
     .option("--force", "Detach even if its file was deleted or replaced while in use (its data is lost)")
     .sessionAction(async (session, text: string, { force = false }: { force?: boolean }) => {
@@ -202,6 +206,7 @@ function addChanges(volume: RoostCommand, io: Io): void {
   volume
     .command("clone <volume> <name>")
     .alias("copy")
+    .summary("Copy a volume to a new one")
     .description("Copy a volume to a new one, even while its VM is running")
     .option("--pool <pool>", "Storage pool of the copy (default: the same pool)")
     .option("--node <node>", "For a local pool, the node that stores the copy")
@@ -219,6 +224,7 @@ function addDelete(volume: RoostCommand, io: Io): void {
   volume
     .command("delete <volume...>")
     .alias("rm")
+    .summary("Delete unused volumes")
     .description("Delete unused volumes. They stay in the trash for a while, so that `roost volume undelete` can restore them.")
     .option("--now", "Delete the data immediately, even if the volume is already in the trash")
     .option(...YES)
@@ -241,6 +247,7 @@ function addDelete(volume: RoostCommand, io: Io): void {
 
   volume
     .command("undelete <volume>")
+    .summary("Restore a volume from the trash")
     .description("Restore a volume, or a disk that was removed from its VM, from the trash")
     .option("--name <name>", "New name, if another volume now uses the original name")
     .sessionAction(async (session, text: string, { name = "" }: Flags<"name">) => {
