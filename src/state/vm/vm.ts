@@ -165,7 +165,7 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
       return updateTask(tx, task, { kind: "already-off", cleaned: false });
     }
     case "delete": {
-      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm);
+      const keeps = keepDisks && tx.settings["trash.keepMs"] > 0 && hasDataToKeep(vm) && vm.restoreTest === undefined;
       if (keeps) requireTrashSpace(tx);
       const refusal = keeps ? null : checkDisksDeletable(tx, vm);
       if (refusal !== null) throw refusal;

@@ -197,6 +197,10 @@ t.test("the copy of a test is isolated, and always deleted", async (t) => {
   t.equal(result(), undefined);
 
   await start();
+  await ann("DeleteVm", { vm: names().find((name) => name.startsWith("app-test-")) }, "VmService");
+  requireCleanedUp("after a user deleted it");
+
+  await start();
   await tick(16 * 60_000);
   requireCleanedUp("after its node stopped answering");
   t.match(result(), { passed: false, message: /did not run in time/ });

@@ -38,7 +38,8 @@ export function restoreService(newContext: () => CallContext): LeaderService {
         const isDue = !isBusy && nowMs >= retry.atMs;
         const delayMs = isDue ? Math.min(retry.delayMs * 2, RETRY_MS.most) : retry.delayMs;
         retries.set(vmId, isBusy || isDue ? { atMs: nowMs + delayMs, delayMs } : retry);
-        if (isDue) await propose({ type: "restore.resume", vmId });
+        // A rejection must not hold up the other VMs, and the next retry is scheduled already.
+        if (isDue) await propose({ type: "restore.resume", vmId }).catch(() => {});
       }
 
       const tests = [...view.vms.values()].flatMap(({ restoreTest }) => restoreTest ?? []);
