@@ -23,7 +23,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   const node = cluster.node(1);
   const run = (line: string, input?: string): Promise<string> => cluster.must(line.split(" "), input === undefined ? {} : { input });
   const tryRun = async (line: string): Promise<string> => (await cluster.roost(line.split(" "))).stderr;
-  const store = join(lab.sharedDir, "store");
+  const store = join(lab.base, "store");
   // Incompressible, so that its chunk is the only large one in the store.
   const data = Buffer.concat([Buffer.from(`${MARKER}\n`), randomBytes(MIB)], MIB);
   await writeFile(
@@ -34,7 +34,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   await node.must(["mkdir", store]);
   await run(
     "vm create -f - --wait",
-    "name: web\ncpus: 1\nmemory: 16MiB\ndisks: [{pool: shared, source: shared/web.img, format: raw, bus: ide}]\n",
+    "name: web\ncpus: 1\nmemory: 16MiB\nha: {enabled: false}\ndisks: [{pool: shared, source: shared/web.img, format: raw, bus: ide}]\n",
   );
   const { lastN } = await cluster.waitForMarks(node, "web");
   await run(`backup store create nas --path ${store} --key-file ${join(lab.base, "store.key")}`);
@@ -55,7 +55,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   const chunks = (await readdir(join(store, "chunks"), { recursive: true })).map((name) => join(store, "chunks", name));
   const sizes = await Promise.all(chunks.map(async (path) => (await stat(path)).size));
   const chunk = chunks[sizes.indexOf(Math.max(...sizes))]!;
-  const aside = join(lab.sharedDir, "chunk");
+  const aside = join(lab.base, "chunk");
 
   await t.test("over the running VM, and back", async (t) => {
     t.match(await tryRun("restore web"), /will be force stopped and started again[^]*--yes/);
@@ -122,7 +122,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
 
   await t.test("attach", async (t) => {
     const { key, definition } = await loginGuest(lab);
-    await run("vm create -f - --wait", definition("helper"));
+    await run("vm create -f - --wait", `${definition("helper")}ha: {enabled: false}\n`);
     const ssh = (command: string) => cluster.roost(["vm", "ssh", "helper", "-i", key, "--", command]);
     await waitFor("SSH", async () => (await ssh("true")).code === 0, SOON_MS, { everyMs: 1_000 });
     t.match(await run("backup attach web hda --to helper --wait"), /attached as vdy/);
@@ -141,7 +141,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
     await node.kill("all");
     const heir = await clusterForTest(t, "restore-heir", 1);
     await heir.must(["pool", "delete", "shared", "--yes"]);
-    const path = join(heir.lab.sharedDir, "store");
+    const path = join(heir.lab.base, "store");
     await cp(store, path, { recursive: true });
     await heir.must(["backup", "store", "create", "old", "--path", path, "--key-file", join(lab.base, "store.key")]);
     const restoreAll = () => heir.roost("restore --all --store old --start --yes".split(" "));
