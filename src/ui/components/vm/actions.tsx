@@ -26,6 +26,7 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
     </FormButton>
   );
   const unlessIn = (...states: string[]): string | null => (states.includes(vm.state) ? null : describeState(vm));
+  const hasBackupDisk = (state: string): boolean => vm.backupDisks.some((disk) => disk.state === state);
   const isOn = vm.desired === "on" && vm.state !== "failed";
   return (
     <div class="acts">
@@ -58,6 +59,8 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
         {dialog("Create image", null, (forms) => forms.captureImage(vm))}
         {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
+        {hasBackupDisk("restoring") && dialog("Resume restore", null, (forms) => forms.resumeRestore(vm))}
+        {hasBackupDisk("attached") && dialog("Detach backups", null, (forms) => forms.detachBackups(vm))}
         <hr />
         {direct(vm.definition?.protected === true ? VM_ACTIONS.unprotect : VM_ACTIONS.protect)}
         {dialog("Delete", disabledReason(vm, { action: "delete" }), (forms) => forms.deleteVm(vm))}

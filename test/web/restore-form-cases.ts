@@ -1,0 +1,54 @@
+/** Cases of page-forms.real.test.ts. They need the stopped VM shop1 and its backups. */
+import type { AutoCluster } from "../support/cluster/live-cluster.ts";
+import { storeBackup } from "../support/fakes/stored-backups.ts";
+import type { Case } from "../support/web/form-case.ts";
+
+const BACKUP = "c0c0c0c0c0c0";
+
+export function listRestoreCases({ store, server }: AutoCluster): Record<string, Case> {
+  const { state } = store;
+  const { newId } = server;
+  const getVm = (name: string) => state.vms.get(state.vmIdByName.get(name)!)!;
+  /** The form and its command must create the same VM. */
+  const fixId = (digit: number): void => void (server.newId = () => `00000000-0000-4000-8000-00000000000${digit}`);
+  return {
+    restoreBackup: {
+      async before() {
+        const [storeId = ""] = state.backupStores.keys();
+        const manifest = storeBackup(state, getVm("shop1"), { id: BACKUP, atMs: store.nowMs, storeId });
+        server.hooks.backupStores.readManifest = async () => manifest;
+        fixId(1);
+      },
+      at: "/backups",
+      press: [`Restore backup ${BACKUP}`],
+      wrong: ["name", "No Name"],
+      fill: { name: "revived" },
+      would: /revived/,
+    },
+    testBackup: {
+      before: async () => fixId(2),
+      at: "/backups",
+      press: [`More for backup ${BACKUP}`, "Test"],
+      fill: { pattern: "it's up" },
+      would: /shop1-test/,
+    },
+    attachBackup: {
+      before: async () => void (server.newId = newId),
+      at: "/backups",
+      press: [`More for backup ${BACKUP}`, "Attach to VM"],
+      fill: { vm: "revived" },
+      would: /attached as vdy/,
+      shows: /backup attached/i,
+    },
+    detachBackups: { at: "/vms/revived", press: ["More", "Detach backups"], would: /detached/ },
+    resumeRestore: {
+      async before() {
+        const volume = state.volumes.get(getVm("revived").definition.disks[0]!.volumeId!)!;
+        state.write({ table: "volumes", key: volume.id, row: { ...volume, backing: { backupId: BACKUP, disk: "vda" } } });
+      },
+      at: "/vms/revived",
+      press: ["More", "Resume restore"],
+      would: /finish-restore/,
+    },
+  };
+}
