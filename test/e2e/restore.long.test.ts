@@ -124,7 +124,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
     const { key, definition } = await loginGuest(lab);
     await run("vm create -f - --wait", `${definition("helper")}ha: {enabled: false}\n`);
     const ssh = (command: string) => cluster.roost(["vm", "ssh", "helper", "-i", key, "--", command]);
-    await waitFor("SSH", async () => (await ssh("true")).code === 0, SOON_MS, { everyMs: 1_000 });
+    await cluster.must(["vm", "ssh", "helper", "--timeout", "5m", "-i", key, "--", "true"], { timeoutMs: 5 * SOON_MS });
     t.match(await run("backup attach web hda --to helper --wait"), /attached as vdy/);
     const read = async (): Promise<boolean> => (await ssh("dd if=/dev/vdb bs=512 skip=2048 count=1 | head -n 1")).stdout.includes(MARKER);
     await waitFor("the guest to read the backup", read, SOON_MS, { everyMs: 1_000 });
