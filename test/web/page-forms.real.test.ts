@@ -17,6 +17,7 @@ import { createShell } from "../support/web/shell.ts";
 import type { Case } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
+import { listRestoreCases } from "./restore-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -298,6 +299,7 @@ const CASES: Record<string, Case> = {
   deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
   ...BACKUP_CASES,
+  ...listRestoreCases(cluster),
 
   "createResource network": {
     at: "/networks",

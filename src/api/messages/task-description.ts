@@ -291,8 +291,11 @@ function describeRetry(task: Task): string {
 }
 
 /** The command that retries the task, or null if no single command does. */
-export function retryCommand({ action, connection, copy, targetPool = "", object: { kind, name } }: Task): string | null {
-  if (copy !== undefined) return null;
+export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
+  if (["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
+  if (action === "finish-restore") return `roost restore ${name} --resume`;
+  if (action === "detach-backup") return `roost backup detach ${name}`;
+  if (action === "test-backup" || action === "attach-backup") return null;
   if (action === "move-disks" || action === "live-move-disks") return formatDiskMoveCommand(name, targetPool);
   if (action === "cold-migrate") return `roost vm migrate ${name} --node NODE`;
   if (action === "reconfigure") return `roost vm restart ${name}`;

@@ -60,7 +60,6 @@ export function restoreBackup(backup: Backup__Output): Form {
         "map-network": splitPairs(networks),
       }),
     warnings: ({ warnings }: RestoreBackupResponse__Output) => warnings,
-    redirectTo: () => "/tasks",
   });
 }
 

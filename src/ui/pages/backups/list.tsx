@@ -8,11 +8,20 @@ import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
 import { getVdcName, hasRoleAnywhere, PERIODIC, useQuery, type Vm, vms } from "../../client/store.ts";
 import { Action, DocsLink, type Shape, Since, StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton, showForm } from "../../components/form/button.tsx";
+import { Menu } from "../../components/menu.tsx";
 import { Table, Timestamp } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
 import { formatNumber } from "../../format/text.ts";
 
-const BACKUP_ACTIONS: ReadonlySet<string> = new Set(["backup", "verify-backups", "scan-backups", "collect-garbage"]);
+const BACKUP_ACTIONS: ReadonlySet<string> = new Set([
+  "backup",
+  "verify-backups",
+  "scan-backups",
+  "collect-garbage",
+  "restore",
+  "finish-restore",
+  "test-backup",
+]);
 const MAX_TASKS = 5;
 
 const BADGES: Readonly<Record<Backup__Output["state"], readonly [Shape, string]>> = {
@@ -138,15 +147,26 @@ function BackupActions({ backup }: { backup: Backup__Output }): JSX.Element {
   const vdc = backup.foreign ? null : backup.vdc;
   return (
     <>
-      <FormButton vdc={vdc} form={(forms) => forms.verifyBackup(backup)}>
-        Verify<span class="hear"> backup {backup.id}</span>
+      <FormButton vdc={vdc} form={(forms) => forms.restoreBackup(backup)}>
+        Restore<span class="hear"> backup {backup.id}</span>
       </FormButton>
-      <DeleteButton
-        what={`backup ${backup.id}`}
-        vdc={vdc}
-        blocked={backup.usedBy.length === 0 ? null : `it is in use by ${backup.usedBy.join(", ")}`}
-        form={(forms) => forms.deleteBackup(backup)}
-      />
+      <Menu label="More" subject={`backup ${backup.id}`}>
+        <FormButton vdc={vdc} form={(forms) => forms.testBackup(backup)}>
+          Test
+        </FormButton>
+        <FormButton vdc={vdc} form={(forms) => forms.attachBackup(backup)}>
+          Attach to VM
+        </FormButton>
+        <FormButton vdc={vdc} form={(forms) => forms.verifyBackup(backup)}>
+          Verify<span class="hear"> backup {backup.id}</span>
+        </FormButton>
+        <DeleteButton
+          what={`backup ${backup.id}`}
+          vdc={vdc}
+          blocked={backup.usedBy.length === 0 ? null : `it is in use by ${backup.usedBy.join(", ")}`}
+          form={(forms) => forms.deleteBackup(backup)}
+        />
+      </Menu>
     </>
   );
 }
