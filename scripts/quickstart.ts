@@ -101,7 +101,7 @@ async function quickstart(steps: Steps): Promise<void> {
   await roost("vm", "list");
 
   say("Create a backup store in a directory that all hosts share, and back up the running VM:");
-  await roost("backup", "store", "create", "vault", "--path", join(lab.sharedDir, "backups"));
+  await roost("backup", "store", "create", "vault", "--path", join(lab.base, "backups"));
   await roost("backup", "create", "web1", "--wait");
   if (isReal) {
     say("Delete the file in the guest, restore the VM, and read the file again:");

@@ -1,13 +1,11 @@
 /** Serves a volume over NBD with qemu-nbd, so that no other code has to understand its format. */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { unavailable } from "../../base/errors.ts";
-import { cleanEnvironment, lastOutputLine, type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
+import { asRoostError, unavailable } from "../../base/errors.ts";
+import { type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
 import { formatDiskAddress, type NbdAddress } from "../../model/storage/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
 
@@ -45,28 +43,25 @@ export async function exportVolume(volume: VolumeLocation, options: ExportOption
       ? ["--image-opts", `driver=${volume.format},file.driver=file,file.locking=off,file.filename=${volume.path.replaceAll(",", ",,")}`]
       : [`--format=${volume.format}`, "--", formatDiskAddress(volume)]),
   ];
+  const stop = new AbortController();
+  const server = { exit: null as string | null };
   // A server that outlived a killed agent would keep the VM from starting.
-  const server = spawn("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args], {
-    cwd: "/",
-    env: cleanEnvironment(),
-    stdio: ["ignore", "ignore", "pipe"],
-  });
-  let stderr = "";
-  let hasExited = false;
-  server.stderr.on("data", (chunk: Buffer) => (stderr = (stderr + chunk.toString()).slice(-2_000)));
-  const exited = once(server, "close")
-    .catch((error: unknown) => (stderr = String(error)))
-    .then(() => void (hasExited = true));
+  const exited = runProgram("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args], {
+    what: "qemu-nbd",
+    signal: stop.signal,
+    graceMs: EXIT_TIMEOUT_MS,
+  }).then(
+    () => (server.exit = "qemu-nbd exited"),
+    (error: unknown) => (server.exit = asRoostError(error).message),
+  );
   const close = async (): Promise<void> => {
-    server.kill("SIGTERM");
-    const timer = setTimeout(() => server.kill("SIGKILL"), EXIT_TIMEOUT_MS);
+    stop.abort();
     await exited;
-    clearTimeout(timer);
     await rm(socketPath, { force: true }).catch(() => {}); // the next export replaces it
   };
   try {
     while (!(await isServing(socketPath))) {
-      if (hasExited) throw unavailable(`failed to open ${formatDiskAddress(volume)}: ${lastOutputLine(stderr)}`);
+      if (server.exit !== null) throw unavailable(`failed to open ${formatDiskAddress(volume)}: ${server.exit}`);
       signal?.throwIfAborted();
       await sleep(POLL_MS);
     }
