@@ -45,11 +45,14 @@ async function runRound(cluster: Cluster, idleMib: readonly number[]): Promise<v
   const source = cluster.node((await cluster.vm("big")).node);
   const pids = nodes.map(getAgentPid);
   const [startMs, cpuBefore] = [performance.now(), readCpuSeconds(pids)];
-  const migration = cluster.must(["vm", "migrate", "big", "--wait"], { timeoutMs: 600_000 });
-  const probes = await Promise.all(nodes.map((node) => probe(node, migration)));
-  const commandSeconds = (performance.now() - startMs) / 1_000;
+  const migrate = (): Promise<string> => cluster.must(["vm", "migrate", "big", "--wait"], { timeoutMs: 600_000 });
+  await migrate();
+  const [commandSeconds, cpuSeconds] = [(performance.now() - startMs) / 1_000, readCpuSeconds(pids) - cpuBefore];
   // What the bare migrations measure: from the first byte until the target has everything.
   const seconds = Number([...readFileSync(source.agentLogPath, "utf8").matchAll(/"transferMs":(\d+)/g)].at(-1)?.[1]) / 1_000;
+  // The probes cost CPU time, so they watch a migration of their own.
+  const migration = migrate();
+  const probes = await Promise.all(nodes.map((node) => probe(node, migration)));
   record("MiB/s: bare relay", MIB / relay.seconds);
   record("MiB/s: QEMU's own TLS", MIB / tls.seconds);
   record("MiB/s: roost", MIB / seconds);
@@ -57,7 +60,7 @@ async function runRound(cluster: Cluster, idleMib: readonly number[]): Promise<v
   record("roost / bare relay (goal: at least 0.7)", relay.seconds / seconds);
   record("roost / QEMU's own TLS (goal: at least 2)", tls.seconds / seconds);
   record("CPU s per GiB: both relays", (relay.cpuSeconds * 1_024) / MIB);
-  record("CPU s per GiB: both agents (goal: at most 3.5)", ((readCpuSeconds(pids) - cpuBefore) * 1_024) / MIB);
+  record("CPU s per GiB: both agents (goal: at most 3.5)", (cpuSeconds * 1_024) / MIB);
   record("ms: slowest API call during the migration", Math.max(...probes.map(({ slowestMs }) => slowestMs)));
   record("MiB: agent memory above idle (goal: at most 150)", Math.max(...probes.map(({ peakMib }, index) => peakMib - idleMib[index]!)));
 }
