@@ -115,7 +115,7 @@ export class Transport {
   }
 
   /** Resolves once the other node has accepted this one. Throws `unavailable` if it cannot be reached. */
-  async connect(ticket: string, { peerId, owner, signal, ...options }: ConnectOptions): Promise<Tunnel> {
+  async connect(ticket: string, { peerId, owner = null, signal, ...options }: ConnectOptions): Promise<Tunnel> {
     const lanes = parseTicket(ticket);
     const socketPath = options.socketPath ?? (await this.newSocketPath());
     const identity = this.#deps.identity();
@@ -132,7 +132,7 @@ export class Transport {
       const targets = await Promise.all(lanes.map(dial));
       if (lanes.length > 1) await end.add(this.#pool.assign(() => ({ kind: "spread", socketPath, targets })));
       await chmod(socketPath, 0o600);
-      if (owner != null) await lchown(socketPath, owner.uid, owner.gid);
+      if (owner !== null) await lchown(socketPath, owner.uid, owner.gid);
     });
     return { socketPath, closed: end.closed, close: () => end.close() };
   }

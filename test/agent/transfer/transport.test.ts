@@ -47,7 +47,10 @@ t.test("several connections carry their bytes intact in both directions, up to e
 t.test("streams are spread over threads, and their connections arrive in order", async (t) => {
   const [x, y] = [openTransport(t, await identify("x"), { threads: 2 }), openTransport(t, await identify("y"), { threads: 2 })];
   let count = 0;
-  const greet = (socket: Socket): void => void (socket.write(Buffer.of(count++)), echo(socket));
+  const greet = (socket: Socket): void => {
+    socket.write(Buffer.of(count++));
+    echo(socket);
+  };
   const offer = await x.offer(await listen(t, x, greet), { peerId: "y", streams: 3 });
   t.equal(new Set(offer.ticket.split(" ").map(getPort)).size, 2);
   const tunnel = await y.connect(offer.ticket, { peerId: "x" });
