@@ -16,6 +16,7 @@ import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { createShell } from "../support/web/shell.ts";
 import type { Case } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
+import { VOLUME_CASES } from "./volume-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
 
@@ -274,28 +275,7 @@ const CASES: Record<string, Case> = {
     would: /Disk vdb: added/,
   },
   removeDisk: { at: "/vms/guest?tab=hardware", press: ["Detach Disk vdb"], would: /Disk vdb: removed/ },
-  createVolume: {
-    at: "/volumes",
-    press: ["Create volume"],
-    wrong: ["size", "much"],
-    fill: { name: "logs", size: "2", pool: "default", node: "n1" },
-    would: /logs/,
-  },
-  resizeVolume: {
-    at: "/volumes",
-    press: ["Actions for logs", "Resize"],
-    row: "logs",
-    wrong: ["size", "1"],
-    fill: { size: "3" },
-    would: /logs/,
-  },
-  cloneVolume: { at: "/volumes", press: ["Actions for logs", "Clone"], row: "logs", fill: { name: "twin" }, would: /twin/ },
-  renameVolume: { at: "/volumes", press: ["Actions for twin", "Rename"], row: "twin", fill: { name: "spare" }, would: /spare/ },
-  attachToVm: { at: "/volumes", press: ["Actions for logs", "Attach"], row: "logs", fill: { vm: "guest" }, would: /guest/ },
-  detachFromVm: { at: "/volumes", press: ["Actions for logs", "Detach"], row: "logs", would: /guest/ },
-  deleteVolume: { at: "/volumes", press: ["Actions for spare", "Delete"], row: "spare", would: /spare/, shows: "in trash" },
-  undeleteVolume: { at: "/volumes", press: ["Actions for spare", "Restore"], row: "spare", would: /spare/ },
-  suspendVm: { at: "/vms/guest", press: ["More", "Suspend to disk"], would: /guest/ },
+  ...VOLUME_CASES,
   deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
   ...BACKUP_CASES,

@@ -113,7 +113,7 @@ export async function cloneVolume(volume: Volume__Output): Promise<Form> {
     verb: "Clone volume",
     fields: { name: { label: "Name of the copy", isNeeded: true }, pool: await buildPoolField(volume.pool) },
     call: (values) => post(volume, "clone", values),
-    command: ({ name, pool }) => formatCommand(["volume", "clone", toArgument(volume), name], { pool: pool !== volume.pool && pool }),
+    command: ({ name, pool }) => formatCommand(["volume", "clone", toArgument(volume), name], { pool }),
   });
 }
 
