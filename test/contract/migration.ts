@@ -1,6 +1,10 @@
 /** The part of a driver's contract that takes two hypervisors: live migration, both halves, taken back and aborted. */
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import t from "tap";
 import { RoostError } from "../../src/base/errors.ts";
 import type {
@@ -16,6 +20,7 @@ import type {
 } from "../../src/hypervisor/driver.ts";
 import { createTestCa, issueIdentity, openTransport } from "../support/cluster/transports.ts";
 import { suspendContract } from "./suspend.ts";
+import { readBlocks, SCATTERED_WRITER_DISK_BYTES, scatteredWriterDisk } from "../support/real/scattered-writer.ts";
 
 export interface MigrationHarness {
   source: Driver;
@@ -111,6 +116,33 @@ export function migrationContract(name: string, makeHarness: () => Promise<Migra
       await emigration.close();
       return immigration;
     };
+
+    await t.test("local disks are copied, and no write is lost", async (t) => {
+      const vm = { vmId: "0a0b0c0d-0000-4000-8000-00000000d15c", name: "local disks" };
+      const withDisk = (spec: DomainSpec, content: Buffer): DomainSpec & { path: string } => {
+        const path = join(harness.sharedDir ?? tmpdir(), `roost-local-${randomUUID()}.raw`);
+        writeFileSync(path, content);
+        t.teardown(() => rmSync(path));
+        const source = { kind: "file", path, format: "raw" } as const;
+        return { ...spec, path, disks: [{ source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "default" }] };
+      };
+      const here = withDisk(await harness.spec({ ...vm, generation: 7 }, "source"), scatteredWriterDisk());
+      const there = withDisk(await harness.spec({ ...vm, generation: 8 }, "target"), Buffer.alloc(SCATTERED_WRITER_DISK_BYTES, 1));
+      await out.define(here);
+      await out.start(here, { paused: false });
+      const disks = ["vda"];
+      const emigration = await out.migrateOut(here, { disks });
+      const immigration = await into.migrateIn(there, emigration.offer, { disks });
+      const openDiskChannel = tunnel({ ...immigration, socketPath: immigration.diskSocketPath ?? "" }, 1, still());
+      const receipt = await emigration.push(immigration.ticket, tunnel(immigration, 1, still()), { ...options(still()), openDiskChannel });
+      await immigration.complete(receipt);
+      const copy = readFileSync(there.path);
+      t.ok(copy.equals(readFileSync(here.path)), `both files are equal at the handover, with ${readBlocks(copy).last} blocks`);
+      await out.destroy(here);
+      await into.resume(there);
+      t.equal(await stateOf(into, there), "running");
+      await into.destroy(there);
+    });
 
     await t.test("both drivers say that they can", async (t) => {
       for (const driver of [source, target]) t.ok((await driver.capabilities()).actions.includes("migrate"));

@@ -29,6 +29,7 @@ import { updateTask, enqueue } from "../tasks/queue.ts";
 import { findCopyTask } from "./volume-copy-result.ts";
 import type { Transaction } from "../transaction.ts";
 import { describeSnapshot } from "../../model/storage/snapshot.ts";
+import { useKey } from "../../model/task/conflicts.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
   const reference = volumeReference(volume);
@@ -196,7 +197,8 @@ export function requireDeletable(tx: Transaction, volume: Volume): void {
     throw new RoostError({ kind: "precondition", reason: `${what} is a disk of VM ${name}` }, hint);
   }
   if (volume.state === "making") {
-    const task = findCopyTask(tx, volume.id) ?? tx.listOpenTasks(volumeTaskObject(volume))[0];
+    const [moveId = ""] = tx.state.tasksByUse.get(useKey({ id: volume.id, access: "exclusive" })) ?? [];
+    const task = findCopyTask(tx, volume.id) ?? tx.listOpenTasks(volumeTaskObject(volume))[0] ?? tx.get("tasks", moveId);
     throw new RoostError(
       { kind: "precondition", reason: `${what} is still being created` },
       `to cancel its creation and discard the partial data, run \`roost task cancel ${task?.id ?? ""}\``,
