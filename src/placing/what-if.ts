@@ -277,8 +277,10 @@ class Simulation {
   #migrate(move: PlannedMove): boolean {
     if (this.#tryApply({ type: "vm.migrate", ...move, why: "what-if" }) !== null) return false;
     const vm = this.state.vms.get(move.vmId)!;
-    if (vm.migration?.copies !== undefined)
-      this.#notes.push(`migrating ${vm.definition.name} copies ${formatCopyEstimate(sumLocalDiskBytes(this.state, vm))}`);
+    const bytes = sumLocalDiskBytes(this.state, vm);
+    // The disks in a plan file have no real size.
+    const what = bytes < 2 ** 20 ? "its local disks" : formatCopyEstimate(bytes);
+    if (vm.migration?.copies !== undefined) this.#notes.push(`migrating ${vm.definition.name} copies ${what}`);
     this.#arrive(move.vmId);
     return true;
   }

@@ -93,8 +93,8 @@ export class RunRecorder {
         await session.destroy(ref);
         this.#onEnd(ref, "stopped by the agent");
       },
-      migrateOut: async (ref) => {
-        const emigration = await session.migrateOut(ref);
+      migrateOut: async (ref, options) => {
+        const emigration = await session.migrateOut(ref, options);
         return overlay(emigration, {
           push: async (ticket, openChannel, options) => {
             const receipt = await emigration.push(ticket, openChannel, options);
