@@ -34,7 +34,7 @@ t.test("local disks", { skip: await labSkipReason() }, async (t) => {
     await waitUntilEmpty(n2);
     await roost("settings set vm.migrateMibps 0");
     const stayed = await cluster.until("running", ["web"], ({ state }) => state === "running");
-    t.match(stayed, [{ node: "n1", reason: /aborted.*(?:user|cancel)/ }], "an abort leaves nothing on the target");
+    t.match(stayed, [{ node: "n1", reason: /aborted: by / }], "an abort leaves nothing on the target");
 
     await roost("vm migrate web --node n2 --wait");
     await waitUntilEmpty(n1);
