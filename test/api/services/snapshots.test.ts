@@ -29,8 +29,11 @@ async function setUp(t: Test) {
   t.teardown(agents);
   await agents.quiet();
   /** Resolves once the agents have finished what the call started. */
-  const call = (client: RpcClient) => (service: string, method: string, request: object) =>
-    (client.call(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>).finally(agents.quiet);
+  const call = (client: RpcClient) => async (service: string, method: string, request: object) => {
+    const response = await client.call(service as never, method as never, request as never, LIMITS);
+    await agents.quiet();
+    return response as Record<string, unknown>;
+  };
   const root = call(api.root);
   await create(api.root, "admin", "admin");
   await create(api.root, "ann", "", { web: "operator" });
@@ -54,21 +57,28 @@ async function setUp(t: Test) {
   await ann("VmService", "CreateVm", { definitions: [definition] });
   await ann("VmService", "ShutdownVm", { vm: "app" });
   return {
-    ...{ api, store, lead, root, ann, bob, eve, responder },
+    api,
+    store,
+    lead,
+    root,
+    ann,
+    bob,
+    eve,
+    responder,
     vm: (name: string) => store.state.vms.get(store.state.vmIdByName.get(name) ?? "")!,
     snapshots: () => [...store.state.snapshots.values()],
     copies: () => [...store.state.volumes.values()].filter(({ snapshotId }) => snapshotId !== undefined),
-    async purge(afterMs: number) {
+    purge: async (afterMs: number) => {
       store.nowMs += afterMs;
       await trashService(store, { clock: { ...systemClock, wallMs: () => store.nowMs } }).run(store.term);
       await agents.quiet();
     },
-    async replicate() {
+    replicate: async () => {
       for (const missing of listMissingCopies(store.state))
         await lead({ type: "image.copy", volumeId: api.cluster.server.newId(), ...missing });
       await agents.quiet();
     },
-    async loseSecondNode() {
+    loseSecondNode: async () => {
       const node = store.state.nodes.get(nodeIds[1]!)!;
       store.state.write({ table: "nodes", key: node.id, row: { ...node, role: "none", removing: { atMs: 0, actor: "test" } } });
       await lead({ type: "node.removed", nodeId: node.id });
@@ -260,7 +270,12 @@ t.test("snapshots are only copies when a node is removed or a pool is deleted", 
 t.test("an uploaded definition cannot reach into the cluster, and a failed disk leaves nothing behind", async (t) => {
   const { root, ann, responder, snapshots, copies, purge } = await setUp(t);
   const definition = {
-    ...{ cpus: 1, memoryMib: 64, vdc: "web", labels: { firewall: "open" }, ha: { priority: 9 }, boot: { kernel: "default/x" } },
+    cpus: 1,
+    memoryMib: 64,
+    vdc: "web",
+    labels: { firewall: "open" },
+    ha: { priority: 9 },
+    boot: { kernel: "default/x" },
     disks: [
       { target: "vda", pool: "elsewhere" },
       { target: "vdb" },

@@ -62,7 +62,12 @@ export function toSharedFields({ identity }: CallContext, view: View, row: Snaps
   });
   const isOperator = identity.kind === "user" && hasRole(identity.grants, "operator", vdc);
   return {
-    ...{ id, name, vdc, description, disks, createdAtMs },
+    id,
+    name,
+    vdc,
+    description,
+    disks,
+    createdAtMs,
     sizeBytes: sumSizes(listSnapshotVolumes(view, row)),
     definition: config === null ? null : toDefinition(config.definition, isOperator),
     createdBy: resolveNodeNames(view, row.createdBy),
