@@ -40,7 +40,7 @@ async function setUp(t: Test, changes: Partial<BackupScheduleSpec> = {}) {
     spec,
     vmId,
     storeId,
-    async until(time: string): Promise<void> {
+    until: async (time: string): Promise<void> => {
       store.nowMs = at(time);
       await backups.lead();
     },

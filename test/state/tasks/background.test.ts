@@ -33,7 +33,7 @@ function setUp() {
   };
   const answer = (
     { path, attempt, nodeId, generation }: Job,
-    result: object = { atMs: 0, consistency: "crash", sizeBytes: 1, addedBytes: 1 },
+    result: object = RESULT,
   ): [Command, { origin: string }] => [
     { type: "task.answer", taskId: id, path, attempt, nodeId: nodeId!, generation, outcome: { ok: true }, steps: [], result },
     { origin: nodeId! },

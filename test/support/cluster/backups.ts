@@ -87,18 +87,18 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
     lead,
     newLeader,
     /** Whatever its jobs were doing is never reported. */
-    restartAgent(): void {
+    restartAgent: (): void => {
       worker.stop();
       worker = startWorker();
     },
-    async createVm(name: string, changes: Partial<VmDefinition> = {}): Promise<string> {
+    createVm: async (name: string, changes: Partial<VmDefinition> = {}): Promise<string> => {
       const id = server.newId();
       const vm = definition(name, { memoryMib: 16, disks: [{ ...diskIn("default"), sizeBytes: 2 ** 30 }], ...changes });
       await ask({ type: "vm.create", vms: [{ id, definition: vm, hold: false, nodeId: null, power: "on" }] });
       await settle();
       return id;
     },
-    async createStore(name = "nas", vdcs: string[] = []): Promise<string> {
+    createStore: async (name = "nas", vdcs: string[] = []): Promise<string> => {
       const spec = { id: server.newId(), name, address: { kind: "dir", path: `/mnt/${name}` }, secrets: {}, vdcs, markerId: name };
       await ask({ type: "resource.create", kind: "backup-store", spec });
       await lead();
