@@ -269,7 +269,8 @@ export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memory
 }
 
 export interface NodeConnection {
-  pool: "device";
+  /** No node reports `backup`, but level-4 logs may contain it. */
+  pool: "device" | "backup";
   /** The same on every node that can reach the device. */
   name: string;
   driver: string;
@@ -340,7 +341,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   connections: optional(
     list(
       objectSchema<NodeConnection>({
-        pool: oneOf("device"),
+        pool: oneOf("device", "backup"),
         name: text,
         driver: text,
         maxSessions: nullable(wholeNumber),

@@ -31,10 +31,7 @@ function setUp() {
     t.same(log.ok({ type: "task.dispatch", sends }, { term: log.term, actor: "orchestrator" }), {});
     return sends.map(({ nodeId }) => nodeId);
   };
-  const answer = (
-    { path, attempt, nodeId, generation }: Job,
-    result: object = RESULT,
-  ): [Command, { origin: string }] => [
+  const answer = ({ path, attempt, nodeId, generation }: Job, result: object = RESULT): [Command, { origin: string }] => [
     { type: "task.answer", taskId: id, path, attempt, nodeId: nodeId!, generation, outcome: { ok: true }, steps: [], result },
     { origin: nodeId! },
   ];
