@@ -11,7 +11,18 @@ import { type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { asReceived } from "../../support/api/received-definition.ts";
 import { faultOf } from "../../storage/support.ts";
 
-const CREATE = { node: "", password: "", hold: false, stopped: false, dryRun: false, force: false, requestId: "" };
+const CREATE = {
+  template: "",
+  fromSnapshot: "",
+  fromVm: "",
+  node: "",
+  password: "",
+  hold: false,
+  stopped: false,
+  dryRun: false,
+  force: false,
+  requestId: "",
+};
 const LIST = { consistency: "CONSISTENCY_STALE", pageSize: 0, pageToken: "", vm: "", node: "", states: [] } as const;
 
 const definition = (name: string, vdc = "") => asReceived({ name, vdc, cpus: 1, memoryMib: 64 });

@@ -239,7 +239,11 @@ export function startFakeAgents(
     }
     for (const vm of store.view().vms.values()) {
       if ((vm.state !== "pending" && vm.state !== "recovering") || vm.desired.hold || vm.retryAtMs > store.nowMs) continue;
-      await as(leaderId, { type: "vm.place", placements: [{ vmId: vm.id, nodeId, generation: vm.generation }], rejections: [] });
+      const place = (on: string) =>
+        as(leaderId, { type: "vm.place", placements: [{ vmId: vm.id, nodeId: on, generation: vm.generation }], rejections: [] });
+      await place(nodeId);
+      // Its disks may have been restored to another node.
+      if (store.view().vms.get(vm.id)?.claim === null && vm.homeNodeId !== null) await place(vm.homeNodeId);
     }
     const sends = orchestrate(store.view(), { inFlight: [], roundRobin: turns, atMs: store.nowMs, max: 100 });
     if (sends.length > 0) await as(leaderId, { type: "task.dispatch", sends });

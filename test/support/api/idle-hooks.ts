@@ -15,7 +15,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   checkPoolPath: () => Promise.resolve(null),
   backupStores: {
     check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),
-    readManifest: () => Promise.reject(new Error("this node has no backup stores")),
+    readManifest: notHere,
   },
   findPublished: notHere,
   fencing: { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") },
@@ -32,7 +32,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   guests: null,
   async *readFile() {},
   upload: () => Promise.resolve(0),
-  exportVolume: () => Promise.reject(new Error("this node has no volumes")),
+  exportVolume: notHere,
   receiveMigration: () => {},
   stopAgent: async () => {},
   upgrades: { receive: ({ size }) => Promise.resolve(size), plan: notHere, begin: notHere, last: () => Promise.resolve(null) },
