@@ -5,7 +5,8 @@ import type { Case } from "../support/web/form-case.ts";
 
 const BACKUP = "c0c0c0c0c0c0";
 
-export function listRestoreCases({ store, server }: AutoCluster): Record<string, Case> {
+export function listRestoreCases(cluster: AutoCluster): Record<string, Case> {
+  const { store, server } = cluster;
   const { state } = store;
   const { newId } = server;
   const getVm = (name: string) => state.vms.get(state.vmIdByName.get(name)!)!;
@@ -33,7 +34,11 @@ export function listRestoreCases({ store, server }: AutoCluster): Record<string,
       would: /shop1-test/,
     },
     attachBackup: {
-      before: async () => void (server.newId = newId),
+      async before() {
+        server.newId = newId;
+        // The copy of the test above has yet to start and be deleted.
+        for (let round = 0; round < 3; round++) await cluster.settle();
+      },
       at: "/backups",
       press: [`More for backup ${BACKUP}`, "Attach to VM"],
       fill: { vm: "revived" },

@@ -48,8 +48,13 @@ export function resizeVolumes(tx: Transaction, vm: Vm): void {
 export function forgetVolumes(tx: Transaction, before: Vm, after: Vm): void {
   const all = (vm: Vm): Volume[] => listDefinitions(vm).flatMap((definition) => buildVmVolumes({ ...vm, definition }, tx.atMs, tx.index));
   const kept = new Set(all(after).map(volumeReference));
+  // A rollback or restore can give a volume a file in another pool or format. It has updated the row already.
+  const isReplaced = ({ id }: Volume): boolean => {
+    const row = tx.hasLevel(LEVEL_5) ? tx.get("volumes", id) : undefined;
+    return all(after).some(({ id: other, pool, format }) => other === id && pool === row?.pool && format === row.format);
+  };
   for (const volume of all(before)) {
-    if (kept.has(volumeReference(volume))) continue;
+    if (kept.has(volumeReference(volume)) || (volume.vmId !== null && isReplaced(volume))) continue;
     if (volume.vmId === null) forgetVolume(tx, before, volumeReference(volume));
     else detach(tx, before, volume.id);
   }

@@ -15,6 +15,7 @@ import { type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { restoreFindings } from "../../../src/tasks/restore-findings.ts";
+import { listAttachedVolumes } from "../../../src/model/storage/volume.ts";
 
 const GIB = 2 ** 30;
 const FAILURE = { ok: false, error: { code: "unavailable", message: "the store is gone", hint: "" } } as const;
@@ -152,6 +153,17 @@ t.test("a VM whose node has failed is restored on another one", async (t) => {
   state.write({ table: "nodes", key: nodeIds[1]!, row: { ...state.nodes.get(nodeIds[1]!)!, state: "fenced" } });
   await ann("RestoreBackup", request);
   t.equal(vm("app").homeNodeId, nodeIds[0]);
+});
+
+t.test("a VM keeps its volumes when a restore changes their pool or format", async (t) => {
+  const { ann, vm, state, lead, original, backUp } = await setUp(t);
+  await lead({ type: "pool.create", pool: { id: "s", name: "shared", kind: "dir", path: "/s", shared: true } });
+  await ann("ShutdownVm", { vm: "app" }, "VmService");
+  backUp("raw", { disks: original.definition.disks.map((disk) => ({ ...disk, format: "raw" })) });
+  for (const request of [{ backup: "b1", pool: "shared" }, { backup: "raw" }, { backup: "raw", live: true }]) {
+    await ann("RestoreBackup", { ...request, replace: true });
+    t.equal(listAttachedVolumes(state, vm("app")).length, 2, JSON.stringify(request));
+  }
 });
 
 t.test("a live restore is retried until its volumes are complete", async (t) => {
