@@ -15,7 +15,7 @@ import type { StoragePool, VolumeLocation } from "../../storage/pool.ts";
 import { diskLostError, requirePool, vmOwner } from "../vms/disks/disks.ts";
 import { createEmptyCopy, requireSpaceFor } from "../vms/disks/empty-copy.ts";
 import { mustExist } from "./disk-move.ts";
-import { type JobContext, type JobHandler, requireVm } from "./handler.ts";
+import { type JobContext, type JobHandler, pause, requireVm } from "./handler.ts";
 
 const POLL_MS = 250;
 const SYNC_TIMEOUT_MS = 3_600_000;
@@ -74,13 +74,9 @@ async function callPatiently<T>(context: JobContext, work: (session: Session) =>
       return await hypervisor.withSession((call) => call("mirroring a disk", work));
     } catch (error) {
       if (!isRetryable(asRoostError(error).fault)) throw error;
-      await waitForNextPoll(context);
+      await pause(context, POLL_MS);
     }
   }
-}
-
-function waitForNextPoll({ clock }: JobContext): Promise<void> {
-  return new Promise((resolve) => void clock.after(POLL_MS, resolve));
 }
 
 async function waitUntilReady(context: JobContext, ref: DomainRef, target: string, pool: StoragePool, to: VolumeLocation): Promise<void> {
@@ -94,7 +90,7 @@ async function waitUntilReady(context: JobContext, ref: DomainRef, target: strin
       throw new RoostError({ kind: "conflict", reason: `disk ${target} is already being copied to ${mirror.address}` });
     if (mirror.isReady) return;
     context.progress({ what, done: mirror.doneBytes, total: mirror.totalBytes, unit: "bytes" });
-    await waitForNextPoll(context);
+    await pause(context, POLL_MS);
   }
 }
 

@@ -7,6 +7,7 @@ import { type BackupSchedule, isScheduledBy } from "../../model/backup/schedule.
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { Command } from "../commands.ts";
+import { ignoreRejection } from "../ignore-rejection.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { queueBackup } from "./backups.ts";
@@ -39,12 +40,8 @@ export function queue(tx: Transaction, { scheduleId, cursor, backups, isLast }: 
   for (const { vmId, backupId } of schedule.paused === true ? [] : backups) {
     // The previous run has not finished with this VM.
     if (tx.listOpenTasks(backgroundQueue(vmId)).some((task) => getBackupParams(task)?.schedule === schedule.name)) continue;
-    try {
-      queueBackup(tx, tx.requireVm(vmId), store, { backupId, schedule: schedule.name });
-    } catch (thrown) {
-      // A VM that cannot be backed up now must not hold up the others. If that lasts, its backup becomes overdue.
-      if (!(thrown instanceof RoostError)) throw thrown;
-    }
+    // A VM that cannot be backed up now must not hold up the others. If that lasts, its backup becomes overdue.
+    ignoreRejection(() => queueBackup(tx, tx.requireVm(vmId), store, { backupId, schedule: schedule.name }));
   }
   return {};
 }

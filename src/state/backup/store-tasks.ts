@@ -8,6 +8,7 @@ import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.
 import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Command } from "../commands.ts";
+import { ignoreRejection } from "../ignore-rejection.ts";
 import { requireOwnNode } from "../node/transitions.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue, requireTask, updateTask } from "../tasks/queue.ts";
@@ -48,11 +49,7 @@ export function queueStoreTask(tx: Transaction, store: BackupStoreRow, { action,
 
 /** For work that a later task would catch up on. Does nothing if the store cannot take the task now. */
 export function tryQueueStoreTask(tx: Transaction, store: BackupStoreRow, task: StoreTask): void {
-  try {
-    queueStoreTask(tx, store, task);
-  } catch (thrown) {
-    if (!(thrown instanceof RoostError)) throw thrown;
-  }
+  ignoreRejection(() => queueStoreTask(tx, store, task));
 }
 
 function chooseNode(tx: Transaction, store: BackupStoreRow): string {

@@ -1,5 +1,5 @@
 /** Starts restores and tests of backups, and follows their tasks (docs/design/036-restores.md). */
-import { notFound, precondition, RoostError } from "../../base/errors.ts";
+import { notFound, precondition } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
@@ -11,6 +11,7 @@ import { newVm } from "../../model/vm/new-vm.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { recordBackupTest, requireBackup } from "../backup/backups.ts";
 import type { Command } from "../commands.ts";
+import { ignoreRejection } from "../ignore-rejection.ts";
 import type { CommandResult } from "../outcome.ts";
 import { type CopySource, selectDisks } from "../storage/copy-sources.ts";
 import { findCopyTask } from "../storage/volume-copy-result.ts";
@@ -195,12 +196,4 @@ function deleteFinishedTest(tx: Transaction, { id }: Vm): void {
   const { protected: _, ...definition } = vm.definition;
   tx.putVm({ ...vm, definition });
   ignoreRejection(() => setDesired(tx, { type: "vm.desire", vmId: id, action: "delete", nodeId: null }));
-}
-
-function ignoreRejection(change: () => unknown): void {
-  try {
-    change();
-  } catch (error) {
-    if (!(error instanceof RoostError)) throw error;
-  }
 }

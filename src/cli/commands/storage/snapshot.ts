@@ -1,17 +1,19 @@
 /** `roost snapshot`. */
 import { invalid } from "../../../base/errors.ts";
+import { fetchAllPages } from "../../../base/pagination.ts";
 import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { Snapshot__Output, SnapshotDisk__Output } from "../../../gen/roost/v1/snapshot.ts";
 import type { Vm__Output, VmDefinition__Output } from "../../../gen/roost/v1/vm.ts";
+import { trashSnapshotName } from "../../../model/storage/snapshot.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { colorize, type Io, isDryRun } from "../../io.ts";
+import { isDryRun } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
 import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
-import { trashSnapshotName } from "../../../model/storage/snapshot.ts";
+import { printWarnings } from "../../resource.ts";
 
 interface Options {
   volume?: string;
@@ -81,19 +83,11 @@ function formatSnapshot(row: Snapshot__Output): string {
   ]);
 }
 
-export function printWarnings(io: Io, warnings: readonly string[]): void {
-  for (const text of warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${text}\n`);
-}
-
-export async function listSnapshots({ call, consistency }: Session, filter: { vm?: string; volume?: string } = {}) {
-  const rows: Snapshot__Output[] = [];
-  let pageToken = "";
-  do {
-    const page = await call("SnapshotService", "ListSnapshots", { ...filter, pageToken, consistency });
-    rows.push(...page.snapshots);
-    pageToken = page.nextPageToken;
-  } while (pageToken !== "");
-  return rows;
+export function listSnapshots({ call, consistency }: Session, filter: { vm?: string; volume?: string } = {}): Promise<Snapshot__Output[]> {
+  return fetchAllPages(
+    (pageToken) => call("SnapshotService", "ListSnapshots", { ...filter, pageToken, consistency }),
+    ({ snapshots }) => snapshots,
+  );
 }
 
 async function getSnapshot({ call, consistency }: Session, text: string, volume = ""): Promise<Snapshot__Output> {

@@ -11,7 +11,8 @@ import { isDryRun } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
 import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
-import { listContentFields, printWarnings } from "./snapshot.ts";
+import { printWarnings } from "../../resource.ts";
+import { listContentFields } from "./snapshot.ts";
 
 const COLUMNS: Column<Template__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
