@@ -255,6 +255,8 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     settleDiskTransfers(tx);
     trash.collectDeletedVms(tx);
     moveBackgroundJobs(tx);
+    // Again, because that cancels the live move of a deleted VM.
+    settleDiskTransfers(tx);
     settleVolumeCopies(tx);
     restore.settleRestores(tx);
     snapshot.settleSnapshots(tx);

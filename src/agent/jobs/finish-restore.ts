@@ -15,8 +15,6 @@ const POLL_MS = 250;
 /** After an agent restart, QEMU fails the first requests while it reconnects. */
 const MAX_PULLS = 4;
 
-type RestoringDisk = ReturnType<typeof listRestoringDisks>[number];
-
 export const finishRestoreJob: JobHandler<"finish-restore"> = {
   async run(context, { skipDamaged = false }) {
     const vm = requireVm(context);
@@ -24,7 +22,7 @@ export const finishRestoreJob: JobHandler<"finish-restore"> = {
     await context.confirmAttempt();
     for (const disk of disks) {
       try {
-        if (!(await pullThroughHypervisor(context, disk))) await fillVolume(context, disk.volumeId, skipDamaged);
+        if (!(await pullThroughHypervisor(context, disk.volumeId))) await fillVolume(context, disk.volumeId, skipDamaged);
       } catch (thrown) {
         const error = asRoostError(thrown);
         const reason = `disk ${disk.target} is not fully restored: ${error.message}`;
@@ -38,13 +36,15 @@ export const finishRestoreJob: JobHandler<"finish-restore"> = {
 };
 
 /** Returns false if no domain has the disk open. An interrupted pull continues in the hypervisor, and the next attempt picks it up. */
-async function pullThroughHypervisor(context: JobContext, disk: RestoringDisk): Promise<boolean> {
+async function pullThroughHypervisor(context: JobContext, volumeId: string): Promise<boolean> {
   const { hypervisor, job, progress } = context;
-  const { target } = disk;
   const ref = { vmId: context.task.object.id, generation: job.generation };
   for (let pulls = 0; ; await pause(context, POLL_MS)) {
     const vm = requireVm(context);
-    if (vm.claim === null) return false;
+    // The volume may have been detached since, and its target given to a disk that has no backing.
+    const disk = listRestoringDisks(context.view(), vm).find((one) => one.volumeId === volumeId);
+    if (vm.claim === null || disk === undefined) return false;
+    const { target } = disk;
     const status = await hypervisor
       .withSession((call) => call("checking the restore", (session) => session.getPull(ref, target)))
       .catch((thrown: unknown): PullStatus => {

@@ -21,7 +21,7 @@ import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./
 import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
-import { formatDiscardHint, requireCurrentImage } from "../../model/vm/memory-image.ts";
+import { formatDiscardHint, mayHaveImage, requireCurrentImage } from "../../model/vm/memory-image.ts";
 import { switchDisks } from "./disks/switch-disks.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 
@@ -205,7 +205,7 @@ export class Operations {
         return this.#step(STEPS.confirmed, "");
       case "resume":
         await hypervisor("resuming the domain", (session) => {
-          if (this.#deps.view().vms.get(ref.vmId)?.memoryImage !== undefined) throw unavailable("the VM still has a memory image");
+          if (mayHaveImage(this.#deps.view(), ref.vmId)) throw unavailable("the VM still has a memory image");
           Object.assign(cache.entry(ref), { resumed: true, ended: false });
           return session.resume(ref);
         });

@@ -333,7 +333,7 @@ function planWithDomain(
   // It goes before any job, because nothing else may resume the guest.
   if (switching !== null) return { ...plan("settle", switching), job: null };
   // A capture resumes its guest before any plan can run, so this one was cut short.
-  if (stoppedBy === "capture" && !shouldStayPaused(vm) && job?.name !== "power-off")
+  if (stoppedBy === "capture" && !shouldStayPaused(vm) && job?.name !== "power-off" && job?.name !== "save")
     return { ...plan("settle", [{ op: "confirm" }, { op: "resume" }]), job: null };
   if (job === null) {
     const { migration } = vm;

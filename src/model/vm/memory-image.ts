@@ -10,6 +10,13 @@ export function isSaved({ memoryImage }: Pick<Vm, "memoryImage">): boolean {
   return memoryImage?.isComplete === true;
 }
 
+/** True if the VM's vCPUs must not run. A suspend that is still waiting, for example behind a snapshot, has not written anything yet. */
+export function mayHaveImage({ vms, tasks, tasksByObject }: Pick<View, "vms" | "tasks" | "tasksByObject">, vmId: string): boolean {
+  if (vms.get(vmId)?.memoryImage === undefined) return false;
+  const open = [...(tasksByObject.get(vmId) ?? [])].flatMap((id) => tasks.get(id) ?? []);
+  return !open.some(({ action, state }) => action === "suspend" && state === "waiting");
+}
+
 /** The state of the VM while it is off. */
 export function getOffState(vm: Pick<Vm, "memoryImage">): "suspended" | "stopped" {
   return isSaved(vm) ? "suspended" : "stopped";

@@ -11,6 +11,7 @@ import type { CommandResult } from "../outcome.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
 import { enqueue } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { requireNotSuspended } from "../vm/suspend.ts";
 
 /** From the end, where new disks of the VM are least likely to need them. The cloud-init seed is vdz. */
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
@@ -60,6 +61,7 @@ function requireChangeable(tx: Transaction, vmId: string): Vm {
   // Its memory is, or will be, loaded into a QEMU that must have the same devices.
   if (vm.state === "suspended" || vm.migration !== undefined)
     throw precondition(`VM ${name} is ${formatVmState(vm.state)}`, "try again when it is running or stopped");
+  requireNotSuspended(tx, vm);
   requireNoDiskMove(tx, vm);
   if (vm.pendingUnplugs !== undefined)
     throw precondition(

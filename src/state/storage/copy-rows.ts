@@ -17,7 +17,8 @@ import { getVolumePool } from "./volumes.ts";
 export function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
   const id = diskVolumeId(vm.id, disk);
   const row = tx.get("volumes", id);
-  if (row?.vmId === vm.id) return { ...row, revision: tx.index };
+  // The VM's definition decides where its firmware and TPM state is. The row of state that was unused during a move still has the old pool.
+  if (row?.vmId === vm.id) return { ...row, pool: isNvram(disk) ? disk.pool : row.pool, revision: tx.index };
   const { pool, format, sizeBytes } = disk;
   const file = { id, pool, file: vmFileName(vm.id, disk), nodeId: null, format, sizeBytes, source: "" };
   return { ...file, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };

@@ -16,8 +16,7 @@ import {
 } from "../../model/storage/disk-move.ts";
 import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/storage/pool.ts";
-import { vmFileName } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
+import { diskFileName, diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
@@ -189,7 +188,7 @@ export function requireNamesFree(tx: Transaction, { id, definition, homeNodeId }
   const isLegacy = !tx.hasLevel(LEVEL_5);
   const files = (of: VmDefinition): { reference: string; volumeId: string }[] =>
     [...of.disks, ...listNvramDisks(of)].filter(isOwnDisk).flatMap((disk) => {
-      const file = disk.volumeId === undefined ? vmFileName(id, disk) : tx.get("volumes", disk.volumeId)?.file;
+      const file = disk.volumeId === undefined ? diskFileName(tx.state, id, disk) : tx.get("volumes", disk.volumeId)?.file;
       return file === undefined ? [] : { reference: volumeReference({ pool: disk.pool, file }), volumeId: diskVolumeId(id, disk) };
     });
   const has = new Set(files(definition).map(({ reference }) => reference));

@@ -4,7 +4,8 @@ import { isResponsive } from "../../model/node/node.ts";
 import { poolLocation, type Pool } from "../../model/storage/pool.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { volumeTaskObject } from "./volumes.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
+import { findTaskUsing, volumeTaskObject } from "./volumes.ts";
 import type { Command } from "../commands.ts";
 
 /** Marks a pool as shared once two nodes have reported it. */
@@ -27,7 +28,7 @@ export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
         { kind: "precondition", reason: `the pool holds the disks of VM ${trashed}, which is in the trash` },
         `delete them permanently with \`roost trash delete ${trashed}\``,
       );
-    const [task] = tx.listOpenTasks(volumeTaskObject(volume));
+    const task = tx.listOpenTasks(volumeTaskObject(volume))[0] ?? (tx.hasLevel(LEVEL_5) ? findTaskUsing(tx, volume) : undefined);
     if (task !== undefined)
       throw new RoostError(
         { kind: "precondition", reason: `task ${task.id} (${task.action} ${task.object.name}) has not finished` },

@@ -14,13 +14,12 @@ import {
   buildVmVolumes,
 } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
-import { FINISHED_STATES } from "../../model/task/task.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type Devices, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { LEVEL_5, checkFeatureLevel } from "../feature-levels.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { takeFromTrash } from "./volumes.ts";
+import { findTaskUsing, takeFromTrash } from "./volumes.ts";
 
 /**
  * Gives each own disk of `wanted` a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
@@ -122,7 +121,7 @@ function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; h
   }
   if (volume.image !== undefined || volume.inPlace === true)
     return { why: "it is an image, or a file that roost does not manage", hint: "use it as the disk's source instead" };
-  const [task] = tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true);
+  const task = findTaskUsing(tx, volume);
   if (volume.state !== "ready" || task !== undefined)
     return {
       why: task === undefined ? `its state is ${volume.state}` : `task ${task.id} is using it`,

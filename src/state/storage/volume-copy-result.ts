@@ -3,7 +3,6 @@
  * must not throw, because that would reject the command that ended the task.
  */
 import { RoostError } from "../../base/errors.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
 import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
 import {
   type CopyConsistency,
@@ -14,7 +13,7 @@ import {
   trashSnapshotName,
 } from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
-import { newVolumeFileName, vmFileName } from "../../model/storage/volume-names.ts";
+import { newVolumeFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
 import { useKey } from "../../model/task/conflicts.ts";
@@ -28,6 +27,7 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
 import { templateImageName } from "../../model/storage/template.ts";
+import { getDiskVolume } from "./copy-rows.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -197,11 +197,7 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
 
 /** UEFI and TPM state has a row only once its file has been replaced. */
 function findDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume | undefined {
-  const id = diskVolumeId(vm.id, disk);
-  const row = tx.get("volumes", id);
-  if (row !== undefined || !isNvram(disk) || vm.homeNodeId === null) return row;
-  const file = { id, pool: disk.pool, file: vmFileName(vm.id, disk), nodeId: null, format: disk.format, sizeBytes: null, source: "" };
-  return { ...file, vdc: getVdcName(vm.definition), vmId: vm.id, state: "ready", createdAtMs: tx.atMs, revision: tx.index };
+  return isNvram(disk) && vm.homeNodeId !== null ? getDiskVolume(tx, vm, disk) : tx.get("volumes", diskVolumeId(vm.id, disk));
 }
 
 /** Gives the volume's current file a row in the snapshot, unless it is gone with its node. */

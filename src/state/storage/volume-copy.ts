@@ -3,6 +3,7 @@
  * so that volume-copy-result.ts can put the finished volumes to use without failing.
  */
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { isNvram, isTpmState, listNvramDisks } from "../../model/storage/nvram.ts";
@@ -10,7 +11,7 @@ import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
 import { describeSnapshot, type Snapshot, toMachine } from "../../model/storage/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, findAttachedVolume, type Volume } from "../../model/storage/volume.ts";
+import { diskVolumeId, findAttachedVolume, listVolumeUsers, type Volume, volumeName } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { ResourceUse } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
@@ -266,6 +267,10 @@ export function copyIntoVolume(
     const { taskIds = [] } = copyIntoVm(tx, { action, source: only, vmId: attached.vmId, targets: [attached.target], start });
     return { ids: [old.id], taskIds };
   }
+  // They would keep using the old file, until the trash deletes it.
+  const users = listVolumeUsers(tx.state, old).map(({ definition }) => definition.name);
+  if (users.length > 0)
+    throw precondition(`volume ${volumeName(old)} is used as a disk source by ${formatList(users)}`, "remove these disks first");
   const { id } = planVolume(tx, source, { ...disk, pool: old.pool }, `${old.id}/copy`);
   const copies = [{ volumeId: id, from: disk.from, replaces: old.id }];
   const how = { subject: { volume: old }, cause, nodeId: old.nodeId ?? nodeId };

@@ -18,7 +18,7 @@ import {
   type Volume,
   listVmsWithTrashed,
 } from "../../model/storage/volume.ts";
-import type { ResourceUse } from "../../model/task/task.ts";
+import { FINISHED_STATES, type ResourceUse, type Task } from "../../model/task/task.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validate.ts";
@@ -265,6 +265,11 @@ function describeVolume(volume: Volume): string {
 /** The object of the tasks that make or delete the volume. The copy of a disk that moves is made by a task of its VM. */
 export function volumeTaskObject(volume: Volume): string {
   return volume.state === "making" && volume.moveGeneration !== undefined ? (findLastVmId(volume) ?? volume.id) : volume.id;
+}
+
+/** An unfinished task that reads or writes the volume, although it is about something else. */
+export function findTaskUsing(tx: Transaction, volume: Volume): Task | undefined {
+  return tx.rows("tasks", ({ state, uses }) => !FINISHED_STATES.has(state) && uses?.some(({ id }) => id === volume.id) === true)[0];
 }
 
 export function getVolumePool(tx: Transaction, { pool: name }: Pick<Volume, "pool">): Pool {

@@ -522,3 +522,11 @@ t.test("a process that somebody stopped by a signal is no running VM", async (t)
   t.equal(plan({ vm: claimed("paused"), domain: domain("running"), kept: kept() }), "settle: report running", "when it goes on");
   t.equal(plan({ vm: claimed("running"), domain: stopped, kept: undefined }), "adopt: register");
 });
+
+t.test("a capture that was cut short does not hold up a suspend", async (t) => {
+  const host = { driver: "simulated", hardwareAccelerated: false, cpuModel: "" };
+  const vm = { ...claimed("running"), memoryImage: { volumeId: "m", generation: 1, isComplete: false, host } };
+  const world = { vm, domain: { ...domain("paused"), stoppedBy: "capture" as const }, kept: kept() };
+  t.equal(plan({ ...world, job: job("save") }), "job: save");
+  t.equal(plan(world), "settle: confirm, resume", "the suspend may still be waiting for the capture's task");
+});

@@ -1,6 +1,6 @@
 /** A memory image is resumed at most once, and only with the disks that it was saved with. test/faults has the agents' side. */
 import t from "tap";
-import { requireCurrentImage, wasSuspended } from "../../../src/model/vm/memory-image.ts";
+import { mayHaveImage, requireCurrentImage, wasSuspended } from "../../../src/model/vm/memory-image.ts";
 import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
@@ -65,6 +65,15 @@ t.test("a suspended VM has no claim, and its image counts toward the quota until
   t.equal(log.vm("v").memoryImage, undefined, "a failover boots the guest");
   t.notOk(wasSuspended(log.vm("v")));
   t.equal(checkpointText(log.replayed(3)), checkpointText(log.state));
+});
+
+t.test("a capture may resume its guest while a suspend is waiting for it", async (t) => {
+  const log = running();
+  log.ok(SUSPEND);
+  t.notOk(mayHaveImage(log.state, "v"));
+  log.send("v");
+  t.ok(mayHaveImage(log.state, "v"), "not once the node may be saving");
+  t.ok(mayHaveImage(resuming().state, "v"));
 });
 
 t.test("a resume that fails, is cancelled or loses its node keeps the image", async (t) => {

@@ -1,5 +1,6 @@
 /** The end of a live disk move. */
 import { basename } from "node:path";
+import { asRoostError } from "../../../base/errors.ts";
 import type { DomainRef, Session } from "../../../hypervisor/driver.ts";
 import { resolveTransfers } from "../../../model/storage/disk-transfer.ts";
 import type { View } from "../../../model/view.ts";
@@ -13,7 +14,14 @@ import type { Vm } from "../../../model/vm/vm.ts";
 export async function switchDisks(session: Session, view: Pick<View, "volumes">, vm: Vm, ref: DomainRef): Promise<string[]> {
   if ((await session.state(ref))?.state !== "paused") await session.pause(ref);
   const switched: string[] = [];
-  for (const { disk, copy } of resolveTransfers(view, vm, vm.diskMove?.copies ?? []))
-    if (basename(await session.endMirror(ref, disk.target, "pivot")) === copy.file) switched.push(disk.target);
+  for (const { disk, copy } of resolveTransfers(view, vm, vm.diskMove?.copies ?? [])) {
+    const address = await session.endMirror(ref, disk.target, "pivot").catch((error: unknown) => {
+      const { fault } = asRoostError(error);
+      // The guest has ejected the disk. Retrying would leave the guest paused forever.
+      if (fault.kind === "not-found" && fault.what === "disk") return "";
+      throw error;
+    });
+    if (basename(address) === copy.file) switched.push(disk.target);
+  }
   return switched;
 }
