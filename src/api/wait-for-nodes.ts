@@ -4,11 +4,12 @@ import type { CallContext } from "./context.ts";
 
 const TIMEOUT_MS = 3_000;
 
-/** Resolves when `isSeen` holds for all reachable nodes that run VMs (or only for `nodeId`), or after 3s at the latest. */
+/** Resolves when `isSeen` holds for all reachable nodes that run VMs (or only for `nodeId`), or after `timeoutMs` at the latest. */
 export async function waitForNodes(
   { store, signal, isDryRun }: CallContext,
   isSeen: (node: Node) => boolean,
   nodeId: string | null = null,
+  timeoutMs = TIMEOUT_MS,
 ): Promise<void> {
   if (isDryRun) return;
   const isDone = (): boolean =>
@@ -21,7 +22,7 @@ export async function waitForNodes(
       unsubscribe();
       resolve();
     };
-    const timer = setTimeout(end, TIMEOUT_MS);
+    const timer = setTimeout(end, timeoutMs);
     const unsubscribe = store.subscribe(() => isDone() && end());
     signal.addEventListener("abort", end, { once: true });
     if (isDone()) end();

@@ -1310,7 +1310,7 @@ export const comments: Readonly<Record<string, string>> = {
   "VmDefinition.tpm": "Adds a TPM 2.0, which Windows 11 requires.",
   "VmDefinition.vdc": "The vdc that owns the VM. Defaults to `default`.",
   "VmDefinition.watchdog": "Adds a watchdog device (i6300esb). If the guest arms it and then stops resetting it, the VM counts as crashed and its restart policy\napplies.",
-  "VmService.AbortMigration": "Aborts a live migration, so that the VM keeps running on its source. Has no effect after the handover.",
+  "VmService.AbortMigration": "Aborts a migration, so that the VM stays on its source. Has no effect after the handover.",
   "VmService.AdoptVm": "Imports a stopped libvirt VM into the cluster. Its disks stay where they are.",
   "VmService.CheckDisks": "Used between nodes: checks whether the disks of these VMs could be created on this node. Changes nothing.",
   "VmService.CreateVm": "Creates VMs. Returns as soon as they are committed, without waiting for a hypervisor.",

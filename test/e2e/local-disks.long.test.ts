@@ -36,6 +36,8 @@ t.test("local disks", { skip: await labSkipReason() }, async (t) => {
     const stayed = await cluster.until("running", ["web"], ({ state }) => state === "running");
     t.match(stayed, [{ node: "n1", reason: /aborted: by / }], "an abort leaves nothing on the target");
 
+    await roost("vm migrate web --node n2");
+    await roost("vm migrate web --abort");
     await roost("vm migrate web --node n2 --wait");
     await waitUntilEmpty(n1);
     rmSync(findDisk(n2));

@@ -49,6 +49,24 @@ t.test("each dead end names the way out", async (t) => {
   golden(t, "move-disks", text);
 });
 
+t.test("`--abort` cancels a cold migration", async (t) => {
+  const host = await cliHost(2);
+  t.teardown(() => host.close());
+  const { store } = host.cluster;
+  store.state.write({ table: "cluster", key: "self", row: { ...store.state.cluster!, level: PROGRAM_LEVEL } });
+  const agents = startFakeAgents(host.cluster, undefined, (_task, job) =>
+    job.name === "fetch-disks" && job.state === "sent" ? null : { ok: true },
+  );
+  t.teardown(agents);
+  host.files.set("web.yaml", web(""));
+  const lines = ["pool create local --path /srv/local", "vm create -f web.yaml --node n1 --wait", "vm stop web --wait"];
+  for (const line of [...lines, "vm migrate web --node n2", "vm migrate web --abort"]) {
+    t.match(await host.run(line.split(" ")), { code: 0 }, line);
+    await agents.quiet();
+  }
+  t.match([...store.view().tasks.values()].find(({ action }) => action === "cold-migrate")?.state, /cancelled|rolling-back/);
+});
+
 t.test("a volume outlives its VM and moves to another one", async (t) => {
   const host = await cliHost(1);
   t.teardown(() => host.close());

@@ -44,6 +44,7 @@ import { createHaEvaluator } from "../../../placing/ha-verdict.ts";
 import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
 import type { Command } from "../../../state/commands.ts";
 import { addHaVerdicts, describeHaRegressions } from "../../messages/ha-verdicts.ts";
+import { waitForNodes } from "../../wait-for-nodes.ts";
 import { resolveOrigin } from "../../vm/origin.ts";
 import { requireNoDetached } from "../../../model/storage/detached-disks.ts";
 import { findCopyBlocker, withoutCopied } from "../../../model/storage/disk-transfer.ts";
@@ -160,10 +161,13 @@ function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], nod
   }
 }
 
+const ABORT_CLEANUP_TIMEOUT_MS = 10_000;
+
 async function migrate(request: MigrateVmRequest__Output, context: CallContext): Promise<{ vm: VmMessage; task: string }> {
-  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const first = findCachedResult(context, view, request.requestId);
-  if (first !== null) return cachedResponse(context, view, { name: request.vm, first });
+  const { view: before } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const first = findCachedResult(context, before, request.requestId);
+  if (first !== null) return cachedResponse(context, before, { name: request.vm, first });
+  const view = await waitForAbortedMigration(context, before, findVm(before, request.vm));
   const vm = findVm(view, request.vm);
   const { mode } = request;
   if (mode !== "" && mode !== "live" && mode !== "cold") throw invalid("mode", `expected live or cold, not ${JSON.stringify(mode)}`);
@@ -179,6 +183,14 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   requirePreferencesMet(view, vm, node, request.force);
   const { taskIds } = await propose(context, { type: "vm.rehome", vmId: vm.id, nodeId: node.id }, request.requestId);
   return { vm: currentVm(context, vm), task: taskIds?.[0] ?? "" };
+}
+
+/** A retry often follows an abort at once, while the previous target is still cleaning up. */
+async function waitForAbortedMigration(context: CallContext, view: View, { id, migration }: Vm): Promise<View> {
+  if (migration === undefined || migration.phase === "incoming") return view;
+  const isCleanedUp = (): boolean => context.store.view().vms.get(id)?.migration === undefined;
+  await waitForNodes(context, isCleanedUp, migration.claim.nodeId, ABORT_CLEANUP_TIMEOUT_MS);
+  return context.store.view();
 }
 
 async function migrateLive(
@@ -435,7 +447,9 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
   async AbortMigration(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const vm = findVm(view, request.vm);
-    await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorName(context.identity)}` }, request.requestId);
+    // A cold migration is only a task.
+    if (vm.diskMove?.generation === null) await propose(context, { type: "task.cancel", taskId: vm.diskMove.taskId }, request.requestId);
+    else await propose(context, { type: "vm.migrate-abort", vmId: vm.id, why: `by ${actorName(context.identity)}` }, request.requestId);
     return { vm: currentVm(context, vm) };
   },
   ShutdownVm: (request, context) => requestAction(context, request.vm, request.force ? "force-shutdown" : "shutdown", request.requestId),

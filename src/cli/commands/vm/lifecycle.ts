@@ -197,11 +197,17 @@ function addMigrate(vm: RoostCommand, io: Io): void {
         throw notFound("VM", names[1] ?? "", `if you meant the target node, run \`roost vm migrate ${names.join(" --node ")}\``);
       const state = cold ? "stopped" : live || node === "" ? "running" : undefined;
       const vms = await selectVms(session, names, options, abort ? { state: "migrating" } : { state, confirmVerb: "Migrate" });
-      await forEachVm(session, vms, abort ? {} : options, async (id) => {
+      const call = async (id: string): Promise<VmResponse> => {
         if (abort) return await session.call("VmService", "AbortMigration", { vm: id, requestId: io.newId() });
         return await session.call("VmService", "MigrateVm", { vm: id, node, force, mode, requestId: io.newId() });
-      });
+      };
+      await forEachVm(session, vms, abort ? {} : options, call, (row) => formatMigration(row, node));
     });
+}
+
+/** A stopped VM has no node, so its status alone would not say whether it has arrived. */
+function formatMigration(vm: Vm__Output, target: string): string {
+  return formatVmStatus(vm.node === "" && vm.homeNode === target ? { ...vm, node: target } : vm);
 }
 
 function addMoveDisks(vm: RoostCommand, io: Io): void {

@@ -18,7 +18,7 @@ export interface VmService {
   StartVm: Rpc<StartVmRequest__Output, StartVmResponse__Output>;
   /** Starts the live migration of a running VM, or assigns a stopped VM to another node. Local disks are copied there. */
   MigrateVm: Rpc<MigrateVmRequest__Output, MigrateVmResponse__Output>;
-  /** Aborts a live migration, so that the VM keeps running on its source. Has no effect after the handover. */
+  /** Aborts a migration, so that the VM stays on its source. Has no effect after the handover. */
   AbortMigration: Rpc<AbortMigrationRequest__Output, AbortMigrationResponse__Output>;
   ShutdownVm: Rpc<ShutdownVmRequest__Output, ShutdownVmResponse__Output>;
   /** Deletes a VM and its own disks. Fails if it has deletion protection. */
