@@ -3,6 +3,7 @@ import t from "tap";
 import { toFlagName } from "../../src/cli/flag-names.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 import { listFields } from "../../src/model/resource-fields.ts";
+import { kindCommand } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { cliHost, listCommands } from "../support/api/cli.ts";
 
@@ -42,5 +43,5 @@ t.test("every field of a declared resource maps to its flag", async (t) => {
   const commands = new Map(listCommands(buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] })));
   for (const kind of RESOURCE_KINDS)
     for (const { name, flag } of listFields(kind))
-      t.equal(toFlagName(commands.get(`${kind.name} create`)!, name), flag.slice(flag.indexOf("--")), `${kind.name}.${name}`);
+      t.equal(toFlagName(commands.get(`${kindCommand(kind)} create`)!, name), flag.slice(flag.indexOf("--")), `${kind.name}.${name}`);
 });

@@ -1,8 +1,9 @@
 /** What the API reaches on a node that has no agent behind it. A test replaces the hooks that it needs. */
 import type { Hooks } from "../../../src/api/context.ts";
+import { unavailable } from "../../../src/base/errors.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
 
-const notHere = (): Promise<never> => Promise.reject(new Error("not here"));
+const notHere = (): Promise<never> => Promise.reject(unavailable("not here"));
 
 export const IDLE_HOOKS: Readonly<Hooks> = {
   lastEntry: () => Promise.resolve({ lastIndex: 0, lastTerm: 0 }),
