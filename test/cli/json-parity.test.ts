@@ -1,9 +1,10 @@
 /** `-o json` of every list and show command prints the same objects as the REST API. */
 import t from "tap";
 import { buildProgram } from "../../src/cli/program.ts";
-import { apiNames, listResources } from "../../src/model/resource.ts";
+import { apiNames, kindCommand, listResources } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import { cliHost, listCommands, startFakeAgents } from "../support/api/cli.ts";
+import { storeBackup } from "../support/fakes/stored-backups.ts";
 import { startTestWeb } from "../support/web/server.ts";
 
 const host = await cliHost(2, Date.now());
@@ -32,6 +33,8 @@ for (const line of [
   "receiver create one --to a@example.org --from b@example.org --server smtp://example.org",
   "subscription create one",
   "vdc create one --max-vms 3",
+  "backup store create one --path /srv/backups",
+  "backup schedule create one --cron @daily --vms web",
 ]) {
   const { code, err } = await host.run([...line.split(" "), "--timeout", "10s"]);
   if (code !== 0) throw new Error(`${line}: ${err}`);
@@ -48,6 +51,7 @@ const get = async <T>(path: string): Promise<T> => (await call("GET", `/v1${path
 const { leases } = await get<{ leases: { ip: string }[] }>("/leases");
 const { settings } = await get<{ settings: { key: string }[] }>("/settings");
 const { tokens } = await get<{ tokens: { id: string }[] }>("/join-tokens");
+storeBackup(store.state, store.state.vms.get(store.state.vmIdByName.get("web")!)!, { id: "b1", atMs: store.nowMs });
 const [volumeId] = store.state.volumes.keys();
 
 /** A command line, its REST path, and the field of the response that it prints (all of it if absent). */
@@ -73,6 +77,8 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["image show tiny", "/images/tiny", "image"],
   ["snapshot list", "/snapshots", "snapshots"],
   ["snapshot show old one", "/snapshots/old%2Fone", "snapshot"],
+  ["backup list", "/backups", "backups"],
+  ["backup show b1", "/backups/b1", "backup"],
   ["template list", "/templates", "templates"],
   ["template show one", "/templates/one", "template"],
   ["lease list", "/leases", "leases"],
@@ -96,9 +102,9 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ...RESOURCE_KINDS.flatMap((kind) => {
     const { table, field } = apiNames(kind);
     const show = listResources(kind, store.view()).map(
-      ({ name }) => [`${kind.name} show ${name}`, `/${kind.plural}/${name}`, field] as const,
+      ({ name }) => [`${kindCommand(kind)} show ${name}`, `/${kind.plural}/${name}`, field] as const,
     );
-    return [[`${kind.name} list`, `/${kind.plural}`, table] as const, ...show];
+    return [[`${kindCommand(kind)} list`, `/${kind.plural}`, table] as const, ...show];
   }),
 ];
 

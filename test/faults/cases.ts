@@ -235,7 +235,8 @@ export async function bring(world: World, vmId: string, wanted: Standing): Promi
     await reach(goal);
   };
   if (wanted === "absent") {
-    for (const snapshotId of [...world.state.snapshots.keys()]) await during(world, world.request({ type: "snapshot.delete", snapshotId }));
+    for (const snapshotId of Array.from(world.state.snapshots.keys()))
+      await during(world, world.request({ type: "snapshot.delete", snapshotId }));
     for (const other of [...world.state.vms.keys()].filter((id) => id !== vmId)) {
       await during(world, desire("delete")(world, other));
       await clock.until(() => world.vm(other) === undefined, PATIENCE_MS);

@@ -72,7 +72,13 @@ export const LIVE_RESTORE: Case = {
 function buildDefinition({ disks }: World): VmDefinition {
   const pool = disks === "shared" ? "images" : "local";
   return {
-    ...{ name: "vm", cpus: 1, memoryMib: 64, arch: "x86_64", boot: null, nics: [], labels: {} },
+    name: "vm",
+    cpus: 1,
+    memoryMib: 64,
+    arch: "x86_64",
+    boot: null,
+    nics: [],
+    labels: {},
     disks: ["vda", "vdb"].map((target) => ({ ...DISK, cache: "none", pool, target })),
     restart: "never",
     ha: { enabled: false, priority: 0, onQuorumLoss: "stop" },

@@ -62,7 +62,11 @@ async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets:
         const volume = requireVolume(context, target.from);
         if ((volume.nodeId ?? context.job.nodeId) === context.job.nodeId) await fillVolume(context, volume.id);
         const source = await context.openVolume(volume, signal);
-        await fill(context, target, source).finally(() => source.close());
+        try {
+          await fill(context, target, source);
+        } finally {
+          await source.close();
+        }
       }
       return "stopped";
     case "backup":

@@ -72,7 +72,7 @@ function requireChangeable(tx: Transaction, vmId: string): Vm {
 }
 
 export function onAttachmentTaskEnded(tx: Transaction, { action, state, object, jobs }: Task): void {
-  const { target } = jobs[0]?.params as JobParams<"attach-backup">;
+  const { target } = jobs[0]!.params as JobParams<"attach-backup">;
   // After a cancel or a timeout the guest may have the disk, so the row keeps it until it is detached.
   const isGone = action === "detach-backup" ? state === "done" : state === "failed" && jobs[0]?.error?.code !== "timeout";
   if (isGone) removeAttachment(tx, object.id, target);

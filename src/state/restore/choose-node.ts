@@ -7,8 +7,8 @@ import { getNodeLimits } from "../../model/placement/capacity.ts";
 import { checkPlacement, getSettings, PLACEMENT_CHECKS } from "../../model/placement/constraints.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { findCopyTask } from "../storage/volume-copy-result.ts";
 import type { Transaction } from "../transaction.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
 
 const MAX_REASONS = 3;
 

@@ -14,7 +14,6 @@ import type { Command } from "../commands.ts";
 import { ignoreRejection } from "../ignore-rejection.ts";
 import type { CommandResult } from "../outcome.ts";
 import { type CopySource, selectDisks } from "../storage/copy-sources.ts";
-import { findCopyTask } from "../storage/volume-copy-result.ts";
 import { copyIntoVm, copyIntoVolume } from "../storage/volume-copy.ts";
 import { requireVolumeNameFree } from "../storage/volumes.ts";
 import { enqueue, requireTask, tryUpdateTask } from "../tasks/queue.ts";
@@ -22,6 +21,7 @@ import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
 import { onAttachmentTaskEnded } from "./attach.ts";
 import { chooseRestoreNode, listRestoreNodes } from "./choose-node.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
 
 /** How much longer than its boot timeout a test may take, for its copy to be placed and started. */
 const TEST_START_MS = 5 * 60_000;

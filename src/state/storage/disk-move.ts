@@ -2,7 +2,6 @@
  * Moves a stopped VM's disks to another pool. The VM is unchanged while a node copies them. That node's result then switches the VM to the copies
  * and moves the old files to the trash. Until then each copy has its own row, which counts toward quotas and reserves its name.
  */
-import { findCopyTask } from "./volume-copy-result.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
@@ -28,11 +27,12 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { getVolumePool, checkDisksDeletable } from "./volumes.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { requireNotSuspended } from "../vm/suspend.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { diskMoveInProgressError, startLiveMove } from "./disk-transfer.ts";
 import { getDiskVolume, secondCopy } from "./copy-rows.ts";
 import { checkRestored } from "../../model/storage/backup-dependencies.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
+import { requireNotSuspended } from "../vm/suspended.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);

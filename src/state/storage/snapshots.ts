@@ -17,9 +17,10 @@ import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getSnapshotSource, getVmSource, requireSnapshot } from "./copy-sources.ts";
 import { rejectInternalSources } from "./volume-attachments.ts";
-import { discardVolume, findCopyTask } from "./volume-copy-result.ts";
+import { discardVolume } from "./volume-copy-result.ts";
 import { copyIntoVm, copyIntoVolume, startSnapshot } from "./volume-copy.ts";
 import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "./volumes.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
 
 export function create(tx: Transaction, { id, name, kind, description, sourceId }: Command<"snapshot.create">): CommandResult {
   requireCreatable(tx, { name, kind, description }, sourceId);

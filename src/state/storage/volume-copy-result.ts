@@ -16,7 +16,6 @@ import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
-import { useKey } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
@@ -50,14 +49,6 @@ export function settleVolumeCopies(tx: Transaction): void {
     else if (FINISHED_STATES.has(state)) discardCopies(tx, task, copy, job);
     else if (job.attempt !== before.jobs[0]?.attempt) assignFiles(tx, task, copy, job);
   }
-}
-
-/** The unfinished copy that fills or replaces this volume, or that replaces this VM's disks. */
-export function findCopyTask(tx: Transaction, id: string): Task | undefined {
-  const tasks = [...(tx.state.tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].flatMap(
-    (taskId) => tx.get("tasks", taskId) ?? [],
-  );
-  return tasks.filter(({ copy, state }) => copy !== undefined && !FINISHED_STATES.has(state)).toSorted((a, b) => a.number - b.number)[0];
 }
 
 /** Each attempt writes files of its own, so disks from two instants are never mixed, and a stale node cannot touch the current files. */
@@ -211,7 +202,11 @@ function moveToSnapshot(tx: Transaction, old: Volume, target: string, snapshotId
 }
 
 /** The volume keeps its id, name and owner. */
-function swapFile(tx: Transaction, { backing: _, ...old }: Volume, { id, pool, file, nodeId, format, sizeBytes, backing }: Volume): void {
+function swapFile(
+  tx: Transaction,
+  { backing: _backing, ...old }: Volume,
+  { id, pool, file, nodeId, format, sizeBytes, backing }: Volume,
+): void {
   tx.put("volumes", id, null);
   const state = old.state === "planned" ? "ready" : old.state;
   tx.put("volumes", old.id, {

@@ -16,8 +16,8 @@ import { change } from "../vm/update.ts";
 import { getVolumeSource, requireUsableVolume } from "./copy-sources.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { copyIntoVolume } from "./volume-copy.ts";
-import { findCopyTask } from "./volume-copy-result.ts";
 import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "./volumes.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
 
 export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
   const { id, name, vdc, nodeId, sizeBytes, format } = command;

@@ -26,10 +26,10 @@ import type { Command } from "../commands.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { updateTask, enqueue } from "../tasks/queue.ts";
-import { findCopyTask } from "./volume-copy-result.ts";
 import type { Transaction } from "../transaction.ts";
 import { describeSnapshot } from "../../model/storage/snapshot.ts";
 import { useKey } from "../../model/task/conflicts.ts";
+import { findCopyTask } from "../tasks/volumes.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
   const reference = volumeReference(volume);

@@ -1,6 +1,7 @@
 /** How the progress of a volume's task changes the volume's row. */
 import { volumeName, formatSource, type Volume, type VolumeMetadata } from "../../model/storage/volume.ts";
-import type { Task } from "../../model/task/task.ts";
+import { useKey } from "../../model/task/conflicts.ts";
+import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** Records the metadata from the node that created the volume. */
@@ -37,4 +38,12 @@ export function listMoveCopies(tx: Transaction, { uses = [] }: Task): Volume[] {
 /** Drops the copies' rows: they have either become the VM's disks or been deleted. */
 export function onDiskMoveEnded(tx: Transaction, task: Task): void {
   for (const { id } of listMoveCopies(tx, task)) tx.put("volumes", id, null);
+}
+
+/** The unfinished copy that fills or replaces this volume, or that replaces this VM's disks. */
+export function findCopyTask(tx: Transaction, id: string): Task | undefined {
+  const tasks = [...(tx.state.tasksByUse.get(useKey({ id, access: "exclusive" })) ?? [])].flatMap(
+    (taskId) => tx.get("tasks", taskId) ?? [],
+  );
+  return tasks.filter(({ copy, state }) => copy !== undefined && !FINISHED_STATES.has(state)).toSorted((a, b) => a.number - b.number)[0];
 }

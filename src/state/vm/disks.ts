@@ -9,7 +9,7 @@ import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { requireNotSuspended } from "./suspend.ts";
+import { requireNotSuspended } from "./suspended.ts";
 
 /** A node is about to start a guest of this VM. */
 export function onStartBegun(tx: Transaction, vm: Vm): void {

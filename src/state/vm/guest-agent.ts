@@ -8,7 +8,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { requireNotSuspended } from "./suspend.ts";
+import { requireNotSuspended } from "./suspended.ts";
 
 export function recordAddresses(tx: Transaction, command: Command<"guest.addresses">): CommandResult {
   const vm = requireReportedVm(tx, command);

@@ -14,7 +14,7 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { isStartTask } from "../../model/task/flow.ts";
 import type { Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { formatDiscardHint, isSaved, wasSuspended } from "../../model/vm/memory-image.ts";
+import { isSaved, wasSuspended } from "../../model/vm/memory-image.ts";
 import { applyLiveFields, diffDefinitions } from "../../model/vm/validate.ts";
 import { listDefinitions, type Claim, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -25,6 +25,7 @@ import { enqueue, updateTask } from "../tasks/queue.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "./transitions.ts";
+import { requireNotSuspended } from "./suspended.ts";
 
 export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -103,22 +104,6 @@ function listDiskFiles(tx: Transaction, vm: Vm): Set<string> {
 
 function listWrittenInPlace({ disks }: VmDefinition): string[] {
   return disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly || disk.device === "cdrom" ? [] : (disk.source ?? [])));
-}
-
-/** Call it before anything changes the VM's disks or virtual hardware. */
-export function requireNotSuspended(tx: Transaction, vm: Vm): void {
-  if (vm.memoryImage === undefined) return;
-  const { name } = vm.definition;
-  const [task] = tx.listOpenTasks(vm.id);
-  if (vm.state === "suspended" || task === undefined)
-    throw new RoostError(
-      { kind: "precondition", reason: `VM ${name} is suspended, and its saved memory depends on its disks and hardware` },
-      `resume it with \`roost vm resume ${name} --wait\`, or ${formatDiscardHint(name)}`,
-    );
-  throw new RoostError(
-    { kind: "precondition", reason: `VM ${name} is being ${isSaved(vm) ? "resumed" : "suspended"}` },
-    `wait for that with \`roost task watch ${task.id}\``,
-  );
 }
 
 /** Refuses a definition that would invalidate the memory image of this VM, or that writes to a disk of another suspended VM. */

@@ -33,9 +33,10 @@ import { bindDisks, keepVolumes } from "../storage/volume-attachments.ts";
 import { checkDisksDeletable } from "../storage/volumes.ts";
 import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
-import { discardImage, requireImagesKept, requireNotSuspended } from "./suspend.ts";
+import { discardImage, requireImagesKept } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/storage/disk-transfer.ts";
 import { startColdMigration } from "../storage/disk-transfer.ts";
+import { requireNotSuspended } from "./suspended.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 

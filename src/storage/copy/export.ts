@@ -36,7 +36,10 @@ export async function exportVolume(volume: VolumeLocation, options: ExportOption
   const { socketPath, writable, unlocked, bitmap, signal } = options;
   await rm(socketPath, { force: true });
   const args = [
-    ...["--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk"],
+    "--persistent",
+    "--shared=0",
+    `--socket=${socketPath}`,
+    "--export-name=disk",
     ...(writable === true ? ["--discard=unmap", "--detect-zeroes=unmap"] : ["--read-only"]),
     ...(bitmap === undefined ? [] : [`--bitmap=${bitmap}`]),
     ...(unlocked === true && volume.kind === "file"

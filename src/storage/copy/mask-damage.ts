@@ -30,7 +30,11 @@ export async function withDamageMasked(
     const input = damaged.map(({ offset, length }) => `write -q -z ${offset} ${length}\n`).join("");
     await runProgram("qemu-io", ["-f", "qcow2", path], { ...run, input, maxBytes: Infinity });
     const masked = await exportVolume({ kind: "file", path, format: "qcow2" }, { socketPath: join(dir, "nbd"), signal });
-    await use(masked.address).finally(() => masked.close());
+    try {
+      await use(masked.address);
+    } finally {
+      await masked.close();
+    }
     return damaged.reduce((sum, { length }) => sum + length, 0);
   } finally {
     await rm(dir, { recursive: true, force: true });

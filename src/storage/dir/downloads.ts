@@ -100,7 +100,11 @@ export class DirDownloads implements Downloads {
         throw isRetryable(fault) ? new InterruptedError(`${work}: ${message}`, false, hint ?? OTHER_NODE_HINT) : thrown;
       });
       const from = { url: "http://localhost/", socketPath: remote.socketPath, checksum, ...soFar };
-      await this.#attempt(path, from, work, options).finally(() => remote.close());
+      try {
+        await this.#attempt(path, from, work, options);
+      } finally {
+        await remote.close();
+      }
     });
     if (checksum !== null) await verifyChecksum(path, { name, checksum, hint: CORRUPT_COPY_HINT }, options);
     return isRaw ? { kind: "file", path, format: "raw" } : await this.#dir.withPool(work, () => inspectImage(path, name));

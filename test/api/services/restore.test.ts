@@ -38,8 +38,13 @@ async function setUp(t: Test) {
   await agents.quiet();
   const call =
     (client: RpcClient) =>
-    (method: string, request: object, service = "BackupService") =>
-      (client.call(service as never, method as never, request as never, LIMITS) as Promise<Record<string, unknown>>).finally(agents.quiet);
+    async (method: string, request: object, service = "BackupService") => {
+      try {
+        return (await client.call(service as never, method as never, request as never, LIMITS)) as Record<string, unknown>;
+      } finally {
+        await agents.quiet();
+      }
+    };
   await create(api.root, "admin", "admin");
   await create(api.root, "ann", "", { web: "operator" });
   await create(api.root, "bob", "", { db: "operator" });
@@ -63,10 +68,21 @@ async function setUp(t: Test) {
   const context = { ...server, identity: localRootIdentity(state, nodeIds[0]!), nowMs: () => store.nowMs } as CallContext;
   const loop = restoreService(() => context);
   return {
-    ...{ state, store, nodeIds, lead, root, ann, bob, eve, outcomes, vm, original, backUp },
+    state,
+    store,
+    nodeIds,
+    lead,
+    root,
+    ann,
+    bob,
+    eve,
+    outcomes,
+    vm,
+    original,
+    backUp,
     names: () => [...state.vmIdByName.keys()].toSorted(),
     tasks: (action: Task["action"]) => [...state.tasks.values()].filter((task) => task.action === action),
-    async tick(afterMs = 0) {
+    tick: async (afterMs = 0) => {
       store.nowMs += afterMs;
       await loop.run(store.term);
       await agents.quiet();

@@ -127,6 +127,13 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
     case "plug":
     case "define":
       return done(claimed ? null : "claim lost");
+    // The simulated operators neither suspend VMs nor move their disks.
+    case "save":
+    case "abort-save":
+    case "report-saved":
+    case "discard-image":
+    case "switch-disks":
+      throw new Error(`unexpected action ${action.op}`);
     case "undefine":
     case "clean-made":
     case "clean-disks":

@@ -150,7 +150,7 @@ t.test("UEFI state stays behind in a live move, until the VM migrates or is move
     answer(log, start(log, move("shared")));
     log.report("v", { kind: "disks-switched", targets: ["vda", "vdb"] });
     log.report("v", { kind: "disk-move-finished" });
-    const edited = log.vm("v").definition.disks.map(({ nvramPool: _, ...disk }) => disk);
+    const edited = log.vm("v").definition.disks.map(({ nvramPool: _nvramPool, ...disk }) => disk);
     log.ok({ type: "vm.change", vmId: "v", definition: { ...log.vm("v").definition, disks: edited, labels: { a: "b" } } });
     t.match(listNvramDisks(log.vm("v").definition), [{ pool: "local" }]);
     t.match(log.vm("v"), { underHa: false, warnings: [/UEFI or TPM state is still there/] });

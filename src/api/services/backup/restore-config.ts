@@ -133,7 +133,8 @@ class Adapter {
     return [...this.#view.volumes.values()].some((row) => row.vmId === null && volumeReference(row) === reference);
   }
 
-  #adaptDisk({ volumeId: _, shareable, ...disk }: DiskDefinition): DiskDefinition | null {
+  #adaptDisk(original: DiskDefinition): DiskDefinition | null {
+    const { volumeId: _, shareable, ...disk } = original;
     const { manifest, skipMissing } = this.#request;
     const { target, source } = disk;
     const current = this.#current?.definition.disks.find((one) => one.target === target);

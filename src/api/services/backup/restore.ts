@@ -197,7 +197,7 @@ export async function planTest(
     networkMap: {},
     skipMissing: false,
     isAdmin: !isScheduled && isAdmin(context),
-    edit: ({ protected: _, ...definition }) => ({
+    edit: ({ protected: _protected, ...definition }) => ({
       ...definition,
       description: `Temporary copy that tests backup ${backup.id}`,
       boot: isScheduled && definition.boot !== null ? (original?.boot ?? null) : definition.boot,
