@@ -11,7 +11,7 @@ import type { CommandResult } from "../outcome.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
 import { enqueue } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { requireNotSuspended } from "../vm/suspend.ts";
+import { requireNotSuspended } from "../vm/suspended.ts";
 
 /** From the end, where new disks of the VM are least likely to need them. The cloud-init seed is vdz. */
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
