@@ -11,7 +11,7 @@ import { apiNames, listResources, resourceKey, type ResourceKind, type ResourceR
 import { findKind, RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
 import { groupImageCopies } from "../../model/storage/image.ts";
 import { isGeneratedFileName, isReservedFileName } from "../../model/storage/volume-names.ts";
-import { parseCaptureSource, volumeReference, type Volume, listVmsWithTrashed } from "../../model/storage/volume.ts";
+import { isInternalVolume, parseCaptureSource, volumeReference, type Volume, listVmsWithTrashed } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
@@ -402,6 +402,15 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
     const what = `writing directly to ${disk.source} (clone: false without readonly: true)`;
     for (const scope of scopes) requireRole(identity, view, { right: "operator", scope, what });
   }
+}
+
+/** True if `POOL/FILE` holds the data of another vdc, a snapshot or a suspended VM. */
+export function isPrivateFile(callerView: View, reference: string, vdc: string): boolean {
+  const view = unfiltered(callerView);
+  return (
+    findVolumes(view, reference).some((volume) => isInternalVolume(volume) || (volume.vdc !== vdc && !isPublicImage(volume))) ||
+    (indexWriters(view).get(reference) ?? []).some((writer) => writer !== vdc)
+  );
 }
 
 /** The vdcs whose VMs write to a file in place (as imported VMs do), by `POOL/FILE`. Such a file holds their data and is not public. */

@@ -3,6 +3,7 @@ import { invalid, precondition } from "../../base/errors.ts";
 import { withDefaults } from "../../base/rpc/rpc.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
+import { isPortable } from "../../hypervisor/libvirt/xml/host-specific.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { Snapshot } from "../../model/storage/snapshot.ts";
 import { findAttachedVolume, type Volume, volumeReference } from "../../model/storage/volume.ts";
@@ -22,6 +23,8 @@ interface Origin {
   kind: "template" | "snapshot" | "vm";
   id: string;
   definition: VmDefinition;
+  /** The libvirt XML of an adopted VM. */
+  hardware: string | undefined;
   /** The volumes of its disks, by target. */
   volumes: ReadonlyMap<string, Volume | undefined>;
 }
@@ -51,6 +54,11 @@ export function resolveOrigin(context: CallContext, view: View, request: CreateV
     for (const [k, disk] of disks.entries())
       requireCopyable(origin, disk, `${definitions.length === 1 ? "" : `definitions[${i}].`}disks[${k}]`);
   if (kind === "template") return { definitions, copyFrom: null, warnings };
+  if (origin.hardware !== undefined && !isPortable(origin.hardware))
+    throw precondition(
+      `VM ${origin.definition.name} was adopted and uses resources of its host, which a copy must not share`,
+      "copy its disks with `roost volume clone` instead",
+    );
   if (request.hold) throw invalid("hold", "is not supported for a copy of a VM or snapshot", "create the VM stopped instead");
   const copied = [...volumes.values()].filter((volume) => volume !== undefined);
   return { definitions, copyFrom: { kind, id }, warnings: [...warnings, ...warnFullCopy(view, copied)] };
@@ -62,9 +70,9 @@ function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequ
   if (template !== "") return toSnapshotOrigin(view, findTemplate(view, template));
   if (fromSnapshot !== "") return toSnapshotOrigin(view, findSnapshot(view, fromSnapshot));
   if (fromVm === "") return null;
-  const { id, definition } = findVm(view, fromVm);
+  const { id, definition, hardware } = findVm(view, fromVm);
   const own = definition.disks.filter(isOwnDisk);
-  return { kind: "vm", id, definition, volumes: new Map(own.map((disk) => [disk.target, findAttachedVolume(view, id, disk)])) };
+  return { kind: "vm", id, definition, hardware, volumes: new Map(own.map((disk) => [disk.target, findAttachedVolume(view, id, disk)])) };
 }
 
 function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks }: Snapshot): Origin {
@@ -72,7 +80,7 @@ function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks }: 
   if (config === null) throw precondition(`${name} is the snapshot of a volume, so it has no VM configuration`);
   if (state !== "ready") throw precondition(`${what} ${name} is still being created`, "follow its task with `roost task list --open`");
   const volumes = new Map(disks.map(({ target, volumeId }) => [target, view.volumes.get(volumeId)]));
-  return { kind: what, id, definition: config.definition, volumes };
+  return { kind: what, id, definition: config.definition, hardware: config.hardware, volumes };
 }
 
 function buildBase(view: View, { kind, definition, volumes }: Origin): { definition: VmDefinition; warnings: string[] } {

@@ -78,6 +78,9 @@ export const MAX_DESCRIPTION_LENGTH = 200;
 /** The most backups in one command. */
 export const MAX_BATCH = 200;
 
+/** Every node holds the index in memory, so a scan imports no more than this, whatever a store or a node claims. */
+export const MAX_INDEXED_BACKUPS = 500_000;
+
 const ID_PATTERN = /^[\w-]{1,64}$/;
 /** The start of the year 9999. */
 const MAX_TIMESTAMP_MS = 253_370_764_800_000;

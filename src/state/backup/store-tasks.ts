@@ -2,7 +2,7 @@
 import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
-import { indexBackupUses, isValidIndexEntry, MAX_BATCH, type VmBackup } from "../../model/backup/backup.ts";
+import { indexBackupUses, isValidIndexEntry, MAX_BATCH, MAX_INDEXED_BACKUPS, type VmBackup } from "../../model/backup/backup.ts";
 import { type BackupStoreRow, listStoreNodes, type StoreAction } from "../../model/backup/store.ts";
 import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
@@ -98,6 +98,11 @@ export function updateIndex(tx: Transaction, command: Command<"vm-backup.index">
   if (added.length + removed.length + verified.length > MAX_BATCH) throw invalid("", `expected at most ${MAX_BATCH} backups`);
   const findOwn = (id: string): VmBackup[] => [tx.get("vmBackups", id) ?? []].flat().filter(({ storeId }) => storeId === store.id);
   if (action === "scan-backups") {
+    if (added.length > 0 && tx.state.vmBackups.size + added.length > MAX_INDEXED_BACKUPS)
+      throw new RoostError(
+        { kind: "exhausted", reason: `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups` },
+        "delete backups, or a backup store that you no longer need",
+      );
     for (const entry of added.filter(isValidIndexEntry)) {
       const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
       const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };

@@ -1,7 +1,7 @@
 /** The jobs of backups and their stores, from the command to the index. */
 import t, { type Test } from "tap";
 import { unavailable } from "../../../src/base/errors.ts";
-import { getBackupTimes } from "../../../src/model/backup/backup.ts";
+import { getBackupTimes, MAX_INDEXED_BACKUPS } from "../../../src/model/backup/backup.ts";
 import { recordBackupTest } from "../../../src/state/backup/backups.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
@@ -164,6 +164,19 @@ t.test("a store's task moves to another node when its own cannot reach the store
     {},
     "nor can it speak for the other",
   );
+});
+
+t.test("a scan cannot grow the index without bound", async (t) => {
+  const { cluster, store, state, faults, scan, backUp } = await setUp(t);
+  await backUp("one");
+  faults.gate = () => NEVER;
+  const task = await scan();
+  Object.defineProperty(state.vmBackups, "size", { value: MAX_INDEXED_BACKUPS, configurable: true });
+  const { storeId: _, ...entry } = state.vmBackups.get("one")!;
+  const nodeId = cluster.nodeIds[0]!;
+  const more = { type: "vm-backup.index" as const, taskId: task().id, attempt: 1, nodeId, added: [{ ...entry, id: "two" }] };
+  t.match(await catchError(store.propose(more, { actor: "test" })), { kind: "exhausted" });
+  Reflect.deleteProperty(state.vmBackups, "size");
 });
 
 t.test("a VM without a backup is a hint at first, and one warning for all of them after a day", async (t) => {

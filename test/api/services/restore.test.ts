@@ -130,6 +130,46 @@ t.test("a manifest cannot give a tenant more than `vm create` does", async (t) =
   t.match(await catchError(restore("b1")), { kind: "exhausted" }, "quotas apply");
 });
 
+t.test("a manifest cannot use an admin's permissions to reach a host or another vdc", async (t) => {
+  const { root, vm, original, backUp, state } = await setUp(t);
+  const restore = (backup: string) => root("RestoreBackup", { backup, name: `from-${backup}` });
+  const hostile = {
+    args: '<domain><qemu:commandline><qemu:arg value="-readconfig"/></qemu:commandline></domain>',
+    share: '<domain><devices><filesystem><source dir="/"/><target dir="host"/></filesystem></devices></domain>',
+    entity: '<domain><devices><channel type="unix"><source path="&#47;run&#x2f;x"/></channel></devices></domain>',
+    garbage: "<",
+  };
+  for (const [id, xml] of Object.entries(hostile)) {
+    backUp(id).config.hardware = xml;
+    t.match((await restore(id))["warnings"], [/in use/, /standard virtual hardware/], id);
+    t.equal(vm(`from-${id}`).hardware, undefined);
+  }
+  const harmless = "<domain><features><acpi/></features></domain>";
+  backUp("plain").config.hardware = harmless;
+  await restore("plain");
+  t.equal(vm("from-plain").hardware, harmless);
+
+  const [disk] = original.definition.disks;
+  const loot = `default/${state.volumes.get(vm("spy").definition.disks[0]!.volumeId!)!.file}`;
+  const disks = [disk!, { ...disk!, target: "vdc", source: loot, clone: false, readonly: true, sizeBytes: null }];
+  backUp("disk", { disks });
+  backUp("kernel", { boot: { kernel: loot, initrd: null, cmdline: "" } });
+  for (const id of ["disk", "kernel"]) t.match(await catchError(restore(id)), { kind: "denied" }, id);
+  t.equal(await catchError(root("RestoreBackup", { backup: "disk", name: "without", skipMissing: true })), null);
+  t.equal(vm("without").definition.disks.length, 1);
+});
+
+t.test("a clone does not get the host resources of an adopted VM", async (t) => {
+  const { ann, vm, state } = await setUp(t);
+  const hardware = "<domain><os><nvram>/var/lib/libvirt/qemu/nvram/app.fd</nvram></os></domain>";
+  state.write({ table: "vms", key: vm("app").id, row: { ...vm("app"), hardware } });
+  await ann("CreateSnapshot", { vm: "app", name: "s" }, "SnapshotService");
+  for (const from of [{ fromVm: "app" }, { fromSnapshot: "app/s" }])
+    t.match(await catchError(ann("CreateVm", { ...from, definitions: [{ name: "twin" }] }, "VmService")), {
+      reason: /resources of its host/,
+    });
+});
+
 t.test("a restore never succeeds with a disk missing", async (t) => {
   const { ann, vm, backUp } = await setUp(t);
   backUp("short").disks.pop();

@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { mkdir, open, readdir, rename, rm, symlink, utimes } from "node:fs/promises";
+import { mkdir, open, readdir, rename, rm, symlink, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { zstdCompressSync } from "node:zlib";
@@ -78,6 +78,26 @@ await t.test("garbage collection deletes only its own files", async (t) => {
   t.same([(await readdir(join(path, "tmp"))).sort(), await readdir(join(path, "chunks"))], [[fresh, "notes"], ["notes"]]);
   await symlink(dir, join(path, "backups"));
   await t.rejects(collectGarbage(repository, {}), /must not be a symbolic link/);
+});
+
+await t.test("a link in the store cannot redirect a write or a deletion to this host's files", async (t) => {
+  const dir = await createTempDir(t);
+  const [path, host] = [join(dir, "store"), join(dir, "etc")];
+  const { backend } = await Repository.open(new DirBackend(path), null, CREATE);
+  await mkdir(host);
+  await writeFile(join(host, "passwd"), "root");
+  const refusal = /must not be a symbolic link/;
+  for (const name of ["backups", "chunks"]) await symlink(host, join(path, name));
+  await t.rejects(backend.remove("backups/passwd"), refusal);
+  await t.rejects(backend.put("backups/b1", [Buffer.from("x")]), refusal);
+  await t.rejects(backend.put("chunks/ab/abc", [Buffer.from("x")]), refusal);
+  await rm(join(path, "tmp"), { recursive: true });
+  await symlink(host, join(path, "tmp"));
+  await t.rejects(backend.put("collected", [Buffer.from("x")]), refusal);
+  t.same(await readdir(host), ["passwd"]);
+
+  await symlink(path, join(dir, "alias"));
+  await t.resolves(new DirBackend(join(dir, "alias")).remove("reserve"), "the store's own path may be a link");
 });
 
 await t.test("hostile content is reported as damage", async (t) => {

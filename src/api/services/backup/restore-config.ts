@@ -1,7 +1,8 @@
 /** Turns the configuration in a backup into one that this cluster accepts. Anyone who can write to the store controls the manifest. */
-import { invalid, precondition, RoostError } from "../../../base/errors.ts";
+import { denied, invalid, precondition, RoostError } from "../../../base/errors.ts";
 import { serviceDefinition } from "../../../base/rpc/rpc.ts";
 import { validateSchema } from "../../../base/schema.ts";
+import { isPortable } from "../../../hypervisor/libvirt/xml/host-specific.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import type { VmBackup } from "../../../model/backup/backup.ts";
 import { checkLeasable, defaultNetwork, findNetworkByName, withBridges } from "../../../model/network/network.ts";
@@ -15,7 +16,7 @@ import { isValidLayout } from "../../../model/vm/machine-layout.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../../model/vm/vm.ts";
 import type { BackupManifest } from "../../../storage/backup/contract.ts";
-import { unfiltered } from "../../auth/vdc-scope.ts";
+import { isPrivateFile, unfiltered } from "../../auth/vdc-scope.ts";
 import { toDefinition } from "../../messages/convert.ts";
 
 export interface ConfigRequest {
@@ -28,7 +29,7 @@ export interface ConfigRequest {
   poolMap: Readonly<Record<string, string>>;
   networkMap: Readonly<Record<string, string>>;
   skipMissing: boolean;
-  /** The caller may supply hypervisor XML, which can reach anything on a host. */
+  /** The caller may supply hypervisor XML, if it refers to nothing on a host. */
   isAdmin: boolean;
   /** Applied before anything else. */
   edit?: (definition: VmDefinition) => VmDefinition;
@@ -79,13 +80,22 @@ class Adapter {
 
   adaptDefinition(original: VmDefinition): VmDefinition {
     const { bootOrder, boot, ...rest } = original;
-    const disks = original.disks.flatMap((disk) => this.#adaptDisk(disk) ?? []);
+    const vdc = this.#chooseVdc();
+    const disks = original.disks.flatMap((disk) => this.#adaptDisk(disk) ?? []).filter((disk) => this.#mayKeepDisk(disk, vdc));
+    const mapBootFile = (reference: string): string => {
+      const mapped = this.#mapFile(reference);
+      if (this.#mayRead(mapped, vdc)) return mapped;
+      throw denied(
+        `backup ${this.#request.backup.id} boots ${mapped}, which is not available to vdc ${vdc}`,
+        "restore its disks one by one with `--disk`",
+      );
+    };
     const order = bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
     return {
       ...rest,
       name: this.#request.name,
-      vdc: this.#chooseVdc(),
-      boot: boot && { ...boot, kernel: this.#mapFile(boot.kernel), initrd: boot.initrd && this.#mapFile(boot.initrd) },
+      vdc,
+      boot: boot && { ...boot, kernel: mapBootFile(boot.kernel), initrd: boot.initrd && mapBootFile(boot.initrd) },
       disks,
       nics: original.nics.flatMap((nic) => this.#adaptNic(nic) ?? []),
       ...(order !== undefined && { bootOrder: order }),
@@ -96,9 +106,29 @@ class Adapter {
     const { manifest, backup, isAdmin } = this.#request;
     const { hardware } = manifest.config;
     const original = this.#current ?? this.#view.vms.get(backup.vmId) ?? this.#view.trash.get(backup.vmId)?.vm;
-    if (hardware === undefined || isAdmin || hardware === original?.hardware) return hardware;
-    this.warnings.add("the VM gets roost's standard virtual hardware, because only an admin can restore that of an adopted VM");
+    if (hardware === undefined || hardware === this.#current?.hardware) return hardware;
+    // libvirt acts on the XML as root, and not even an admin may run code on a host.
+    const isSafe = isPortable(hardware);
+    if (isSafe && (isAdmin || hardware === original?.hardware)) return hardware;
+    const why = isSafe ? "only an admin can restore that of an adopted VM" : "that in the backup refers to resources of a host";
+    this.warnings.add(`the VM gets roost's standard virtual hardware, because ${why}`);
     return undefined;
+  }
+
+  /** The caller's permissions do not decide this, because the manifest's author chose the file, and the VM's tenant gets to read it. */
+  #mayRead(reference: string, vdc: string): boolean {
+    const original = (this.#current ?? this.#view.vms.get(this.#request.backup.vmId))?.definition;
+    const { boot = null, disks = [] } = original !== undefined && getVdcName(original) === vdc ? original : {};
+    const used = [boot?.kernel, boot?.initrd, ...disks.filter((disk) => !isOwnDisk(disk)).map(({ source }) => source)];
+    return used.includes(reference) || !isPrivateFile(this.#view, reference, vdc);
+  }
+
+  #mayKeepDisk(disk: DiskDefinition, vdc: string): boolean {
+    if (isOwnDisk(disk) || this.#mayRead(disk.source ?? "", vdc)) return true;
+    const what = `disk ${disk.target} (${disk.source}) is not available to vdc ${vdc}`;
+    if (!this.#request.skipMissing) throw denied(what, "restore the VM without it by passing `--skip-missing`");
+    this.warnings.add(`${what}, and was left out`);
+    return false;
   }
 
   /** The index decides who may see a backup, so it also decides the vdc. */

@@ -39,6 +39,15 @@ export function findHostDependencies(xml: string): string[] {
   return [...new Set(found)];
 }
 
+/** Whether another VM, on any host, may be started with this XML. False if it cannot be parsed. */
+export function isPortable(xml: string): boolean {
+  try {
+    return findHostDependencies(xml).length === 0;
+  } catch {
+    return false;
+  }
+}
+
 /** libvirt reads devices from every such list, but the checks here only see the first. */
 export function findRepeatedElements(domain: Element): string[] {
   const names = childElements(domain).map(tagName);
@@ -67,5 +76,7 @@ function hasPath(element: Element | undefined): boolean {
   if (element === undefined) return false;
   const text = element["#text"];
   const own = [...Object.values(getAttributes(element)), ...(typeof text === "string" ? [text] : [])];
-  return own.some((value) => value.includes("/")) || childElements(element).some(hasPath);
+  // A path may be relative, and the parser does not decode character references.
+  const namesFile = ["@_path", "@_file", "@_dir"].some((name) => name in getAttributes(element));
+  return namesFile || own.some((value) => /\/|&#/.test(value)) || childElements(element).some(hasPath);
 }

@@ -1,8 +1,8 @@
 /** A backup store in a directory, which may be on NFS. */
 import { randomUUID } from "node:crypto";
 import { constants } from "node:fs";
-import { type FileHandle, lstat, mkdir, open, readdir, readFile, rename, rm, unlink } from "node:fs/promises";
-import { dirname, join, resolve } from "node:path";
+import { type FileHandle, lstat, mkdir, open, readdir, readFile, readlink, realpath, rename, rm, unlink } from "node:fs/promises";
+import { basename, dirname, join, resolve } from "node:path";
 import { forEachConcurrently, Semaphore } from "../../../base/async/concurrency.ts";
 import { SerialQueue } from "../../../base/async/serial-queue.ts";
 import { asRoostError, nullIfMissing, RoostError, unavailable } from "../../../base/errors.ts";
@@ -14,6 +14,8 @@ const TIMEOUT_MS = 120_000;
 const STAT_BATCH = 256;
 /** Whoever can write to the store must not be able to make us follow a link or wait on a FIFO. */
 const READ_FLAGS = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
+/** Linux's `O_PATH`, which Node does not export. It resolves a path without opening the file on an NFS server. */
+const O_PATH = 0o10000000;
 
 /**
  * A call on a hung mount occupies one of the 16 threads that the Raft log also needs. So it keeps its slot until it really returns, and one
@@ -34,6 +36,7 @@ export class DirBackend implements Backend {
   readonly #timeoutMs: number;
   readonly #unsyncedDirs = new Set<string>();
   readonly #syncs = new SerialQueue();
+  #realRoot: string | undefined;
 
   constructor(root: string, timeoutMs = TIMEOUT_MS) {
     this.description = `backup store ${root}`;
@@ -90,15 +93,17 @@ export class DirBackend implements Backend {
 
   put(key: string, content: Content): Promise<void> {
     const temporary = key === HEADER_KEY ? `.${randomUUID()}` : TEMPORARY_PREFIX + randomUUID();
-    const path = join(this.#root, temporary);
     return this.#run(async () => {
+      await using from = await this.#pinOrCreateDir(dirname(temporary));
+      const path = toPinnedPath(from, temporary);
       try {
         {
-          await using file = await this.#inDirectory(temporary, () => open(path, "wx", 0o600));
+          await using file = await open(path, "wx", 0o600);
           await writeFully(file, typeof content === "function" ? content() : content);
           await file.datasync();
         }
-        await this.#inDirectory(key, () => rename(path, join(this.#root, key)));
+        await using to = await this.#pinOrCreateDir(dirname(key));
+        await rename(path, toPinnedPath(to, key));
         this.#markUnsynced(key);
       } catch (error) {
         await rm(path, { force: true }).catch(() => {}); // garbage collection removes it later
@@ -109,7 +114,8 @@ export class DirBackend implements Backend {
 
   remove(key: string): Promise<{ mayRecur: boolean }> {
     return this.#run(async () => {
-      if ((await nullIfMissing(unlink(join(this.#root, key)))) === null) await this.#requireMounted();
+      await using dir = await this.#pinDir(dirname(key));
+      if (dir === null || (await nullIfMissing(unlink(toPinnedPath(dir, key)))) === null) await this.#requireMounted();
       else this.#markUnsynced(key);
       return { mayRecur: false };
     });
@@ -119,7 +125,7 @@ export class DirBackend implements Backend {
     const names = await this.#run(async () => {
       const dir = resolve(this.#root, prefix);
       // Following a link would let whoever controls the store make us delete this host's files.
-      if ((await nullIfMissing(lstat(dir)))?.isSymbolicLink() === true) throw unavailable(`${dir} must not be a symbolic link`);
+      if ((await nullIfMissing(lstat(dir)))?.isSymbolicLink() === true) throw toLinkError(dir);
       return (await nullIfMissing(readdir(dir))) ?? [];
     });
     for (let start = 0; start < names.length; start += STAT_BATCH) {
@@ -155,13 +161,36 @@ export class DirBackend implements Backend {
     for (let dir = key; dir !== ".";) this.#unsyncedDirs.add((dir = dirname(dir)));
   }
 
-  /** Runs `create` again if the key's directory had to be created. */
-  async #inDirectory<T>(key: string, create: () => Promise<T>): Promise<T> {
-    const result = await nullIfMissing(create());
-    if (result !== null) return result;
+  /**
+   * Opens a directory of the store, or returns null if it is missing. Files are changed only through such a handle, because whoever can write to the
+   * store could replace the directory with a link to this host's files at any time.
+   */
+  async #pinDir(dir: string): Promise<FileHandle | null> {
+    const handle = await nullIfMissing(open(join(this.#root, dir), O_PATH | constants.O_DIRECTORY));
+    if (handle === null) return null;
+    try {
+      this.#realRoot ??= await realpath(this.#root);
+      if ((await readlink(`/proc/self/fd/${handle.fd}`)) === resolve(this.#realRoot, dir)) return handle;
+      throw toLinkError(join(this.#root, dir));
+    } catch (error) {
+      await handle.close();
+      throw error;
+    }
+  }
+
+  async #pinOrCreateDir(dir: string): Promise<FileHandle> {
+    const existing = await this.#pinDir(dir);
+    if (existing !== null) return existing;
     await this.#requireMounted();
-    await mkdir(dirname(join(this.#root, key)), { recursive: true, mode: 0o700 });
-    return await create();
+    if (dir !== ".") {
+      await using parent = await this.#pinOrCreateDir(dirname(dir));
+      await mkdir(toPinnedPath(parent, dir), 0o700).catch((error: unknown) => {
+        if (errorCode(error) !== "EEXIST") throw error;
+      });
+    }
+    const created = await this.#pinDir(dir);
+    if (created === null) throw toLinkError(join(this.#root, dir));
+    return created;
   }
 
   /** Without this check, a store that was unmounted would look empty, and we would write to the mount point. */
@@ -210,6 +239,15 @@ export class DirBackend implements Backend {
         return unavailable(`${this.description}: ${asRoostError(cause).message}`, "check the mount and `dmesg`", { cause });
     }
   }
+}
+
+/** Stands in for `openat` and its relatives, which Node lacks. */
+function toPinnedPath(dir: FileHandle, key: string): string {
+  return `/proc/self/fd/${dir.fd}/${basename(key)}`;
+}
+
+function toLinkError(dir: string): RoostError {
+  return unavailable(`${dir} must not be a symbolic link`);
 }
 
 async function readFully(file: FileHandle, sizeBytes: number): Promise<Buffer> {
