@@ -2,12 +2,13 @@
 import { formatList } from "../base/text/format-list.ts";
 import { formatCount } from "../base/text/plural.ts";
 import { compareBackups, isIntact, listVmBackups } from "../model/backup/backup.ts";
-import { type BackupSchedule, canBackUp, listScheduledVms } from "../model/backup/schedule.ts";
+import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../model/backup/schedule.ts";
 import type { Finding } from "../model/health/doctor.ts";
 import { sortedRows } from "../model/resource.ts";
 import { listStoreProblems } from "../model/resources/backup-store.ts";
+import { isOwnDisk } from "../model/storage/written-disks.ts";
 import type { View } from "../model/view.ts";
-import type { Vm } from "../model/vm/vm.ts";
+import type { DiskDefinition, Vm } from "../model/vm/vm.ts";
 import { listPastTicks } from "./cron.ts";
 import { restoreFindings } from "./restore-findings.ts";
 
@@ -33,7 +34,38 @@ export function backupFindings(view: View, nowMs: number): Finding[] {
     ...failureFindings(view, nowMs),
     ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs)),
     ...noBackupFindings(view, neglected),
+    ...unscheduledFindings(view, nowMs),
+    ...inPlaceFindings(view),
   ];
+}
+
+function isExempt({ definition }: Vm): boolean {
+  return definition.labels["backup"] === "none";
+}
+
+/** A rollback or restore can remove the label that a schedule selects, and the VM's old backups then hide that it gets no new ones. */
+function unscheduledFindings(view: View, nowMs: number): Finding[] {
+  const schedules = [...view.backupSchedules.values()];
+  const scheduled = new Set(schedules.flatMap((schedule) => listScheduledVms(view, schedule)));
+  const vms = [...view.vms.values()].filter((vm) => {
+    if (scheduled.has(vm) || !canBackUp(vm) || isExempt(vm)) return false;
+    const [newest] = listVmBackups(view, vm.id);
+    return newest !== undefined && nowMs - newest.atMs > DAY_MS && schedules.some((schedule) => isScheduledBy(newest, schedule));
+  });
+  if (vms.length === 0) return [];
+  const what = `no backup schedule applies to ${formatVms(vms)} any longer`;
+  const todo = "compare their labels with `roost backup schedule list`; give VMs that need no backup the label backup=none";
+  return [{ code: "backup-unscheduled", severity: "warning", where: "cluster", subject: "backups", what, do: todo }];
+}
+
+/** Schedules skip these disks without an error. All disks of an adopted VM are like this. */
+function inPlaceFindings(view: View): Finding[] {
+  const isOmitted = (disk: DiskDefinition): boolean => !isOwnDisk(disk) && !disk.readonly;
+  const vms = [...view.vms.values()].filter((vm) => !vm.desired.deleted && !isExempt(vm) && vm.definition.disks.some(isOmitted));
+  if (vms.length === 0) return [];
+  const what = `backups leave out the disks of ${formatVms(vms)} that are used in place (\`clone: false\`)`;
+  const todo = "back up those files with another tool, then give the VMs the label backup=none";
+  return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo }];
 }
 
 /** The VMs without a backup, while that is not a warning yet. It raises no alert, and does not affect the cluster's health. */
@@ -43,8 +75,7 @@ export function backupHints(view: View, findings: readonly Finding[]): Finding[]
 
 function listVmsWithoutBackup(view: View): Vm[] {
   const hasBackup = ({ id }: Vm): boolean => [...(view.vmBackupsByVm.get(id) ?? [])].some((one) => isIntact(view.vmBackups.get(one)!));
-  const needsBackup = (vm: Vm): boolean => canBackUp(vm) && vm.definition.labels["backup"] !== "none";
-  return [...view.vms.values()].filter((vm) => needsBackup(vm) && !hasBackup(vm));
+  return [...view.vms.values()].filter((vm) => canBackUp(vm) && !isExempt(vm) && !hasBackup(vm));
 }
 
 function formatVms(vms: readonly Vm[]): string {

@@ -157,6 +157,11 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     t.same(await listKeys("damaged/"), []);
     t.match(await store.verify(null, {}), { damagedChunks: 0, damaged: { length: 0 } });
     t.ok((await restore(store, dir, "b1")).equals(data));
+    t.match(
+      await store.verify(["gone", "b1"], {}),
+      { checkedBytes: 3 * MIB, damaged: [{ backupId: "gone", isMissing: true }] },
+      "a missing backup does not keep the others from being checked",
+    );
   });
 
   await t.test("an incremental backup reads the disk if its base or the base's index is lost", async (t) => {

@@ -2,6 +2,7 @@
 import t, { type Test } from "tap";
 import { MAX_BATCH } from "../../src/model/backup/backup.ts";
 import type { BackupScheduleSpec } from "../../src/model/backup/schedule.ts";
+import type { VmDefinition } from "../../src/model/vm/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { backupFindings } from "../../src/tasks/backup-findings.ts";
 import { findNextTick, validateCrons } from "../../src/tasks/cron.ts";
@@ -145,4 +146,20 @@ t.test("invalid cron expressions and time zones name their field", async (t) => 
     validateCrons({ crons: { backup }, timeZone } as BackupScheduleSpec).map(({ field }) => field);
   for (const cron of ["", "often", "* * * * * *", "0 0 30 2 *", "2030-01-01T00:00:00"]) t.same(validate(cron), ["cron"], cron);
   t.same([validate("@daily"), validate("@daily", "Mars/Olympus")], [[], ["timeZone"]]);
+});
+
+t.test("a VM that drops out of its schedule, or has a disk that backups leave out, is a finding", async (t) => {
+  const { store, state, until, vmId } = await setUp(t);
+  await until("01-02T02:00");
+  const vm = state.vms.get(vmId)!;
+  const findAfter = (changes: Partial<VmDefinition>) => {
+    state.write({ table: "vms", key: vmId, row: { ...vm, definition: { ...vm.definition, ...changes } } });
+    return backupFindings(state, store.nowMs).flatMap(({ code, what }) => (what.includes("VM web") ? [code] : []));
+  };
+  const inPlace = { ...vm.definition.disks[0]!, target: "vdb", source: "default/old.img", clone: false };
+  t.same(findAfter({ disks: [inPlace] }), ["backup-incomplete"]);
+  t.same(findAfter({ disks: [...vm.definition.disks, { ...inPlace, readonly: true }] }), []);
+  store.nowMs = at("01-03T02:30");
+  t.same(findAfter({ labels: {} }), ["backup-unscheduled"]);
+  t.same(findAfter({ labels: { backup: "none" }, disks: [...vm.definition.disks, inPlace] }), []);
 });

@@ -44,11 +44,16 @@ export const verifyBackupsJob: JobHandler<"verify-backups"> = {
       (backupIds?.includes(backup.id) ?? true) &&
       (schedule === undefined || (backup.schedule === schedule && backup.foreign !== true)) &&
       (isOnlyDamaged !== true || backup.damaged !== undefined);
-    const ids = listStoreBackups(context).flatMap((backup) => (isWanted(backup) ? [backup.id] : []));
+    const wanted = listStoreBackups(context).flatMap((backup) => (isWanted(backup) ? [backup.id] : []));
     const { checkedBytes, damaged } = await context.backupStores.use(context.task.object.id, (store) =>
-      store.verify(ids, toStoreCall(context, "verifying")),
+      store.verify(wanted, toStoreCall(context, "verifying")),
     );
-    const targets = new Map(damaged.map((one) => [one.backupId, one.targets]));
+    // Another cluster's retention may have deleted its backups since the last scan.
+    const isPruned = ({ backupId, isMissing }: (typeof damaged)[number]): boolean =>
+      isMissing === true && backupIds === undefined && context.view().vmBackups.get(backupId)?.foreign === true;
+    const pruned = new Set(damaged.filter(isPruned).map(({ backupId }) => backupId));
+    const ids = wanted.filter((id) => !pruned.has(id));
+    const targets = new Map(damaged.filter((one) => !isPruned(one)).map((one) => [one.backupId, one.targets]));
     const verified = [...new Set([...ids, ...targets.keys()])].map((id) => ({ id, damaged: targets.get(id) ?? null }));
     await updateIndex(context, verified, (batch) => ({ verified: batch }));
     context.step("backups verified", `${formatCount(ids.length, "backup")}, ${formatBytes(checkedBytes)}`);

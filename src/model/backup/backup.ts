@@ -1,4 +1,5 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/035-backups.md). Pure. */
+import { precondition, type RoostError } from "../../base/errors.ts";
 import { type FieldSchemas, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { indexBackupUsers } from "../storage/backup-dependencies.ts";
 import type { CopyConsistency } from "../storage/snapshot.ts";
@@ -124,6 +125,27 @@ export function compareBackups(a: Pick<VmBackup, "id" | "atMs">, b: Pick<VmBacku
 /** Returns a VM's backups in all stores, newest first. */
 export function listVmBackups(view: Pick<View, "vmBackups" | "vmBackupsByVm">, vmId: string): VmBackup[] {
   return [...(view.vmBackupsByVm.get(vmId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []).toSorted(compareBackups);
+}
+
+/**
+ * Returns why a restore must not take this backup from a VM's name alone, or null. Names are reused, and clusters that share a store can have
+ * VMs with the same name.
+ * @param all the backups that go by the name
+ * @param replacedVmId the VM that the restore would replace
+ */
+export function checkChosenByName(
+  name: string,
+  chosen: { id: string; vmId: string; foreign?: boolean },
+  all: readonly { id: string; foreign?: boolean }[],
+  replacedVmId: string | undefined,
+): RoostError | null {
+  const hint = `list the backups with \`roost backup list ${name}\`, and choose one with \`--backup\``;
+  const owner = chosen.foreign === true ? "another cluster's VM" : "an earlier VM";
+  if (replacedVmId !== undefined && replacedVmId !== chosen.vmId)
+    return precondition(`backup ${chosen.id} is not of the current VM ${name}, but of ${owner} with that name`, hint);
+  if (chosen.foreign === true && all.some(({ foreign }) => foreign !== true))
+    return precondition(`both this cluster and another one have backed up a VM named ${name}`, hint);
+  return null;
 }
 
 /** The times of a VM's newest intact backup and of its last restore test that passed; null if there is none. */

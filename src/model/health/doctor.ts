@@ -77,6 +77,8 @@ export type FindingCode =
   | "not-protected"
   | "no-backup"
   | "backup-overdue"
+  | "backup-unscheduled"
+  | "backup-incomplete"
   | "backup-failed"
   | "backup-damaged"
   | "backup-store"

@@ -2,9 +2,10 @@
 import { precondition, RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { volumeName } from "./volume.ts";
+import { isOwnDisk } from "./written-disks.ts";
 import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
 import { type MachineLayout, machineLayoutSchema } from "../vm/machine-layout.ts";
-import { type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
+import { type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
 
 /** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
 export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
@@ -109,11 +110,38 @@ export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "sn
         : `create a new volume with \`roost snapshot copy ${id} --to NAME\``,
     );
   }
+  const refusal = checkComplete(snapshot) ?? checkMacsFree(view, snapshot);
+  if (refusal !== null) return refusal;
   const replaced = [...view.snapshots.values()].filter((row) => row.inTrash === true && row.source.id === source.id);
   if (replaced.length < SNAPSHOT_LIMITS.perSource) return null;
   return new RoostError(
     { kind: "exhausted", reason: `the trash already has ${replaced.length} snapshots of ${source.name}, which is the limit` },
     "delete some with `roost snapshot delete`, or run `roost trash empty`",
+  );
+}
+
+/** Otherwise the VM would mix disks from two points in time. A snapshot in the trash holds only the disks that were replaced. */
+function checkComplete({ id, name, config, disks, inTrash }: Snapshot): RoostError | null {
+  const lost = config?.definition.disks.find((disk) => isOwnDisk(disk) && !disks.some(({ target }) => target === disk.target));
+  if (lost === undefined || inTrash === true) return null;
+  return precondition(
+    `disk ${lost.target} of snapshot ${name} was lost with its node`,
+    `restore a backup, or create a VM from the other disks with \`roost vm create NAME --from-snapshot ${id}\``,
+  );
+}
+
+/** On a virtual network, the NIC gets another address instead. */
+function checkMacsFree({ vms }: Pick<View, "vms">, { id, name, config, source }: Snapshot): RoostError | null {
+  const isUsedBy = ({ definition }: Vm, nic: NicDefinition): boolean =>
+    definition.nics.some(({ mac, bridge }) => mac === nic.mac && bridge === nic.bridge);
+  const taken = config?.definition.nics.find((nic) => {
+    const users = nic.network === undefined ? [...vms.values()].filter((vm) => isUsedBy(vm, nic)) : [];
+    return users.length > 0 && !users.some((vm) => vm.id === source.id);
+  });
+  if (taken === undefined) return null;
+  return precondition(
+    `MAC address ${taken.mac} in snapshot ${name} is now used by another VM on bridge ${taken.bridge}`,
+    `change that VM's address, or create a new VM with \`roost vm create NAME --from-snapshot ${id}\``,
   );
 }
 

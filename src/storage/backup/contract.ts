@@ -61,8 +61,8 @@ export interface PendingBackup {
 export interface VerifyResult {
   checkedBytes: number;
   damagedChunks: number;
-  /** Every backup in the store that needs a damaged or missing chunk, including those that were not asked for. No targets: its manifest is unreadable. */
-  damaged: { backupId: string; targets: string[] }[];
+  /** Every backup in the store that needs a damaged or missing chunk, including those that were not asked for. No targets: its manifest is unreadable or missing. */
+  damaged: { backupId: string; targets: string[]; isMissing?: true }[];
 }
 
 export interface CollectResult {

@@ -1,6 +1,5 @@
 /** Checks chunks against their hashes, and finds the backups that a damaged one affects. */
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
-import { notFound } from "../../base/errors.ts";
 import { readManifests } from "./catalog.ts";
 import { free } from "./codec.ts";
 import type { StoreCall, VerifyResult } from "./contract.ts";
@@ -16,7 +15,7 @@ export async function verifyBackups(repository: Repository, backupIds: readonly 
   const before = await readManifests(repository, call);
   const isSelected = (id: string): boolean => backupIds?.includes(id) ?? true;
   const known = new Set([...before.unreadable, ...before.manifests.map(({ id }) => id)]);
-  for (const id of backupIds ?? []) if (!known.has(id)) throw notFound("backup", id);
+  const missing = (backupIds ?? []).filter((id) => !known.has(id));
 
   const disks = before.manifests.filter(({ id }) => isSelected(id)).flatMap((manifest) => manifest.disks);
   const verifier = new Verifier(repository, call, await repository.listDamaged());
@@ -26,6 +25,7 @@ export async function verifyBackups(repository: Repository, backupIds: readonly 
   // Listed again, to include backups that reused a damaged chunk in the meantime, and to leave out those that were deleted.
   const after = verifier.damaged.size === 0 ? { ...before, manifests: [] } : await readManifests(repository, call);
   const damaged: VerifyResult["damaged"] = after.unreadable.filter(isSelected).map((backupId) => ({ backupId, targets: [] }));
+  for (const backupId of missing) damaged.push({ backupId, targets: [], isMissing: true });
   for (const manifest of after.manifests) {
     const targets: string[] = [];
     for (const disk of manifest.disks) if (await verifier.isAffected(disk)) targets.push(disk.target);

@@ -195,6 +195,17 @@ t.test("a second VM gets a new identity, and a successor keeps the old one", asy
   t.match(vm("app"), { state: "stopped", instanceId: original.id, definition: { nics: [old] } });
 });
 
+t.test("a name alone never selects the backup of another VM with that name", async (t) => {
+  const { root, store, backUp } = await setUp(t);
+  await root("DeleteVm", { vm: "app" }, "VmService");
+  backUp("theirs", {}, { vmId: "other", foreign: true, atMs: store.nowMs });
+  t.match(await catchError(root("RestoreBackup", { backup: "app" })), { reason: /both this cluster and another one/ });
+  await root("CreateVm", { definitions: [{ name: "app", vdc: "web", cpus: 1, memoryMib: 64, disks: [{ sizeBytes: GIB }] }] }, "VmService");
+  const request = { replace: true, validateOnly: true };
+  t.match(await catchError(root("RestoreBackup", { ...request, backup: "app" })), { reason: /not of the current VM app/ });
+  t.equal(await catchError(root("RestoreBackup", { ...request, backup: "b1" })), null);
+});
+
 t.test("a VM whose node has failed is restored on another one", async (t) => {
   const { ann, vm, state, nodeIds } = await setUp(t);
   const request = { backup: "app", replace: true };

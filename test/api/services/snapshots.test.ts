@@ -134,6 +134,25 @@ t.test("a rollback does not return what an admin has taken away from a tenant's 
   t.match(vm("app").definition.nics, [{ bridge: "br0" }]);
 });
 
+t.test("a rollback neither duplicates a MAC address nor leaves out a disk", async (t) => {
+  const { root, store, snapshots } = await setUp(t);
+  const rollBack = (snapshot: string) => catchError(root("SnapshotService", "RollbackSnapshot", { snapshot }));
+  const { definition } = (await root("VmService", "GetVm", { vm: "app" }))["vm"] as { definition: object };
+  const nics = [{ bridge: "br0", mac: "02:00:00:00:00:07" }];
+  await root("VmService", "UpdateVm", { vm: "app", definition: { ...definition, nics } });
+  await root("SnapshotService", "CreateSnapshot", { vm: "app", name: "bridged" });
+  await root("VmService", "UpdateVm", { vm: "app", definition });
+  const disks = ["default", "shared"].map((pool) => ({ pool, sizeBytes: GIB }));
+  await root("VmService", "CreateVm", { definitions: [{ name: "two", cpus: 1, memoryMib: 64, disks, nics }] });
+  t.match(await rollBack("app/bridged"), { reason: /02:00:00:00:00:07 .* is now used by another VM/ });
+
+  await root("VmService", "ShutdownVm", { vm: "two" });
+  await root("SnapshotService", "CreateSnapshot", { vm: "two", name: "mixed" });
+  const mixed = snapshots().find(({ name }) => name === "mixed")!;
+  store.state.write({ table: "snapshots", key: mixed.id, row: { ...mixed, disks: mixed.disks.slice(1) } });
+  t.match(await rollBack("two/mixed"), { reason: "disk vda of snapshot mixed was lost with its node" });
+});
+
 t.test("a snapshot's volumes cannot be listed, attached, deleted or used as a source", async (t) => {
   const { root, lead, copies } = await setUp(t);
   await root("SnapshotService", "CreateSnapshot", { vm: "app", name: "one" });

@@ -69,4 +69,5 @@ t.test("restore", async (t) => {
     text += await transcript(host, [line]);
   }
   golden(t, "restore", text);
+  t.match(await transcript(host, ["restore db --yes"]), /not of the current VM db, but of another cluster's VM/);
 });

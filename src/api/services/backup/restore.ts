@@ -5,7 +5,7 @@ import { isPrintable } from "../../../base/text/sanitize.ts";
 import { formatDuration } from "../../../base/units.ts";
 import type { RestoreBackupRequest__Output, TestBackupRequest__Output } from "../../../gen/roost/v1/backup.ts";
 import { hasRole } from "../../../model/access/rbac.ts";
-import type { VmBackup } from "../../../model/backup/backup.ts";
+import { checkChosenByName, type VmBackup } from "../../../model/backup/backup.ts";
 import { BOOT_TIMEOUT_MS, MAX_PATTERN_LENGTH, TEST_PATTERN_LABEL } from "../../../model/storage/backup-test.ts";
 import { guestDiskPath } from "../../../model/storage/disk.ts";
 import { isNvram } from "../../../model/storage/nvram.ts";
@@ -21,7 +21,7 @@ import { actorName } from "../../auth/authenticate.ts";
 import { requireInVdcs, unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { asState, findNode, findVm } from "../../lookup.ts";
-import { findBackup, readBackupManifest } from "./lookup.ts";
+import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
 
 type Methods = "RestoreBackup" | "ResumeRestore" | "TestBackup" | "AttachBackup" | "DetachBackup";
@@ -128,6 +128,11 @@ async function planRestore(
 ): Promise<{ command: Command<"restore.start">; warnings: string[] }> {
   const backup = findBackup(view, request.backup);
   const into = chooseTarget(context, view, backup, request);
+  const named = listBackupsOfName(view, request.backup);
+  const doubt = named.includes(backup)
+    ? checkChosenByName(request.backup, backup, named, into.kind === "vm" ? into.vmId : undefined)
+    : null;
+  if (doubt !== null) throw doubt;
   const placement = findPlacement(view, request);
   for (const pool of Object.values(request.poolMap)) requirePoolExists(view, "pool_map", pool);
   const manifest = await readBackupManifest(context, backup);

@@ -6,6 +6,7 @@ import { formatCount } from "../../../base/text/plural.ts";
 import type { Backup__Output, RestoreBackupRequest, RestoreBackupResponse__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Task__Output } from "../../../gen/roost/v1/task.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import { checkChosenByName } from "../../../model/backup/backup.ts";
 import { trashSnapshotName } from "../../../model/storage/snapshot.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
@@ -99,8 +100,7 @@ function chooseNewest(backups: readonly Backup__Output[]): Backup__Output | unde
   return own.find(({ state }) => state === "ok") ?? own[0];
 }
 
-async function findBackupOfVm(session: Session, vm: string, { backup: id, store = "" }: Options): Promise<Backup__Output> {
-  const backups = await listBackups(session, { vm, store });
+function chooseBackup(session: Session, vm: string, backups: readonly Backup__Output[], id: string | undefined): Backup__Output {
   const matches = backups.filter((backup) => backup.id.startsWith(id ?? ""));
   if (id !== undefined && matches.length > 1) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
   const backup = chooseNewest(matches);
@@ -114,13 +114,16 @@ async function findBackupOfVm(session: Session, vm: string, { backup: id, store 
 async function restoreOne(session: Session, text: string, options: Options): Promise<void> {
   const { io, call } = session;
   const { wait = false } = options;
-  const backup = await findBackupOfVm(session, text, options);
+  const backups = await listBackups(session, { vm: text, store: options.store ?? "" });
+  const backup = chooseBackup(session, text, backups, options.backup);
   const request = { ...toRequest(options), backup: backup.id };
   const newName = options.as ?? options.asVolume;
   const name = newName ?? backup.vm;
   const existing = newName === undefined ? await findVm(session, backup.vmExists ? backup.vmId : name) : null;
   // A name that belongs to no VM can still be a prefix of another VM's id.
   const vm = existing?.name === name ? existing : null;
+  const doubt = options.backup === undefined ? checkChosenByName(name, backup, backups, vm?.id) : null;
+  if (doubt !== null) throw doubt;
   if (vm !== null && !(await prepareReplacement(session, vm, backup, options))) return;
   const start = request.start === true || vm?.desired === "on";
   const response = await call("BackupService", "RestoreBackup", { ...request, replace: vm !== null, start, requestId: io.newId() }).catch(
@@ -153,6 +156,7 @@ async function prepareReplacement(session: Session, vm: Vm__Output, backup: Back
   const force = options.disk === undefined;
   const losses = [
     `${what} of VM ${vm.name} will be replaced with ${describeBackup(backup)}. What is replaced goes to the trash.`,
+    ...(backup.vmId === vm.id ? [] : [`The backup is of another VM that was also named ${backup.vm}.`]),
     ...(isStopped ? [] : [`VM ${vm.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
   ];
   await confirm(io, losses, "Restore?", options.yes === true);
