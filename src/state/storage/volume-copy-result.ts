@@ -104,7 +104,9 @@ function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCo
       tx.put("volumes", disk.volumeId, null);
       return [];
     }
-    const volume: Volume = { ...row, sizeBytes: sizes[i] ?? row.sizeBytes, state: "ready", revision: tx.index };
+    // A negative size from a hostile node would lower the usage of the vdc.
+    const sizeBytes = (sizes[i] ?? 0) > 0 ? sizes[i]! : row.sizeBytes;
+    const volume: Volume = { ...row, sizeBytes, state: "ready", revision: tx.index };
     tx.put("volumes", volume.id, volume);
     return { ...disk, volume };
   });

@@ -41,12 +41,12 @@ function dispatch(log: CommandLog, id: string): void {
   log.ok({ type: "task.dispatch", sends: [send] }, { term: log.term, actor: "orchestrator" });
 }
 
-function answer(log: CommandLog, taskId: string, errorCode?: string): void {
+function answer(log: CommandLog, taskId: string, errorCode?: string, sizeBytes = 1): void {
   const { jobs, copy } = task(log, taskId);
   const { path, attempt, nodeId, generation } = jobs[0]!;
   const report =
     errorCode === undefined
-      ? { outcome: { ok: true as const }, result: { consistency: "crash", sizes: copy?.disks.map(() => 1) } }
+      ? { outcome: { ok: true as const }, result: { consistency: "crash", sizes: copy?.disks.map(() => sizeBytes) } }
       : { outcome: { ok: false as const, error: { code: errorCode, message: "it broke", hint: "" } } };
   log.ok({ type: "task.answer", taskId, path, attempt, nodeId: nodeId!, generation, steps: [], ...report }, { origin: nodeId! });
 }
@@ -181,4 +181,12 @@ t.test("a rollback cannot exceed the quota, by its disks or by its configuration
   t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(CPUs/ });
   log.ok({ type: "vdc.change", name: "shop", quota: { cpus: null, diskBytes: 2 } });
   t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(disk/ });
+});
+
+t.test("a node cannot lower a vdc's usage by reporting a negative size", async (t) => {
+  const log = cluster("shared");
+  const id = request(log, snapshot("s1"));
+  dispatch(log, id);
+  answer(log, id, undefined, -100);
+  t.equal(log.state.vdcUsage("shop").diskBytes, 2);
 });
