@@ -83,7 +83,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
     verb: "Move disks",
     fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true }, disk: { label: "Disk", options: disks, value: "" } },
     call: ({ pool, disk }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool, ...(disk !== "" && { disks: [disk] }) } }),
-    command: ({ pool, disk }) => formatCommand(["vm", "move-disks", vm.name], { pool, disk }),
+    command: ({ pool, disk }) => formatCommand(["vm", "move-disks", vm.name], { pool, disk: disk === "" ? undefined : disk }),
   });
 }
 
