@@ -130,10 +130,13 @@ export interface AttachRequest {
 
 /** qcow2 volumes that start empty, and read their missing blocks from an NBD export. */
 export interface Overlays {
-  /** `label` names the export's data in the file, for people. The data of `spaceFor` must fit in the pool. Throws `exists`. */
+  /**
+   * `label` names the export's data in the file, for people. `source` is the export, or null if its blocks will never be copied in. Its data must
+   * fit in the pool. Throws `exists`.
+   */
   create(
     name: string,
-    want: { sizeBytes: number; label: string; spaceFor: NbdAddress | null },
+    want: { sizeBytes: number; label: string; source: NbdAddress | null },
     options?: CreateVolumeOptions,
   ): Promise<VolumeInfo>;
   /**

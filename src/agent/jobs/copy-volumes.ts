@@ -105,8 +105,8 @@ async function createOverlay(context: JobContext, target: Target, source: OpenDi
   if (pool.overlays === undefined) throw unsupportedError(pool.pool, "a live restore");
   const { sizeBytes } = source;
   const label = `${volume.backing?.backupId}/${target.from}`;
-  const spaceFor = requireVm(context).restoreTest === undefined ? exportAddress(source) : null;
-  await pool.overlays.create(volume.file, { sizeBytes, label, spaceFor }, { signal });
+  const isTest = requireVm(context).restoreTest !== undefined;
+  await pool.overlays.create(volume.file, { sizeBytes, label, source: isTest ? null : exportAddress(source) }, { signal });
   context.step(STEPS.diskMade, `${target.from} in pool ${volume.pool}, backed by the backup`);
   target.sizeBytes = sizeBytes;
 }

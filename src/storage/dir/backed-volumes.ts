@@ -1,10 +1,12 @@
 /** The overlays of a live restore, the only volumes that are not complete by themselves (docs/design/036-restores.md). */
-import { runProgram } from "../../base/process/run.ts";
+import { type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
 import { checkSize, type CreateVolumeOptions, type Overlays, type PoolLimits, type VolumeInfo } from "../pool.ts";
-import { type FileAddress, formatNbdUri } from "../../model/storage/disk.ts";
+import { type FileAddress, formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
 import { syncPath } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 import { measureExport } from "../copy/export.ts";
+import { NbdClient } from "../copy/nbd-client.ts";
+import { ALLOCATION, ALLOCATION_CONTEXT } from "../copy/nbd-protocol.ts";
 
 interface Files {
   attach(name: string, want: { format: "qcow2"; exclusive: true; hasBacking: true }, options: CreateVolumeOptions): Promise<FileAddress>;
@@ -20,17 +22,22 @@ type CreateFile = (
 /** Matches `(42.00/100%)`. */
 const PROGRESS = /\((\d+)\.\d+\/100%\)\s*$/;
 
+const CLUSTER_BYTES = 2 ** 16;
+/** qemu-io rejects requests of 2 GiB or more. */
+const MAX_ZERO_BYTES = 2 ** 30;
+
 export function createOverlays(files: Files, dir: PoolDir, createFile: CreateFile, limits: PoolLimits): Overlays {
   return {
-    async create(name, { sizeBytes, label, spaceFor }, options) {
+    async create(name, { sizeBytes, label, source }, options) {
       const what = `creating ${name}`;
       checkSize(sizeBytes);
       const run = { what, timeoutMs: limits.toolMs, signal: options?.signal, package: "qemu-utils" };
-      await dir.requireSpace(spaceFor === null ? 0 : (await measureExport(spaceFor, run)).dataBytes, what);
+      await dir.requireSpace(source === null ? 0 : (await measureExport(source, run)).dataBytes, what);
       return await createFile(name, what, options, async (temp) => {
         // QEMU knows no such protocol, so no program can mistake the file for a complete disk. roost names the real backing at each start.
         const args = ["create", "-q", "-f", "qcow2", "-u", "-b", `roost-backup:${label}`, "-F", "raw", temp, String(sizeBytes)];
         await runProgram("qemu-img", args, run);
+        if (source !== null) await copyHoles(source, temp, { ...run, timeoutMs: limits.copyMs });
       });
     },
 
@@ -50,4 +57,20 @@ export function createOverlays(files: Files, dir: PoolDir, createFile: CreateFil
       await dir.withPool(what, () => syncPath(path));
     },
   };
+}
+
+/** QEMU pulls every block that an overlay lacks, even a hole. Without this, a pull would take as long for an empty disk as for a full one. */
+async function copyHoles(source: NbdAddress, overlayPath: string, run: RunOptions & RunLimit): Promise<void> {
+  using client = await NbdClient.connect(source, ALLOCATION_CONTEXT, run.signal);
+  let input = "";
+  for await (const { offset, length, flags } of client.listExtents(0, client.sizeBytes)) {
+    if ((flags & ALLOCATION.zero) === 0) continue;
+    // Only whole clusters: the rest of a partly written one would have to come from the backing.
+    const end = Math.floor((offset + length) / CLUSTER_BYTES) * CLUSTER_BYTES;
+    for (let at = Math.ceil(offset / CLUSTER_BYTES) * CLUSTER_BYTES; at < end; at += MAX_ZERO_BYTES)
+      input += `write -q -z ${at} ${Math.min(MAX_ZERO_BYTES, end - at)}\n`;
+  }
+  const image = JSON.stringify({ driver: "qcow2", backing: null, file: { driver: "file", filename: overlayPath } });
+  // The file is synced before it is published.
+  await runProgram("qemu-io", ["-t", "unsafe", `json:${image}`], { ...run, input, maxBytes: Infinity });
 }
