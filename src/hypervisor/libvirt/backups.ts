@@ -1,6 +1,6 @@
 /** Pull-mode backups (https://libvirt.org/formatbackup.html) and dirty bitmaps. See docs/design/033-captures.md. */
 import { existsSync } from "node:fs";
-import { mkdir, rm, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { sleep } from "../../base/async/sleep.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
@@ -15,6 +15,9 @@ import { buildBackupXml, buildCheckpointXml, readBackupSocket, readDomainDisks, 
 
 const END_TIMEOUT_MS = 10_000;
 const END_POLL_MS = 10;
+
+/** By the id of the backup. */
+const endings = new Map<string, Promise<void>>();
 
 type Context = Pick<LibvirtDriverContext, "client" | "migrationDir">;
 
@@ -88,8 +91,16 @@ export async function beginBackup(context: Context, dom: NonnullDomain, disks: r
   return { id: socketPath, locations: disks.map(({ target }) => ({ kind: "nbd", socketPath, exportName: target, format: "raw" })) };
 }
 
-/** Backups that other programs have started do not count. */
+/** Backups that other programs have started do not count. Waits for one that is being ended, whose readers may have failed already. */
 export async function currentBackup(context: Context, dom: NonnullDomain): Promise<string | null> {
+  const id = await fetchOwnBackup(context, dom);
+  const ending = endings.get(id ?? "");
+  if (ending === undefined) return id;
+  await ending.catch(() => {}); // its caller gets the error
+  return await fetchOwnBackup(context, dom);
+}
+
+async function fetchOwnBackup(context: Context, dom: NonnullDomain): Promise<string | null> {
   const socketPath = await fetchBackupSocket(context, dom);
   return socketPath !== null && isOwnSocket(context, socketPath) ? socketPath : null;
 }
@@ -102,18 +113,43 @@ export async function endCurrentBackup(context: Context, dom: NonnullDomain): Pr
 
 /** @param dom null if the domain is gone */
 export async function endBackup(context: Context, dom: NonnullDomain | null, id: string): Promise<void> {
-  if (dom !== null && (await currentBackup(context, dom)) === id) {
-    const deadlineMs = performance.now() + END_TIMEOUT_MS;
-    await context.client.call("DOMAIN_ABORT_JOB", { dom }).catch((error: unknown) => {
-      // Another caller was faster.
-      if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
-    });
-    while ((await currentBackup(context, dom)) === id) {
+  if (dom !== null && (await fetchOwnBackup(context, dom)) === id) {
+    if (!endings.has(id)) endings.set(id, abortBackup(context, dom, id).finally(() => endings.delete(id)));
+    await endings.get(id);
+  }
+  if (isOwnSocket(context, id)) await rm(dirname(id), { recursive: true, force: true });
+}
+
+/**
+ * libvirt stops QEMU's NBD server when the job ends. If a client is in its handshake at that moment, QEMU 7.2 deadlocks, and its guest with it. So
+ * first keep new clients out, remove the exports, which makes the others leave, and wait until they have.
+ */
+async function abortBackup(context: Context, dom: NonnullDomain, socketPath: string): Promise<void> {
+  const deadlineMs = performance.now() + END_TIMEOUT_MS;
+  const waitWhile = async (isBusy: () => Promise<boolean>): Promise<void> => {
+    while (await isBusy()) {
       if (performance.now() > deadlineMs) throw new RoostError({ kind: "timeout", what: "ending a backup", afterMs: END_TIMEOUT_MS });
       await sleep(END_POLL_MS);
     }
+  };
+  await rm(socketPath, { force: true });
+  if (await hasClients(socketPath)) {
+    const exports = (await runQmp(context, dom, "query-block-exports", {})) as { id: string }[];
+    // One that is already being removed is rejected.
+    for (const { id } of exports) await runQmp(context, dom, "block-export-del", { id, mode: "hard" }).catch(() => {});
+    await waitWhile(() => hasClients(socketPath));
   }
-  if (isOwnSocket(context, id)) await rm(dirname(id), { recursive: true, force: true });
+  await context.client.call("DOMAIN_ABORT_JOB", { dom }).catch((error: unknown) => {
+    // The job has ended by itself.
+    if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
+  });
+  await waitWhile(async () => (await fetchOwnBackup(context, dom)) === socketPath);
+}
+
+/** The server's end of a connection has the path that it was accepted on, even after that is unlinked. The fourth column flags a listener (proc(5)). */
+async function hasClients(socketPath: string): Promise<boolean> {
+  const sockets = (await readFile("/proc/net/unix", "utf8")).split("\n");
+  return sockets.some((line) => line.endsWith(` ${socketPath}`) && Number.parseInt(line.split(" ")[3] ?? "", 16) === 0);
 }
 
 function isOwnSocket({ migrationDir }: Context, socketPath: string): boolean {

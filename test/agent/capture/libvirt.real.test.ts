@@ -1,6 +1,11 @@
 /** Captures of a real guest that keeps writing numbered blocks to two disks. */
+import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { connect } from "node:net";
 import t, { type Test } from "tap";
+import type { NbdAddress } from "../../../src/model/storage/disk.ts";
+import { NbdClient } from "../../../src/storage/copy/nbd-client.ts";
+import { ALLOCATION_CONTEXT } from "../../../src/storage/copy/nbd-protocol.ts";
 import { readBitmaps } from "../../../src/storage/images/bitmaps.ts";
 import { countBlocks } from "../../support/real/block-writer.ts";
 import { realNode } from "./real-node.ts";
@@ -33,6 +38,24 @@ t.test("backup jobs", async (t) => {
     t.ok((await readDisk(disks[0]!)).equals(before[0]!), "the guest's later writes are not visible");
     requireOneInstant(t, before);
   });
+  const displaced = vm.capture({}, async ({ disks: [disk] }) => {
+    const address = disk!.location as NbdAddress;
+    using reader = await NbdClient.connect(address, ALLOCATION_CONTEXT);
+    const greeted = connect(address.socketPath).on("error", () => {});
+    await once(greeted, "data");
+    const session = await node.realDriver.login();
+    const [domain] = await session.list();
+    const ending = session.endBackup(domain!, address.socketPath).finally(() => void session.logout());
+    // The second client is still in its handshake when the first one is disconnected.
+    await t.rejects(async () => {
+      for (;;) await reader.read(0, Buffer.alloc(512));
+    });
+    greeted.destroy();
+    await t.resolves(ending, "ending a backup does not deadlock QEMU");
+  });
+  await t.rejects(displaced, INTERRUPTED);
+  await node.untilWritten(vm);
+
   const series = new BackupSeries(vm);
   const backUp = async (): Promise<unknown> => {
     const changed = await series.backUp(() => node.untilWritten(vm));
