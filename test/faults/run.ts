@@ -89,7 +89,10 @@ async function play(one: Case, fault: Fault | null, options: Options, told: Tell
   const over = (): boolean => task() !== undefined && world.isQuiet(VM) && world.allReady() && isKnown();
   if (!(await world.clock.until(over, SETTLE_MS))) throw new Error(`it does not come to rest: ${world.describe(VM)}`);
   const resets = world.effectsOf("reset", VM) + world.effectsOf("reboot", VM);
+  const hadFired = injector.fired;
   await world.clock.until(() => false, QUIET_MS);
+  // Some steps follow the task, such as arming the deadline of a VM that has just gained HA.
+  if (injector.fired && !hadFired) await world.clock.until(over, SETTLE_MS);
   world.onCall = () => null;
   // Its node may still be on its way back.
   if (!world.isQuiet(VM) || !(await world.clock.until(over, QUIET_MS))) throw new Error(`it does not stay at rest: ${world.describe(VM)}`);
