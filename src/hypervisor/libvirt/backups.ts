@@ -114,7 +114,11 @@ export async function endCurrentBackup(context: Context, dom: NonnullDomain): Pr
 /** @param dom null if the domain is gone */
 export async function endBackup(context: Context, dom: NonnullDomain | null, id: string): Promise<void> {
   if (dom !== null && (await fetchOwnBackup(context, dom)) === id) {
-    if (!endings.has(id)) endings.set(id, abortBackup(context, dom, id).finally(() => endings.delete(id)));
+    if (!endings.has(id))
+      endings.set(
+        id,
+        abortBackup(context, dom, id).finally(() => endings.delete(id)),
+      );
     await endings.get(id);
   }
   if (isOwnSocket(context, id)) await rm(dirname(id), { recursive: true, force: true });
