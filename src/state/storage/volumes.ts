@@ -255,7 +255,7 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
       (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
     )
     .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept));
-  return [...new Set(only.map(describe))];
+  return [...new Set(only.map(describe))].toSorted();
 }
 
 function describeVolume(volume: Volume): string {
