@@ -7,7 +7,7 @@ export interface Peer {
   identity: TlsIdentity;
 }
 
-/** What a thread can be asked to do until it is told to close. */
+/** Requests that stay active in a thread until they are closed. */
 export type Role =
   /** Accepts the peer's TLS connections that name `key`, and connects each one to `socketPath`. `acknowledges`: the peer runs `spread`. */
   | ({ kind: "serve"; key: string; host: string; port: number; socketPath: string; acknowledges: boolean } & Peer)
