@@ -31,6 +31,13 @@ export const LAB_PACKAGES: Readonly<Record<string, string>> = {
 /** What the real tier needs. */
 const PACKAGES: Readonly<Record<string, string>> = {
   ...LAB_PACKAGES,
+  "ceph-common": "the Ceph client",
+  "ceph-mon": "Ceph's monitor",
+  "ceph-mgr": "Ceph's manager",
+  "ceph-osd": "Ceph's disk daemon",
+  "qemu-block-extra": "RBD and iSCSI disks for QEMU",
+  tgt: "the iSCSI target",
+  "tgt-rbd": "iSCSI LUNs on Ceph",
   ovmf: "UEFI firmware for VMs",
   xfsprogs: "a file system with reflinks",
   swtpm: "virtual TPMs",

@@ -1,4 +1,5 @@
 /** The read-only state at one index. Schedulers, detectors and services read it. Rows are never changed in place. */
+import type { Ceph, CephDisk } from "./storage/ceph.ts";
 import type { Snapshot } from "./storage/snapshot.ts";
 import type { Provider } from "./access/identity-provider.ts";
 import type { AuditRow } from "./access/audit.ts";
@@ -35,6 +36,10 @@ export interface View extends ResourceTables {
   readonly volumes: ReadonlyMap<string, Volume>;
   /** Snapshots and templates, by id. */
   readonly snapshots: ReadonlyMap<string, Snapshot>;
+  /** One row, `self`, once the cluster storage has been set up. */
+  readonly ceph: ReadonlyMap<string, Ceph>;
+  /** By id. */
+  readonly cephDisks: ReadonlyMap<string, CephDisk>;
   /** Deleted VMs whose disks are kept, by their ids. */
   readonly trash: ReadonlyMap<string, TrashedVm>;
   readonly networkIdByName: ReadonlyMap<string, string>;
@@ -103,6 +108,8 @@ export const EMPTY_TABLES = {
   ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
   volumes: new Map<string, never>(),
   snapshots: new Map<string, never>(),
+  ceph: new Map<string, never>(),
+  cephDisks: new Map<string, never>(),
   trash: new Map<string, never>(),
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),

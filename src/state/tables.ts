@@ -2,6 +2,7 @@
  * Each table, declared once. Restarts, checkpoints, backups and digests use every table in this list. So does the history of the scheduler's inputs,
  * unless the table says otherwise. A transaction reads and writes all of them by name.
  */
+import type { Ceph, CephDisk } from "../model/storage/ceph.ts";
 import type { Snapshot } from "../model/storage/snapshot.ts";
 import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
@@ -185,6 +186,9 @@ export const TABLES = {
   vmBackups: table({ prefix: "61", rows: () => new VmBackupRows(), level: 5, scheduler: "nothing" }),
   /** By the VM's id. */
   vmBackupStatus: table({ prefix: "64", rows: () => new Table<VmBackupStatus>(), level: 5, scheduler: "nothing" }),
+  /** One row, `self`. Has a secret. */
+  ceph: table({ prefix: "65", rows: () => new Table<Ceph>(), level: 5, scheduler: "nothing" }),
+  cephDisks: table({ prefix: "66", rows: () => new Table<CephDisk>(), level: 5, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

@@ -17,6 +17,7 @@ import { invalid, RoostError } from "../base/errors.ts";
 import type { PoolStatus } from "../model/node/node.ts";
 import type { DiskAddress, NbdAddress } from "../model/storage/disk.ts";
 import type { Pool } from "../model/storage/pool.ts";
+import type { StoragePolicy } from "../model/storage/storage-policy.ts";
 import type { RawFile } from "../model/storage/raw-files.ts";
 
 export interface StoragePool {
@@ -212,6 +213,8 @@ export interface OpenOptions {
   rawFiles?: () => readonly RawFile[];
   /** Decrypts the pool's secret settings. On a node that is not a voter this asks a voter, so it can fail; the driver should keep the result. */
   secrets?: () => Promise<Readonly<Record<string, string>>>;
+  /** Where the driver may keep files that must not outlive a reboot, such as its keys. Other users can traverse it. Defaults to the temporary directory. */
+  runDir?: string;
   limits?: Partial<PoolLimits>;
 }
 
@@ -280,6 +283,8 @@ export interface CreateVolumeOptions extends CallOptions {
   confirm?: ((stamp: string) => Promise<void>) | undefined;
   /** For a copy with the source's format and size: read it back, and publish it only if every byte matches. */
   compare?: boolean;
+  /** Ignored by pools that offer no choice. */
+  policy?: StoragePolicy | undefined;
 }
 
 export interface DeleteOptions extends CallOptions {

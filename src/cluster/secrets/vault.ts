@@ -18,6 +18,7 @@ import {
   mapUserSecrets,
 } from "../../model/cluster/keyring.ts";
 import { listResourcesWithSecrets } from "../../model/resources.ts";
+import { mapCephSecrets } from "../../model/storage/ceph.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Ca } from "../certificates/ca.ts";
@@ -163,6 +164,7 @@ export function buildResealCommand(
   for (const fencing of view.fencing.values()) mapFencingSecrets(fencing, seal);
   for (const user of view.users.values()) mapUserSecrets(user, seal);
   for (const provider of view.provider.values()) mapProviderSecrets(provider, seal);
+  for (const ceph of view.ceph.values()) mapCephSecrets(ceph, seal);
   for (const { mapSecrets } of listResourcesWithSecrets(view)) mapSecrets(seal);
   return { type: "secrets.seal", before: cluster.keyring?.publicKey ?? null, keyring, secrets, revision: view.index, why };
 }

@@ -2,6 +2,7 @@
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { type NodeCeph, nodeCephSchema } from "./ceph-info.ts";
 import type { PoolMount } from "../storage/mount.ts";
 import type { Firmware } from "../vm/vm.ts";
 
@@ -240,6 +241,8 @@ export interface NodeInfo {
   /** The node's maximum election timeout. */
   electionMs?: number;
   pools: PoolStatus[];
+  /** Absent if Ceph's daemons are not installed. */
+  ceph?: NodeCeph;
   /** Bridges that VMs can attach to, including those of virtual networks. */
   bridges: string[];
   /** VMs that roost does not manage, sorted by id. Running ones use capacity. */
@@ -395,6 +398,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
       outside: optional(object({ why: text, todo: text })),
     }),
   ),
+  ceph: optional(nodeCephSchema),
   bridges: list(text),
   foreign: optional(list(objectSchema<UnmanagedVm>({ id: text, name: text, isRunning: flag, memoryMib: wholeNumber, cpus: wholeNumber }))),
   wireguardKey: optional(text),

@@ -12,7 +12,7 @@ import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
 
-export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "createdAtMs" | "revision">;
+export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
 
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   name: "pool",

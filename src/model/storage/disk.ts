@@ -23,8 +23,11 @@ export interface NetworkAddress {
   /** `pool/image` of RBD, `target IQN/LUN` of iSCSI. */
   name: string;
   hosts: { name: string; port: number }[];
-  /** Credentials. `secretId` is the UUID of a secret stored in the hypervisor. */
-  auth?: { user: string; secretId: string };
+  /**
+   * Credentials. `secretPath` is a file that only the agent can read, with the cephx key in base64 or the CHAP password. Addresses are logged, so
+   * they never contain the secret itself. `secretId` is the UUID under which the hypervisor stores it.
+   */
+  auth?: { user: string; secretId: string; secretPath: string };
   /** For iSCSI: the initiator IQN. */
   initiator?: string;
 }

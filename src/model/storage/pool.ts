@@ -21,6 +21,8 @@ export interface Pool {
   takeOver?: { nodeId: string; index: number };
   /** Nodes use the pool only if their options allow its directory. Absent for pools that predate this rule. */
   confined?: true;
+  /** The pool of the cluster storage (ceph.ts). The cluster maintains its settings, and users cannot change or delete it. */
+  managed?: true;
   createdAtMs: number;
   revision: number;
 }
@@ -58,7 +60,7 @@ export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "setti
 }
 
 /** The fields that the user provides. */
-export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "createdAtMs" | "revision">>({
+export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "managed" | "createdAtMs" | "revision">>({
   id: text,
   name: text,
   kind: text,

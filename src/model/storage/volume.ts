@@ -6,6 +6,7 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC, listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../vm/vm.ts";
 import { isNvram, NVRAM_TARGETS } from "./nvram.ts";
 import type { Pool } from "./pool.ts";
+import type { StoragePolicy } from "./storage-policy.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
 import { isOwnDisk, isWritten } from "./written-disks.ts";
 
@@ -27,6 +28,8 @@ export interface Volume {
   /** The size that a guest sees; null: not known yet. */
   sizeBytes: number | null;
   format: DiskDefinition["format"] | null;
+  /** Absent: the pool's default. */
+  policy?: StoragePolicy;
   vdc: string;
   /** The VM that it is attached to, which may be in the trash; null: none. */
   vmId: string | null;

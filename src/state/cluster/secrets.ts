@@ -14,6 +14,7 @@ import {
 } from "../../model/cluster/keyring.ts";
 import { apiNames, resourceKey } from "../../model/resource.ts";
 import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
+import { mapCephSecrets } from "../../model/storage/ceph.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -44,6 +45,8 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
     if (provider.revision > command.revision) throw keyChangedError();
     tx.put("provider", "self", { ...mapProviderSecrets(provider, sealed), revision: tx.index });
   }
+  // The seed never changes, so the row's revision does not matter.
+  for (const ceph of tx.rows("ceph", () => true)) tx.put("ceph", "self", mapCephSecrets(ceph, sealed));
   for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
     if ((row.revision ?? 0) > command.revision) throw keyChangedError();
     tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);

@@ -1,0 +1,143 @@
+/**
+ * The Ceph cluster that the agents run on the hosts' own disks (docs/design/039-cluster-storage.md). These rows say what should exist. Each agent
+ * runs its own daemons accordingly, and the coordinator brings Ceph's maps in line and reports what it sees.
+ */
+import { flag, list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import type { Secret } from "../cluster/keyring.ts";
+import { isResponsive, type Node } from "../node/node.ts";
+import { sortedRows } from "../resource.ts";
+import type { View } from "../view.ts";
+
+/** The roost pool that `roost storage init` creates. */
+export const CLUSTER_POOL = "cluster";
+/** The Ceph pool behind it. It has all RBD metadata, and the data of volumes with the default policy. */
+export const CEPH_POOL = "roost";
+/** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */
+export const CEPH_CLIENT = "roost";
+export const MONITOR_PORT = 3300;
+
+export interface Ceph {
+  fsid: string;
+  /** Every cephx key is derived from it (src/storage/ceph/keys.ts). Encrypted, so only voters can read it. */
+  seed: string;
+  /** The CIDR of the storage network. Null: Ceph uses each node's cluster address. */
+  network: string | null;
+  /** `trial`: small caches, for OSDs in files. */
+  profile: "production" | "trial";
+  /** Until `isFormed`, the founders. Afterward, Ceph's monitor map as last reported. */
+  monitors: CephMonitor[];
+  /** The monitors have had quorum. From then on, a monitor without data joins the others, and never founds a new cluster. */
+  isFormed: boolean;
+  /** The id of the pool `cluster`, whose row is created with this one. */
+  poolId: string;
+  /** Null until the first report. */
+  status: CephStatus | null;
+  createdAtMs: number;
+  revision: number;
+}
+
+export interface CephMonitor {
+  /** Also the monitor's name in Ceph. */
+  nodeId: string;
+  /** An IP address. */
+  address: string;
+}
+
+/** A disk of a node, and the OSD on it. */
+export interface CephDisk {
+  /** The OSD's UUID. */
+  id: string;
+  nodeId: string;
+  /** A stable path, preferably in /dev/disk/by-id. Null: a file in the node's data directory. */
+  device: string | null;
+  sizeBytes: number;
+  /** An operator has confirmed that these signatures may be erased. The node refuses a device that has any others. */
+  wipe?: string[];
+  /** Null until the coordinator has registered the OSD. */
+  osdId: number | null;
+  /**
+   * `adding`: its OSD has never been up. Only in this phase may the node format it. `draining`: its data is moving to other disks, and the row
+   * is deleted once that is done. `lost`: it is purged without contacting its node.
+   */
+  phase: "adding" | "active" | "draining" | "lost";
+  revision: number;
+}
+
+/** Ceph as the coordinator last saw it. Sizes are rounded, so that an idle cluster writes nothing to the log. */
+export interface CephStatus {
+  /** Why Ceph did not respond. The other fields are then those of the last good report. */
+  problem?: string;
+  /** The node ids of the monitors in quorum. */
+  quorum: string[];
+  /** Raw capacity, before replication. */
+  totalBytes: number;
+  usedBytes: number;
+  /** Counts of placement groups. `inactive` ones block I/O. `degraded` ones lack a replica. The rest, unless `clean`, are moving. */
+  groups: { total: number; clean: number; degraded: number; inactive: number };
+  /** Null unless data is being copied between disks. */
+  recovery: { leftBytes: number; bytesPerSecond: number } | null;
+  disks: CephDiskStatus[];
+  /** Ceph's own health checks, such as `OSD_NEARFULL`. */
+  checks: CephCheck[];
+  /** The ids of the nodes that could stop now, one at a time, without blocking any I/O. */
+  spareNodes: string[];
+}
+
+export interface CephDiskStatus {
+  /** `CephDisk.id`. */
+  id: string;
+  isUp: boolean;
+  /** Ceph places data on it. */
+  isIn: boolean;
+  usedBytes: number;
+  /** The commit latency, if it is far above that of the other disks. */
+  slowMs?: number;
+}
+
+export interface CephCheck {
+  code: string;
+  severity: "warning" | "error";
+  message: string;
+}
+
+export const cephMonitorSchema = objectSchema<CephMonitor>({ nodeId: text, address: text });
+
+export const cephStatusSchema = objectSchema<CephStatus>({
+  problem: optional(text),
+  quorum: list(text),
+  totalBytes: number,
+  usedBytes: number,
+  groups: objectSchema<CephStatus["groups"]>({ total: wholeNumber, clean: wholeNumber, degraded: wholeNumber, inactive: wholeNumber }),
+  recovery: nullable(objectSchema<NonNullable<CephStatus["recovery"]>>({ leftBytes: number, bytesPerSecond: number })),
+  disks: list(objectSchema<CephDiskStatus>({ id: text, isUp: flag, isIn: flag, usedBytes: number, slowMs: optional(number) })),
+  checks: list(objectSchema<CephCheck>({ code: text, severity: oneOf("warning", "error"), message: text })),
+  spareNodes: list(text),
+});
+
+/** Null until `roost storage init`. */
+export function findCeph(view: Pick<View, "ceph">): Ceph | null {
+  return view.ceph.get("self") ?? null;
+}
+
+export function listNodeDisks(view: Pick<View, "cephDisks">, nodeId: string): CephDisk[] {
+  return sortedRows(view.cephDisks).filter((disk) => disk.nodeId === nodeId);
+}
+
+/** The nodes that should run a monitor and a manager. Only voters qualify, because a monitor has every key. */
+export function listMonitorNodes(view: Pick<View, "nodes">): Node[] {
+  return [...view.nodes.values()]
+    .filter(({ role, state, info }) => role === "voter" && state !== "removed" && typeof info?.ceph?.address === "string")
+    .toSorted((a, b) => a.peerId - b.peerId);
+}
+
+/** The node that administers Ceph: the Raft leader if it can, since it may be a witness without Ceph. Null if no node can. */
+export function findCoordinator(view: Pick<View, "nodes">, leaderNodeId: string | null): Node | null {
+  const able = listMonitorNodes(view).filter(isResponsive);
+  return able.find(({ id }) => id === leaderNodeId) ?? able[0] ?? null;
+}
+
+export const CEPH_SEED = "ceph/seed";
+
+export function mapCephSecrets(ceph: Ceph, replace: (secret: Secret) => string): Ceph {
+  return { ...ceph, seed: replace({ place: CEPH_SEED, text: ceph.seed }) };
+}

@@ -1,0 +1,38 @@
+/**
+ * The program behind `CephClient`. It uses Ceph's own Python bindings, which `ceph-common` installs. The first line of its input is the
+ * configuration, and each further line is a request. Requests run concurrently, and each gets one line in response.
+ */
+export const BRIDGE_SOURCE = String.raw`
+import errno, json, os, sys, threading
+import rados
+
+OPERATIONS = {}
+
+def operation(function):
+    OPERATIONS[function.__name__] = function
+
+@operation
+def command(daemon, words, data):
+    send = cluster.mgr_command if daemon == "mgr" else cluster.mon_command
+    code, output, message = send(json.dumps(words), data.encode())
+    if code < 0:
+        raise OSError(-code, message)
+    return output.decode("latin-1")
+
+def respond(request):
+    try:
+        response = {"result": OPERATIONS[request["name"]](**request["args"])}
+    except Exception as error:
+        code = errno.errorcode.get(getattr(error, "errno", None), "EIO")
+        response = {"code": code, "message": getattr(error, "strerror", None) or str(error)}
+    with output_lock:
+        print(json.dumps({"id": request["id"], **response}), flush=True)
+
+output_lock = threading.Lock()
+config = json.loads(sys.stdin.readline())
+cluster = rados.Rados(name=config["entity"], conf=config["options"])
+cluster.connect()
+for line in sys.stdin:
+    threading.Thread(target=respond, args=(json.loads(line),), daemon=True).start()
+os._exit(0)
+`;
