@@ -73,7 +73,7 @@ const SHARED: DomainSpec["disks"][number] = {
   cache: "default",
 };
 
-const SECRET = { user: "roost", secretId: "2ec115d7-3a88-3ceb-bc12-0ac909a6fd87" };
+const SECRET = { user: "roost", secretId: "2ec115d7-3a88-3ceb-bc12-0ac909a6fd87", secretPath: "/run/roost/key" };
 const MONITORS = ["10.0.0.1", "10.0.0.2"].map((name) => ({ name, port: 6789 }));
 const SAN = [{ name: "san", port: 3260 }];
 const NO_FILES: DiskAddress[] = [
