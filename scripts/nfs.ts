@@ -61,9 +61,10 @@ async function isNextOwners(server: Machine): Promise<boolean> {
 }
 
 async function trials(server: Machine, client: Machine): Promise<void> {
-  await client.run("until mount.nfs 10.0.0.1:/ /mnt -o vers=4.2; do sleep 1; done");
+  await client.run("ln -s mount.nfs /sbin/mount.nfs4");
   const mount = JSON.parse(await client.run("node /roost/scripts/nfs/ask.ts mount /mnt 2>/dev/null")) as PoolMount;
   check(mount.type === "nfs4" && mount.leaseMs === LEASE_S * 1_000, `roost detects ${mount.type} with a lease of ${mount.leaseMs} ms`);
+  check(/vers=4\.2.*,hard,/.test(mount.options), `roost mounts the export with ${mount.options}`);
 
   say("killing the writer with the network up");
   await write(client);

@@ -16,7 +16,15 @@ export interface Images {
 const DRIVERS = ["virtio_pci", "virtio_net", "nfsd", "nfsv4"];
 const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
 /** The roost sources that the client runs. */
-const SOURCES = ["scripts/nfs/ask.ts", "src/base/files/pending-writes.ts", "src/storage/dir/mount.ts"];
+const SOURCES = [
+  "scripts/nfs/ask.ts",
+  "src/base/files/pending-writes.ts",
+  "src/base/process/run.ts",
+  "src/base/errors.ts",
+  "src/base/units.ts",
+  "src/storage/dir/mount.ts",
+  "src/storage/dir/nfs.ts",
+];
 
 export async function buildImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);

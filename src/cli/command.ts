@@ -21,6 +21,11 @@ export class RoostCommand extends Command {
     return parseFormat(this.optsWithGlobals<GlobalOptions>().output);
   }
 
+  addOptions(options: readonly (readonly [flags: string, description: string])[]): this {
+    for (const option of options) this.option(...option);
+    return this;
+  }
+
   /** Like `action`, but `run` receives an open session as its first argument. */
   sessionAction<Args extends unknown[]>(run: (session: Session, ...args: Args) => Promise<void>, { votersOnly = false } = {}): this {
     return this.action((...args) => withSession(this.#io, this, (session) => run(session, ...(args as Args)), { votersOnly }));

@@ -17,6 +17,7 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
       source: images/base.qcow2  # a file to copy; or name an image with image: debian
       size: 10GiB              # at least the size of the source; required for an empty disk
       # target: vda  bus: virtio  format: qcow2  device: disk  readonly: false  cache: default
+      # policy: {replicas: 3, thick: false, zones: [a, b]} applies in the cluster storage
       # volume-id: ID attaches an existing volume instead of creating one (roost volume list)
       # clone: false uses the source in place; add format: raw and shareable: true to share it between VMs
   nics:                        # default: one NIC on the default network; use [] for none

@@ -67,6 +67,8 @@ export interface StoragePool {
    * A pool that has it also passes test/contract/storage-fence.ts.
    */
   fence?(holder: VolumeHolder, signal: AbortSignal): Promise<void>;
+  /** The pool was deleted. Undoes what opening it did to this host, but deletes no data. */
+  forget?(): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
   file(name: string): Promise<string>;
 }

@@ -92,7 +92,7 @@ async function fill({ signal, step, progress }: JobContext, target: Target, sour
     source.location,
     volume.file,
     { format: volume.format ?? "raw", sizeBytes: null },
-    { signal, progress: (done, total) => progress({ what: `copying ${what}`, done, total, unit: "bytes" }) },
+    { signal, policy: volume.policy, progress: (done, total) => progress({ what: `copying ${what}`, done, total, unit: "bytes" }) },
   );
   step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}`);
   target.sizeBytes = sizeBytes;

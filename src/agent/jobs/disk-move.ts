@@ -68,6 +68,7 @@ export async function copyDisks(
       {
         signal: call.signal,
         compare: true,
+        policy: disk.policy,
         progress: (done, total) => call.progress?.({ what: `copying ${what}`, done, total, unit: "bytes" }),
         confirm: async (stamp) => {
           making[name] = stamp;

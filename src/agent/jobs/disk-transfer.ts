@@ -124,7 +124,7 @@ async function fetchDisk(context: JobContext, vm: Vm, { disk, copy }: ReturnType
     step(STEPS.copyStarted, what);
     const progress = (done: number, total: number): void => context.progress({ what: `copying ${what}`, done, total, unit: "bytes" });
     const want = { format: disk.format, sizeBytes: null };
-    const { allocatedBytes } = await pool.clone(source.location, copy.file, want, { signal, compare: true, progress });
+    const { allocatedBytes } = await pool.clone(source.location, copy.file, want, { signal, compare: true, policy: copy.policy, progress });
     step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}, compared`);
     return true;
   } finally {

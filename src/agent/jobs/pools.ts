@@ -157,7 +157,14 @@ export class PoolManager {
       await this.#known.add(pool.id, Math.max(done, this.#known.takenOverAt(pool.id) ?? 0));
     }
     await this.#known.retain(view.pools);
-    for (const id of this.#opened.keys()) if (!view.pools.has(id)) this.#opened.delete(id);
+    for (const [id, { pool }] of this.#opened) {
+      if (view.pools.has(id)) continue;
+      this.#opened.delete(id);
+      // Not awaited, because the storage may be unreachable.
+      pool.forget?.().catch((error: unknown) => {
+        this.#log.warn("failed to clean up after a deleted pool", { pool: pool.pool.name, reason: asRoostError(error).message });
+      });
+    }
     for (const name of this.byName.keys()) if (!view.poolIdByName.has(name)) this.byName.delete(name);
   }
 

@@ -46,7 +46,7 @@ export const createVolumeJob: JobHandler<"create-volume"> = {
     const [volume, pool] = findVolume(call);
     const { file, format, sizeBytes } = volume;
     if ((await findCreatedFile(volume, pool)) !== null) return {};
-    const options = { signal: call.signal, confirm: (stamp: string) => recordStamp(volume, pool, stamp) };
+    const options = { signal: call.signal, policy: volume.policy, confirm: (stamp: string) => recordStamp(volume, pool, stamp) };
     await pool.create(file, { format: format ?? "raw", sizeBytes: sizeBytes ?? 0 }, options);
     call.step(STEPS.diskMade, `${volumeReference(volume)}, ${formatBytes(sizeBytes ?? 0)}`);
     return {};

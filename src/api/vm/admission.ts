@@ -1,4 +1,5 @@
 /** Admission checks for VM definitions that need the cluster state. src/model/vm/validate.ts checks the definitions themselves. */
+import { hasPolicies } from "../../model/storage/storage-policy.ts";
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -58,6 +59,15 @@ export function warnUnknownBridges(view: View, candidates: readonly VmCandidate[
     [...new Set(nics.flatMap(({ bridge, network }) => (network === undefined ? [bridge] : [])))]
       .filter((bridge) => !known.has(bridge))
       .map((bridge) => `${name}: no node has a bridge named ${bridge}, so the VM will stay pending until one does; ${there}`),
+  );
+}
+
+/** A VM from a template or a backup may have a policy that was meant for another pool, so this is only a warning. */
+export function warnIgnoredPolicies(view: View, candidates: readonly VmCandidate[]): string[] {
+  return candidates.flatMap(({ definition: { name, disks } }) =>
+    disks
+      .filter(({ pool, policy }) => policy !== undefined && !hasPolicies(view, pool))
+      .map(({ target, pool }) => `${name}: the storage policy of ${target} has no effect in pool ${pool}, only in the cluster storage`),
   );
 }
 

@@ -14,6 +14,9 @@ import { describeSnapshot } from "../storage/snapshot.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
 
+/** It is within the default of the node option `--pool-folders`. */
+const NFS_MOUNT_DIR = "/mnt/roost";
+
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   name: "pool",
   plural: "pools",
@@ -29,6 +32,13 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       help: "directory for the dir driver; must be the same on every node",
       immutable: true,
       example: "/srv/vms",
+    },
+    nfs: {
+      type: "text",
+      label: "NFS export",
+      help: "NFSv4 export that roost mounts on every node, by default in /mnt/roost",
+      immutable: true,
+      example: "nas:/export/vms",
     },
     shared: { type: "boolean", label: "Shared", help: "all nodes see the same files, as with NFS", immutable: true },
     driver: {
@@ -46,7 +56,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
     { label: "Shared", cell: ({ shared }) => (shared ? "yes" : "no") },
-    { label: "Path", cell: ({ path, settings }) => `${path} ${formatLabels(settings)}`.trim() || "in the data directory" },
+    { label: "Path", cell: ({ path, nfs, settings }) => `${nfs || path} ${formatLabels(settings)}`.trim() || "in the data directory" },
     { label: "Nodes", cell: ({ nodes }) => `${nodes.filter(({ available }) => available).length}/${nodes.length}`, numeric: true },
     { label: "Free", cell: formatLeastFree, numeric: true },
     { label: "Used", cell: (pool) => formatHighestShare(pool, (node) => node.totalBytes - node.freeBytes), numeric: true },
@@ -54,6 +64,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     { label: "Problem", cell: (pool) => [...listPoolProblems(pool), ...pool.findings.map(({ message }) => message)].join("; ") },
   ],
   details: (pool) => [
+    ["Mount point", pool.nfs === "" ? "" : pool.path],
     ["Reflinks", formatReflinks(pool)],
     ["Snapshots", formatTotal(pool, (node) => node.snapshotBytes)],
     ["Scratch space", formatTotal(pool, (node) => node.scratchBytes)],
@@ -72,13 +83,16 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     shared: flag,
     confined: optional(oneOf(true)),
   }),
-  toSpec({ name, driver, shared, path, settings, secrets: given }, { before, newId }) {
+  toSpec({ name, driver, shared, secrets: given, ...place }, { before, newId }) {
+    const settings = { ...place.settings, ...(place.nfs !== "" && { nfs: place.nfs }) };
+    const isNfs = settings.nfs !== undefined;
+    const path = place.path || (isNfs ? `${NFS_MOUNT_DIR}/${name}` : "");
     const secrets = { ...before?.secrets, ...given };
     return {
       id: before?.id ?? newId(),
       name,
       kind: driver || "dir",
-      shared,
+      shared: shared || isNfs,
       ...((before === undefined || before.confined === true) && { confined: true }),
       ...(path !== "" && { path }),
       ...(Object.keys(settings).length > 0 && { settings }),
@@ -86,7 +100,8 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     };
   },
   toMessage(pool, view) {
-    const { id, name, kind: driver, path = "", settings = {}, secrets = {}, shared, createdAtMs, revision } = pool;
+    const { id, name, kind: driver, path = "", secrets = {}, shared, createdAtMs, revision } = pool;
+    const { nfs = "", ...settings } = pool.settings ?? {};
     const findings = poolMountFindings(view, pool).map(({ severity, nodes, ...text }) => ({
       severity,
       nodes,
@@ -94,13 +109,30 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       hint: text.do,
     }));
     const status = { nodes: listPoolNodes(view, pool), findings };
-    return { id, name, driver, path, settings, secrets: {}, secretNames: Object.keys(secrets), shared, createdAtMs, revision, ...status };
+    return {
+      id,
+      name,
+      driver,
+      path,
+      nfs,
+      settings,
+      secrets: {},
+      secretNames: Object.keys(secrets),
+      shared,
+      createdAtMs,
+      revision,
+      ...status,
+    };
   },
   warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
   checkConflicts(pool, view) {
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
     if (twin !== undefined) throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);
+    const nfs = pool.settings?.["nfs"];
+    const sharer = others.find(({ settings, path }) => settings?.["nfs"] !== undefined && (settings["nfs"] === nfs || path === pool.path));
+    if (sharer !== undefined)
+      throw precondition(`pool ${sharer.name} already mounts ${sharer.settings?.["nfs"] ?? ""} at ${sharer.path ?? ""}`);
     // The outer pool would list the inner pool's disks under a second name, with no owner.
     const nested = others.find((other) => isInside(other.path, pool.path) || isInside(pool.path, other.path));
     if (nested !== undefined)

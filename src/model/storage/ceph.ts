@@ -10,8 +10,7 @@ import type { View } from "../view.ts";
 
 /** The roost pool that `roost storage init` creates. */
 export const CLUSTER_POOL = "cluster";
-/** The Ceph pool behind it. It has all RBD metadata, and the data of volumes with the default policy. */
-export const CEPH_POOL = "roost";
+export { CEPH_POOL } from "./storage-policy.ts";
 /** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */
 export const CEPH_CLIENT = "roost";
 export const MONITOR_PORT = 3300;

@@ -1,7 +1,8 @@
 /** How a volume is stored, in pools that offer a choice. An absent field means the pool's default. */
+import type { Violation } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import { list, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
-import { CEPH_POOL } from "./ceph.ts";
 
 export interface StoragePolicy {
   replicas?: number;
@@ -11,7 +12,13 @@ export interface StoragePolicy {
   zones?: string[];
 }
 
+/** The Ceph pool of the cluster storage. It has all RBD metadata, and the data of volumes with the default policy. */
+export const CEPH_POOL = "roost";
 export const DEFAULT_REPLICAS = 3;
+const MIN_REPLICAS = 2;
+const MAX_REPLICAS = 5;
+/** Each takes placement groups, and so memory on every disk's daemon. */
+const MAX_DATA_POOLS = 8;
 
 export const storagePolicySchema = objectSchema<StoragePolicy>({
   replicas: optional(wholeNumber),
@@ -37,4 +44,55 @@ export function listDataPools({ volumes, pools }: Pick<View, "volumes" | "pools"
   const managed = new Set([...pools.values()].filter((pool) => pool.managed === true).map(({ name }) => name));
   const policies = [...volumes.values()].flatMap(({ pool, policy }) => (policy !== undefined && managed.has(pool) ? [policy] : []));
   return [...new Map([{}, ...policies].map(getDataPool).map((pool) => [pool.name, pool])).values()];
+}
+
+/** As in the API, where 0, false and an empty list mean the default. */
+export interface PolicyInput {
+  replicas: number;
+  thick: boolean;
+  zones: readonly string[];
+}
+
+/** Returns the policy in its one canonical form, or nothing if it has only defaults. */
+export function toStoragePolicy(input: PolicyInput | null): { policy?: StoragePolicy } {
+  const { replicas = 0, thick = false, zones = [] } = input ?? {};
+  const policy: StoragePolicy = {
+    ...(replicas !== 0 && replicas !== DEFAULT_REPLICAS && { replicas }),
+    ...(thick && { thick }),
+    ...(zones.length > 0 && { zones: [...new Set(zones)].toSorted() }),
+  };
+  return Object.keys(policy).length === 0 ? {} : { policy };
+}
+
+/** `2 replicas, thick, in zones east and west`. */
+export function formatStoragePolicy({ replicas, thick, zones = [] }: Partial<PolicyInput> = {}): string {
+  const where = zones.length === 0 ? "" : `, in ${zones.length === 1 ? "zone" : "zones"} ${formatList(zones)}`;
+  return `${replicas || DEFAULT_REPLICAS} replicas, ${thick === true ? "thick" : "thin"}${where}`;
+}
+
+type PolicyView = Pick<View, "volumes" | "pools" | "poolIdByName" | "nodes" | "cephDisks">;
+
+/** True if the pool applies policies. Elsewhere a volume keeps its policy for the day that it is moved back. */
+export function hasPolicies({ pools, poolIdByName }: Pick<View, "pools" | "poolIdByName">, pool: string): boolean {
+  return pools.get(poolIdByName.get(pool) ?? "")?.managed === true;
+}
+
+/** Why the cluster storage cannot give a new volume this policy. The fields are relative to the policy. */
+export function validateStoragePolicy(view: PolicyView, policy: StoragePolicy): Violation[] {
+  const { name, replicas, zones } = getDataPool(policy);
+  if (name === CEPH_POOL) return [];
+  if (replicas < MIN_REPLICAS || replicas > MAX_REPLICAS)
+    return [{ field: "replicas", message: `expected ${MIN_REPLICAS} to ${MAX_REPLICAS}, not ${replicas}` }];
+  const nodeIds = new Set([...view.cephDisks.values()].filter(({ phase }) => phase === "active").map(({ nodeId }) => nodeId));
+  const hostZones = [...nodeIds].map((id) => view.nodes.get(id)?.zone ?? "");
+  const empty = zones.find((zone) => !hostZones.includes(zone));
+  if (empty !== undefined) return [{ field: "zones", message: `no node in zone ${JSON.stringify(empty)} has a storage disk` }];
+  const hosts = hostZones.filter((zone) => zones.length === 0 || zones.includes(zone)).length;
+  if (hosts < replicas) {
+    const where = zones.length === 0 ? "the cluster" : formatList(zones);
+    return [{ field: "replicas", message: `${replicas} replicas need ${replicas} nodes with storage disks, but ${where} has ${hosts}` }];
+  }
+  const existing = listDataPools(view);
+  if (existing.length < MAX_DATA_POOLS || existing.some((pool) => pool.name === name)) return [];
+  return [{ field: "zones", message: `the limit of ${MAX_DATA_POOLS} different combinations of replicas and zones has been reached` }];
 }

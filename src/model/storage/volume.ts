@@ -179,7 +179,7 @@ export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDef
 export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[] {
   const { definition, homeNodeId, id: vmId } = vm;
   return definition.disks.map((disk): Volume => {
-    const { volumeId, source, sizeBytes, format } = disk;
+    const { volumeId, source, sizeBytes, format, policy } = disk;
     const own = isOwnDisk(disk);
     const name = volumeId === undefined ? vmFileName(vmId, disk) : newVolumeFileName(volumeId, format);
     const [pool = "", ...file] = own ? [disk.pool, name] : (source ?? "").split("/");
@@ -190,6 +190,7 @@ export function buildVmVolumes(vm: Vm, atMs: number, revision: number): Volume[]
       nodeId: null,
       sizeBytes,
       format,
+      ...(policy !== undefined && { policy }),
       vdc: definition.vdc ?? DEFAULT_VDC,
       vmId: own ? vmId : null,
       ...(own ? {} : { inPlace: true }),

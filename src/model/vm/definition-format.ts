@@ -114,8 +114,9 @@ function fieldCodec(name: string, { type, rule, keyType }: MessageField): FieldC
   if (keyType !== undefined) return stringMap;
   if (name.endsWith("Mib")) return mib;
   if (name.endsWith("Bytes")) return bytes;
-  // Few VMs have either, and 0 means unset.
-  if (name === "reruns" || name === "sockets") return { ...integer, write: (count) => (count === 0 ? undefined : count) };
+  // Few VMs have these, and 0 means unset.
+  if (name === "reruns" || name === "sockets" || name === "replicas")
+    return { ...integer, write: (count) => (count === 0 ? undefined : count) };
   if (rule === "repeated" && type === "string") return stringList;
   const form = SCALARS[type] ?? object(messageFields(type));
   return rule === "repeated" ? list(form) : form;

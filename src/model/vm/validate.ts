@@ -2,6 +2,7 @@
  * Validates a VM definition and fills in its defaults, or returns every violation by field. Pure. References to pools and
  * nodes are checked in validate-in-cluster.ts.
  */
+import { toStoragePolicy } from "../storage/storage-policy.ts";
 import { LEVEL_5 } from "../cluster/feature-level.ts";
 import type { ReceivedDefinition } from "./definition-format.ts";
 import { precondition, type Violation } from "../../base/errors.ts";
@@ -416,6 +417,8 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
   const bus = errors.choice(`${field}.bus`, disk.bus, VM_CHOICES.diskBus, cdrom ? "sata" : "virtio");
   if (cdrom && bus === "virtio") errors.add(`${field}.bus`, "expected sata, scsi or ide for a CD-ROM drive");
   const format = errors.choice(`${field}.format`, disk.format, VM_CHOICES.diskFormat, cdrom ? "raw" : "qcow2");
+  if (!clone && disk.policy !== null) errors.add(`${field}.policy`, "cannot be set for a source that is used in place");
+  for (const zone of disk.policy?.zones ?? []) errors.name(`${field}.policy.zones`, zone);
   if (disk.shareable) {
     if (clone || source === "")
       errors.add(`${field}.shareable`, "requires a source with `clone: false`, because a disk owned by one VM cannot be shared");
@@ -435,6 +438,7 @@ function validateDisk(disk: DiskInput, field: string, taken: Map<string, number>
     readonly: cdrom || disk.readonly,
     ...(disk.shareable ? { shareable: true as const } : {}),
     cache: errors.choice(`${field}.cache`, disk.cache, VM_CHOICES.diskCache, "default"),
+    ...toStoragePolicy(disk.policy),
   };
 }
 

@@ -1,4 +1,5 @@
 /** A VM: the definition that users write, and the row that the cluster stores. */
+import { storagePolicySchema } from "../storage/storage-policy.ts";
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Infer } from "../../base/schema.ts";
 import type { Guest } from "./guest-agent.ts";
@@ -54,6 +55,8 @@ const disk = object({
   /** Several VMs or nodes may write to the source at the same time, so no image lock guards it. Absent: no. */
   shareable: optional(oneOf(true)),
   cache: oneOf(...VM_CHOICES.diskCache),
+  /** The same as that of its volume. Absent: the pool's default. */
+  policy: optional(storagePolicySchema),
 });
 
 const nic = object({

@@ -1,4 +1,5 @@
 /** Commands for volumes, images and pools. */
+import { storagePolicySchema } from "../../model/storage/storage-policy.ts";
 import { flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
 import { vmDefinitionSchema } from "../../model/vm/vm.ts";
@@ -11,10 +12,22 @@ export const VOLUME_COMMANDS = {
   }),
   /** Creates an empty, standalone volume. `nodeId`: the node that does it, and that stores the volume if the pool is local. */
   "volume.create": command(
-    { id: text, name: text, vdc: text, pool: text, nodeId: nullable(text), sizeBytes: wholeNumber, format: oneOf("qcow2", "raw") },
+    {
+      id: text,
+      name: text,
+      vdc: text,
+      pool: text,
+      nodeId: nullable(text),
+      sizeBytes: wholeNumber,
+      format: oneOf("qcow2", "raw"),
+      policy: optional(storagePolicySchema),
+    },
     { level: 5 },
   ),
-  "volume.clone": command({ volumeId: text, name: text, pool: optional(text), nodeId: optional(text) }, { level: 5 }),
+  "volume.clone": command(
+    { volumeId: text, name: text, pool: optional(text), nodeId: optional(text), policy: optional(storagePolicySchema) },
+    { level: 5 },
+  ),
   "volume.rename": command({ volumeId: text, name: text }, { level: 5 }),
   "volume.resize": command({ volumeId: text, sizeBytes: wholeNumber }, { level: 5 }),
   "volume.attach": command({ volumeId: text, vmId: text, bus: oneOf("virtio", "scsi", "sata"), readonly: flag }, { level: 5 }),

@@ -1,4 +1,5 @@
 /** Describes what a copy reads: a VM, a snapshot or a volume. A restore describes its backup in the same form. */
+import type { StoragePolicy } from "../../model/storage/storage-policy.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
@@ -27,6 +28,7 @@ export interface SourceDisk extends Pick<DiskDefinition, "target" | "pool" | "fo
   from: string;
   /** The volume whose data this is, or was. */
   volumeId: string;
+  policy?: StoragePolicy | undefined;
 }
 
 /** @param targets only these disks; by default all of the VM's own, with its UEFI and TPM state */
@@ -41,12 +43,12 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   if (own.length === 0)
     throw precondition(`VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);
   const disks = selectDisks([...own, ...listNvramDisks(definition)], targets, `VM ${name}`).map((disk): SourceDisk => {
-    const { target, pool, format } = disk;
+    const { target, pool, format, policy } = disk;
     const volumeId = diskVolumeId(vmId, disk);
     const volume = tx.get("volumes", volumeId);
     if (vm.homeNodeId === null || volume?.state === "planned")
       throw precondition(`disk ${target} of VM ${name} has not been created yet`, `start the VM once with \`roost vm start ${name}\``);
-    return { target, pool, format, sizeBytes: volume?.sizeBytes ?? disk.sizeBytes, from: target, volumeId };
+    return { target, pool, format, sizeBytes: volume?.sizeBytes ?? disk.sizeBytes, from: target, volumeId, policy };
   });
   return { origin: { kind: "vm", vmId }, label: `VM ${name}`, vdc: getVdcName(definition), config: toVmConfig(vm), disks, nodeId: null };
 }
@@ -75,8 +77,8 @@ export function getVolumeSource(tx: Transaction, volumeId: string): CopySource {
   return { origin: { kind: "volumes" }, label, vdc: volume.vdc, config: null, disks, nodeId: volumeNodeId(tx.state, volume) };
 }
 
-function toSourceDisk({ id, pool, format, sizeBytes }: Volume): SourceDisk {
-  return { target: "", pool, format: format ?? "raw", sizeBytes, from: id, volumeId: id };
+function toSourceDisk({ id, pool, format, sizeBytes, policy }: Volume): SourceDisk {
+  return { target: "", pool, format: format ?? "raw", sizeBytes, from: id, volumeId: id, policy };
 }
 
 /** @throws RoostError unless it is a volume that users manage, and is ready */

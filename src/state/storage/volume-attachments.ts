@@ -1,4 +1,6 @@
 /** Binds the disks of a VM to volumes. A volume's row names at most one VM, and only the functions here give it one (docs/design/025-volumes.md). */
+import { formatStoragePolicy, hasPolicies, type StoragePolicy, validateStoragePolicy } from "../../model/storage/storage-policy.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
@@ -38,7 +40,10 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
   const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {
     const field = `disks[${i}].volume-id`;
-    if (disk.volumeId === undefined) return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
+    if (disk.volumeId === undefined) {
+      if (hasPolicies(tx.state, disk.pool)) requireValidPolicy(tx, disk, `disks[${i}].policy.`);
+      return isOwnDisk(disk) ? { ...disk, volumeId: newVolumeId(tx, `${vm.id}/${disk.target}`) } : disk;
+    }
     const volume = tx.get("volumes", disk.volumeId);
     if (volume?.vdc !== getVdcName(wanted) || isInternalVolume(volume))
       throw invalid(field, `volume ${disk.volumeId} not found in vdc ${getVdcName(wanted)}`, "list volumes with `roost volume list`");
@@ -47,9 +52,29 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
       throw invalid(field, `a different volume is already attached as ${disk.target}`, "choose another target, or remove that disk first");
     if (current === undefined) vm = attach(tx, vm, disk, volume);
     if (volume.state !== "planned") requireMatch(disk, current, volume, `disks[${i}]`);
-    return disk;
+    return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
   return { vm, definition: { ...wanted, disks } };
+}
+
+/** A definition need not repeat the policy of an existing volume, and cannot change it. */
+function withVolumePolicy(disk: DiskDefinition, volume: Volume, field: string): DiskDefinition {
+  const { policy } = volume;
+  if (disk.policy === undefined || isDeepEqual(disk.policy, policy)) return policy === undefined ? disk : { ...disk, policy };
+  throw invalid(
+    field,
+    `cannot be changed for volume ${volumeName(volume)} (${formatStoragePolicy(policy)})`,
+    "copy the volume with `roost volume clone`, which accepts another policy, and attach the copy",
+  );
+}
+
+/** @param prefix comes before the policy's own fields in errors */
+export function requireValidPolicy(tx: Transaction, { pool, policy }: { pool: string; policy?: StoragePolicy }, prefix = ""): void {
+  if (policy === undefined) return;
+  if (!hasPolicies(tx.state, pool))
+    throw invalid("pool", `pool ${pool} has no storage policies; only the cluster storage does`, "see `roost docs cluster-storage`");
+  const violations = validateStoragePolicy(tx.state, policy).map(({ field, message }) => ({ field: prefix + field, message }));
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 /** A guest must neither read another guest's memory nor forge an image. */

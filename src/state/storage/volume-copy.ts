@@ -2,6 +2,7 @@
  * Starts the copies behind snapshots, clones, rollbacks and restores (docs/design/031-copies.md). Everything that can be rejected is checked here,
  * so that volume-copy-result.ts can put the finished volumes to use without failing.
  */
+import { hasPolicies, validateStoragePolicy } from "../../model/storage/storage-policy.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -110,7 +111,8 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
     const isOverlay = origin.kind === "backup" && origin.live === true && !isNvram(disk);
     const fields = isOverlay ? { backing: { backupId: origin.backupId, disk: from.from } } : {};
     const format = isOverlay ? "qcow2" : disk.format;
-    const { id } = planVolume(tx, { ...source, vdc }, { ...from, pool, format }, `${vmId}/${disk.target}/copy`, fields);
+    const { policy } = tx.get("volumes", replaces ?? "") ?? disk;
+    const { id } = planVolume(tx, { ...source, vdc }, { ...from, pool, format, policy }, `${vmId}/${disk.target}/copy`, fields);
     copies.push({ volumeId: id, from: from.from, target: disk.target, ...(replaces !== undefined && { replaces }) });
     return id;
   };
@@ -129,12 +131,21 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
     // An unrelated standalone volume has a life of its own, so it is detached instead.
     const replaces = old !== undefined && (old.standalone !== true || old.id === from.volumeId) ? old.id : undefined;
     const id = copyDisk(disk, from, request.pool ?? old?.pool ?? disk.pool, replaces);
-    const { pool, format } = tx.get("volumes", id) as Volume & Pick<DiskDefinition, "format">;
+    const { pool, format, policy } = tx.get("volumes", id) as Volume & Pick<DiskDefinition, "format">;
     const sizeBytes = disk.sizeBytes === null && hasSource ? null : from.sizeBytes;
     // Where the source kept its UEFI and TPM state says nothing about this VM's.
-    const { nvramPool: _, ...rest } = disk;
+    const { nvramPool: _nvramPool, policy: _policy, ...rest } = disk;
     const nvram = current?.nvramPool === undefined ? {} : { nvramPool: current.nvramPool };
-    return { ...rest, ...nvram, volumeId: replaces ?? id, pool, format, sizeBytes, source: hasSource ? disk.source : null };
+    return {
+      ...rest,
+      ...nvram,
+      ...(policy && { policy }),
+      volumeId: replaces ?? id,
+      pool,
+      format,
+      sizeBytes,
+      source: hasSource ? disk.source : null,
+    };
   });
   const bootOrder = wanted.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
   const definition: VmDefinition = { ...wanted, disks, ...(bootOrder !== undefined && { bootOrder }) };
@@ -271,7 +282,7 @@ export function copyIntoVolume(
   const users = listVolumeUsers(tx.state, old).map(({ definition }) => definition.name);
   if (users.length > 0)
     throw precondition(`volume ${volumeName(old)} is used as a disk source by ${formatList(users)}`, "remove these disks first");
-  const { id } = planVolume(tx, source, { ...disk, pool: old.pool }, `${old.id}/copy`);
+  const { id } = planVolume(tx, source, { ...disk, pool: old.pool, policy: old.policy }, `${old.id}/copy`);
   const copies = [{ volumeId: id, from: disk.from, replaces: old.id }];
   const how = { subject: { volume: old }, cause, nodeId: old.nodeId ?? nodeId };
   return { ids: [old.id], taskIds: [startCopy(tx, action, source, { kind: "volume" }, copies, how)] };
@@ -283,7 +294,20 @@ function planVolume(tx: Transaction, source: CopySource, disk: SourceDisk, key: 
   const id = fields.id ?? newVolumeId(tx, key);
   if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
   const file = { id, pool, file: newVolumeFileName(id, format), nodeId: null, format, sizeBytes, source: source.label };
-  const volume: Volume = { ...file, vdc: source.vdc, vmId: null, ...fields, state: "making", createdAtMs: tx.atMs, revision: tx.index };
+  // A backup may come from a cluster with other zones, and a snapshot should take no more space than it needs.
+  const { thick: _, ...thin } = disk.policy ?? {};
+  const policy = disk.policy && fields.snapshotId !== undefined ? thin : disk.policy;
+  const isKept = policy !== undefined && (!hasPolicies(tx.state, pool) || validateStoragePolicy(tx.state, policy).length === 0);
+  const volume: Volume = {
+    ...file,
+    ...(isKept && { policy }),
+    vdc: source.vdc,
+    vmId: null,
+    ...fields,
+    state: "making",
+    createdAtMs: tx.atMs,
+    revision: tx.index,
+  };
   tx.put("volumes", id, volume);
   return volume;
 }

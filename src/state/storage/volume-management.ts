@@ -1,4 +1,5 @@
 /** Appliers for `roost volume`. A change to an attached volume is a change to its VM's definition, so it is hot-plugged like any other. */
+import { requireValidPolicy } from "./volume-attachments.ts";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
@@ -20,12 +21,13 @@ import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "
 import { findCopyTask } from "../tasks/volumes.ts";
 
 export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
-  const { id, name, vdc, nodeId, sizeBytes, format } = command;
+  const { id, name, vdc, nodeId, sizeBytes, format, policy } = command;
   if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
   requireVdc(tx, vdc);
   requireVolumeNameFree(tx, vdc, name);
   requireValidSize(sizeBytes);
   const pool = getVolumePool(tx, command);
+  requireValidPolicy(tx, command);
   if (!pool.shared && nodeId === null && tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true).length > 1)
     throw invalid("node", `is required, because pool ${pool.name} is not shared`, "choose the node of the VM that will use the volume");
   const targetNodeId = chooseNode(tx, { pool: pool.name, nodeId });
@@ -34,6 +36,7 @@ export function create(tx: Transaction, command: Command<"volume.create">): Comm
     id,
     name,
     ...file,
+    ...(policy !== undefined && { policy }),
     vdc,
     vmId: null,
     standalone: true,
@@ -46,10 +49,12 @@ export function create(tx: Transaction, command: Command<"volume.create">): Comm
   return { ids: [id], taskIds: [enqueue(tx, { action: "create-volume", volume, cause: "asked", targetNodeId }).id] };
 }
 
-export function clone(tx: Transaction, { volumeId, name, pool, nodeId }: Command<"volume.clone">): CommandResult {
+export function clone(tx: Transaction, { volumeId, name, pool, nodeId, policy }: Command<"volume.clone">): CommandResult {
   const source = getVolumeSource(tx, volumeId);
   requireVolumeNameFree(tx, source.vdc, name);
-  return copyIntoVolume(tx, { action: "clone", source, into: { create: { name } }, pool, nodeId });
+  const create = { name, ...(policy !== undefined && { policy }) };
+  requireValidPolicy(tx, { ...create, pool: pool ?? source.disks[0]?.pool ?? "" });
+  return copyIntoVolume(tx, { action: "clone", source, into: { create }, pool, nodeId });
 }
 
 export function rename(tx: Transaction, { volumeId, name }: Command<"volume.rename">): CommandResult {

@@ -29,6 +29,7 @@ import { requireUnlocked, type LockScope } from "./image-locks.ts";
 import { checkMarker, type PoolWithPath, takeOver, type MarkerContext, writeMarker } from "./pool-marker.ts";
 import { createFileMarks, isMarkName } from "./mark-files.ts";
 import { readMount, checkMounted } from "./mount.ts";
+import { ensureNfsMount, unmountNfs, validateExport } from "./nfs.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import { requireNoOverlay } from "./overlays.ts";
 import {
@@ -64,6 +65,7 @@ export const DIR_DRIVER: PoolDriver = {
       about: "directory path, the same on every node, such as /srv/roost",
       validate: (path) => (isCanonicalPath(path) ? null : "expected a single-line absolute path without `.` or `..`, such as /srv/roost"),
     },
+    nfs: { about: "NFSv4 export that every node mounts at the path, such as nas:/export/vms", isOptional: true, validate: validateExport },
   },
   open(pool, options) {
     if (pool.path !== undefined) return DirPool.open({ ...pool, path: pool.path }, options);
@@ -195,11 +197,19 @@ export class DirPool implements StoragePool {
 
   /** Returns why the directory must not be accessed at all, whatever it contains, or null. */
   async #checkAccess(): Promise<string | null> {
-    const { path, confined } = this.pool;
+    const { path, confined, settings } = this.pool;
     const unmounted = await checkMounted(path);
-    if (unmounted !== null || confined !== true || this.#allowedDirs === undefined) return unmounted;
-    const why = await checkPathAllowed(path, this.#allowedDirs);
-    return why === null ? null : `${why}; ${allowPathHint(path, this.#allowedDirs)}`;
+    if (unmounted !== null) return unmounted;
+    if (confined === true && this.#allowedDirs !== undefined) {
+      const why = await checkPathAllowed(path, this.#allowedDirs);
+      if (why !== null) return `${why}; ${allowPathHint(path, this.#allowedDirs)}`;
+    }
+    return settings?.["nfs"] === undefined ? null : await ensureNfsMount(settings["nfs"], path);
+  }
+
+  async forget(): Promise<void> {
+    const { path, settings } = this.pool;
+    if (settings?.["nfs"] !== undefined) await unmountNfs(settings["nfs"], path);
   }
 
   /** Null if the directory exists and belongs to this pool. */

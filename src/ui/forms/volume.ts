@@ -9,6 +9,8 @@ import { formatCommand } from "../format/shell-commands.ts";
 import { withGib } from "../view-models/vm-hardware.ts";
 import { type Call, choices, confirmForm, deleteForm, form, type Form, type FormField } from "./form.ts";
 
+const CLUSTER_STORAGE_ONLY = "Only in the cluster storage";
+
 function post({ id }: Volume__Output, verb: string, body: object = {}): Call {
   return { method: "POST", path: `/volumes/${id}/${verb}`, body };
 }
@@ -48,16 +50,25 @@ export async function createVolume(): Promise<Form> {
       node: { label: "Node", options: { ...choices(hosts), "": "Automatic" }, value: "", help: "Required for a local pool" },
       format: { label: "Format", options: choices(["qcow2", "raw"]) },
       vdc: { label: "Virtual datacenter", value: ownVdc ?? "default" },
+      replicas: { label: "Replicas", options: { "": "Default", ...choices(["2", "3", "4", "5"]) }, value: "", help: CLUSTER_STORAGE_ONLY },
+      zones: { label: "Zones to spread over", placeholder: "east,west", help: CLUSTER_STORAGE_ONLY },
+      thick: { label: "Allocate all space up front", value: "false", isCheckbox: true, help: CLUSTER_STORAGE_ONLY },
     },
-    advanced: ["format", "vdc"],
-    call: ({ size, ...rest }) => ({ method: "POST", path: "/volumes", body: { ...rest, sizeBytes: parseSize(size) } }),
-    command: ({ name, size, pool, node, format, vdc }) =>
+    advanced: ["format", "vdc", "replicas", "zones", "thick"],
+    call: ({ size, replicas, zones, thick, ...rest }) => {
+      const policy = { replicas: Number(replicas), zones: zones.split(/[\s,]+/).filter(Boolean), thick: thick === "true" };
+      return { method: "POST", path: "/volumes", body: { ...rest, sizeBytes: parseSize(size), policy } };
+    },
+    command: ({ name, size, pool, node, format, vdc, replicas, zones, thick }) =>
       formatCommand(["volume", "create", name], {
         size: withGib(size),
         pool,
         node: node || false,
         format: format !== "qcow2" && format,
         vdc: vdc !== "default" && vdc,
+        replicas: replicas || false,
+        zones: zones.replaceAll(" ", "") || false,
+        thick: thick === "true",
       }),
   });
 }

@@ -373,6 +373,7 @@ async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<v
   const making: CreateVolumeOptions = {
     signal: options?.signal,
     confirm: record,
+    policy: disk.policy,
     progress: (done, total) => options?.progress?.({ what: `copying ${from} to ${at}`, done, total, unit: "bytes" }),
   };
   try {

@@ -8,13 +8,13 @@ import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 /** Keeps the volume of an earlier attempt, because a mirror overwrites all of it. */
 export async function createEmptyCopy(
   pool: StoragePool,
-  { file, format }: Volume,
+  { file, format, policy }: Volume,
   { sizeBytes, allocatedBytes }: { sizeBytes: number; allocatedBytes: number },
   { signal }: CallOptions,
 ): Promise<void> {
   if ((await pool.stat(file)) !== null) return;
   await requireSpaceFor(pool, allocatedBytes, "copying the disk");
-  await pool.create(file, { format: format ?? "raw", sizeBytes }, { signal });
+  await pool.create(file, { format: format ?? "raw", sizeBytes }, { signal, policy });
 }
 
 /** @throws RoostError `exhausted` if the pool is full, or would be after this much more */

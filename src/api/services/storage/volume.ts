@@ -1,4 +1,5 @@
 /** Volumes: the disks of VMs, and those that belong to no VM. */
+import { DEFAULT_REPLICAS, hasPolicies, toStoragePolicy } from "../../../model/storage/storage-policy.ts";
 import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { Volume as VolumeMessage } from "../../../gen/roost/v1/volume.ts";
@@ -39,6 +40,7 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     inPlace,
     standalone: volume.standalone === true,
     copyOf: volume.copyOf ?? "",
+    ...(hasPolicies(view, pool) && { policy: { replicas: DEFAULT_REPLICAS, ...volume.policy } }),
     ...describeAttachment(view, volume),
     expiresAtMs: deletedAtMs === undefined ? 0 : deletedAtMs + getSettings(view)["trash.keepMs"],
   };
@@ -93,7 +95,7 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
     return { volume: toVolume(view, findVolume(view, request.volume)), read: info };
   },
 
-  CreateVolume: ({ name, sizeBytes, pool: poolName, node, format, vdc, requestId }, context) =>
+  CreateVolume: ({ name, sizeBytes, pool: poolName, node, format, vdc, policy, requestId }, context) =>
     changeVolume(context, requestId, (view) => {
       if (name.includes("/"))
         throw invalid("name", "cannot contain a slash", "choose the pool with `--pool`, or use `roost volume import`");
@@ -101,7 +103,7 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
       if (pool === null) throw invalid("pool", "is required, because the cluster has several pools", "list them with `roost pool list`");
       const nodeId = node === "" ? null : findNode(view, node).id;
       const fields = { id: context.newId(), name, vdc: vdc || DEFAULT_VDC, pool, nodeId, sizeBytes: Math.max(0, sizeBytes) };
-      return { type: "volume.create", ...fields, format: parseChoice("format", format, ["qcow2", "raw"]) };
+      return { type: "volume.create", ...fields, ...toStoragePolicy(policy), format: parseChoice("format", format, ["qcow2", "raw"]) };
     }),
 
   ImportVolume: ({ name, path, node, checksum, requestId }, context) =>
@@ -110,12 +112,13 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
       return { type: "volume.import", volume, nodeId: node === "" ? context.nodeId : findNode(view, node).id };
     }),
 
-  CloneVolume: ({ volume, name, pool, node, requestId }, context) =>
+  CloneVolume: ({ volume, name, pool, node, policy, requestId }, context) =>
     changeVolume(context, requestId, (view) => ({
       type: "volume.clone",
       volumeId: findVolume(view, volume).id,
       name,
       ...(pool !== "" && { pool }),
+      ...(policy !== null && { policy: toStoragePolicy(policy).policy ?? {} }),
       ...(node !== "" && { nodeId: findNode(view, node).id }),
     })),
 

@@ -28,6 +28,7 @@ import {
   requireDisksInPlace,
   requireLevels,
   type VmCandidate,
+  warnIgnoredPolicies,
   warnUnknownBridges,
 } from "../../vm/admission.ts";
 import { describeVmWait } from "../../messages/wait-reasons.ts";
@@ -363,7 +364,12 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
     const candidates = validateAll(request, view, only, context);
-    const warnings = [...origin.warnings, ...checkMacs(view, candidates, "nothing was created"), ...warnUnknownBridges(view, candidates)];
+    const warnings = [
+      ...origin.warnings,
+      ...checkMacs(view, candidates, "nothing was created"),
+      ...warnUnknownBridges(view, candidates),
+      ...warnIgnoredPolicies(view, candidates),
+    ];
     requireLevels(view, candidates);
     requireNewPlaceable(view, candidates, only, request);
     if (origin.copyFrom !== null) {

@@ -1,4 +1,6 @@
 /** roost volume. */
+import { formatStoragePolicy } from "../../../model/storage/storage-policy.ts";
+import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "./policy-options.ts";
 import { resolve } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytes, parseBytes } from "../../../base/units.ts";
@@ -52,6 +54,7 @@ function formatVolume(volume: Volume__Output): string {
     ["File", volume.name.includes("/") ? "" : `${volume.pool}/${volume.file}`],
     ["Size", volume.sizeBytes === 0 ? "unknown" : formatBytes(volume.sizeBytes)],
     ["Format", volume.format],
+    ["Policy", volume.policy === null ? "" : formatStoragePolicy(volume.policy)],
     ["Node", volume.node],
     ["VM", volume.vm],
     ["Disk", volume.attachment === "attached" || volume.target === "" ? volume.target : `${volume.target} (${volume.attachment})`],
@@ -151,9 +154,19 @@ function addChanges(volume: RoostCommand, io: Io): void {
     .option("--node <node>", "For a local pool, the node that stores the volume")
     .option("--format <format>", "qcow2 (default) or raw")
     .option("--vdc <vdc>", "Virtual datacenter that owns the volume")
-    .sessionAction(async (session, name: string, options: Flags<"size" | "pool" | "node" | "format" | "vdc">) => {
+    .addOptions(POLICY_OPTIONS)
+    .sessionAction(async (session, name: string, options: Flags<"size" | "pool" | "node" | "format" | "vdc"> & PolicyOptions) => {
       const { size = "", pool = "", node = "", format = "", vdc = "" } = options;
-      const request = { name, sizeBytes: parseSize("--size", size), pool, node, format, vdc, requestId: io.newId() };
+      const request = {
+        name,
+        sizeBytes: parseSize("--size", size),
+        pool,
+        node,
+        format,
+        vdc,
+        ...readPolicyOptions(options),
+        requestId: io.newId(),
+      };
       await report(session, await session.call("VolumeService", "CreateVolume", request), true, (row) => `created in pool ${row.pool}`);
     });
 
@@ -210,10 +223,12 @@ function addChanges(volume: RoostCommand, io: Io): void {
     .description("Copy a volume to a new one, even while its VM is running")
     .option("--pool <pool>", "Storage pool of the copy (default: the same pool)")
     .option("--node <node>", "For a local pool, the node that stores the copy")
+    .addOptions(POLICY_OPTIONS)
     .option(...WAIT)
-    .sessionAction(async (session, text: string, name: string, options: Flags<"pool" | "node"> & { wait?: boolean }) => {
+    .sessionAction(async (session, text: string, name: string, options: Flags<"pool" | "node"> & PolicyOptions & { wait?: boolean }) => {
       const { pool = "", node = "", wait = false } = options;
-      const answer = await session.call("VolumeService", "CloneVolume", { volume: text, name, pool, node, requestId: io.newId() });
+      const request = { volume: text, name, pool, node, ...readPolicyOptions(options), requestId: io.newId() };
+      const answer = await session.call("VolumeService", "CloneVolume", request);
       await report(session, answer, wait, () =>
         wait ? `cloned from ${text}` : `cloning; follow it with \`roost task watch ${answer.taskId}\``,
       );

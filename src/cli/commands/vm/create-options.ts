@@ -1,4 +1,5 @@
 /** Builds a VM definition from the flags of `roost vm create`. */
+import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "../storage/policy-options.ts";
 import { parseDiskSize } from "../../../model/vm/definition-options.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytesExact } from "../../../base/units.ts";
@@ -24,6 +25,7 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
     ["--secure-boot", "Use UEFI with Secure Boot"],
     ["--tpm", "Add a TPM 2.0"],
   ],
+  "Storage policy": POLICY_OPTIONS,
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
@@ -31,7 +33,7 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
   "Cloud-init": [["--user <name>", "User to create in the guest (default: the image's default user)"]],
 };
 
-export interface NewVmOptions {
+export interface NewVmOptions extends PolicyOptions {
   image?: string;
   cdrom?: string[];
   os?: string;
@@ -95,7 +97,7 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     ...(cpus === undefined ? {} : { cpus: parseIntOption("cpus", cpus, 1, 10_000) }),
     ...(sockets === undefined ? {} : { sockets: parseIntOption("sockets", sockets, 1, 10_000) }),
     ...(memory === undefined ? {} : { memory }),
-    disks: [first, ...cds],
+    disks: [{ ...first, ...readPolicyOptions(options) }, ...cds],
     ...(nics.length > 0 || network.length > 0 ? { nics: nics.map((nic, i) => (i === 0 && ip !== undefined ? { ...nic, ip } : nic)) } : {}),
     ...(os === undefined ? {} : { os }),
     ...(firmware === undefined ? {} : { firmware }),

@@ -34,6 +34,8 @@ export interface Pool__Output {
   /** The keys of the stored secrets. */
   secretNames: string[];
   revision: number;
+  /** An NFSv4 export, as HOST:/PATH, that every node mounts at `path`. It implies `shared`, and `path` defaults to /mnt/roost/NAME. */
+  nfs: string;
 }
 export type Pool = Sent<Pool__Output>;
 

@@ -247,6 +247,8 @@ export interface CreatePoolRequest__Output {
   name: string;
   /** The directory, for drivers that need one. */
   path: string;
+  /** An NFSv4 export, as HOST:/PATH, that every node mounts at `path`. It implies `shared`, and `path` defaults to /mnt/roost/NAME. */
+  nfs: string;
   /** All nodes see the same volumes, so the pool's VMs can restart on any of them. */
   shared: boolean;
   /** One of ListPoolDrivers. Defaults to dir. */
@@ -273,6 +275,8 @@ export interface UpdatePoolRequest__Output {
   name: string;
   /** The directory, for drivers that need one. */
   path: string;
+  /** An NFSv4 export, as HOST:/PATH, that every node mounts at `path`. It implies `shared`, and `path` defaults to /mnt/roost/NAME. */
+  nfs: string;
   /** All nodes see the same volumes, so the pool's VMs can restart on any of them. */
   shared: boolean;
   /** One of ListPoolDrivers. Defaults to dir. */

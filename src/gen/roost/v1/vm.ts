@@ -163,8 +163,21 @@ export interface Disk__Output {
   cache: string;
   /** The volume that holds the data; empty for a file that is used in place. To attach an existing volume, give its id or `POOL/FILE`. If it is empty in a request, the disk keeps the volume that its target has, or gets a new one. */
   volumeId: string;
+  /** How the cluster storage stores the disk. It is fixed when the volume is created. */
+  policy: StoragePolicy__Output | null;
 }
 export type Disk = Sent<Disk__Output>;
+
+/** How the cluster storage stores a volume. Other pools ignore it. */
+export interface StoragePolicy__Output {
+  /** The number of copies, each on another node: 2 to 5. Defaults to 3. */
+  replicas: number;
+  /** Allocate all space when the volume is created. By default, space is allocated as the guest writes. */
+  thick: boolean;
+  /** Store the copies only in these zones, spread as evenly as possible. */
+  zones: string[];
+}
+export type StoragePolicy = Sent<StoragePolicy__Output>;
 
 /** The guest's cloud-init configuration, including its addresses. For viewers, responses hide the password, user_data and file contents. */
 export interface Context__Output {

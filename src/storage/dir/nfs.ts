@@ -1,0 +1,80 @@
+/** Mounts the NFS export of a pool. It is not added to /etc/fstab: the agent mounts it whenever it finds it missing, also after a reboot. */
+import { mkdir, readdir, realpath } from "node:fs/promises";
+import { setTimeout as sleep } from "node:timers/promises";
+import { runProgram } from "../../base/process/run.ts";
+import { readMount } from "./mount.ts";
+
+/**
+ * NFSv4 releases a failed node's locks, and `hard` keeps an outage of the server from becoming I/O errors in guests. The server is not trusted
+ * with this host. `retry=0` leaves retrying to the agent.
+ */
+const MOUNT_OPTIONS = "hard,proto=tcp,nosuid,nodev,noexec,retry=0";
+const MOUNT_TIMEOUT_MS = 30_000;
+/** How long a caller waits for a mount in progress. It is less than the time limit of a pool's status. */
+const WAIT_MS = 2_000;
+const RETRY_MS = 5_000;
+
+interface Attempt {
+  /** Null once it has succeeded. */
+  problem: string | null;
+  done: Promise<void>;
+  endedAtMs: number;
+}
+
+/** By mount point. A pool is opened again while it is unavailable, which must not pile up `mount` processes. */
+const attempts = new Map<string, Attempt>();
+
+/** Null if the text names an export, otherwise what was expected. */
+export function validateExport(text: string): string | null {
+  const isValid = /^(?:[a-z0-9][\w.-]*|\[[0-9a-f:.]+\]):\/[\w.+@/-]*$/i.test(text) && !text.split("/").includes("..");
+  return isValid ? null : "expected HOST:/PATH, such as nas.example.com:/export/vms";
+}
+
+/** Returns why the export is not mounted at the path, or null once it is. */
+export async function ensureNfsMount(source: string, path: string): Promise<string | null> {
+  const mounted = await findSource(path);
+  if (mounted !== null)
+    return isSameExport(mounted, source) ? null : `${path} already has ${mounted} mounted on it; run \`umount ${path}\` on this node`;
+  let attempt = attempts.get(path);
+  if (attempt === undefined || attempt.problem === null || performance.now() - attempt.endedAtMs > RETRY_MS) {
+    // Keep reporting the last failure, so that the pool's status does not change with every attempt.
+    const next: Attempt = { problem: attempt?.problem ?? `${source} is being mounted`, done: Promise.resolve(), endedAtMs: Infinity };
+    next.done = mount(source, path).then((problem) => void Object.assign(next, { problem, endedAtMs: performance.now() }));
+    attempts.set(path, (attempt = next));
+  }
+  await Promise.race([attempt.done, sleep(WAIT_MS, undefined, { ref: false })]);
+  return attempt.problem;
+}
+
+/** Leaves any other file system alone. @throws RoostError if the export is in use */
+export async function unmountNfs(source: string, path: string): Promise<void> {
+  await attempts.get(path)?.done;
+  attempts.delete(path);
+  if (isSameExport((await findSource(path)) ?? "", source)) await runProgram("umount", [path], { timeoutMs: MOUNT_TIMEOUT_MS });
+}
+
+async function mount(source: string, path: string): Promise<string | null> {
+  try {
+    await mkdir(path, { recursive: true });
+    if ((await readdir(path)).length > 0) return `mounting ${source} would hide the files in ${path}; move them elsewhere`;
+    await runProgram("mount.nfs4", [source, path, "-o", MOUNT_OPTIONS], { timeoutMs: MOUNT_TIMEOUT_MS, package: "nfs-common" });
+    return null;
+  } catch (error) {
+    const { message, hint = "check that the server exports it to this node over NFSv4" } = error as Error & { hint?: string };
+    return `cannot mount ${source}: ${message}; ${hint}`;
+  }
+}
+
+/** What is mounted at exactly this path. */
+async function findSource(path: string): Promise<string | null> {
+  // Resolving the mount point itself would block while the server is unreachable.
+  const [, parent = "", name = ""] = /^(.*)(\/[^/]*)$/.exec(path) ?? [];
+  const real = (await realpath(parent).catch(() => parent)) + name;
+  const found = await readMount(real);
+  return found?.at === real ? found.source : null;
+}
+
+function isSameExport(a: string, b: string): boolean {
+  const normalize = (source: string): string => `${source}/`.replaceAll(/\/+/g, "/");
+  return normalize(a) === normalize(b);
+}

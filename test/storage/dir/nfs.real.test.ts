@@ -1,0 +1,63 @@
+/** Pools that mount their own NFS export. A tmpfs stands in for the kernel's NFS client; `npm run nfs` uses the real one. */
+import { execFileSync } from "node:child_process";
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import t from "tap";
+import type { Pool } from "../../../src/model/storage/pool.ts";
+import { validateExport } from "../../../src/storage/dir/nfs.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
+
+const dir = t.testdir({ bin: {} });
+const log = join(dir, "calls");
+// A tmpfs can have any source name, which is all that the pool can see of an NFS mount.
+const script = `#!/bin/sh
+echo "$@" >> ${log}
+case $1 in down:*) echo "mount.nfs4: Connection refused" >&2; exit 32;; esac
+exec mount -i -t tmpfs "$1" "$2"
+`;
+writeFileSync(join(dir, "bin", "mount.nfs4"), script, { mode: 0o755 });
+process.env["PATH"] = `${join(dir, "bin")}:${process.env["PATH"] ?? ""}`;
+
+function open(name: string, nfs: string): ReturnType<typeof openPool> {
+  const pool: Pool = { id: name, name, kind: "dir", path: join(dir, name), settings: { nfs }, shared: true, createdAtMs: 0, revision: 1 };
+  return openPool(pool, { nodeId: "n1", mayInitialise: true });
+}
+
+const countCalls = (source: string): number => readFileSync(log, "utf8").split(source).length - 1;
+const options = { skip: process.getuid?.() !== 0 && "needs root" };
+
+await t.test("the export is mounted once, again after it was unmounted, and never written around", options, async (t) => {
+  const pool = await open("vms", "nas:/vms/");
+  t.match(await pool.status(), { available: true, mount: { source: "nas:/vms/" } });
+  t.match(readFileSync(log, "utf8"), /-o hard,.*nosuid,nodev/);
+  t.equal(countCalls("nas:/vms/"), 1);
+
+  execFileSync("umount", [join(dir, "vms")]);
+  t.match(await pool.status(), { available: false, problem: /no marker file/ }, "the stand-in has lost its files");
+  t.equal(countCalls("nas:/vms/"), 2);
+  t.match((await (await open("vms", "nas:/other")).status()).problem, /already has nas:\/vms\/ mounted/);
+
+  await pool.forget?.();
+  t.same(readdirSync(join(dir, "vms")), []);
+  t.notMatch(readFileSync("/proc/self/mountinfo", "utf8"), "nas:/vms");
+});
+
+await t.test("a failed mount says why, and leaves the mount point empty", options, async (t) => {
+  await open("gone", "down:/vms");
+  const pool = await open("gone", "down:/vms");
+  t.match((await pool.status()).problem, /cannot mount down:\/vms: .*Connection refused; check that the server exports it/);
+  await t.rejects(pool.create("a.raw", { format: "raw", sizeBytes: 512 }), /Connection refused/);
+  t.same(readdirSync(join(dir, "gone")), []);
+  t.equal(countCalls("down:/vms"), 1, "it waits before it tries again");
+});
+
+await t.test("a mount never hides existing files", options, async (t) => {
+  mkdirSync(join(dir, "used", "data"), { recursive: true });
+  t.match((await (await open("used", "nas:/used")).status()).problem, /would hide the files/);
+  t.ok(existsSync(join(dir, "used", "data")));
+});
+
+await t.test("an export cannot smuggle in options or escape its path", async (t) => {
+  for (const good of ["nas:/", "10.0.0.5:/export/vms", "[fd00::5]:/vms"]) t.equal(validateExport(good), null, good);
+  for (const bad of ["nas", "-o:/x", "nas:vms", "nas:/a b", "nas:/a,soft", "nas:/a/../b"]) t.not(validateExport(bad), null, bad);
+});
