@@ -9,6 +9,7 @@ import * as backupSchedule from "./backup/schedules.ts";
 import * as backupStore from "./backup/store-tasks.ts";
 import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
+import * as ceph from "./storage/ceph.ts";
 import * as certificates from "./node/certificates.ts";
 import * as cluster from "./cluster/cluster.ts";
 import * as fencing from "./node/fencing.ts";
@@ -54,6 +55,7 @@ import { createResource, deleteResource, updateResource } from "./resources.ts";
 import { adoptOrphan } from "./storage/orphans.ts";
 import { authorizeProposal } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
+import { settleStorage } from "./storage/ceph-tasks.ts";
 import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
@@ -114,6 +116,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "token.create": token.create,
   "token.revoke": token.revoke,
   "pool.take-over": pool.takeOver,
+  "ceph.init": ceph.init,
+  "ceph.add-disks": ceph.addDisks,
+  "ceph.remove-disks": ceph.removeDisks,
+  "ceph.report": ceph.report,
   "volume.import": volume.importFile,
   "volume.create": volumeManagement.create,
   "volume.clone": volumeManagement.clone,
@@ -261,6 +267,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     restore.settleRestores(tx);
     snapshot.settleSnapshots(tx);
     vmBackup.settleBackups(tx);
+    settleStorage(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

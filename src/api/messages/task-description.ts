@@ -6,6 +6,9 @@ import { formatDuration, formatDurationExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { findStorageWait } from "../../model/storage/ceph-progress.ts";
+import { findCeph } from "../../model/storage/ceph.ts";
+import { getTaskDisks, type StorageJob } from "../../model/task/storage-tasks.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
@@ -95,7 +98,18 @@ function findSuccessor(view: View, task: Task): Task | undefined {
   return undefined;
 }
 
+function listStorageWaits(view: View, task: Task, nowMs: number): Wait[] {
+  const ceph = findCeph(view);
+  const job = task.jobs.find(({ state }) => state === "sent");
+  if (ceph === null || job === undefined) return [];
+  const text = findStorageWait({ ceph, nodes: view.nodes, cephDisks: view.cephDisks }, job.name as StorageJob, getTaskDisks(task)) ?? "";
+  const { leftBytes = 0, bytesPerSecond = 0 } = ceph.status?.recovery ?? {};
+  const untilMs = job.progress === null || bytesPerSecond === 0 ? 0 : nowMs + Math.ceil(leftBytes / bytesPerSecond) * 1_000;
+  return [{ path: job.path, kind: "worker", text, untilMs, pool: "", place: 0 }];
+}
+
 function listTaskWaits(view: View, task: Task, nowMs: number): Wait[] {
+  if (task.object.kind === "storage") return listStorageWaits(view, task, nowMs);
   const before = findBlockingTask(view, task);
   if (before !== undefined) {
     const whose = before.object.id === task.object.id ? `the same ${task.object.kind}` : `${before.object.kind} ${before.object.name}`;
@@ -267,6 +281,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
+  if (task.object.kind === "storage") return "`roost storage disk list` shows which disks are in use.";
   if (task.action === "live-move-disks" && task.jobs.every(({ attempt }) => attempt > 0))
     return `The move ended while the VM was switching to the copies. \`roost vm show ${task.object.name}\` lists the pool that each disk is in.`;
   if (task.action === "move-disks" || task.action === "live-move-disks" || task.action === "cold-migrate")
@@ -292,7 +307,7 @@ function describeRetry(task: Task): string {
 
 /** The command that retries the task, or null if no single command does. */
 export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
-  if (["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
+  if (kind === "storage" || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
   if (action === "finish-restore") return `roost restore ${name} --resume`;
   if (action === "detach-backup") return `roost backup detach ${name}`;
   if (action === "test-backup" || action === "attach-backup") return null;

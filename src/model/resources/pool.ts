@@ -125,7 +125,8 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
     };
   },
   warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
-  checkConflicts(pool, view) {
+  checkConflicts(pool, view, before) {
+    if (before?.managed === true) throw precondition(`pool ${pool.name} belongs to the cluster storage and cannot be changed`);
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
     if (twin !== undefined) throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);

@@ -56,11 +56,15 @@ export interface CephDisk {
   osdId: number | null;
   /**
    * `adding`: its OSD has never been up. Only in this phase may the node format it. `draining`: its data is moving to other disks, and the row
-   * is deleted once that is done. `lost`: it is purged without contacting its node.
+   * becomes `lost` once that is done. `lost`: its OSD is stopped, and is purged without contacting its node. Then the row is deleted.
    */
   phase: "adding" | "active" | "draining" | "lost";
+  /** An operator has confirmed that it may be purged even if it holds the last copy of some data. */
+  acceptsLoss?: true;
   revision: number;
 }
+
+export type NewCephDisk = Pick<CephDisk, "id" | "nodeId" | "device" | "sizeBytes" | "wipe">;
 
 /** Ceph as the coordinator last saw it. Sizes are rounded, so that an idle cluster writes nothing to the log. */
 export interface CephStatus {
@@ -80,6 +84,8 @@ export interface CephStatus {
   checks: CephCheck[];
   /** The ids of the nodes that could stop now, one at a time, without blocking any I/O. */
   spareNodes: string[];
+  /** Something changed in the last few seconds, which `groups` and `recovery` may not reflect yet. No node is spare meanwhile. */
+  unsettled?: true;
 }
 
 export interface CephDiskStatus {
@@ -101,6 +107,14 @@ export interface CephCheck {
 
 export const cephMonitorSchema = objectSchema<CephMonitor>({ nodeId: text, address: text });
 
+export const newCephDiskSchema = objectSchema<NewCephDisk>({
+  id: text,
+  nodeId: text,
+  device: nullable(text),
+  sizeBytes: wholeNumber,
+  wipe: optional(list(text)),
+});
+
 export const cephStatusSchema = objectSchema<CephStatus>({
   problem: optional(text),
   quorum: list(text),
@@ -111,11 +125,18 @@ export const cephStatusSchema = objectSchema<CephStatus>({
   disks: list(objectSchema<CephDiskStatus>({ id: text, isUp: flag, isIn: flag, usedBytes: number, slowMs: optional(number) })),
   checks: list(objectSchema<CephCheck>({ code: text, severity: oneOf("warning", "error"), message: text })),
   spareNodes: list(text),
+  unsettled: optional(oneOf(true)),
 });
 
 /** Null until `roost storage init`. */
 export function findCeph(view: Pick<View, "ceph">): Ceph | null {
   return view.ceph.get("self") ?? null;
+}
+
+/** As in Ceph's `mon_host` option. */
+export function formatMonitorHosts(monitors: readonly CephMonitor[]): string {
+  const hosts = monitors.map(({ address }) => `v2:${address.includes(":") ? `[${address}]` : address}:${MONITOR_PORT}`);
+  return hosts.toSorted().join(",");
 }
 
 export function listNodeDisks(view: Pick<View, "cephDisks">, nodeId: string): CephDisk[] {

@@ -1,5 +1,6 @@
 /** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
 import type { JobRule } from "./job-rule.ts";
+import { STORAGE_JOBS, STORAGE_TASKS, type StorageAction } from "./storage-tasks.ts";
 import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
 import { mapVmJobs, WORKER_JOBS } from "./worker-jobs.ts";
 
@@ -7,6 +8,8 @@ const job = (name: JobName): JobTree => ({ kind: "job", name });
 const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
 
 const START = sequence(job("place"), job("configure"), job("power-on"));
+
+const STORAGE = Object.fromEntries(Object.entries(STORAGE_TASKS).map(([action, jobs]) => [action, sequence(...jobs.map(job))]));
 
 export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   deploy: START,
@@ -42,6 +45,7 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "test-backup": job("test-backup"),
   "attach-backup": job("attach-backup"),
   "detach-backup": job("detach-backup"),
+  ...(STORAGE as Record<StorageAction, JobTree>),
   ...mapVmJobs(job),
 };
 
@@ -161,6 +165,7 @@ export const JOBS: Record<JobName, JobRule> = {
   },
   "switch-disks": { limit: null, undo: null, pool: "compute", takes: "none", onFailure: "retry", repeatable: true },
   ...WORKER_JOBS,
+  ...STORAGE_JOBS,
 };
 
 export function isHypervisorJob(name: JobName): name is HypervisorJob {

@@ -6,6 +6,7 @@ import type { StoreAction } from "../backup/store.ts";
 import type { CopyAction, VolumeCopy } from "../storage/volume-copy.ts";
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
+import type { StorageAction, StorageJob } from "./storage-tasks.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
 /** An operation requested by a user or by the cluster. Each has one definition. */
@@ -47,9 +48,10 @@ export type TaskAction =
   | "test-backup"
   | "attach-backup"
   | "detach-backup"
+  | StorageAction
   | VmJob;
 
-export type JobName = HypervisorJob | WorkerJob;
+export type JobName = HypervisorJob | WorkerJob | StorageJob;
 
 /** Jobs on a VM, which the agent's reconciler carries out. */
 export type HypervisorJob =
@@ -171,7 +173,7 @@ export type TaskState = "waiting" | "running" | "rolling-back" | "done" | "faile
 export const FINISHED_STATES: ReadonlySet<TaskState> = new Set<TaskState>(["done", "failed", "cancelled", "unknown"]);
 
 /** What a task can be about. */
-export type ObjectKind = "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store";
+export type ObjectKind = "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
 
 /** Something that a task needs besides its object: `shared` with other readers, or `exclusive`. */
 export interface ResourceUse {

@@ -6,6 +6,7 @@ import { formatDuration } from "../../base/units.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import { type ClusterShutdown, isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
+import { startRestartTask } from "../storage/ceph-tasks.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 
@@ -46,6 +47,7 @@ export function recordOutage(tx: Transaction, { boots }: Command<"cluster.outage
   const cluster = tx.requireCluster();
   tx.put("cluster", "self", { ...cluster, outage: { sinceMs: tx.atMs, boots } });
   tx.emit("cluster.power", cluster.id, cluster.name, "all hosts were powered off; each VM is waiting for its previous node to come back");
+  startRestartTask(tx, "all hosts were powered off");
   return { ids: [cluster.id] };
 }
 
@@ -61,6 +63,7 @@ export function start(tx: Transaction, _command: Command<"cluster.start">): Comm
   }
   if (shutdown === undefined) throw new RoostError({ kind: "precondition", reason: "the cluster is already running" });
   if (shutdown.phase === "starting") return { ids: [cluster.id] };
+  if (shutdown.phase === "off") startRestartTask(tx, "the cluster was shut down");
   return put(
     tx,
     cluster,

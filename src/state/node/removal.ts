@@ -13,6 +13,7 @@ import { forgetNode } from "../vm/policies.ts";
 import { removeVm as deleteVm } from "../tasks/effects.ts";
 import { isRecoverable, reassignCleanup } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
+import { removeNodeDisks } from "../storage/ceph.ts";
 import { forgetNodeVolumes, listOnlyCopies } from "../storage/volumes.ts";
 
 /** Maximum number of VMs to name in an error. */
@@ -43,6 +44,7 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
   }
   if (command.dead) checkFailedRemoval(tx, node, command);
   else checkLiveRemoval(tx, node);
+  const taskIds = removeNodeDisks(tx, node, command);
   if (command.proof !== null) {
     const times = { lastHeartbeatMs: node.stateSinceMs, leaderChanged: false, suspectMs: node.stateSinceMs };
     endClaims(tx, node, command.proof, times, () => true);
@@ -53,7 +55,7 @@ export function remove(tx: Transaction, command: Command<"node.remove">): Comman
   const state = isResponsive(row) ? "disabled" : row.state;
   tx.putNode({ ...row, state, stateWhy: why, disabled: true, removing: { atMs: tx.atMs, actor } });
   tx.emit("node.state", node.id, node.name, why);
-  return { ids: [node.id] };
+  return { ids: [node.id], ...(taskIds.length > 0 && { taskIds }) };
 }
 
 /** No data may be lost, and no VM may keep running there unseen. */

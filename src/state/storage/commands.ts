@@ -2,6 +2,7 @@
 import { storagePolicySchema } from "../../model/storage/storage-policy.ts";
 import { flag, list, nullable, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
+import { cephMonitorSchema, cephStatusSchema, newCephDiskSchema } from "../../model/storage/ceph.ts";
 import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 
 export const VOLUME_COMMANDS = {
@@ -85,4 +86,38 @@ export const SNAPSHOT_COMMANDS = {
 export const POOL_COMMANDS = {
   /** Lets a node use the pool's directory although its marker is missing, or belongs to a removed node or deleted pool. */
   "pool.take-over": command({ name: text, nodeId: text }),
+};
+
+export const CEPH_COMMANDS = {
+  /** Sets up the cluster storage and its pool. `seed` and `clientKey`, which becomes the pool's secret `key`, are encrypted. */
+  "ceph.init": command(
+    {
+      fsid: text,
+      seed: text,
+      poolId: text,
+      clientKey: text,
+      network: nullable(text),
+      profile: oneOf("production", "trial"),
+      monitors: list(cephMonitorSchema),
+      disks: list(newCephDiskSchema),
+    },
+    { level: 5 },
+  ),
+  "ceph.add-disks": command({ disks: list(newCephDiskSchema) }, { level: 5 }),
+  /** Working disks are drained first. `force` removes failed ones even if they hold the last copy of some data. */
+  "ceph.remove-disks": command({ diskIds: list(text), replacement: nullable(newCephDiskSchema), force: flag }, { level: 5 }),
+  /** What the coordinator saw. Refused unless the `ceph` row still has the `revision` that it had before the coordinator looked. */
+  "ceph.report": command(
+    {
+      revision: wholeNumber,
+      /** Empty if Ceph did not respond. */
+      monitors: list(cephMonitorSchema),
+      status: cephStatusSchema,
+      registered: list(object({ diskId: text, osdId: wholeNumber })),
+      /** Ids of disks that hold no data any longer, and of those that Ceph does not know. */
+      drained: list(text),
+      purged: list(text),
+    },
+    { level: 5 },
+  ),
 };

@@ -20,7 +20,9 @@ export function confirmShared(tx: Transaction, nodeId: string): void {
 }
 
 /** Forgets the volumes of a deleted pool. Their files stay. */
-export function forgetPoolVolumes(tx: Transaction, { name }: Pool): void {
+export function forgetPoolVolumes(tx: Transaction, { id, name }: Pool): void {
+  if (tx.get("ceph", "self")?.poolId === id)
+    throw new RoostError({ kind: "precondition", reason: `pool ${name} belongs to the cluster storage and cannot be deleted` });
   for (const volume of tx.rows("volumes", ({ pool }) => pool === name)) {
     const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
     if (trashed !== undefined)

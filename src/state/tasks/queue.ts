@@ -22,7 +22,7 @@ import { reduce, type TaskEvent } from "./reduce.ts";
 import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
 
 /** What a task can be about. A new kind of object is added here. */
-type TaskSubject = { vm: Vm } | { volume: Volume } | { store: BackupStoreRow; vdc: string };
+type TaskSubject = { vm: Vm } | { volume: Volume } | { store: BackupStoreRow; vdc: string } | { storage: { id: string; name: string } };
 
 export type NewTask = TaskSubject & {
   action: TaskAction;
@@ -49,6 +49,7 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
     const { id, definition } = about.vm;
     return { object: { kind: "vm", id, name: definition.name }, vdc: getVdcName(definition) };
   }
+  if ("storage" in about) return { object: { kind: "storage", ...about.storage }, vdc: "" };
   if ("store" in about) return { object: { kind: "backup-store", id: about.store.id, name: about.store.name }, vdc: about.vdc };
   return { object: { kind: "volume", id: about.volume.id, name: volumeName(about.volume) }, vdc: about.volume.vdc };
 }

@@ -23,7 +23,7 @@ export type TaskEvent =
   | { kind: "placed"; nodeId: string; generation: number; prepared: boolean }
   /** The claim was released. This is the undo of `placed`. */
   | { kind: "released" }
-  | { kind: "sent"; path: string; attempt: number; undo: boolean; nodeId: string; generation: number; slot: string | null }
+  | { kind: "sent"; path: string; attempt: number; undo: boolean; nodeId: string | null; generation: number; slot: string | null }
   | { kind: "begun"; path: string; attempt: number; run: string }
   | { kind: "progress"; path: string; attempt: number; steps: readonly Step[]; progress: JobProgress | null }
   | { kind: "answered"; path: string; attempt: number; outcome: JobOutcome; steps: readonly Step[] }

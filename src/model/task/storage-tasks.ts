@@ -1,0 +1,35 @@
+/** The tasks of the cluster storage. No worker runs their jobs: they follow the rows and Ceph's status (src/state/storage/ceph-tasks.ts). */
+import type { JobRule } from "./job-rule.ts";
+import type { Task } from "./task.ts";
+
+export const STORAGE_TASKS = {
+  "init-storage": ["start-monitors", "start-disks", "open-pool"],
+  "add-storage-disks": ["start-disks", "rebalance"],
+  "remove-storage-disks": ["remove-disks", "rebalance"],
+  "replace-storage-disk": ["start-disks", "remove-disks", "rebalance"],
+  "restart-storage": ["start-monitors", "restore-replicas"],
+} as const;
+
+export type StorageAction = keyof typeof STORAGE_TASKS;
+export type StorageJob = (typeof STORAGE_TASKS)[StorageAction][number];
+
+/** The parameters of every job: ids of disks. */
+export interface StorageTaskDisks {
+  added: string[];
+  removed: string[];
+}
+
+const RULE: JobRule = { limit: null, undo: null, pool: null, takes: "none", onFailure: "rollback", repeatable: true };
+
+export const STORAGE_JOBS: Record<StorageJob, JobRule> = {
+  "start-monitors": RULE,
+  "start-disks": RULE,
+  "open-pool": RULE,
+  "remove-disks": RULE,
+  rebalance: RULE,
+  "restore-replicas": RULE,
+};
+
+export function getTaskDisks({ jobs }: Task): StorageTaskDisks {
+  return jobs[0]?.params as StorageTaskDisks;
+}
