@@ -27,8 +27,8 @@ export interface Task__Output {
   number: number;
   /** For example deploy, recover, shutdown, restart, delete, migrate, move-disks, snapshot, restore or import-volume. */
   action: string;
-  /** One of: vm, volume, image, network, node, backup, backup-store. */
-  objectKind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store";
+  /** One of: vm, volume, image, network, node, backup, backup-store, storage. */
+  objectKind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
   objectId: string;
   objectName: string;
   vdc: string;
@@ -93,8 +93,8 @@ export interface Job__Output {
 export type Job = Sent<Job__Output>;
 
 export interface TaskUse__Output {
-  /** One of: vm, volume, image, network, node, backup, backup-store. */
-  kind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store";
+  /** One of: vm, volume, image, network, node, backup, backup-store, storage. */
+  kind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
   id: string;
   /** One of: shared, exclusive. `shared`: other tasks may read it at the same time. */
   access: "shared" | "exclusive";
