@@ -107,6 +107,8 @@ const WANTED = new Set([
   "QEMU_DOMAIN_AGENT_COMMAND",
   "QEMU_DOMAIN_MONITOR_COMMAND",
   "QEMU_DOMAIN_MONITOR_EVENT",
+  "SECRET_DEFINE_XML",
+  "SECRET_SET_VALUE",
 ]);
 const HEADERS = ["libvirt-common.h.in", "libvirt-host.h", "libvirt-domain.h", "libvirt-domain-checkpoint.h", "virterror.h"].map(
   (name) => `include/libvirt/${name}`,

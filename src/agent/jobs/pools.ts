@@ -29,6 +29,8 @@ interface Effects {
   known: KnownPools;
   /** The host directories that the API may access. */
   folders: HostDirs;
+  /** See `OpenOptions`. */
+  runDir?: string;
   readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
   clock: Clock;
   log: Logger;
@@ -65,6 +67,7 @@ export class PoolManager {
   readonly #known: KnownPools;
   readonly #allowedDirs: HostDirs;
   readonly #readSecrets: Effects["readSecrets"];
+  readonly #dirs: Pick<Effects, "runDir">;
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Logger;
@@ -79,6 +82,7 @@ export class PoolManager {
     this.#known = effects.known;
     this.#allowedDirs = effects.folders;
     this.#readSecrets = effects.readSecrets;
+    this.#dirs = effects.runDir === undefined ? {} : { runDir: effects.runDir };
     this.#store = store;
     this.#clock = effects.clock;
     this.#log = effects.log.child("pools");
@@ -176,6 +180,7 @@ export class PoolManager {
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
       folders: this.#allowedDirs,
+      ...this.#dirs,
       secrets: async () => (await this.#readSecrets?.(pool)) ?? {},
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),

@@ -28,6 +28,7 @@ import { parseVolumeReference } from "../../storage/names.ts";
 import { type VolumeCall, volumeMarkOwner } from "../vms/disks/disks.ts";
 import { deleteCopies, unmarkIfUnused } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
+import { chooseFormat } from "../../model/storage/pool.ts";
 
 type Call = JobContext;
 
@@ -113,7 +114,7 @@ async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise
   const made = await pool.clone(
     from,
     file,
-    { format: formatFromName(file) ?? from.format, sizeBytes: null },
+    { format: chooseFormat(pool.pool, formatFromName(file) ?? from.format), sizeBytes: null },
     {
       signal: call.signal,
       confirm: (stamp) => recordStamp(volume, pool, stamp),

@@ -1,5 +1,6 @@
 /** The parts that work for the cluster on this node: its VMs, pools and probes, and jobs that are not for a hypervisor. */
 import { realpath } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Agent } from "../../agent/agent.ts";
 import { StoreMonitor } from "../../agent/backups/monitor.ts";
@@ -88,7 +89,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const folders = { allowed: config.poolFolders.split(","), data: await realpath(config.data) };
   const known = await KnownPools.open(join(config.data, "pools"));
   const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
-  const pools = new PoolManager(nodeId, replica, { known, folders, readSecrets, clock, log });
+  const runDir = join(process.getuid?.() === 0 ? "/run" : tmpdir(), "roost-pools", nodeId);
+  const pools = new PoolManager(nodeId, replica, { known, folders, runDir, readSecrets, clock, log });
   const backupStores = openBackupStores(context, replica, folders);
   const storeMonitor = new StoreMonitor({
     store: replica,

@@ -13,6 +13,7 @@ import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 import { buildDeviceXml } from "./xml/domain.ts";
 import { childElements, diskTarget, type Element, findChild, getAttributes, parseDomain, tagName } from "./xml/elements.ts";
 import { endCurrentBackup } from "./backups.ts";
+import { defineSecrets } from "./secrets.ts";
 
 type Calls = Pick<LibvirtDriverContext, "client">;
 
@@ -39,6 +40,7 @@ export async function startMirror(
 ): Promise<void> {
   const { client } = context;
   await endCurrentBackup(context, dom);
+  await defineSecrets(client, [to]);
   // libvirt reads only the source and the format. The rest, including the cache mode, stays as it is.
   const disk: DiskAttachment = { source: to, target, bus: "virtio", device: "disk", readonly: false, cache: "default" };
   const destxml = buildDeviceXml({ disk }, await chownForQemu(await qemuOwner(client), { disks: [disk] }));

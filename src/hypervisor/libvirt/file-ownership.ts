@@ -12,6 +12,7 @@ import type { LibvirtDriverContext } from "./context.ts";
 import type { LibvirtClient } from "./rpc/client.ts";
 import { readDacOwner } from "./xml/capabilities.ts";
 import { type DomainXmlOptions, isReadonly } from "./xml/domain.ts";
+import { defineSecrets } from "./secrets.ts";
 
 export interface Owner {
   uid: number;
@@ -37,11 +38,15 @@ export async function chownForQemu(owner: Owner | null, { disks, firmware }: Pic
   }
 }
 
-/** Chowns the files of a starting or incoming domain. Returns the host-specific options for its XML. */
+/** Chowns the files of a starting or incoming domain, and defines its secrets. Returns the host-specific options for its XML. */
 export async function prepareHost(context: LibvirtDriverContext, spec: DomainSpec): Promise<DomainXmlOptions & { owner: Owner | null }> {
   const { client, emulatorPath, arch, migrationDir } = context;
   const { kvm } = await context.acceleration();
   const owner = await qemuOwner(client);
+  await defineSecrets(
+    client,
+    spec.disks.map(({ source }) => source),
+  );
   const tpm = spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationDir, spec) };
   return { kvm, emulatorPath, arch, owner, isHandedOver: await chownForQemu(owner, spec), ...tpm };
 }

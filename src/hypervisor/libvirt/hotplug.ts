@@ -6,6 +6,7 @@ import type { LibvirtDriverContext } from "./context.ts";
 import { buildDeviceXml, emptyDriveXml, readDevices, type ParsedDevice } from "./xml/domain.ts";
 import { chownForQemu, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
+import { defineSecrets } from "./secrets.ts";
 
 const LIVE = constants.VIR_DOMAIN_AFFECT_LIVE;
 /** A guest that is still booting, or does not support hot plug, never responds. */
@@ -25,7 +26,8 @@ export async function getDevices({ client }: Calls, dom: NonnullDomain): Promise
 export async function plug({ client }: Calls, dom: NonnullDomain, device: Device): Promise<void> {
   const xml = buildDeviceXml(device, "disk" in device && (await chownForQemu(await qemuOwner(client), { disks: [device.disk] })));
   if ("nic" in device) return void (await client.call("DOMAIN_ATTACH_DEVICE_FLAGS", { dom, xml, flags: LIVE }));
-  const { target, bus, device: kind } = device.disk;
+  const { target, bus, device: kind, source } = device.disk;
+  await defineSecrets(client, [source]);
   const { devices, hasScsi } = await fetchDevices(client, dom);
   if (kind === "cdrom") {
     if (!devices.some(({ name }) => name === target)) throw notNowError(`the VM has no drive named ${target} yet`);

@@ -20,11 +20,11 @@ export interface BlockAddress {
 export interface NetworkAddress {
   kind: "network";
   protocol: "rbd" | "iscsi";
-  /** `pool/image` of RBD, `target IQN/LUN` of iSCSI. */
+  /** `pool/image` or `pool/image@snapshot` of RBD, `target IQN/LUN` of iSCSI. */
   name: string;
   hosts: { name: string; port: number }[];
   /**
-   * Credentials. `secretPath` is a file that only the agent can read, with the cephx key in base64 or the CHAP password. Addresses are logged, so
+   * Credentials. `secretPath` is a file that only the agent can read, with the cephx key in base64 or the CHAP password (no newline). Addresses are logged, so
    * they never contain the secret itself. `secretId` is the UUID under which the hypervisor stores it.
    */
   auth?: { user: string; secretId: string; secretPath: string };

@@ -1,6 +1,7 @@
 /** A place where volumes are stored. */
 import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
+import type { View } from "../view.ts";
 
 export interface Pool {
   id: string;
@@ -40,6 +41,20 @@ export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): 
   const shared = all.filter((pool) => pool.shared);
   if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
   return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);
+}
+
+/** True if the pool's volumes are raw disks that QEMU reaches over the network, and not files. */
+export function isNetworkPool(pool: Pick<Pool, "kind"> | undefined): boolean {
+  return pool?.kind === "rbd" || pool?.kind === "iscsi";
+}
+
+/** The format that a new volume gets. A network pool is thin and has snapshots by itself, so qcow2 is converted to raw. */
+export function chooseFormat<Format extends string | null>(pool: Pick<Pool, "kind"> | undefined, wanted: Format): Format | "raw" {
+  return isNetworkPool(pool) ? "raw" : wanted;
+}
+
+export function findPoolByName({ pools, poolIdByName }: Pick<View, "pools" | "poolIdByName">, name: string): Pool | undefined {
+  return pools.get(poolIdByName.get(name) ?? "");
 }
 
 /** Binds an encrypted setting to its pool and key. */

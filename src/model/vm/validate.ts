@@ -12,7 +12,7 @@ import { KNOWN_IMAGES } from "../storage/image-catalog.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatBytes } from "../../base/units.ts";
 import { hash32 } from "../placement/hash.ts";
-import { DEFAULT_POOL } from "../storage/pool.ts";
+import { chooseFormat, DEFAULT_POOL, type Pool } from "../storage/pool.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../expression/check.ts";
 import { isUnicastMac } from "../network/mac.ts";
 import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
@@ -33,6 +33,8 @@ export interface DefinitionContext {
   network?: string | null;
   /** The default pool for disks. Without one, each disk must specify its pool. */
   pool?: string | null;
+  /** Finds a pool by name. Absent: disks keep the format that they ask for. */
+  findPool?: (name: string) => Pool | undefined;
   /** Image name → `POOL/FILE` to copy disks from. */
   images?: ReadonlyMap<string, string>;
   /** Targets of removed disks whose data still exists. They are not assigned to new disks. */
@@ -354,7 +356,9 @@ function validateDisks(disks: ReceivedDefinition["disks"], key: string, errors: 
     // A clone stays in its image's pool, unless a shared pool is available for HA.
     const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
-    return validateDisk({ ...from, pool }, `${key}[${i}]`, taken, errors);
+    const storedIn = pool === "" || !(from.clone ?? from.device !== "cdrom") ? (splitReference(from.source)?.pool ?? "") : pool;
+    const format = ["", "qcow2"].includes(from.format) ? chooseFormat(context.findPool?.(storedIn), from.format) : from.format;
+    return validateDisk({ ...from, pool, format }, `${key}[${i}]`, taken, errors);
   });
 }
 

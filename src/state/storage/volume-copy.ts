@@ -8,7 +8,7 @@ import { formatList } from "../../base/text/format-list.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { isNvram, isTpmState, listNvramDisks } from "../../model/storage/nvram.ts";
-import { formatPoolSpace, getSpaceLevel } from "../../model/storage/pool.ts";
+import { chooseFormat, findPoolByName, formatPoolSpace, getSpaceLevel, isNetworkPool } from "../../model/storage/pool.ts";
 import { describeSnapshot, type Snapshot, toMachine } from "../../model/storage/snapshot.ts";
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
@@ -108,7 +108,8 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   const copies: DiskCopy[] = [];
   const copyDisk = (disk: DiskDefinition, from: SourceDisk, pool: string, replaces: string | undefined): string => {
     const { origin } = source;
-    const isOverlay = origin.kind === "backup" && origin.live === true && !isNvram(disk);
+    // A network pool cannot hold an overlay, so its disks are restored completely before the VM starts.
+    const isOverlay = origin.kind === "backup" && origin.live === true && !isNvram(disk) && !isNetworkPool(findPoolByName(tx.state, pool));
     const fields = isOverlay ? { backing: { backupId: origin.backupId, disk: from.from } } : {};
     const format = isOverlay ? "qcow2" : disk.format;
     const { policy } = tx.get("volumes", replaces ?? "") ?? disk;
@@ -290,7 +291,8 @@ export function copyIntoVolume(
 
 /** The row counts toward the quota at once. Its node and file are chosen when the job is dispatched. */
 function planVolume(tx: Transaction, source: CopySource, disk: SourceDisk, key: string, fields: Partial<Volume> = {}): Volume {
-  const { pool, format, sizeBytes } = disk;
+  const { pool, sizeBytes } = disk;
+  const format = chooseFormat(findPoolByName(tx.state, pool), disk.format);
   const id = fields.id ?? newVolumeId(tx, key);
   if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
   const file = { id, pool, file: newVolumeFileName(id, format), nodeId: null, format, sizeBytes, source: source.label };

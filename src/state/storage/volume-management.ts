@@ -19,6 +19,7 @@ import { requireNoDiskMove } from "./disk-move.ts";
 import { copyIntoVolume } from "./volume-copy.ts";
 import { getVolumePool, remove, requireDeletable, requireVolumeNameFree } from "./volumes.ts";
 import { findCopyTask } from "../tasks/volumes.ts";
+import { chooseFormat } from "../../model/storage/pool.ts";
 
 export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
   const { id, name, vdc, nodeId, sizeBytes, format, policy } = command;
@@ -31,6 +32,7 @@ export function create(tx: Transaction, command: Command<"volume.create">): Comm
   if (!pool.shared && nodeId === null && tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true).length > 1)
     throw invalid("node", `is required, because pool ${pool.name} is not shared`, "choose the node of the VM that will use the volume");
   const targetNodeId = chooseNode(tx, { pool: pool.name, nodeId });
+  const format = chooseFormat(pool, command.format);
   const file = { pool: pool.name, file: newVolumeFileName(id, format), nodeId: pool.shared ? null : targetNodeId, sizeBytes, format };
   const volume: Volume = {
     id,

@@ -5,9 +5,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError, unavailable } from "../../base/errors.ts";
-import { type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
+import { runProgram } from "../../base/process/run.ts";
 import { formatDiskAddress, type NbdAddress } from "../../model/storage/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
+import { toQemuImage } from "./qemu-image.ts";
 
 export interface ExportOptions {
   socketPath: string;
@@ -35,6 +36,7 @@ const EXIT_TIMEOUT_MS = 30_000;
 export async function exportVolume(volume: VolumeLocation, options: ExportOptions): Promise<VolumeExport> {
   const { socketPath, writable, unlocked, bitmap, signal } = options;
   await rm(socketPath, { force: true });
+  const { objects, filename } = toQemuImage(volume, { unlocked });
   const args = [
     "--persistent",
     "--shared=0",
@@ -42,9 +44,9 @@ export async function exportVolume(volume: VolumeLocation, options: ExportOption
     "--export-name=disk",
     ...(writable === true ? ["--discard=unmap", "--detect-zeroes=unmap"] : ["--read-only"]),
     ...(bitmap === undefined ? [] : [`--bitmap=${bitmap}`]),
-    ...(unlocked === true && volume.kind === "file"
-      ? ["--image-opts", `driver=${volume.format},file.driver=file,file.locking=off,file.filename=${volume.path.replaceAll(",", ",,")}`]
-      : [`--format=${volume.format}`, "--", formatDiskAddress(volume)]),
+    ...objects,
+    `--format=${volume.format}`,
+    filename,
   ];
   const stop = new AbortController();
   const server = { exit: null as string | null };
@@ -86,17 +88,6 @@ export async function exportUnlocked(volume: VolumeLocation, bitmap: string | un
     await removeDir();
     throw error;
   }
-}
-
-/** Returns the size that a guest sees, and about how much space a copy takes. */
-export async function measureExport(address: NbdAddress, limit: RunOptions & RunLimit): Promise<{ sizeBytes: number; dataBytes: number }> {
-  const measure = async (format: string): Promise<number> => {
-    const args = ["measure", "--output=json", "-f", "raw", "-O", format, formatDiskAddress(address)];
-    const { stdout } = await runProgram("qemu-img", args, { ...limit, package: "qemu-utils" });
-    return (JSON.parse(stdout) as { required: number }).required;
-  };
-  const [sizeBytes, dataBytes] = await Promise.all([measure("raw"), measure("qcow2")]);
-  return { sizeBytes, dataBytes };
 }
 
 /** qemu-nbd listens before it opens the image, so only its greeting proves that it is ready. */

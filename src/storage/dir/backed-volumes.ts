@@ -4,7 +4,7 @@ import { checkSize, type CreateVolumeOptions, type Overlays, type PoolLimits, ty
 import { type FileAddress, formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
 import { syncPath } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
-import { measureExport } from "../copy/export.ts";
+import { measureVolume } from "../copy/copy-volume.ts";
 import { NbdClient } from "../copy/nbd-client.ts";
 import { ALLOCATION, ALLOCATION_CONTEXT } from "../copy/nbd-protocol.ts";
 
@@ -32,7 +32,7 @@ export function createOverlays(files: Files, dir: PoolDir, createFile: CreateFil
       const what = `creating ${name}`;
       checkSize(sizeBytes);
       const run = { what, timeoutMs: limits.toolMs, signal: options?.signal, package: "qemu-utils" };
-      await dir.requireSpace(source === null ? 0 : (await measureExport(source, run)).dataBytes, what);
+      await dir.requireSpace(source === null ? 0 : (await measureVolume({ ...source, format: "raw" }, run)).dataBytes, what);
       return await createFile(name, what, options, async (temp) => {
         // QEMU knows no such protocol, so no program can mistake the file for a complete disk. roost names the real backing at each start.
         const args = ["create", "-q", "-f", "qcow2", "-u", "-b", `roost-backup:${label}`, "-F", "raw", temp, String(sizeBytes)];

@@ -10,10 +10,11 @@ import { runProgram } from "../../base/process/run.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
-import { formatDiskAddress, formatNbdUri, type FileAddress, type NbdAddress } from "../../model/storage/disk.ts";
+import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts";
 import type { RawFile } from "../../model/storage/raw-files.ts";
 import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
-import { measureExport } from "../copy/export.ts";
+import { measureVolume } from "../copy/copy-volume.ts";
+import { toQemuImage } from "../copy/qemu-image.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
 import { type PoolDir, DirDownloads } from "./downloads.ts";
@@ -44,7 +45,6 @@ import {
   type PoolLimits,
   type ResolvedOpenOptions,
   type StoragePool,
-  unsupportedError,
   type VolumeFormat,
   type VolumeInfo,
   type VolumeLocation,
@@ -325,10 +325,8 @@ export class DirPool implements StoragePool {
     options?: CreateVolumeOptions,
   ): Promise<VolumeInfo> {
     const work = `copying ${formatDiskAddress(source)} to ${name}`;
-    if (source.kind === "network")
-      throw unsupportedError(this.pool, `copying ${formatDiskAddress(source)}, which is not a local file or device,`);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
-    if (source.kind === "nbd") return await this.#cloneExport(source, name, want, options);
+    if (!("path" in source)) return await this.#cloneRemote(source, name, want, options);
     const from = await this.#withPool(work, () => inspectVolumeFile(source.path, source.path, source.format === "raw"));
     const usable = requireUsableImage(source.path, from.header, source.format);
     if (want.sizeBytes !== null && want.sizeBytes < usable.sizeBytes) throw tooSmallError(want.sizeBytes, source.path, usable.sizeBytes);
@@ -355,7 +353,10 @@ export class DirPool implements StoragePool {
         stopWatching();
       }
       const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
-      if (options?.compare === true) await requireEqual(source.path, temp, limit);
+      // In the same format, even the metadata must match.
+      const format = (actual: VolumeFormat): VolumeFormat => (source.format === want.format ? "raw" : actual);
+      if (options?.compare === true)
+        await requireEqual({ ...source, format: format(source.format) }, { kind: "file", path: temp, format: format(want.format) }, limit);
       if (usable.hasBitmaps === true && want.format === "qcow2") await removeBitmaps(temp, "all");
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       // Without that extension the format is probed from the content, which a guest may have written.
@@ -370,22 +371,23 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async #cloneExport(
-    source: NbdAddress,
+  async #cloneRemote(
+    source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
     options: CreateVolumeOptions | undefined,
   ): Promise<VolumeInfo> {
     const work = `copying a disk to ${name}`;
     const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
-    const from = await measureExport(source, limit);
+    const from = await measureVolume(source, limit);
     if (want.sizeBytes !== null && want.sizeBytes < from.sizeBytes) throw tooSmallError(want.sizeBytes, "disk", from.sizeBytes);
     await this.#requireSpace(from.dataBytes, work);
     return await this.#createAtomically(name, work, options, async (temp) => {
       const stopWatching = this.#watchCopy(temp, from.dataBytes, options);
-      const args = ["convert", "-q", "-f", "raw", "-O", want.format, formatNbdUri(source), temp];
+      const { objects, filename } = toQemuImage(source);
+      const args = ["convert", ...objects, "-q", "-O", want.format, filename, temp];
       await this.#runTool(work, "qemu-img", args, options, this.#limits.copyMs).finally(stopWatching);
-      if (options?.compare === true) await requireEqual(formatNbdUri(source), temp, limit, want.format);
+      if (options?.compare === true) await requireEqual(source, { kind: "file", path: temp, format: want.format }, limit);
       if (want.sizeBytes !== null && want.sizeBytes > from.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
     });
   }

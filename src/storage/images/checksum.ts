@@ -1,7 +1,9 @@
 /** Verifies images by checksum or by comparison. Host programs do the work, because a large file would block this process. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
-import type { CallOptions } from "../pool.ts";
+import type { CallOptions, VolumeLocation } from "../pool.ts";
+import type { FileAddress } from "../../model/storage/disk.ts";
+import { compareVolumes, type CopyLimit } from "../copy/copy-volume.ts";
 
 // Image checksums. A host program computes them, because a large file would block this process for seconds.
 
@@ -33,23 +35,10 @@ export async function verifyChecksum(
   if (actual !== checksum) throw invalid("checksum", `${kind} mismatch for ${name}: got ${actual}, expected ${checksum}`, hint);
 }
 
-// Compares a copy with its source. Host programs do this, because large files would block this process for minutes.
-
-/** Throws `unavailable` if any byte differs. The copy is synced and read back from storage. Holes are skipped. */
-export async function requireEqual(
-  source: string,
-  copy: string,
-  limit: { what: string; timeoutMs: number; signal: AbortSignal | undefined },
-  copyFormat = "raw",
-): Promise<void> {
-  await runProgram("sync", ["--", copy], limit);
+/** Like `compareVolumes`, but the copy is synced and read back from storage. */
+export async function requireEqual(source: VolumeLocation, copy: FileAddress & VolumeLocation, limit: CopyLimit): Promise<void> {
+  await runProgram("sync", ["--", copy.path], limit);
   // This drops the file from the kernel's cache. Otherwise the comparison would only see what was meant to be written.
-  await runProgram("dd", [`if=${copy}`, "iflag=nocache", "count=0", "status=none"], limit);
-  const args = ["compare", "-f", "raw", "-F", copyFormat, source, copy];
-  const { code, stdout } = await runProgram("qemu-img", args, { ...limit, okExitCodes: [0, 1], package: "qemu-utils" });
-  if (code === 0) return;
-  throw new RoostError(
-    { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },
-    "check `dmesg` on the node; either the source changed during the copy, or the storage is losing data",
-  );
+  await runProgram("dd", [`if=${copy.path}`, "iflag=nocache", "count=0", "status=none"], limit);
+  await compareVolumes(source, copy, limit);
 }

@@ -4,7 +4,7 @@ import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
 import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
 import { imageSources } from "../../../model/storage/image.ts";
-import { preferredPool } from "../../../model/storage/pool.ts";
+import { findPoolByName, preferredPool } from "../../../model/storage/pool.ts";
 import { explainVm } from "../../../placing/explain.ts";
 import { exportPlanFile } from "../../../placing/export.ts";
 import { replay } from "../../../placing/replay.ts";
@@ -64,6 +64,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
         network: defaultNetwork(view),
         images: imageSources(view),
         pool: preferredPool(view),
+        findPool: (name) => findPoolByName(view, name),
       });
       if (checked.ok) return [withBridges(view, checked.definition)];
       violations.push(...checked.violations.map(({ field, message }) => ({ field: `definitions[${i}].${field}`, message })));

@@ -21,6 +21,7 @@ import { asState, findVm } from "../../lookup.ts";
 import { chooseImportTarget } from "./image.ts";
 import { listCreationWarnings, toSharedFields } from "./snapshot.ts";
 import { parseVolumeSource } from "./volume-source.ts";
+import { findPoolByName } from "../../../model/storage/pool.ts";
 
 function listTemplates(view: View): Snapshot[] {
   return [...view.snapshots.values()].filter(({ kind }) => kind === "template").toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -74,7 +75,11 @@ function validateImport(context: CallContext, view: View, request: ImportTemplat
   if (vdc !== "" && vdc !== DEFAULT_VDC && !view.vdcs.has(vdc)) throw invalid("vdc", `vdc ${JSON.stringify(vdc)} not found`);
   if (request.definition === null) throw invalid("definition", "required");
   const { input, ignored } = sanitizeDefinition(view, request.definition, pool);
-  const checked = validateDefinition(withDefaults<ReceivedDefinition>("VmDefinition", { ...input, vdc }), { vmId: "", arch: context.arch });
+  const checked = validateDefinition(withDefaults<ReceivedDefinition>("VmDefinition", { ...input, vdc }), {
+    vmId: "",
+    arch: context.arch,
+    findPool: (one) => findPoolByName(view, one),
+  });
   if (!checked.ok) throw new RoostError({ kind: "invalid", violations: checked.violations });
   if (checked.definition.disks.length === 0) throw invalid("disks", "expected at least one disk without a source");
   const definition: VmDefinition = { ...checked.definition, disks: checked.definition.disks.map((disk) => ({ ...disk, sizeBytes: null })) };

@@ -7,7 +7,7 @@ import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
 import { diffFirstBootFields } from "../../../model/vm/cloud-init.ts";
 import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
 import { imageSources } from "../../../model/storage/image.ts";
-import { preferredPool } from "../../../model/storage/pool.ts";
+import { findPoolByName, preferredPool } from "../../../model/storage/pool.ts";
 import { inheritVolumeIds, type Volume } from "../../../model/storage/volume.ts";
 import { isOwnDisk, listRemovedDisks } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
@@ -117,6 +117,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
     images,
     existingTargets: keptTargets,
     pool: preferredPool(view),
+    findPool: (name) => findPoolByName(view, name),
     findVolume,
   });
   const own = checked.ok ? validateDiskIdentity(received, present, checked.definition) : checked.violations;

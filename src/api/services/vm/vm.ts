@@ -40,7 +40,7 @@ import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
 import { findLocalPool } from "../../../model/placement/constraints.ts";
 import { localPoolHint } from "../../../model/storage/disk-move.ts";
 import { imageSources } from "../../../model/storage/image.ts";
-import { preferredPool } from "../../../model/storage/pool.ts";
+import { findPoolByName, preferredPool } from "../../../model/storage/pool.ts";
 import { createHaEvaluator } from "../../../placing/ha-verdict.ts";
 import { clusterLevel, LEVEL_5, checkFeatureLevel } from "../../../state/feature-levels.ts";
 import type { Command } from "../../../state/commands.ts";
@@ -88,6 +88,7 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
       network: defaultNetwork(view),
       images,
       pool,
+      findPool: (name) => findPoolByName(view, name),
       findVolume: (text) => tryFindVolume(view, text),
     });
     if (!checked.ok) {

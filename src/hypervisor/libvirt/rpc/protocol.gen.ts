@@ -466,6 +466,7 @@ export interface NetMessageError { code: number; domain: number; message: string
 export interface NetStreamHole { length: bigint; flags: number }
 export interface NonnullDomain { name: string; uuid: Uint8Array; id: number }
 export interface NonnullNetwork { name: string; uuid: Uint8Array }
+export interface NonnullSecret { uuid: Uint8Array; usageType: number; usageID: string }
 export interface NonnullDomainCheckpoint { name: string; dom: NonnullDomain }
 export interface TypedParam { field: string; value: TypedParamValue }
 export interface NodeGetMemoryStats { field: string; value: bigint }
@@ -530,6 +531,9 @@ export interface NetworkGetBridgeNameRet { name: string }
 export interface AuthListRet { types: number[] }
 export interface DomainEventLifecycleMsg { dom: NonnullDomain; event: number; detail: number }
 export interface DomainEventCallbackLifecycleMsg { callbackID: number; msg: DomainEventLifecycleMsg }
+export interface SecretDefineXmlArgs { xml: string; flags: number }
+export interface SecretDefineXmlRet { secret: NonnullSecret }
+export interface SecretSetValueArgs { secret: NonnullSecret; value: Uint8Array; flags: number }
 export interface DomainGetJobStatsArgs { dom: NonnullDomain; flags: number }
 export interface DomainGetJobStatsRet { type: number; params: TypedParam[] }
 export interface DomainAbortJobArgs { dom: NonnullDomain }
@@ -608,6 +612,7 @@ export const schema: Schema = {
     NetStreamHole: [["length","hyper"],["flags","uint"]],
     NonnullDomain: [["name",["string",4194304]],["uuid",["fixed",16]],["id","int"]],
     NonnullNetwork: [["name",["string",4194304]],["uuid",["fixed",16]]],
+    NonnullSecret: [["uuid",["fixed",16]],["usageType","int"],["usageID",["string",4194304]]],
     NonnullDomainCheckpoint: [["name",["string",4194304]],["dom",["struct","NonnullDomain"]]],
     TypedParam: [["field",["string",4194304]],["value",["union","TypedParamValue"]]],
     NodeGetMemoryStats: [["field",["string",4194304]],["value","uhyper"]],
@@ -672,6 +677,9 @@ export const schema: Schema = {
     AuthListRet: [["types",["array",20,"int"]]],
     DomainEventLifecycleMsg: [["dom",["struct","NonnullDomain"]],["event","int"],["detail","int"]],
     DomainEventCallbackLifecycleMsg: [["callbackID","int"],["msg",["struct","DomainEventLifecycleMsg"]]],
+    SecretDefineXmlArgs: [["xml",["string",4194304]],["flags","uint"]],
+    SecretDefineXmlRet: [["secret",["struct","NonnullSecret"]]],
+    SecretSetValueArgs: [["secret",["struct","NonnullSecret"]],["value",["opaque",65536]],["flags","uint"]],
     DomainGetJobStatsArgs: [["dom",["struct","NonnullDomain"]],["flags","uint"]],
     DomainGetJobStatsRet: [["type","int"],["params",["array",64,["struct","TypedParam"]]]],
     DomainAbortJobArgs: [["dom",["struct","NonnullDomain"]]],
@@ -765,6 +773,8 @@ export interface Calls {
   CONNECT_GET_HOSTNAME: { args: null; ret: ConnectGetHostnameRet };
   CONNECT_SUPPORTS_FEATURE: { args: ConnectSupportsFeatureArgs; ret: ConnectSupportsFeatureRet };
   AUTH_LIST: { args: null; ret: AuthListRet };
+  SECRET_DEFINE_XML: { args: SecretDefineXmlArgs; ret: SecretDefineXmlRet };
+  SECRET_SET_VALUE: { args: SecretSetValueArgs; ret: null };
   CONNECT_GET_LIB_VERSION: { args: null; ret: ConnectGetLibVersionRet };
   DOMAIN_MEMORY_STATS: { args: DomainMemoryStatsArgs; ret: DomainMemoryStatsRet };
   DOMAIN_ATTACH_DEVICE_FLAGS: { args: DomainAttachDeviceFlagsArgs; ret: null };
@@ -847,6 +857,8 @@ export const calls: {
   CONNECT_GET_HOSTNAME: { number: 59, args: null, ret: "ConnectGetHostnameRet" },
   CONNECT_SUPPORTS_FEATURE: { number: 60, args: "ConnectSupportsFeatureArgs", ret: "ConnectSupportsFeatureRet" },
   AUTH_LIST: { number: 66, args: null, ret: "AuthListRet" },
+  SECRET_DEFINE_XML: { number: 142, args: "SecretDefineXmlArgs", ret: "SecretDefineXmlRet" },
+  SECRET_SET_VALUE: { number: 144, args: "SecretSetValueArgs", ret: null },
   CONNECT_GET_LIB_VERSION: { number: 157, args: null, ret: "ConnectGetLibVersionRet" },
   DOMAIN_MEMORY_STATS: { number: 159, args: "DomainMemoryStatsArgs", ret: "DomainMemoryStatsRet" },
   DOMAIN_ATTACH_DEVICE_FLAGS: { number: 160, args: "DomainAttachDeviceFlagsArgs", ret: null },

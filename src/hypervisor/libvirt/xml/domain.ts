@@ -1,5 +1,5 @@
 /** Builds libvirt domain XML (libvirt.org/formatdomain.html) and reads back its mark. fast-xml-parser handles all escaping. */
-import { type DiskAddress, diskSerial } from "../../../model/storage/disk.ts";
+import { type DiskAddress, diskSerial, type NetworkAddress } from "../../../model/storage/disk.ts";
 import { XMLBuilder, XMLParser } from "fast-xml-parser";
 import { RoostError } from "../../../base/errors.ts";
 import type { CpuDefinition } from "../../../model/vm/vm.ts";
@@ -99,6 +99,13 @@ export function buildDomainXml(spec: DomainSpec, options: DomainXmlOptions): str
 /** The XML of a single device, for hot plug. */
 export function buildDeviceXml(device: Device, isHandedOver = false): string {
   return builder.build("disk" in device ? { disk: diskXml(device.disk, isHandedOver) } : { interface: nicXml(device.nic) });
+}
+
+/** Nobody can read a private secret back, and an ephemeral one is never written to disk. */
+export function buildSecretXml(protocol: NetworkAddress["protocol"], uuid: string): string {
+  const name = `roost-${uuid}`;
+  const usage = protocol === "rbd" ? { "@_type": "ceph", name } : { "@_type": "iscsi", target: name };
+  return builder.build({ secret: { "@_ephemeral": "yes", "@_private": "yes", uuid, usage } });
 }
 
 /** The drive with this target and nothing in it. */

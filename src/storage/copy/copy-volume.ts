@@ -1,0 +1,96 @@
+/** Measures, copies and compares volumes at any location, with qemu-img. */
+import { RoostError } from "../../base/errors.ts";
+import { ProgramError, type RunOptions, type RunResult, runProgram } from "../../base/process/run.ts";
+import { formatDiskAddress } from "../../model/storage/disk.ts";
+import { inspectVolumeFile } from "../dir/volume-file.ts";
+import { requireUsableImage } from "../images/header.ts";
+import type { CreateVolumeOptions, VolumeLocation } from "../pool.ts";
+import { toQemuImage } from "./qemu-image.ts";
+
+export interface CopyLimit {
+  /** Names the operation in errors. */
+  what: string;
+  timeoutMs: number;
+  signal?: AbortSignal | undefined;
+}
+
+export interface VolumeSize {
+  /** What a guest sees, rounded up to a multiple of 512. */
+  sizeBytes: number;
+  /** About how much space a copy takes. */
+  dataBytes: number;
+}
+
+export interface CopyOptions extends CopyLimit, Pick<CreateVolumeOptions, "progress" | "compare"> {
+  /** The total for `progress`. Without it, progress is in percent. */
+  dataBytes?: number;
+  /** The target reads as zeros, so the source's holes are skipped. */
+  isTargetZero?: boolean;
+}
+
+/** Matches `(42.00/100%)`. */
+const PROGRESS = /\((\d+\.\d+)\/100%\)\s*$/;
+
+/** @throws RoostError `invalid` if it is a file that does not have its format, or that refers to other files; `conflict` if it is being written */
+export async function measureVolume(source: VolumeLocation, limit: CopyLimit): Promise<VolumeSize> {
+  await requireSelfContained(source);
+  const { objects, filename } = toQemuImage(source);
+  const measure = async (format: string): Promise<number> => {
+    const { stdout } = await runQemuImg(["measure", ...objects, "--output=json", "-O", format, filename], limit);
+    return (JSON.parse(stdout) as { required: number }).required;
+  };
+  const [sizeBytes, dataBytes] = await Promise.all([measure("raw"), measure("qcow2")]);
+  return { sizeBytes, dataBytes };
+}
+
+/** Copies what a guest sees into an existing volume that is at least as large. Throws like `measureVolume`. */
+export async function copyVolume(source: VolumeLocation, target: VolumeLocation, options: CopyOptions): Promise<void> {
+  const { what, timeoutMs, signal, progress, dataBytes = 100 } = options;
+  await requireSelfContained(source);
+  const [from, to] = [toQemuImage(source, { id: "source" }), toQemuImage(target, { id: "target" })];
+  const flags = [
+    // qemu-img ignores the error of its final flush, so nothing may be left in a client's cache. Parallel writes hide the latency.
+    ...(target.kind === "network" ? ["-t", "none", "-W"] : ["-t", "writeback"]),
+    ...(options.isTargetZero === true ? ["--target-is-zero"] : []),
+  ];
+  await runQemuImg(["convert", ...from.objects, ...to.objects, "-p", "-n", ...flags, "-O", target.format, from.filename, to.filename], {
+    what,
+    timeoutMs,
+    signal,
+    onOutput(text) {
+      const [, percent] = PROGRESS.exec(text) ?? [];
+      if (percent !== undefined) progress?.(Math.round((Number(percent) / 100) * dataBytes), dataBytes);
+    },
+  });
+  if (options.compare === true) await compareVolumes(source, target, { what, timeoutMs, signal });
+}
+
+/** Throws `unavailable` if any byte differs. Holes are skipped, and the larger volume may end in zeros. */
+export async function compareVolumes(source: VolumeLocation, copy: VolumeLocation, limit: CopyLimit): Promise<void> {
+  const [from, to] = [toQemuImage(source, { id: "source" }), toQemuImage(copy, { id: "target" })];
+  const args = ["compare", ...from.objects, ...to.objects, from.filename, to.filename];
+  const { code, stdout } = await runQemuImg(args, { ...limit, okExitCodes: [0, 1] });
+  if (code === 0) return;
+  throw new RoostError(
+    { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },
+    "check `dmesg` on the node; either the source changed during the copy, or the storage is losing data",
+  );
+}
+
+/** A qcow2 header can name any file of this node, which a copy would expose. */
+async function requireSelfContained(source: VolumeLocation): Promise<void> {
+  if (source.kind !== "file") return;
+  const { header } = await inspectVolumeFile(source.path, source.path, source.format === "raw");
+  requireUsableImage(formatDiskAddress(source), header, source.format);
+}
+
+async function runQemuImg(args: readonly string[], options: RunOptions & CopyLimit): Promise<RunResult> {
+  try {
+    // A copy that outlived a killed agent would keep its target open.
+    return await runProgram("setpriv", ["--pdeathsig", "KILL", "qemu-img", ...args], options);
+  } catch (error) {
+    if (!(error instanceof ProgramError && /Failed to get .*lock/.test(error.stderr))) throw error;
+    const reason = `${options.what}: the disk is in use by another process`;
+    throw new RoostError({ kind: "conflict", reason }, "stop the VM that uses it, then try again", { cause: error });
+  }
+}
