@@ -22,7 +22,7 @@ import { findCopyTask } from "../tasks/volumes.ts";
 import { chooseFormat } from "../../model/storage/pool.ts";
 
 export function create(tx: Transaction, command: Command<"volume.create">): CommandResult {
-  const { id, name, vdc, nodeId, sizeBytes, format, policy } = command;
+  const { id, name, vdc, nodeId, sizeBytes, policy } = command;
   if (tx.get("volumes", id) !== undefined) throw new RoostError({ kind: "exists", what: "volume", name: id });
   requireVdc(tx, vdc);
   requireVolumeNameFree(tx, vdc, name);

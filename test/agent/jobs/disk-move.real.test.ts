@@ -61,6 +61,10 @@ t.test("a disk that is lost is not left out silently, and a node that is late co
 
 t.test("one wrong byte in a copy is found", async (t) => {
   const folder = t.testdir({ source: "a".repeat(5_000), copy: `${"a".repeat(4_999)}b` });
-  const compared = requireEqual(join(folder, "source"), join(folder, "copy"), { what: "copying", timeoutMs: 60_000, signal: undefined });
+  const compared = requireEqual(
+    { kind: "file", path: join(folder, "source"), format: "raw" },
+    { kind: "file", path: join(folder, "copy"), format: "raw" },
+    { what: "copying", timeoutMs: 60_000, signal: undefined },
+  );
   t.match(await faultOf(compared), { reason: /the copy differs from its source/ });
 });
