@@ -1,0 +1,169 @@
+/**
+ * Brings Ceph's maps in line with the rows, and reports Ceph's status (docs/design/039-cluster-storage.md). It is active on one voter at a time.
+ * Every step is idempotent and is planned afresh from Ceph's maps, so another voter can take over at any point.
+ */
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Store } from "../../cluster/store.ts";
+import { type Ceph, CEPH_POOL, findCeph, findCoordinator } from "../../model/storage/ceph.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import type { Command } from "../../state/commands.ts";
+import type { CephClient } from "../../storage/ceph/client.ts";
+import { listUnusedPools } from "../../storage/ceph/crush.ts";
+import { askManager } from "../../storage/ceph/maps.ts";
+import { type CephStep, type Observation, planCeph } from "../../storage/ceph/plan.ts";
+import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../storage/ceph/status.ts";
+import type { CephAdmin } from "./admin.ts";
+import { CephObserver } from "./observer.ts";
+
+export interface CoordinatorEffects {
+  nodeId: string;
+  store: Store;
+  admin: Pick<CephAdmin, "client" | "deriveKey">;
+  clock: Clock;
+  log: Logger;
+}
+
+type Report = Omit<Command<"ceph.report">, "type" | "revision">;
+
+const READ_TIMEOUT_MS = 5_000;
+const POOL_CLEANUP_MS = 10 * 60_000;
+
+export class CephCoordinator {
+  readonly #effects: CoordinatorEffects;
+  #observer: CephObserver | null = null;
+  #reportedMs = -Infinity;
+  #cleanedMs: number;
+
+  constructor(effects: CoordinatorEffects) {
+    this.#effects = effects;
+    this.#cleanedMs = effects.clock.monotonicMs();
+  }
+
+  get isActive(): boolean {
+    const { store, nodeId } = this.#effects;
+    return findCeph(store.view()) !== null && findCoordinator(store.view(), store.leadership().leaderNodeId)?.id === nodeId;
+  }
+
+  /** Looks at Ceph, reports, and acts. Resolves to true if it changed Ceph, so that the next round should follow at once. */
+  async runRound(): Promise<boolean> {
+    const { store, admin, clock } = this.#effects;
+    const ceph = findCeph(store.view());
+    const client = this.isActive ? admin.client() : null;
+    if (ceph === null || client === null) {
+      this.#observer = null;
+      return false;
+    }
+    const observer = (this.#observer ??= new CephObserver(clock));
+    const seen = await observer.observe(client, store.view()).catch(async (error: unknown) => {
+      this.#observer = null;
+      const status = { ...(ceph.status ?? EMPTY_STATUS), spareNodes: [], problem: asRoostError(error).message };
+      if (ceph.isFormed) await this.#report(ceph, { monitors: [], status, registered: [], drained: [], purged: [] });
+      throw error;
+    });
+    await this.#report(ceph, await this.#buildReport(client, observer, ceph, seen));
+    await this.#deleteUnusedPools(client, seen);
+    if (planCeph(store.view(), ceph, seen).length === 0 || !(await this.#confirmRole(ceph))) return false;
+    // One step that keeps failing must not hold up the others.
+    const errors: unknown[] = [];
+    const steps = planCeph(store.view(), ceph, seen);
+    let hasChanged = false;
+    for (const step of steps) {
+      const isDone = await this.#execute(step).catch((error: unknown) => void errors.push(error));
+      hasChanged ||= isDone === true;
+    }
+    observer.forgetMaps();
+    if (errors.length > 0) throw errors[0];
+    return hasChanged;
+  }
+
+  /** Brings the local rows up to date. A deposed or isolated coordinator must not act on the ones that it has. */
+  async #confirmRole({ fsid }: Ceph): Promise<boolean> {
+    const view = await this.#effects.store.read({ timeoutMs: READ_TIMEOUT_MS });
+    return this.isActive && findCeph(view)?.fsid === fsid;
+  }
+
+  /** Resolves to false if Ceph is not ready for the step. */
+  async #execute(step: CephStep): Promise<boolean> {
+    const { admin, store, log } = this.#effects;
+    const client = admin.client();
+    if (client === null) return false;
+    switch (step.kind) {
+      case "command":
+        await client.command(step.words);
+        break;
+      case "create-key": {
+        const caps = Object.entries(step.caps).map(([daemon, cap]) => `caps ${daemon} = "${cap}"\n`);
+        const keyring = `[${step.entity}]\nkey = ${admin.deriveKey(step.entity)}\n${caps.join("")}`;
+        await client.command({ prefix: "auth import" }, { input: keyring });
+        break;
+      }
+      case "register-osd": {
+        const input = JSON.stringify({ cephx_secret: admin.deriveKey(`osd.${step.diskId}`) });
+        await client.command({ prefix: "osd new", uuid: step.diskId }, { input });
+        break;
+      }
+      case "set-crush-map":
+        await client.call("set_crush_map", { source: step.source, version: step.version });
+        break;
+      case "purge-osd": {
+        const { osd, acceptsLoss } = step;
+        if (osd.up === 1 && !acceptsLoss && !(await askManager(client, "ok-to-stop", [osd]))) return false;
+        // The removal may have been cancelled since the step was planned. Ceph reuses ids, so the bridge checks the UUID.
+        if ((await store.read({ timeoutMs: READ_TIMEOUT_MS })).cephDisks.get(osd.uuid)?.phase !== "lost") return false;
+        await client.call("purge_osd", { osd: osd.osd, uuid: osd.uuid, up_from: osd.up_from });
+        break;
+      }
+    }
+    log.info("updated Ceph", { step: JSON.stringify({ ...step, source: undefined }) });
+    return true;
+  }
+
+  async #buildReport(client: CephClient, observer: CephObserver, ceph: Ceph, seen: Observation): Promise<Report> {
+    const view = this.#effects.store.view();
+    const { monitors, osdMap } = seen.maps;
+    const spareNodes = await observer.listSpareNodes(client, view, seen).catch(() => []);
+    const status = toCephStatus(view, seen, ceph.status ?? EMPTY_STATUS, spareNodes);
+    const report: Report = { monitors, status, registered: [], drained: [], purged: [] };
+    for (const { id, osdId, phase } of [...view.cephDisks.values()]) {
+      const osd = osdMap.osds.find(({ uuid }) => uuid === id);
+      if (osd === undefined) {
+        if (phase === "draining" || phase === "lost") report.purged.push(id);
+      } else if (osd.osd !== osdId) report.registered.push({ diskId: id, osdId: osd.osd });
+      else if (phase === "draining" && seen.isSettled) {
+        if (osd.up_from === 0 || (await askManager(client, "safe-to-destroy", [osd]).catch(() => false))) report.drained.push(id);
+      }
+    }
+    return report;
+  }
+
+  async #report(ceph: Ceph, report: Report): Promise<void> {
+    const { store, clock, nodeId } = this.#effects;
+    const { monitors, status, registered, drained, purged } = report;
+    const hasNews = registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
+    if (!hasNews && ceph.status !== null) {
+      if (isDeepEqual(status, ceph.status) || clock.monotonicMs() - this.#reportedMs < getReportDelayMs(ceph.status, status)) return;
+    }
+    try {
+      await store.propose({ type: "ceph.report", revision: ceph.revision, ...report }, { actor: `node:${nodeId}` });
+      this.#reportedMs = clock.monotonicMs();
+    } catch (error) {
+      // The rows have changed, and the next round reports on those.
+      if (asRoostError(error).fault.kind !== "conflict") throw error;
+    }
+  }
+
+  /** The rows may be older than Ceph, so only Ceph can tell that a pool is not needed. */
+  async #deleteUnusedPools(client: CephClient, { maps }: Observation): Promise<void> {
+    const { store, clock, log } = this.#effects;
+    if (clock.monotonicMs() - this.#cleanedMs < POOL_CLEANUP_MS) return;
+    this.#cleanedMs = clock.monotonicMs();
+    for (const { name } of listUnusedPools(store.view(), maps)) {
+      if (await client.call<boolean>("is_pool_used", { pool: name, metadata_pool: CEPH_POOL }, { timeoutMs: 30_000 })) continue;
+      if (!listUnusedPools(await store.read({ timeoutMs: READ_TIMEOUT_MS }), maps).some((pool) => pool.name === name)) continue;
+      await client.command({ prefix: "osd pool rm", pool: name, pool2: name, yes_i_really_really_mean_it: true });
+      log.info("deleted an unused Ceph pool", { pool: name });
+    }
+  }
+}

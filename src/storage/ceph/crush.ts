@@ -1,0 +1,118 @@
+/** Derives Ceph's CRUSH map from the rows. The map is replaced as a whole, because Ceph's commands cannot create rules with several steps. Pure. */
+import { getReplicaLayout } from "../../model/storage/ceph-layout.ts";
+import { isDiskStaying } from "../../model/storage/ceph-safety.ts";
+import { CEPH_POOL, type DataPool, listDataPools } from "../../model/storage/storage-policy.ts";
+import type { View } from "../../model/view.ts";
+import type { CephMaps, CrushBucket, CrushMap, CrushRule } from "./maps.ts";
+
+const ROOT = "default";
+const ZONE_PREFIX = "zone-";
+/** A weight of 1 stands for a TiB. */
+const ONE = 0x1_00_00;
+const WEIGHT_PER_GIB = ONE / 1024;
+const BUCKET_TYPES = ["host", "zone", "root"];
+
+const HEADER = `tunable choose_local_tries 0
+tunable choose_local_fallback_tries 0
+tunable choose_total_tries 100
+tunable chooseleaf_descend_once 1
+tunable chooseleaf_vary_r 1
+tunable chooseleaf_stable 1
+tunable straw_calc_version 1
+tunable allowed_bucket_algs 54
+type 0 osd
+type 1 host
+type 3 rack
+type 9 zone
+type 11 root`;
+
+export function planCrushMap(view: View, maps: CephMaps): CrushMap {
+  const { crush } = maps;
+  // Placement depends on the ids of buckets, so they must not change.
+  let lowestId = Math.min(0, ...crush.buckets.map(({ id }) => id));
+  const buckets: CrushBucket[] = [];
+  const addBucket = (type: string, name: string, items: CrushBucket["items"]): CrushBucket["items"][number] => {
+    const id = crush.buckets.find((bucket) => bucket.name === name)?.id ?? --lowestId;
+    buckets.push({ id, name, type_name: type, items });
+    return { id, weight: items.reduce((total, { weight }) => total + weight, 0) };
+  };
+  const hosts = [...Map.groupBy(listOsdPlaces(view, maps), ({ nodeId }) => nodeId)].map(([nodeId, osds]) => {
+    const item = addBucket("host", nodeId, osds);
+    const knownZone = findParent(crush, "zone", item.id)?.name.slice(ZONE_PREFIX.length);
+    return { ...item, nodeId, zone: view.nodes.get(nodeId)?.zone ?? knownZone ?? "", sizeBytes: (item.weight / WEIGHT_PER_GIB) * 2 ** 30 };
+  });
+  const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
+  const top = zones.flatMap(([zone, items]) => (zone === "" ? items : [addBucket("zone", ZONE_PREFIX + zone, items)]));
+  addBucket("root", ROOT, top);
+
+  const usable = hosts.filter(({ weight }) => weight > 0);
+  const pools = new Map([...listDataPools(view), ...listUnusedPools(view, maps)].map((pool) => [pool.name, pool]));
+  const usedIds = new Set([0, ...crush.rules.map(({ rule_id }) => rule_id)]);
+  const nextId = (id = 0): number => (usedIds.has(id) ? nextId(id + 1) : (usedIds.add(id), id));
+  const rules = [...pools.values()].map((pool): CrushRule => {
+    const steps = getReplicaLayout(usable, pool).flatMap(({ zone, across, replicas }) => [
+      { op: "take", item_name: zone === null ? ROOT : ZONE_PREFIX + zone },
+      { op: "chooseleaf_firstn", num: zone === null ? 0 : replicas, type: across },
+      { op: "emit" },
+    ]);
+    // The manager's own pool uses rule 0 too.
+    const id = pool.name === CEPH_POOL ? 0 : (crush.rules.find(({ rule_name }) => rule_name === pool.name)?.rule_id ?? nextId());
+    return { rule_id: id, rule_name: pool.name, steps };
+  });
+  return { buckets, rules };
+}
+
+/** The pools in Ceph that were created for a storage policy that no volume has now. */
+export function listUnusedPools(view: View, { osdMap }: CephMaps): DataPool[] {
+  const needed = new Set(listDataPools(view).map(({ name }) => name));
+  return osdMap.pools
+    .filter(({ pool_name: name }) => name.startsWith(`${CEPH_POOL}.`) && !needed.has(name))
+    .map(({ pool_name: name, size }) => ({ name, replicas: size, zones: name.split(".").slice(2) }));
+}
+
+/** A weight of zero drains an OSD. Unlike `osd out`, that also lowers its host's weight, so the data moves only once. */
+function listOsdPlaces(view: View, { osdMap, crush }: CephMaps): { id: number; weight: number; nodeId: string }[] {
+  return osdMap.osds.flatMap(({ osd: id, uuid, up_from }) => {
+    const disk = view.cephDisks.get(uuid);
+    if (disk !== undefined) {
+      const gib = isDiskStaying(disk) && up_from > 0 ? Math.ceil(disk.sizeBytes / 2 ** 30) : 0;
+      return [{ id, weight: gib * WEIGHT_PER_GIB, nodeId: disk.nodeId }];
+    }
+    // After a recovery, the rows may be older than Ceph. The OSD stays where it is.
+    const host = findParent(crush, "host", id);
+    return host?.items.filter((item) => item.id === id).map(({ weight }) => ({ id, weight, nodeId: host.name })) ?? [];
+  });
+}
+
+function findParent({ buckets }: CrushMap, type: string, id: number): CrushBucket | undefined {
+  return listBuckets(buckets, type).find(({ items }) => items.some((item) => item.id === id));
+}
+
+/** Leaves out the copies that Ceph keeps for each device class, such as `default~ssd`. */
+function listBuckets(buckets: readonly CrushBucket[], type: string): CrushBucket[] {
+  return buckets.filter(({ type_name, name }) => type_name === type && !name.includes("~")).toSorted((a, b) => a.id - b.id);
+}
+
+/** The source for `crushtool`. Equivalent maps have the same text. */
+export function formatCrushMap({ buckets: all, rules }: CrushMap): string {
+  const buckets = BUCKET_TYPES.flatMap((type) => listBuckets(all, type));
+  const getName = (id: number): string => buckets.find((bucket) => bucket.id === id)?.name ?? `osd.${id}`;
+  const sortItems = ({ items }: CrushBucket): CrushBucket["items"] => items.toSorted((a, b) => a.id - b.id);
+  const devices = listBuckets(all, "host").flatMap(sortItems);
+  const formatBucket = (bucket: CrushBucket): string[] => [
+    `${bucket.type_name} ${bucket.name} { id ${bucket.id} alg straw2 hash 0`,
+    ...sortItems(bucket).map(({ id, weight }) => `  item ${getName(id)} weight ${weight / ONE}`),
+    "}",
+  ];
+  // Ceph 16 requires the sizes, and later releases ignore them.
+  const formatRule = ({ rule_id, rule_name, steps }: CrushRule): string[] => [
+    `rule ${rule_name} { id ${rule_id} type replicated min_size 1 max_size 10`,
+    ...steps.map(({ op, item_name, num, type }) =>
+      num === undefined ? `  step ${op} ${item_name ?? ""}`.trimEnd() : `  step ${op.replace("_", " ")} ${num} type ${type}`,
+    ),
+    "}",
+  ];
+  const [tunables, types] = [HEADER.slice(0, HEADER.indexOf("\ntype")), HEADER.slice(HEADER.indexOf("type 0"))];
+  const sortedRules = rules.toSorted((a, b) => a.rule_id - b.rule_id);
+  return [tunables, ...devices.map(({ id }) => `device ${id} osd.${id}`), types, ...buckets.flatMap(formatBucket), ...sortedRules.flatMap(formatRule), ""].join("\n");
+}

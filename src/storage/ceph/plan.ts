@@ -1,0 +1,170 @@
+/** Compares the rows with Ceph's maps, and returns the steps that bring Ceph closer to them. Pure. */
+import { isResponsive } from "../../model/node/node.ts";
+import { sortedRows } from "../../model/resource.ts";
+import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/storage/ceph-layout.ts";
+import { isDiskStaying } from "../../model/storage/ceph-safety.ts";
+import { type Ceph, CEPH_CLIENT, type CephMonitor, listMonitorNodes } from "../../model/storage/ceph.ts";
+import { CEPH_POOL, type DataPool, listDataPools } from "../../model/storage/storage-policy.ts";
+import type { View } from "../../model/view.ts";
+import type { CephCommand } from "./client.ts";
+import { formatCrushMap, planCrushMap } from "./crush.ts";
+import type { CephMaps, Manager, Osd, Summary } from "./maps.ts";
+import { isAllDataAvailable } from "./status.ts";
+import type { CephStats } from "./maps.ts";
+
+export interface Observation {
+  summary: Summary;
+  maps: CephMaps;
+  manager: Manager;
+  /** Null if no manager responded. */
+  stats: CephStats | null;
+  /** Nothing has changed for long enough that `stats` describes the present. */
+  isSettled: boolean;
+}
+
+export type CephStep =
+  | { kind: "command"; words: CephCommand }
+  | { kind: "create-key"; entity: string; caps: Record<string, string> }
+  | { kind: "register-osd"; diskId: string }
+  /** It fails unless the map still has that version. */
+  | { kind: "set-crush-map"; source: string; version: number }
+  | { kind: "purge-osd"; osd: Osd; acceptsLoss: boolean };
+
+/** Options that every daemon takes from the monitors, unless its configuration file sets them. Values are written as `ceph config dump` prints them. */
+export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
+  auth_allow_insecure_global_id_reclaim: "false",
+  mgr_stats_period: "2",
+  mon_allow_pool_delete: "true",
+  mon_allow_pool_size_one: "true",
+  mon_warn_on_pool_no_redundancy: "false",
+  osd_pool_default_pg_autoscale_mode: "off",
+};
+
+const CLIENT_CAPS = { mon: "profile rbd", osd: "profile rbd", mgr: "profile rbd" };
+const MANAGER_CAPS = { mon: "profile mgr", osd: "allow *", mds: "allow *" };
+/** Replicas of placement groups for each disk. Ceph recommends 100, and refuses more than 250 for all pools together. */
+const GROUPS_PER_DISK = { production: 100, trial: 16 };
+const MIN_GROUPS = 8;
+
+export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] {
+  const { maps } = seen;
+  const source = formatCrushMap(planCrushMap(view, maps));
+  const isCrushCurrent = source === formatCrushMap(maps.crush);
+  return [
+    ...planKeys(view, maps),
+    ...sortedRows(view.cephDisks)
+      .filter(({ id, phase }) => phase === "adding" && !maps.osdMap.osds.some(({ uuid }) => uuid === id))
+      .map(({ id }): CephStep => ({ kind: "register-osd", diskId: id })),
+    ...Object.entries(CENTRAL_CONFIG)
+      .filter(([name, value]) => maps.config[name] !== value)
+      .map(([name, value]) => command("config set", { who: "global", name, value })),
+    ...(isCrushCurrent
+      ? [...listDataPools(view).flatMap((pool) => planPool(view, ceph, maps, pool)), ...planPurges(view, seen)]
+      : [{ kind: "set-crush-map", source, version: maps.osdMap.crush_version } as const]),
+    ...planMaintenance(view, maps),
+    ...planManager(view, seen),
+    ...planRelease(seen),
+    ...planMonitors(view, seen),
+  ];
+}
+
+function command(prefix: string, args: Record<string, unknown>): CephStep {
+  return { kind: "command", words: { prefix, ...args } };
+}
+
+function planKeys(view: View, { entities }: CephMaps): CephStep[] {
+  const wanted = [
+    { entity: `client.${CEPH_CLIENT}`, caps: CLIENT_CAPS },
+    ...listMonitorNodes(view).map(({ id }) => ({ entity: `mgr.${id}`, caps: MANAGER_CAPS })),
+  ];
+  const obsolete = sortedRows(view.nodes).filter(({ id, role, leftOut }) => role !== "voter" && leftOut === undefined && entities.includes(`mgr.${id}`));
+  return [
+    ...wanted.filter(({ entity }) => !entities.includes(entity)).map((key): CephStep => ({ kind: "create-key", ...key })),
+    ...obsolete.map(({ id }) => command("auth rm", { entity: `mgr.${id}` })),
+  ];
+}
+
+function planPool(view: View, { profile }: Ceph, { osdMap, crush }: CephMaps, wanted: DataPool): CephStep[] {
+  const { name: pool, replicas } = wanted;
+  const disks = [...view.cephDisks.values()].filter(isDiskStaying);
+  const active = disks.filter(({ phase }) => phase === "active");
+  const eligible = new Set(listEligibleHosts(listStorageHosts(view, active), wanted).map(({ nodeId }) => nodeId));
+  // Most data has the default policy.
+  const share = pool === CEPH_POOL ? 1 : 1 / 4;
+  const target = (active.filter(({ nodeId }) => eligible.has(nodeId)).length * GROUPS_PER_DISK[profile] * share) / replicas;
+  const groups = Math.max(MIN_GROUPS, 2 ** Math.floor(Math.log2(target)));
+  const current = osdMap.pools.find(({ pool_name }) => pool_name === pool);
+  if (current === undefined) {
+    const isTooEarly = listStorageHosts(view, active).length < replicas && active.length < disks.length;
+    const layout = { pg_num: groups, pgp_num: groups, pool_type: "replicated", rule: pool, size: replicas, autoscale_mode: "off" };
+    return isTooEarly ? [] : [command("osd pool create", { pool, ...layout })];
+  }
+  const set = (name: string, value: unknown): CephStep => command("osd pool set", { pool, var: name, val: String(value), yes_i_really_mean_it: true });
+  const ruleId = crush.rules.find(({ rule_name }) => rule_name === pool)?.rule_id;
+  return [
+    ...(current.crush_rule === ruleId ? [] : [set("crush_rule", pool)]),
+    ...(current.size === replicas ? [] : [set("size", replicas)]),
+    ...(current.min_size === getMinReplicas(replicas) ? [] : [set("min_size", getMinReplicas(replicas))]),
+    ...("rbd" in current.application_metadata ? [] : [command("osd pool application enable", { pool, app: "rbd" })]),
+    ...(current.pg_num_target >= groups ? [] : [set("pg_num", groups)]),
+  ];
+}
+
+/**
+ * `safe-to-destroy` never accepts a failed OSD of a three-node cluster, whose placement groups stay degraded. But if all of them are active
+ * without the OSD and no object is unfound, every acknowledged write is on another disk.
+ */
+function planPurges(view: View, { maps, stats, isSettled }: Observation): CephStep[] {
+  const isSafe = isSettled && stats !== null && isAllDataAvailable(stats);
+  return maps.osdMap.osds.flatMap((osd): CephStep[] => {
+    const disk = view.cephDisks.get(osd.uuid);
+    const acceptsLoss = disk?.acceptsLoss === true;
+    return disk?.phase === "lost" && (isSafe || acceptsLoss || osd.up_from === 0) ? [{ kind: "purge-osd", osd, acceptsLoss }] : [];
+  });
+}
+
+/** Ceph copies the data of an OSD that has been down for ten minutes to the others. That is wasted on a node that is expected back. */
+function planMaintenance({ cephDisks, nodes, cluster }: View, { osdMap }: CephMaps): CephStep[] {
+  const isClusterOff = cluster?.shutdown !== undefined || cluster?.outage !== undefined;
+  return osdMap.osds.flatMap(({ osd, uuid, state }) => {
+    const disk = cephDisks.get(uuid);
+    if (disk === undefined) return [];
+    const isExpected = isDiskStaying(disk) && (isClusterOff || nodes.get(disk.nodeId)?.drain !== undefined);
+    if (isExpected === state.includes("noout")) return [];
+    return [command(isExpected ? "osd set-group" : "osd unset-group", { flags: "noout", who: [`osd.${osd}`] })];
+  });
+}
+
+/** Ceph itself would wait for 30 s, during which it reports nothing about the data. */
+function planManager({ nodes }: View, { manager, summary, stats }: Observation): CephStep[] {
+  const node = nodes.get(manager.active_name);
+  const hasFailed = stats === null && node !== undefined && !isResponsive(node) && !summary.quorum_names.includes(node.id);
+  return hasFailed && manager.num_standby > 0 ? [command("mgr fail", { who: node.id })] : [];
+}
+
+/** The last step of a Ceph upgrade. An OSD that is down may still have the older release, which could then never start again. */
+function planRelease({ maps: { releases, osdMap, monitors }, summary }: Observation): CephStep[] {
+  const [release = ""] = releases;
+  const isComplete = releases.length === 1 && osdMap.osds.every(({ up }) => up === 1) && summary.quorum_names.length === monitors.length;
+  // Releases are named in alphabetical order.
+  return isComplete && release > osdMap.require_osd_release ? [command("osd require-osd-release", { release })] : [];
+}
+
+/** New monitors join by themselves. This removes at most one obsolete monitor, and only if the others keep their quorum. */
+function planMonitors(view: View, { maps: { monitors }, summary: { quorum_names: quorum } }: Observation): CephStep[] {
+  const isObsolete = ({ nodeId, address }: CephMonitor): boolean => {
+    const node = view.nodes.get(nodeId);
+    // After a recovery, the rows may be older than Ceph.
+    if (node === undefined || node.leftOut !== undefined) return node?.removing !== undefined;
+    return node.role !== "voter" || node.removing !== undefined || (node.info?.ceph?.address ?? address) !== address;
+  };
+  const isJoining = listMonitorNodes(view).some(
+    (node) => isResponsive(node) && node.removing === undefined && !monitors.some(({ nodeId }) => nodeId === node.id),
+  );
+  const obsolete = monitors.filter(isObsolete);
+  // A working monitor stays until its successor has joined.
+  const next = obsolete.find(({ nodeId }) => !quorum.includes(nodeId)) ?? (isJoining ? undefined : obsolete[0]);
+  if (next === undefined) return [];
+  const remaining = quorum.filter((nodeId) => nodeId !== next.nodeId).length;
+  return remaining > (monitors.length - 1) / 2 ? [command("mon rm", { name: next.nodeId })] : [];
+}
