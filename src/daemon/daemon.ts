@@ -19,6 +19,7 @@ import { startAlerts } from "./parts/alerts.ts";
 import { openAgent } from "./parts/agent.ts";
 import { serveApi } from "./parts/api.ts";
 import { startCertificateRenewal } from "./parts/certificate.ts";
+import { startCephCoordinator } from "./parts/ceph-coordinator.ts";
 import { openConsensus } from "./parts/consensus.ts";
 import { startStateBackups } from "./parts/state-backups.ts";
 import type { PartContext } from "./parts/context.ts";
@@ -107,6 +108,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   startFencing(context, replica);
 
   // The cluster's work, which only the leader does.
+  startCephCoordinator(context, replica);
   startLeaderServices(context, replica, boots);
   startAlerts(context, api);
   startRestoreLoop(context, api);

@@ -141,7 +141,8 @@ export class CephCoordinator {
   async #report(ceph: Ceph, report: Report): Promise<void> {
     const { store, clock, nodeId } = this.#effects;
     const { monitors, status, registered, drained, purged } = report;
-    const hasNews = registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
+    const hasNews =
+      registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
     if (!hasNews && ceph.status !== null) {
       if (isDeepEqual(status, ceph.status) || clock.monotonicMs() - this.#reportedMs < getReportDelayMs(ceph.status, status)) return;
     }

@@ -30,7 +30,10 @@ export class CephObserver {
   }
 
   async observe(client: CephClient, view: View): Promise<Observation> {
-    const [summary, manager] = await Promise.all([client.query<Summary>({ prefix: "status" }), client.query<Manager>({ prefix: "mgr stat" })]);
+    const [summary, manager] = await Promise.all([
+      client.query<Summary>({ prefix: "status" }),
+      client.query<Manager>({ prefix: "mgr stat" }),
+    ]);
     const nowMs = this.#clock.monotonicMs();
     const epochs = `${summary.monmap.epoch} ${summary.osdmap.epoch}`;
     if (this.#maps?.epochs !== epochs || nowMs - this.#maps.readMs > MAPS_MAX_AGE_MS)

@@ -56,7 +56,7 @@ export function removeDisks(tx: Transaction, { diskIds, replacement, force }: Co
   const { status } = requireCeph(tx);
   if (diskIds.length === 0) throw invalid("disks", "expected at least one disk");
   const disks = diskIds.map((id) => requireDisk(tx, id));
-  const leaving = disks.find((disk) => !isDiskStaying(disk) && (!force || isDiskUp(status, disk)));
+  const leaving = disks.find((disk) => !isDiskStaying(disk) && (isDiskUp(status, disk) || (disk.phase === "lost" && !force)));
   if (leaving !== undefined)
     throw precondition(`disk ${formatDisk(tx.state, leaving)} is already being removed`, "follow it with `roost task list --open`");
   // A disk that is being added may have come up since the last report.

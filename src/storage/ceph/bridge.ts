@@ -2,6 +2,8 @@
  * The program behind `CephClient`. It uses Ceph's own Python bindings, which `ceph-common` installs. The first line of its input is the
  * configuration, and each further line is a request. Requests run concurrently, and each gets one line in response.
  */
+import { ADMIN_OPERATIONS } from "./admin-operations.ts";
+
 export const BRIDGE_SOURCE = String.raw`
 import errno, json, os, sys, threading
 import rados
@@ -18,7 +20,7 @@ def command(daemon, words, data):
     if code < 0:
         raise OSError(-code, message)
     return output.decode("latin-1")
-
+${ADMIN_OPERATIONS}
 def respond(request):
     try:
         response = {"result": OPERATIONS[request["name"]](**request["args"])}

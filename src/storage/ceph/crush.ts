@@ -12,19 +12,16 @@ const ONE = 0x1_00_00;
 const WEIGHT_PER_GIB = ONE / 1024;
 const BUCKET_TYPES = ["host", "zone", "root"];
 
-const HEADER = `tunable choose_local_tries 0
+const TUNABLES = `tunable choose_local_tries 0
 tunable choose_local_fallback_tries 0
 tunable choose_total_tries 100
 tunable chooseleaf_descend_once 1
 tunable chooseleaf_vary_r 1
 tunable chooseleaf_stable 1
 tunable straw_calc_version 1
-tunable allowed_bucket_algs 54
-type 0 osd
-type 1 host
-type 3 rack
-type 9 zone
-type 11 root`;
+tunable allowed_bucket_algs 54`;
+/** Some of Ceph's options name the type `rack`. */
+const TYPES = "type 0 osd\ntype 1 host\ntype 3 rack\ntype 9 zone\ntype 11 root";
 
 export function planCrushMap(view: View, maps: CephMaps): CrushMap {
   const { crush } = maps;
@@ -112,7 +109,13 @@ export function formatCrushMap({ buckets: all, rules }: CrushMap): string {
     ),
     "}",
   ];
-  const [tunables, types] = [HEADER.slice(0, HEADER.indexOf("\ntype")), HEADER.slice(HEADER.indexOf("type 0"))];
   const sortedRules = rules.toSorted((a, b) => a.rule_id - b.rule_id);
-  return [tunables, ...devices.map(({ id }) => `device ${id} osd.${id}`), types, ...buckets.flatMap(formatBucket), ...sortedRules.flatMap(formatRule), ""].join("\n");
+  return [
+    TUNABLES,
+    ...devices.map(({ id }) => `device ${id} osd.${id}`),
+    TYPES,
+    ...buckets.flatMap(formatBucket),
+    ...sortedRules.flatMap(formatRule),
+    "",
+  ].join("\n");
 }

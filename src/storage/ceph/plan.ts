@@ -8,9 +8,8 @@ import { CEPH_POOL, type DataPool, listDataPools } from "../../model/storage/sto
 import type { View } from "../../model/view.ts";
 import type { CephCommand } from "./client.ts";
 import { formatCrushMap, planCrushMap } from "./crush.ts";
-import type { CephMaps, Manager, Osd, Summary } from "./maps.ts";
+import type { CephMaps, CephStats, Manager, Osd, Summary } from "./maps.ts";
 import { isAllDataAvailable } from "./status.ts";
-import type { CephStats } from "./maps.ts";
 
 export interface Observation {
   summary: Summary;
@@ -35,14 +34,14 @@ export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
   auth_allow_insecure_global_id_reclaim: "false",
   mgr_stats_period: "2",
   mon_allow_pool_delete: "true",
-  mon_allow_pool_size_one: "true",
-  mon_warn_on_pool_no_redundancy: "false",
+  // The default of 250 leaves no room for the pools of storage policies once a disk has failed.
+  mon_max_pg_per_osd: "500",
   osd_pool_default_pg_autoscale_mode: "off",
 };
 
 const CLIENT_CAPS = { mon: "profile rbd", osd: "profile rbd", mgr: "profile rbd" };
 const MANAGER_CAPS = { mon: "profile mgr", osd: "allow *", mds: "allow *" };
-/** Replicas of placement groups for each disk. Ceph recommends 100, and refuses more than 250 for all pools together. */
+/** Replicas of placement groups for each disk. Ceph recommends 100. */
 const GROUPS_PER_DISK = { production: 100, trial: 16 };
 const MIN_GROUPS = 8;
 
@@ -77,7 +76,9 @@ function planKeys(view: View, { entities }: CephMaps): CephStep[] {
     { entity: `client.${CEPH_CLIENT}`, caps: CLIENT_CAPS },
     ...listMonitorNodes(view).map(({ id }) => ({ entity: `mgr.${id}`, caps: MANAGER_CAPS })),
   ];
-  const obsolete = sortedRows(view.nodes).filter(({ id, role, leftOut }) => role !== "voter" && leftOut === undefined && entities.includes(`mgr.${id}`));
+  const obsolete = sortedRows(view.nodes).filter(
+    ({ id, role, leftOut }) => role !== "voter" && leftOut === undefined && entities.includes(`mgr.${id}`),
+  );
   return [
     ...wanted.filter(({ entity }) => !entities.includes(entity)).map((key): CephStep => ({ kind: "create-key", ...key })),
     ...obsolete.map(({ id }) => command("auth rm", { entity: `mgr.${id}` })),
@@ -99,7 +100,7 @@ function planPool(view: View, { profile }: Ceph, { osdMap, crush }: CephMaps, wa
     const layout = { pg_num: groups, pgp_num: groups, pool_type: "replicated", rule: pool, size: replicas, autoscale_mode: "off" };
     return isTooEarly ? [] : [command("osd pool create", { pool, ...layout })];
   }
-  const set = (name: string, value: unknown): CephStep => command("osd pool set", { pool, var: name, val: String(value), yes_i_really_mean_it: true });
+  const set = (name: string, value: unknown): CephStep => command("osd pool set", { pool, var: name, val: String(value) });
   const ruleId = crush.rules.find(({ rule_name }) => rule_name === pool)?.rule_id;
   return [
     ...(current.crush_rule === ruleId ? [] : [set("crush_rule", pool)]),

@@ -88,9 +88,11 @@ function listDisks(view: View, { maps, stats }: Observation, before: CephStatus)
 }
 
 function listChecks(view: View, { summary, maps }: Observation): CephCheck[] {
-  const checks = Object.entries(summary.health.checks).map(
-    ([code, { severity, summary: text }]): CephCheck => ({ code, severity: severity === "HEALTH_ERR" ? "error" : "warning", message: text.message }),
-  );
+  const checks = Object.entries(summary.health.checks).map(([code, { severity, summary: text }]): CephCheck => ({
+    code,
+    severity: severity === "HEALTH_ERR" ? "error" : "warning",
+    message: text.message,
+  }));
   const unknown = maps.osdMap.osds.filter(({ uuid }) => !view.cephDisks.has(uuid)).map(({ osd }) => `osd.${osd}`);
   const message = `the cluster state has no record of ${unknown.join(", ")}; it may have been restored from an older backup`;
   return unknown.length === 0 ? checks : [...checks, { code: "OSD_UNKNOWN", severity: "warning", message }];
@@ -110,7 +112,14 @@ export function getReportDelayMs(before: CephStatus, after: CephStatus): number 
   const outline = ({ problem, quorum, groups, recovery, disks, checks, spareNodes, unsettled }: CephStatus): string =>
     JSON.stringify([
       [problem === undefined, groups.total === 0, groups.inactive === 0, groups.degraded === 0, groups.clean === groups.total],
-      [quorum, recovery === null, spareNodes, unsettled, checks.map(({ code }) => code), disks.map(({ id, isUp, isIn }) => [id, isUp, isIn])],
+      [
+        quorum,
+        recovery === null,
+        spareNodes,
+        unsettled,
+        checks.map(({ code }) => code),
+        disks.map(({ id, isUp, isIn }) => [id, isUp, isIn]),
+      ],
     ]);
   if (outline(before) !== outline(after) || before.totalBytes !== after.totalBytes) return 0;
   return after.recovery === null ? USAGE_REPORT_MS : RECOVERY_REPORT_MS;

@@ -1,0 +1,57 @@
+/** The coordinator against a real Ceph whose monitor and OSD no row names, as after a restore from an old state backup. */
+import { execFileSync } from "node:child_process";
+import t from "tap";
+import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { findCeph } from "../../../src/model/storage/ceph.ts";
+import { deriveCephKey } from "../../../src/storage/ceph/keys.ts";
+import { readMaps } from "../../../src/storage/ceph/maps.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
+import { cephMissing, startCeph } from "../../support/real/ceph.ts";
+
+await t.test("the coordinator converges, and deletes only what is certainly unused", { skip: cephMissing, timeout: 240_000 }, async (t) => {
+  const ceph = await startCeph();
+  t.teardown(() => ceph.stop());
+  const { store, state, node, editNode, disk, ask } = await storageCluster(4);
+  const clock = new ManualClock();
+  const admin = { client: () => ceph.admin, deriveKey: (entity: string) => deriveCephKey("seed", entity) };
+  const coordinator = new CephCoordinator({ nodeId: node("n1").id, store, admin, clock, log: silentLogger });
+  const converge = async (): Promise<void> => {
+    for (let rounds = 0; await coordinator.runRound(); rounds++) if (rounds > 10) throw new Error("the coordinator does not converge");
+  };
+
+  await ceph.createPool("roost.2");
+  await ceph.createPool("roost.4");
+  execFileSync("rbd", ["-c", ceph.configPath, "create", "--size", "1M", "--data-pool", "roost.2", "roost/unwritten"]);
+  t.equal(await ceph.admin.call("is_pool_used", { pool: "roost.2", metadata_pool: "roost" }), true, "an empty image uses its data pool");
+  clock.advance(3_600_000);
+  editNode("n1", { zone: "east" });
+  editNode("n2", {
+    drain: { actor: "", beganMs: 0, limitMs: 0, allowRestart: false, parallel: 1, done: true, blocked: [], restarting: [] },
+  });
+  await converge();
+
+  const maps = await readMaps(ceph.admin);
+  const { isFormed, monitors, status } = findCeph(state)!;
+  t.same([isFormed, monitors.map(({ nodeId }) => nodeId)], [true, ["a"]]);
+  t.match(monitors[0]?.address, /^127\.\d+\.\d+\.1$/);
+  t.same([...state.cephDisks.values()].map(({ osdId }) => osdId).toSorted(), [1, 2, 3, 4]);
+  t.ok(maps.entities.includes(`mgr.${node("n3").id}`) && !maps.entities.includes(`mgr.${node("n4").id}`), "only voters have a manager");
+  t.ok(maps.crush.buckets.some(({ name }) => name === "zone-east"));
+  t.same(
+    maps.osdMap.osds.filter((osd) => osd.state.includes("noout")).map(({ uuid }) => uuid),
+    [disk("n2")?.id],
+  );
+  t.match(maps.osdMap.pools, { length: 2, 0: { pool_name: "roost", size: 3, min_size: 2 }, 1: { pool_name: "roost.2" } });
+  t.ok(status?.checks.some(({ code }) => code === "OSD_UNKNOWN"));
+  t.ok(status!.totalBytes > 0 && status!.groups.total > 0);
+
+  await ask({ type: "ceph.remove-disks", diskIds: [disk("n4")!.id], replacement: null, force: false });
+  for (let rounds = 0; disk("n4") !== undefined && rounds < 20; rounds++) {
+    await converge();
+    clock.advance(10_000);
+  }
+  const { osds } = (await readMaps(ceph.admin)).osdMap;
+  t.same([disk("n4"), osds.length, osds[0]?.up], [undefined, 4, 1], "the removed disk is purged, and the unknown one is not");
+});
