@@ -354,8 +354,8 @@ export interface DomainSpec extends DomainRef {
   clock?: "local";
   /** UEFI firmware. If absent, the guest uses BIOS or boots a kernel directly. */
   firmware?: FirmwareSpec;
-  /** The guest has a TPM 2.0 whose state is in this file on the node. Absent: none. */
-  tpm?: { statePath: string };
+  /** The guest has a TPM 2.0 with this raw volume as its state. Absent: none. */
+  tpm?: { state: DiskAddress };
   /** Enables Hyper-V enlightenments and timers. */
   os?: "windows";
   /** Adds a watchdog device. If the guest arms it and then stops feeding it, the domain is destroyed. */
@@ -381,10 +381,10 @@ export interface DirectBoot {
   cmdline: string;
 }
 
-/** `nvramPath`: the file on the node that stores the firmware's variables. */
+/** `nvram`: the raw volume that stores the firmware's variables. */
 export interface FirmwareSpec {
   kind: Firmware;
-  nvramPath: string;
+  nvram: DiskAddress;
 }
 
 /** The parts of a VM that the node's pools provide. */

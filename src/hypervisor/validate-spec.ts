@@ -1,6 +1,7 @@
 /** Validates a DomainSpec without a hypervisor or files. Returns all validation errors together, each with its field. */
 import { RoostError, type Violation } from "../base/errors.ts";
 import type { DomainSpec } from "./driver.ts";
+import type { DiskAddress } from "../model/storage/disk.ts";
 
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
 const MAC = /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/;
@@ -21,6 +22,13 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
   const path = (field: string, value: string): void => {
     text(field, value);
     if (!value.startsWith("/")) report(field, `expected an absolute path, got ${JSON.stringify(value)}`);
+  };
+  const address = (field: string, value: DiskAddress): void => {
+    if (value.kind === "network") {
+      text(`${field}.name`, value.name);
+      if (value.hosts.length === 0) report(`${field}.hosts`, "expected at least one host");
+    } else if (value.kind === "nbd") path(`${field}.socketPath`, value.socketPath);
+    else path(`${field}.path`, value.path);
   };
   if (!UUID.test(spec.vmId)) report("vmId", `expected a lower-case UUID, got ${JSON.stringify(spec.vmId)}`);
   if (!Number.isSafeInteger(spec.generation) || spec.generation < 0) report("generation", "expected a non-negative integer");
@@ -46,18 +54,13 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
     if (spec.boot.initrdPath !== null) path("boot.initrdPath", spec.boot.initrdPath);
     text("boot.cmdline", spec.boot.cmdline);
   }
-  if (spec.firmware !== undefined) path("firmware.nvramPath", spec.firmware.nvramPath);
-  if (spec.tpm !== undefined) path("tpm.statePath", spec.tpm.statePath);
+  if (spec.firmware !== undefined) address("firmware.nvram", spec.firmware.nvram);
+  if (spec.tpm !== undefined) address("tpm.state", spec.tpm.state);
   if (spec.serialLogPath !== null) path("serialLogPath", spec.serialLogPath);
   const targets = new Set<string>();
   for (const [index, disk] of spec.disks.entries()) {
     const field = `disks[${index}]`;
-    const { source } = disk;
-    if (source.kind === "network") {
-      text(`${field}.source.name`, source.name);
-      if (source.hosts.length === 0) report(`${field}.source.hosts`, "expected at least one host");
-    } else if (source.kind === "nbd") path(`${field}.source.socketPath`, source.socketPath);
-    else path(`${field}.source.path`, source.path);
+    address(`${field}.source`, disk.source);
     if (!TARGET[disk.bus].test(disk.target))
       report(`${field}.target`, `${JSON.stringify(disk.target)} is not a valid target on bus ${disk.bus}`);
     if (targets.has(disk.target)) report(`${field}.target`, `${disk.target} is already used by another disk`);

@@ -29,6 +29,8 @@ export interface StoragePool {
   readonly uploads?: Uploads;
   /** Absent if the pool's volumes are not files. */
   readonly files?: PoolFiles;
+  /** Where this node keeps temporary files for a pool whose volumes are not files. Drivers leave it to `withStaging`. */
+  readonly staging?: StoragePool;
   /** Absent if the pool cannot hold them, which rules out live restores. */
   readonly overlays?: Overlays;
   /** The state of the pool as this node sees it. Never rejects; `problem` says what is wrong. */

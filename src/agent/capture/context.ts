@@ -56,8 +56,9 @@ export interface InstantDisk extends Omit<CapturedDisk, "changedContext"> {
 }
 
 /** The file is deleted when the capture ends. */
-export async function reserveScratch({ cleanup }: CaptureContext, { files, pool }: StoragePool): Promise<ScratchFile> {
-  if (files === undefined) throw unsupportedError(pool, "creating scratch files");
+export async function reserveScratch({ cleanup }: CaptureContext, pool: StoragePool): Promise<ScratchFile> {
+  const { files } = pool.staging ?? pool;
+  if (files === undefined) throw unsupportedError(pool.pool, "creating scratch files");
   return cleanup.adopt(await files.reserveScratch(), (file) => file.remove());
 }
 

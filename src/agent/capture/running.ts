@@ -16,12 +16,14 @@ import type { VmHold } from "../vms/executor.ts";
 import { readInPlace, trackChanges } from "./at-rest.ts";
 import { type CaptureContext, delay, type Instant, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
 import type { Source } from "./sources.ts";
+import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
 
 const HOLD_RETRY_MS = 50;
 const WATCH_INTERVAL_MS = 500;
 const DAEMON_RESTART_MS = 30_000;
 /** How often a backup is begun again because the guest changed its UEFI or TPM state at that moment. */
 const MAX_BEGIN_ATTEMPTS = 5;
+const STATE_COPY_TIMEOUT_MS = 30_000;
 const SCRATCH_HINT = "free up space in the pool (see `roost trash list`), or try again when the guest is writing less";
 
 /** A disk that the guest can write to. */
@@ -32,8 +34,10 @@ interface LiveDisk extends Source {
 
 interface FileCopy {
   source: Source;
-  from: string;
   file: ScratchFile;
+  take(how: "reflink" | "copy"): Promise<void>;
+  /** For small files only. */
+  isCurrent(): Promise<boolean>;
 }
 
 /** True if the guest is running or paused, and it is not being migrated, reconfigured or suspended. */
@@ -115,7 +119,7 @@ export class RunningCapture {
       const mustPause = status.state !== "paused";
       try {
         if (mustPause) await this.#call("pausing the guest", (session) => session.pauseForCapture(this.#ref));
-        for (const { source, from, file } of copies) await file.copyFrom(from, isNvram(source.disk) ? "copy" : "reflink");
+        for (const copy of copies) await copy.take(isNvram(copy.source.disk) ? "copy" : "reflink");
         // The keeper resumes a guest when it thaws it, and an operator can too.
         if ((await this.#status())?.state !== "paused") throw interruptedError(vm, "its guest was resumed too early");
       } finally {
@@ -149,10 +153,10 @@ export class RunningCapture {
       started.hadIoError = hasIoError(status);
       // The backup job does not cover UEFI and TPM state. If that is the same before and after the job began, it belongs to the same instant.
       for (let attempt = 1; ; attempt++) {
-        for (const { from, file } of copies) await file.copyFrom(from, "copy");
+        for (const copy of copies) await copy.take("copy");
         if (disks.length > 0)
           started.backup = await this.#call("starting the backup job", (session) => session.beginBackup(this.#ref, disks));
-        if ((await Promise.all(copies.map(({ from, file }) => file.equals(from)))).every(Boolean)) return;
+        if ((await Promise.all(copies.map((copy) => copy.isCurrent()))).every(Boolean)) return;
         if (attempt === MAX_BEGIN_ATTEMPTS) throw interruptedError(context.vm, "its UEFI or TPM state keeps changing");
         await this.#endBackup(started.backup?.id ?? null);
       }
@@ -161,7 +165,7 @@ export class RunningCapture {
     context.signal.addEventListener("abort", () => void finish(), { once: true });
     context.request.step("disks captured", "without pausing the guest");
     const { backup, hadIoError } = started;
-    if (backup !== null) this.#watch(backup.id, new Set(live.map(({ pool }) => pool)), hadIoError);
+    if (backup !== null) this.#watch(backup.id, new Set(live.map(({ pool }) => pool.staging ?? pool)), hadIoError);
     const exported = live.map(({ disk, sizeBytes }, i) => ({ disk, sizeBytes, location: backup!.locations[i]!, bitmap: disks[i]!.bitmap }));
     return { ...instant, disks: [...exported, ...copies.map(toInstantDisk)] };
   }
@@ -169,7 +173,7 @@ export class RunningCapture {
   /** The new bitmap starts a moment before the backup's instant, so it can only list too many blocks. */
   async #prepareDisk(source: LiveDisk): Promise<BackupDisk> {
     const { target } = source.disk;
-    const scratch = source.pool.files === undefined ? null : await reserveScratch(this.#context, source.pool);
+    const scratch = (source.pool.staging ?? source.pool).files === undefined ? null : await reserveScratch(this.#context, source.pool);
     const bitmap = await trackChanges(this.#context, source, source.isInSource ? source.bitmaps : null, (change) =>
       this.#call("updating change tracking", (session) => session.changeBitmaps(this.#ref, target, change)),
     );
@@ -178,8 +182,7 @@ export class RunningCapture {
 
   async #planCopies(sources: readonly Source[]): Promise<FileCopy[]> {
     const copies: FileCopy[] = [];
-    for (const source of sources)
-      copies.push({ source, from: await source.pool.file(source.name), file: await reserveScratch(this.#context, source.pool) });
+    for (const source of sources) copies.push(await planCopy(source, await reserveScratch(this.#context, source.pool)));
     return copies;
   }
 
@@ -286,6 +289,18 @@ export class RunningCapture {
   #call<T>(what: string, work: (session: Session) => Promise<T>): Promise<T> {
     return this.#context.hypervisor.withSession((call) => call(what, work));
   }
+}
+
+async function planCopy(source: Source, file: ScratchFile): Promise<FileCopy> {
+  const { disk, pool, name, location, sizeBytes } = source;
+  if (pool.staging === undefined) {
+    const from = await pool.file(name);
+    return { source, file, take: (how) => file.copyFrom(from, how), isCurrent: () => file.equals(from) };
+  }
+  const copy = { kind: "file", path: file.path, format: "raw" } as const;
+  const limit = { what: `copying ${disk.target}`, timeoutMs: STATE_COPY_TIMEOUT_MS };
+  const take = (): Promise<void> => file.createBlank(sizeBytes).then(() => copyVolume(location, copy, limit));
+  return { source, file, take, isCurrent: async () => (await findDifference(location, copy, limit)) === null };
 }
 
 function toInstantDisk({ source: { disk, sizeBytes, location }, file }: FileCopy): InstantDisk {

@@ -7,7 +7,7 @@ import { formatBytes } from "../../base/units.ts";
 import { parsePoolName } from "../../model/placement/constraints.ts";
 import { listDisksToMove } from "../../model/storage/disk-move.ts";
 import { isNvram } from "../../model/storage/nvram.ts";
-import { poolLocation } from "../../model/storage/pool.ts";
+import { chooseFormat, formatVolumeLocation } from "../../model/storage/pool.ts";
 import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { STEPS } from "../../model/task/definitions.ts";
@@ -64,7 +64,7 @@ export async function copyDisks(
     const { allocatedBytes } = await to.clone(
       source,
       name,
-      { format, sizeBytes: null },
+      { format: chooseFormat(to.pool, format), sizeBytes: null },
       {
         signal: call.signal,
         compare: true,
@@ -90,7 +90,7 @@ export function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinit
 
 function fileExistsError({ pool }: StoragePool, name: string): RoostError {
   return new RoostError(
-    { kind: "precondition", reason: `${poolLocation(pool)}/${name} already exists and was not created by this move` },
+    { kind: "precondition", reason: `${formatVolumeLocation(pool, name)} already exists and was not created by this move` },
     "check whether its data is still needed, then delete or rename the file",
   );
 }

@@ -12,8 +12,8 @@ import { diskFileName, findAttachedVolume } from "../../model/storage/volume.ts"
 import { STEPS } from "../../model/task/definitions.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { StoragePool, VolumeLocation } from "../../storage/pool.ts";
-import { diskLostError, requirePool, vmOwner } from "../vms/disks/disks.ts";
-import { createEmptyCopy, requireSpaceFor } from "../vms/disks/empty-copy.ts";
+import { diskLostError, requirePool } from "../vms/disks/disks.ts";
+import { attachCopy, createEmptyCopy, requireSpaceFor } from "../vms/disks/empty-copy.ts";
 import { mustExist } from "./disk-move.ts";
 import { type JobContext, type JobHandler, pause, requireVm } from "./handler.ts";
 
@@ -31,8 +31,7 @@ export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
       const { target } = disk;
       const status = await callPatiently(context, (session) => session.diskStatus(ref, target));
       if (status.mirror === null) await createEmptyCopy(pool, copy, status, context);
-      const holder = { owner: vmOwner(ref.vmId), generation: ref.generation };
-      const to = await pool.attach(copy.file, { format: disk.format, exclusive: false, holder }, context);
+      const to = await attachCopy(pool, copy, ref, context);
       await callPatiently(context, async (session) => {
         const { mirror } = await session.diskStatus(ref, target);
         if (mirror === null) await session.startMirror(ref, target, to);

@@ -8,7 +8,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { isResponsive, type PoolStatus } from "../../model/node/node.ts";
 import { listRequiredPools } from "../../model/placement/constraints.ts";
-import { type Pool, poolLocation } from "../../model/storage/pool.ts";
+import { isNetworkPool, type Pool, poolLocation } from "../../model/storage/pool.ts";
 import { listRawFiles } from "../../model/storage/raw-files.ts";
 import { isWritten } from "../../model/storage/written-disks.ts";
 import type { View } from "../../model/view.ts";
@@ -17,6 +17,7 @@ import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
+import { openStaging, withStaging } from "../../storage/staging.ts";
 
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
@@ -75,6 +76,7 @@ export class PoolManager {
   readonly byName = new Map<string, StoragePool>();
   /** By pool, as last counted. */
   readonly #provisioned = new Map<string, { totals: Pick<PoolStatus, "promisedBytes" | "snapshotBytes">; atMs: number }>();
+  #staging: StoragePool | undefined;
   #refreshing: Promise<void> = Promise.resolve();
 
   constructor(nodeId: string, store: Store, effects: Effects) {
@@ -175,7 +177,7 @@ export class PoolManager {
   async #open(pool: Pool, marking: MarkerPolicy): Promise<void> {
     const named = (row: { name: string; state?: string } | undefined): string | null =>
       row === undefined || row.state === "removed" ? null : row.name;
-    const storage = await openPool(pool, {
+    const opened = await openPool(pool, {
       nodeId: this.#nodeId,
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
@@ -186,8 +188,13 @@ export class PoolManager {
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
       poolName: (id) => named(this.#store.view().pools.get(id)),
     });
+    const storage = isNetworkPool(pool) ? withStaging(opened, await this.#openStaging()) : opened;
     this.#opened.set(pool.id, { revision: pool.revision, pool: storage });
     this.byName.set(pool.name, storage);
+  }
+
+  async #openStaging(): Promise<StoragePool> {
+    return (this.#staging ??= await openStaging(this.#allowedDirs.data, this.#nodeId));
   }
 
   #markerPolicy(pool: Pool): MarkerPolicy {

@@ -8,13 +8,14 @@ import { invalid } from "../../base/errors.ts";
 import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import type { Settings } from "../../model/settings.ts";
 import { resolveTransfers } from "../../model/storage/disk-transfer.ts";
-import { isNvram } from "../../model/storage/nvram.ts";
+import { isTpmState, NETWORK_TPM_BYTES, isNvram } from "../../model/storage/nvram.ts";
 import { diskFileName, type Volume } from "../../model/storage/volume.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { type Pools, requirePool } from "../vms/disks/disks.ts";
 import { createEmptyCopy, requireSpaceFor } from "../vms/disks/empty-copy.ts";
+import { isNetworkPool } from "../../model/storage/pool.ts";
 
 /** What the target needs to create one of the VM's files. */
 export interface LocalFile {
@@ -70,17 +71,17 @@ export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: 
     if (file === undefined || !(file.allocatedBytes >= 0)) throw invalid("disks", `the source node did not describe ${disk.target}`);
     needed.set(pool, (needed.get(pool) ?? 0) + file.allocatedBytes);
     await requireSpaceFor(pool, needed.get(pool) ?? 0, "copying the VM's disks");
-    if (isNvram(disk)) await createStateFile(pool, copy, file.content ?? "", signal);
+    if (isNvram(disk)) await createStateFile(pool, copy, file.content ?? "", isTpmState(disk) && isNetworkPool(pool.pool), signal);
     else await createEmptyCopy(pool, copy, file, { signal });
   }
 }
 
-async function createStateFile(pool: StoragePool, { file }: Volume, content: string, signal: AbortSignal): Promise<void> {
+async function createStateFile(pool: StoragePool, { file }: Volume, content: string, isPadded: boolean, signal: AbortSignal): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), "roost-nvram-"));
   try {
     const path = join(dir, "state.raw");
     await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
-    await pool.clone({ kind: "file", path, format: "raw" }, file, { format: "raw", sizeBytes: null }, { signal });
+    await pool.clone({ kind: "file", path, format: "raw" }, file, { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null }, { signal });
   } finally {
     await rm(dir, { recursive: true, force: true });
   }

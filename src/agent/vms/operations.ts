@@ -22,7 +22,7 @@ import { requireNoDetached } from "../../model/storage/detached-disks.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 import { formatDiscardHint, mayHaveImage, requireCurrentImage } from "../../model/vm/memory-image.ts";
-import { switchDisks } from "./disks/switch-disks.ts";
+import { type LocateCopy, switchDisks } from "./disks/switch-disks.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
@@ -42,6 +42,12 @@ export interface VmVolumes {
   createMemoryImage(vm: Vm, signal: AbortSignal): Promise<string>;
   /** Null if the file does not exist. */
   findMemoryImage(vm: Vm): Promise<string | null>;
+  /** Copies the complete file into the VM's pool, unless it is there already. This and the next two are absent on a node without network pools. */
+  storeMemoryImage?(vm: Vm): Promise<void>;
+  /** Deletes the file if it is only a copy. Never throws. */
+  unstageMemoryImage?(vmId: string): Promise<void>;
+  /** The address of a copy that the domain is mirroring a disk to. */
+  locateCopy?: LocateCopy;
   /** Returns the disks of an incoming live migration. Shared ones are open on another node. Only `files`, the local ones, are created. */
   prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
   /** The files that the target of the VM's migration must create. Absent: the node has no local pools. */
@@ -158,7 +164,7 @@ export class Operations {
         const vm = this.#requireVm();
         if (vm.diskMove?.phase !== "switching") return;
         let targets: string[] = [];
-        await hypervisor("switching disks", async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref)));
+        await hypervisor("switching disks", async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref, volumes.locateCopy)));
         return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "disks-switched", targets }));
       }
       case "clean-made":
@@ -220,12 +226,15 @@ export class Operations {
       case "abort-save":
         return await hypervisor("aborting the suspend", async (session) => {
           if (!(await this.#abortSave(session))) throw unavailable("the domain ended before the suspend was aborted");
+          await volumes.unstageMemoryImage?.(ref.vmId);
         });
       case "report-saved":
         return await hypervisor("checking the memory image", async (session) => {
           const path = await volumes.findMemoryImage(this.#requireVm());
           const isComplete = path !== null && (await session.isSaved(ref, path));
+          if (isComplete) await volumes.storeMemoryImage?.(this.#requireVm());
           await reporter.report(ref.vmId, ref.generation, isComplete ? { kind: "saved" } : action.otherwise);
+          await volumes.unstageMemoryImage?.(ref.vmId);
         });
       case "shutdown":
         cache.entry(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
@@ -282,7 +291,11 @@ export class Operations {
     const path = await this.#deps.volumes.findMemoryImage(vm);
     const { name } = vm.definition;
     if (path === null) throw precondition(`the file with the saved memory of VM ${name} no longer exists`, formatDiscardHint(name));
-    await session.restore(this.ref, { path, generation: vm.memoryImage.generation });
+    try {
+      await session.restore(this.ref, { path, generation: vm.memoryImage.generation });
+    } finally {
+      await this.#deps.volumes.unstageMemoryImage?.(vm.id);
+    }
     this.#step(STEPS.restored, "");
   }
 

@@ -13,8 +13,8 @@ import type { NetworkReconciler } from "../../agent/networks/networks.ts";
 import { createNicUpHook } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { ProbeRunner } from "../../agent/node/custom-probes.ts";
-import { poolsHealthy, cleanDisks, vmOwner, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vms/disks/disks.ts";
-import { createMemoryImage, findMemoryImage } from "../../agent/vms/disks/memory-image.ts";
+import { requirePool, poolsHealthy, cleanDisks, vmOwner, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vms/disks/disks.ts";
+import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vms/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vms/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
@@ -52,6 +52,8 @@ import { createRestoreServices } from "./restores.ts";
 import { createLocalFiles, describeLocalFiles } from "../../agent/migration/local-disks.ts";
 import { previewHandover } from "../../model/storage/disk-transfer.ts";
 import type { View } from "../../model/view.ts";
+import { attachCopy } from "../../agent/vms/disks/empty-copy.ts";
+import { formatDiskAddress } from "../../model/storage/disk.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -295,6 +297,9 @@ function createVmVolumes(
     describeLocalFiles: async (vm, session, ref) => await describeLocalFiles(replica.view(), vm, await pools.current(), session, ref),
     createMemoryImage: async (vm, signal) => await createMemoryImage(replica.view(), vm, await pools.current(), { signal }),
     findMemoryImage: async (vm) => await findMemoryImage(replica.view(), vm, await pools.current()),
+    storeMemoryImage: async (vm) => await storeMemoryImage(replica.view(), vm, await pools.current()),
+    unstageMemoryImage: (vmId) => unstageMemoryImages(replica.view(), vmId, pools.byName),
+    locateCopy: async (copy, ref) => formatDiskAddress(await attachCopy(requirePool(pools.byName, copy.pool, copy.file), copy, ref)),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),

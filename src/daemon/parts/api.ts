@@ -17,7 +17,7 @@ import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
 import { notFound } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
-import { readParts } from "../../storage/dir/atomic-files.ts";
+import { readVolume } from "../../storage/copy/read-volume.ts";
 import { checkPoolPath } from "../../storage/dir/allowed-paths.ts";
 import { findPublished } from "../../storage/images/cloud-images.ts";
 import { unsupportedError } from "../../storage/pool.ts";
@@ -176,7 +176,7 @@ function createHooks(
     async *readFile({ pool: name, file, from }, signal) {
       const pool = (await pools.current()).get(name);
       if (pool === undefined) throw notFound("pool", name);
-      yield* readParts(await pool.file(file), from, signal);
+      yield* readVolume(pool, file, from, signal);
     },
     async upload({ pool: name, ...piece }) {
       const pool = (await pools.current()).get(name);

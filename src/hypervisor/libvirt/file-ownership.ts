@@ -28,7 +28,7 @@ export async function qemuOwner(client: LibvirtClient): Promise<Owner | null> {
 export async function chownForQemu(owner: Owner | null, { disks, firmware }: Pick<DomainSpec, "disks" | "firmware">): Promise<boolean> {
   if (owner === null || owner.uid === 0) return false;
   const paths = disks.flatMap((disk) => (disk.source.kind === "file" && !isReadonly(disk) ? disk.source.path : []));
-  if (firmware !== undefined) paths.push(firmware.nvramPath);
+  if (firmware?.nvram.kind === "file") paths.push(firmware.nvram.path);
   try {
     for (const path of paths) await chown(path, owner.uid, owner.gid);
     return true;
@@ -43,10 +43,7 @@ export async function prepareHost(context: LibvirtDriverContext, spec: DomainSpe
   const { client, emulatorPath, arch, migrationDir } = context;
   const { kvm } = await context.acceleration();
   const owner = await qemuOwner(client);
-  await defineSecrets(
-    client,
-    spec.disks.map(({ source }) => source),
-  );
+  await defineSecrets(client, [...spec.disks.map(({ source }) => source), ...(spec.firmware === undefined ? [] : [spec.firmware.nvram])]);
   const tpm = spec.tpm === undefined ? {} : { tpmSocket: tpmSocket(migrationDir, spec) };
   return { kvm, emulatorPath, arch, owner, isHandedOver: await chownForQemu(owner, spec), ...tpm };
 }

@@ -433,7 +433,7 @@ async function validateFiles(spec: DomainSpec): Promise<Violation[]> {
   }
   if (spec.firmware !== undefined) {
     wanted.push({ field: "firmware", path: FIRMWARE_FILES[spec.firmware.kind].code, mode: R_OK });
-    wanted.push({ field: "firmware.nvramPath", path: spec.firmware.nvramPath, mode: R_OK | W_OK });
+    if ("path" in spec.firmware.nvram) wanted.push({ field: "firmware.nvram.path", path: spec.firmware.nvram.path, mode: R_OK | W_OK });
   }
   for (const [index, disk] of spec.disks.entries()) {
     // QEMU checks a network disk itself when it logs in.

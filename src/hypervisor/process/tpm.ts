@@ -1,16 +1,27 @@
 /**
  * Software TPMs (Debian packages `swtpm` and `swtpm-tools`). Each domain with a TPM has its own swtpm process, which QEMU connects to. The
- * TPM state is a single file that the caller stores.
+ * TPM state is a single volume that the caller stores. swtpm needs a file, so a network disk is mounted with FUSE
+ * (docs/design/041-network-disks.md).
  */
 import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { runProgram } from "../../base/process/run.ts";
+import { sleep } from "../../base/async/sleep.ts";
+import { unavailable } from "../../base/errors.ts";
+import { startDetached } from "../../base/process/detached.ts";
+import { cleanEnvironment, killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
+import { type DiskAddress, formatDiskAddress } from "../../model/storage/disk.ts";
+import { NETWORK_TPM_BYTES } from "../../model/storage/nvram.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
 import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
 
 const START_TIMEOUT_MS = 10_000;
+const EXPORT_EXIT_MS = 2_000;
+const POLL_MS = 20;
+/** The pid files of swtpm and of the export, and the export's mount point and log. */
+const RUN_FILES = ["pid", "export", "state", "log"] as const;
 /** Setup generates several keys, which takes seconds on a busy host. */
 const SETUP_TIMEOUT_MS = 120_000;
 
@@ -45,22 +56,69 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
   const socket = tpmSocket(dir, spec);
   await rm(socket, { force: true });
   const access = owner === null ? "" : `,uid=${owner.uid},gid=${owner.gid}`;
-  const args = ["socket", "--tpm2", "--daemon", "--terminate", "--pid", `file=${pidFile(dir, spec)}`];
-  args.push("--tpmstate", `backend-uri=file://${spec.tpm.statePath},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
-  await runProgram("swtpm", args, { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
+  const { state } = spec.tpm;
+  const path = "path" in state ? state.path : runFile(dir, spec, "state");
+  const args = ["socket", "--tpm2", "--terminate", "--pid", `file=${runFile(dir, spec, "pid")}`];
+  args.push("--tpmstate", `backend-uri=file://${path},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
+  if (!("path" in state)) return await startOnExport(dir, spec, state, args);
+  await runProgram("swtpm", [...args, "--daemon"], { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
+}
+
+/**
+ * The export is a child of swtpm and ends with it, as swtpm does with QEMU. Its mount is in a namespace of their own, so no kill leaves anything
+ * behind. qemu-storage-daemon writes its pid file once the export is mounted.
+ */
+const EXPORT_SCRIPT = `
+setpriv --pdeathsig TERM qemu-storage-daemon --pidfile "$PID_FILE" \${SECRET:+--object "$SECRET"} --blockdev "$BLOCKDEV" --export "$EXPORT" &
+until [ -s "$PID_FILE" ]; do kill -0 $! 2>/dev/null || exit 1; sleep 0.02; done
+exec swtpm "$@"`;
+
+async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, swtpmArgs: readonly string[]): Promise<void> {
+  const [mountpoint, logPath] = [runFile(dir, ref, "state"), runFile(dir, ref, "log")];
+  await writeFile(mountpoint, "", { mode: 0o600 });
+  const { objects, blockdev } = toQemuImage({ ...state, format: "raw" });
+  const env = {
+    ...cleanEnvironment(),
+    PID_FILE: runFile(dir, ref, "export"),
+    SECRET: objects[1] ?? "",
+    // With a fixed size, swtpm's attempts to shrink its file are refused, which it accepts.
+    BLOCKDEV: JSON.stringify({ ...blockdev, "node-name": "state", size: NETWORK_TPM_BYTES, cache: { direct: true } }),
+    EXPORT: JSON.stringify({ type: "fuse", id: "state", "node-name": "state", mountpoint, writable: true, "allow-other": "off" }),
+  };
+  const started = startDetached(["unshare", "--mount", "--propagation=slave", "sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], { logPath, env });
+  for (const deadlineMs = performance.now() + START_TIMEOUT_MS; !existsSync(runFile(dir, ref, "pid")); await sleep(POLL_MS)) {
+    if (started.exitReason() === null && performance.now() < deadlineMs) continue;
+    const reason = lastOutputLine(await readFile(logPath, "utf8")) || `${formatDiskAddress(state)} is not responding`;
+    killProcessGroup(started.pid, "SIGKILL");
+    await stopTpm(dir, ref);
+    throw unavailable(`failed to start the VM's TPM: ${reason}`);
+  }
 }
 
 /** Kills a domain's TPM process, if any. Uses SIGKILL, because it must not write to its state again. */
 export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
-  const file = pidFile(dir, ref);
-  const pid = Number(await readFile(file, "utf8").catch(() => ""));
-  if (pid === 0) return;
-  // The pid may have been reused.
-  const commandLine = await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "");
-  if (commandLine.includes(file)) process.kill(pid, "SIGKILL");
-  await rm(file, { force: true });
+  killProcess(await findProcess(runFile(dir, ref, "pid")));
+  // An export that exits by itself releases its locks on the storage. One that hangs must not write later.
+  const deadlineMs = performance.now() + EXPORT_EXIT_MS;
+  while ((await findProcess(runFile(dir, ref, "export"))) !== null && performance.now() < deadlineMs) await sleep(POLL_MS);
+  killProcess(await findProcess(runFile(dir, ref, "export")));
+  for (const kind of RUN_FILES) await rm(runFile(dir, ref, kind), { force: true });
 }
 
-function pidFile(dir: string, { vmId, generation }: DomainRef): string {
-  return join(dir, `tpm-${vmId}-g${generation}.pid`);
+async function findProcess(pidFile: string): Promise<number | null> {
+  const pid = Number(await readFile(pidFile, "utf8").catch(() => ""));
+  // The pid may have been reused.
+  return pid !== 0 && (await readFile(`/proc/${pid}/cmdline`, "utf8").catch(() => "")).includes(pidFile) ? pid : null;
+}
+
+function killProcess(pid: number | null): void {
+  try {
+    if (pid !== null) process.kill(pid, "SIGKILL");
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
+  }
+}
+
+function runFile(dir: string, { vmId, generation }: DomainRef, kind: (typeof RUN_FILES)[number]): string {
+  return join(dir, `tpm-${vmId}-g${generation}.${kind}`);
 }

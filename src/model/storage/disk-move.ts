@@ -6,6 +6,7 @@ import { listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./written-disks.ts";
 import type { JobParams } from "../task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
+import { chooseFormat, findPoolByName } from "./pool.ts";
 
 /**
  * What a stopped VM's move must copy: its own disks in other pools, and any firmware or TPM state, which goes with the first disk.
@@ -25,6 +26,12 @@ export function withDisksInPool(definition: VmDefinition, pool: string, targets?
     return isOwnDisk(disk) && targets?.includes(disk.target) !== false ? { ...rest, pool } : disk;
   });
   return { ...definition, disks };
+}
+
+/** A disk that has moved to a network pool is raw from then on. */
+export function withPoolFormats(view: Pick<View, "pools" | "poolIdByName">, definition: VmDefinition): VmDefinition {
+  const convert = (disk: DiskDefinition): DiskDefinition => ({ ...disk, format: chooseFormat(findPoolByName(view, disk.pool), disk.format) });
+  return { ...definition, disks: definition.disks.map((disk) => (isOwnDisk(disk) ? convert(disk) : disk)) };
 }
 
 /** The disks that a stopped VM's move is limited to; undefined if it moves all. */

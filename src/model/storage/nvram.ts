@@ -12,6 +12,9 @@ const FIRMWARE_TARGETS: Readonly<Record<Firmware, string>> = { uefi: "nvram", "u
 const TPM_TARGET = "tpm";
 export const NVRAM_TARGETS: readonly string[] = [...Object.values(FIRMWARE_TARGETS), TPM_TARGET];
 
+/** swtpm grows a file as it needs to, but cannot grow a network disk. Its state takes a few hundred KiB at most. */
+export const NETWORK_TPM_BYTES = 2 ** 20;
+
 /** The volumes as disks of the VM. Empty: its machine needs none, or the VM has no disk of its own. */
 export function listNvramDisks({ firmware, tpm, disks }: Machine): DiskDefinition[] {
   return toDisks(disks, [...(firmware === undefined ? [] : [FIRMWARE_TARGETS[firmware]]), ...(tpm === true ? [TPM_TARGET] : [])]);

@@ -74,6 +74,10 @@ export function poolLocation({ path, settings = {} }: Pick<Pool, "path" | "setti
   return [...(path === undefined ? [] : [path]), ...others.map((key) => `${key}=${settings[key]}`)].join(" ");
 }
 
+export function formatVolumeLocation(pool: Pool, file: string): string {
+  return `${isNetworkPool(pool) ? pool.name : poolLocation(pool)}/${file}`;
+}
+
 /** The fields that the user provides. */
 export const newPoolSchema = objectSchema<Omit<Pool, "secrets" | "managed" | "createdAtMs" | "revision">>({
   id: text,

@@ -164,7 +164,7 @@ function onOverlaysEnded(tx: Transaction, { object, state, error }: Task): void 
   if (test !== undefined && error !== null)
     tryUpdateTask(tx, test, state === "cancelled" ? { kind: "cancel", by: tx.envelope.actor } : { kind: "abandoned", error });
   const vm = tx.get("vms", object.id);
-  if (state !== "done" || vm === undefined || vm.restoreTest !== undefined) return;
+  if (state !== "done" || vm === undefined || vm.restoreTest !== undefined || listRestoringDisks(tx.state, vm).length === 0) return;
   // The leader asks again if the queue is full.
   ignoreRejection(() => enqueuePull(tx, vm, false));
 }

@@ -12,6 +12,7 @@ import { enqueue } from "../tasks/queue.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getVolumePool } from "./volumes.ts";
+import { chooseFormat, findPoolByName } from "../../model/storage/pool.ts";
 
 /** The row of one of the VM's files. Firmware and TPM state have none, so one is synthesized. */
 export function getDiskVolume(tx: Transaction, vm: Vm, disk: DiskDefinition): Volume {
@@ -36,10 +37,12 @@ export function secondCopy(tx: Transaction, vm: Vm, volume: Volume, suffix: stri
 export function addCopy(tx: Transaction, vm: Vm, disk: DiskDefinition, pool: string, nodeId: string, counts: boolean): DiskTransfer {
   const old = getDiskVolume(tx, vm, disk);
   const { name: _, ...copy } = secondCopy(tx, vm, old, "transfer");
+  const format = chooseFormat(findPoolByName(tx.state, pool), disk.format);
   tx.put("volumes", copy.id, {
     ...copy,
     pool,
-    file: newVolumeFileName(newVolumeId(tx, `${copy.id}-file`), disk.format),
+    format,
+    file: newVolumeFileName(newVolumeId(tx, `${copy.id}-file`), format),
     nodeId: isLocalPool(tx.state, pool) ? nodeId : null,
     sizeBytes: counts ? copy.sizeBytes : null,
     source: `volume:${volumeReference(old)} disk ${disk.target} of vm ${vm.definition.name}`,

@@ -6,7 +6,7 @@ import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import {
+import { withPoolFormats,
   findDiskMoveTask,
   formatDiskMoveCommand,
   getMoveTargets,
@@ -14,7 +14,7 @@ import {
   withDisksInPool,
 } from "../../model/storage/disk-move.ts";
 import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
-import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/storage/pool.ts";
+import { chooseFormat, formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/storage/pool.ts";
 import { diskFileName, diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -87,7 +87,7 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
     .filter((disk) => disks.includes(disk))
     .map((disk): Volume => {
       const old = getDiskVolume(tx, vm, disk);
-      const place = { pool: pool.name, nodeId: pool.shared ? null : node.id };
+      const place = { pool: pool.name, nodeId: pool.shared ? null : node.id, format: chooseFormat(pool, old.format) };
       const source = `volume:${volumeReference(old)} disk ${disk.target} of vm ${name}`;
       const copy = secondCopy(tx, vm, old, `move-${generation}`);
       return { ...copy, ...place, source, state: "making", moveGeneration: generation, createdAtMs: tx.atMs };
@@ -269,13 +269,13 @@ function switchToCopies(
   for (const disk of listDisksToMove(vm.definition, pool.name, targets)) {
     const old = getDiskVolume(tx, vm, disk);
     if (vm.definition.disks.includes(disk) || tx.get("volumes", old.id)?.vmId === vm.id)
-      tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null });
+      tx.put("volumes", old.id, { ...old, pool: pool.name, nodeId: null, format: chooseFormat(pool, old.format) });
     if (!copied.includes(disk.target)) continue;
     const copy = secondCopy(tx, vm, old, `old-${vm.generation}`);
     const place = getVolumePool(tx, old).shared ? null : nodeId;
     tx.put("volumes", copy.id, { ...copy, nodeId: place, state: "ready", removed: { vm: name, atMs: tx.atMs } });
   }
-  const definition = withDisksInPool(vm.definition, pool.name, targets);
+  const definition = withPoolFormats(tx.state, withDisksInPool(vm.definition, pool.name, targets));
   // The volume rows are already updated; this only reassesses HA.
   tx.putVm(redefineVm(tx, { ...vm, definition, definitionRevision: tx.index }, { definition }));
   const trash = copied.length === 0 ? "" : "; the old files are in the trash";

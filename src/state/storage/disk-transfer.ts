@@ -14,6 +14,7 @@ import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
 import { addCopy, addMigrationCopies, deleteFile, getDiskVolume, toCopyUses } from "./copy-rows.ts";
 import { checkRestored } from "../../model/storage/backup-dependencies.ts";
+import { withPoolFormats } from "../../model/storage/disk-move.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
@@ -57,11 +58,11 @@ export function swapFiles(tx: Transaction, vm: Vm, copies: readonly DiskTransfer
   const pools = new Map<string, string>();
   for (const { disk, copy } of resolveTransfers({ volumes: { get: (id) => tx.get("volumes", id) } }, vm, copies)) {
     const old = getDiskVolume(tx, vm, disk);
-    const { pool, file, sizeBytes, source } = old;
+    const { pool, file, format, sizeBytes, source } = old;
     const nodeId = isLocalPool(tx.state, pool) ? fromNodeId : null;
     const removed = { vm: vm.definition.name, atMs: tx.atMs };
-    tx.put("volumes", old.id, { ...old, pool: copy.pool, file: copy.file, nodeId: null });
-    tx.put("volumes", copy.id, { ...copy, pool, file, sizeBytes, source, nodeId, state: "ready", removed, revision: tx.index });
+    tx.put("volumes", old.id, { ...old, pool: copy.pool, file: copy.file, format: copy.format, nodeId: null });
+    tx.put("volumes", copy.id, { ...copy, pool, file, format, sizeBytes, source, nodeId, state: "ready", removed, revision: tx.index });
     pools.set(disk.target, copy.pool);
   }
   if (pools.size === 0) return vm;
@@ -70,7 +71,7 @@ export function swapFiles(tx: Transaction, vm: Vm, copies: readonly DiskTransfer
     ({ target, pool }) => (pools.get(target) ?? pool) === pool,
   );
   if (isUnchanged) return vm;
-  const move = (one: VmDefinition): VmDefinition => withMovedDisks(one, pools);
+  const move = (one: VmDefinition): VmDefinition => withPoolFormats(tx.state, withMovedDisks(one, pools));
   const next = nextDefinition === undefined ? {} : { nextDefinition: move(nextDefinition) };
   return reassessHa(tx, { ...vm, definition: move(definition), ...next, definitionRevision: tx.index });
 }

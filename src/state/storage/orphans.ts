@@ -8,6 +8,7 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { getVolumePool } from "./volumes.ts";
+import { chooseFormat } from "../../model/storage/pool.ts";
 
 export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
   // The name was reported by a node.
@@ -19,7 +20,7 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
     file,
     nodeId: getVolumePool(tx, { pool }).shared ? null : tx.requireNode(nodeId).id,
     sizeBytes: sizeBytes === 0 ? null : sizeBytes,
-    format: file.endsWith(".raw") ? "raw" : "qcow2",
+    format: chooseFormat(getVolumePool(tx, { pool }), file.endsWith(".raw") ? "raw" : "qcow2"),
     vdc: DEFAULT_VDC,
     vmId: null,
     standalone: true,

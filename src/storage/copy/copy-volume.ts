@@ -5,7 +5,7 @@ import { formatDiskAddress } from "../../model/storage/disk.ts";
 import { inspectVolumeFile } from "../dir/volume-file.ts";
 import { requireUsableImage } from "../images/header.ts";
 import type { CreateVolumeOptions, VolumeLocation } from "../pool.ts";
-import { toQemuImage } from "./qemu-image.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
 
 export interface CopyLimit {
   /** Names the operation in errors. */
@@ -65,14 +65,20 @@ export async function copyVolume(source: VolumeLocation, target: VolumeLocation,
   if (options.compare === true) await compareVolumes(source, target, { what, timeoutMs, signal });
 }
 
-/** Throws `unavailable` if any byte differs. Holes are skipped, and the larger volume may end in zeros. */
-export async function compareVolumes(source: VolumeLocation, copy: VolumeLocation, limit: CopyLimit): Promise<void> {
+/** Says where the volumes first differ; null if they are equal. Holes are skipped, and the larger volume may end in zeros. */
+export async function findDifference(source: VolumeLocation, copy: VolumeLocation, limit: CopyLimit): Promise<string | null> {
   const [from, to] = [toQemuImage(source, { id: "source" }), toQemuImage(copy, { id: "target" })];
   const args = ["compare", ...from.objects, ...to.objects, from.filename, to.filename];
   const { code, stdout } = await runQemuImg(args, { ...limit, okExitCodes: [0, 1] });
-  if (code === 0) return;
+  return code === 0 ? null : stdout.trim();
+}
+
+/** Throws `unavailable` if any byte differs. */
+export async function compareVolumes(source: VolumeLocation, copy: VolumeLocation, limit: CopyLimit): Promise<void> {
+  const difference = await findDifference(source, copy, limit);
+  if (difference === null) return;
   throw new RoostError(
-    { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${stdout.trim()}` },
+    { kind: "unavailable", reason: `${limit.what}: the copy differs from its source: ${difference}` },
     "check `dmesg` on the node; either the source changed during the copy, or the storage is losing data",
   );
 }

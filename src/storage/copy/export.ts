@@ -8,7 +8,7 @@ import { asRoostError, unavailable } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatDiskAddress, type NbdAddress } from "../../model/storage/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
-import { toQemuImage } from "./qemu-image.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
 
 export interface ExportOptions {
   socketPath: string;

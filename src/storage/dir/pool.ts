@@ -14,7 +14,7 @@ import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts
 import type { RawFile } from "../../model/storage/raw-files.ts";
 import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
-import { toQemuImage } from "../copy/qemu-image.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
 import { type PoolDir, DirDownloads } from "./downloads.ts";

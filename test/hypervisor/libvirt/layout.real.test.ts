@@ -80,7 +80,7 @@ t.test("devices keep their PCI addresses", async (t) => {
   copyFileSync(FIRMWARE_FILES.uefi.settings, nvramPath);
   const chipsets: Partial<DomainSpec>[] = [
     { machineType: "pc-i440fx-6.2" },
-    { machineType: "pc-q35-6.2", firmware: { kind: "uefi", nvramPath } },
+    { machineType: "pc-q35-6.2", firmware: { kind: "uefi", nvram: { kind: "file", path: nvramPath } } },
   ];
   for (const chipset of chipsets) {
     const run = async (changes: Partial<DomainSpec>, hotPlugged?: NicAttachment): Promise<MachineLayout> => {

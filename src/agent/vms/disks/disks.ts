@@ -8,9 +8,9 @@ import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/u
 import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
-import { formatDiskAddress, getCacheMode, type NbdAddress } from "../../../model/storage/disk.ts";
-import { listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
-import { getSpaceLevel, poolLocation } from "../../../model/storage/pool.ts";
+import { getCacheMode, type NbdAddress } from "../../../model/storage/disk.ts";
+import { NETWORK_TPM_BYTES, listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
+import { getSpaceLevel, formatVolumeLocation, isNetworkPool } from "../../../model/storage/pool.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../../model/storage/volume.ts";
 import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
@@ -334,16 +334,16 @@ async function planNvram(
   from: string | null,
 ): Promise<DiskPlan> {
   const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
-  const isCopied = !isTpmState(disk) && firmware !== undefined && (await pool.stat(name)) === null;
+  if (isTpmState(disk)) return { disk: { ...disk, sizeBytes: isNetworkPool(pool.pool) ? NETWORK_TPM_BYTES : null }, field, pool, name, own: true, source: null };
+  const isCopied = firmware !== undefined && (await pool.stat(name)) === null;
   if (isCopied && from !== null) return await planDisk(() => name, { ...disk, source: from }, field, pools, undefined);
   const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
   return { disk, field, pool, name, own: true, source };
 }
 
-function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
-  if (at.kind !== "file") throw new RoostError({ kind: "unsupported", what: `storing firmware or TPM state on ${formatDiskAddress(at)}` });
-  if (isTpmState(disk)) return { tpm: { statePath: at.path } };
-  return firmware === undefined ? {} : { firmware: { kind: firmware, nvramPath: at.path } };
+function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, { format: _, ...address }: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
+  if (isTpmState(disk)) return { tpm: { state: address } };
+  return firmware === undefined ? {} : { firmware: { kind: firmware, nvram: address } };
 }
 
 export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk" | "pool" | "name">): DiskLostError {
@@ -351,7 +351,7 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
   return new DiskLostError(
     {
       kind: "precondition",
-      reason: `disk ${disk.target} of VM ${vmName} is missing: volume ${poolLocation(pool.pool)}/${name} no longer exists`,
+      reason: `disk ${disk.target} of VM ${vmName} is missing: volume ${formatVolumeLocation(pool.pool, name)} no longer exists`,
     },
     isTpmState(disk)
       ? `restore the file, then run \`roost vm start ${vmName}\`; if the file is permanently lost, start the VM once without a TPM, then add the TPM back (the guest will ask for its recovery keys)`
@@ -378,7 +378,7 @@ async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<v
   };
   try {
     if (isTpmState(disk)) {
-      const want = { format: disk.format, sizeBytes: null };
+      const want = { format: disk.format, sizeBytes: disk.sizeBytes };
       await withNewTpm(options?.signal, (path) => pool.clone({ kind: "file", path, format: "raw" }, name, want, making));
       options?.step?.(STEPS.diskMade, `${at}, for a new TPM`);
     } else if (step.source !== null) {

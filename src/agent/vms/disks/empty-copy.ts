@@ -3,7 +3,9 @@ import { RoostError, unavailable } from "../../../base/errors.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../../model/storage/pool.ts";
 import type { Volume } from "../../../model/storage/volume.ts";
-import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
+import type { CallOptions, StoragePool, VolumeLocation } from "../../../storage/pool.ts";
+import type { DomainRef } from "../../../hypervisor/driver.ts";
+import { vmOwner } from "./disks.ts";
 
 /** Keeps the volume of an earlier attempt, because a mirror overwrites all of it. */
 export async function createEmptyCopy(
@@ -15,6 +17,10 @@ export async function createEmptyCopy(
   if ((await pool.stat(file)) !== null) return;
   await requireSpaceFor(pool, allocatedBytes, "copying the disk");
   await pool.create(file, { format: format ?? "raw", sizeBytes }, { signal, policy });
+}
+
+export function attachCopy(pool: StoragePool, { file, format }: Volume, ref: DomainRef, options?: CallOptions): Promise<VolumeLocation> {
+  return pool.attach(file, { format, exclusive: false, holder: { owner: vmOwner(ref.vmId), generation: ref.generation } }, options);
 }
 
 /** @throws RoostError `exhausted` if the pool is full, or would be after this much more */

@@ -1,4 +1,7 @@
-/** The file that holds the memory of a suspended VM. */
+/**
+ * The file that holds the memory of a suspended VM. A hypervisor can only save to a file and restore from one, so the image of a network pool
+ * passes through the node's staging directory.
+ */
 import { RoostError } from "../../../base/errors.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel } from "../../../model/storage/pool.ts";
@@ -8,34 +11,76 @@ import type { Vm } from "../../../model/vm/vm.ts";
 import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 import { type Pools, requirePool } from "./disks.ts";
 
+type Rows = Pick<View, "volumes">;
+
 /** The hypervisor replaces the content. The pool only provides a file that other users cannot read. */
 const PLACEHOLDER = { format: "raw", sizeBytes: 512 } as const;
 
+/** The copies in progress, by target. One may take longer than its caller waits, so the next attempt joins it. */
+const copies = new Map<string, Promise<unknown>>();
+
 /** Creates an empty image in place of any earlier attempt, and returns its path. Throws `exhausted` if the VM's memory might not fit. */
-export async function createMemoryImage(view: Pick<View, "volumes">, vm: Vm, pools: Pools, options: CallOptions): Promise<string> {
+export async function createMemoryImage(view: Rows, vm: Vm, pools: Pools, options: CallOptions): Promise<string> {
   const [{ file, sizeBytes }, pool] = requireImageVolume(view, vm, pools);
-  await pool.delete(file, options);
+  const local = pool.staging ?? pool;
+  for (const one of new Set([pool, local])) {
+    await one.delete(file, options);
+    await requireSpace(one, sizeBytes ?? 0);
+  }
+  await local.create(file, PLACEHOLDER, options);
+  return await local.file(file);
+}
+
+async function requireSpace(pool: StoragePool, neededBytes: number): Promise<void> {
   const space = await pool.status();
-  const neededBytes = sizeBytes ?? 0;
-  if (space.available && getSpaceLevel({ ...space, freeBytes: space.freeBytes - neededBytes }) === "full")
-    throw new RoostError(
-      {
-        kind: "exhausted",
-        reason: `pool ${pool.pool.name} is ${formatPoolSpace(space)}, and the VM's memory needs up to ${formatBytes(neededBytes)}`,
-      },
-      "free up space (see `roost trash list` and `roost trash empty`)",
-    );
-  await pool.create(file, PLACEHOLDER, options);
-  return await pool.file(file);
+  if (!space.available || getSpaceLevel({ ...space, freeBytes: space.freeBytes - neededBytes }) !== "full") return;
+  throw new RoostError(
+    {
+      kind: "exhausted",
+      reason: `pool ${pool.pool.name} is ${formatPoolSpace(space)}, and the VM's memory needs up to ${formatBytes(neededBytes)}`,
+    },
+    "free up space (see `roost trash list` and `roost trash empty`)",
+  );
 }
 
-/** Returns the path of the VM's image, or null if the file does not exist. */
-export async function findMemoryImage(view: Pick<View, "volumes">, vm: Vm, pools: Pools): Promise<string | null> {
+/** Returns the path of the VM's image, or null if it does not exist. */
+export async function findMemoryImage(view: Rows, vm: Vm, pools: Pools): Promise<string | null> {
   const [{ file }, pool] = requireImageVolume(view, vm, pools);
-  return (await pool.stat(file)) === null ? null : await pool.file(file);
+  const local = pool.staging ?? pool;
+  if (local !== pool) await copyImage(pool, local, file);
+  return (await local.stat(file)) === null ? null : await local.file(file);
 }
 
-function requireImageVolume({ volumes }: Pick<View, "volumes">, vm: Vm, pools: Pools): [Volume, StoragePool] {
+/** Resolves once the complete image is in the VM's pool, where other nodes find it. */
+export async function storeMemoryImage(view: Rows, vm: Vm, pools: Pools): Promise<void> {
+  const [{ file }, pool] = requireImageVolume(view, vm, pools);
+  if (pool.staging !== undefined) await copyImage(pool.staging, pool, file);
+}
+
+/** Deletes this node's copy of the VM's image, and any whose volume is gone. Never rejects, because the next call tries again. */
+export async function unstageMemoryImages({ volumes }: Rows, vmId: string, pools: Pools): Promise<void> {
+  const staging = [...pools.values()].find((pool) => pool.staging !== undefined)?.staging;
+  if (staging === undefined) return;
+  const needed = new Set([...volumes.values()].flatMap(({ memoryOf = vmId, file }) => (memoryOf === vmId ? [] : file)));
+  for (const { name } of await staging.list().catch(() => [])) if (!needed.has(name)) await staging.delete(name).catch(() => {});
+}
+
+/** Does nothing if the target has the image already, or the source does not. */
+async function copyImage(from: StoragePool, to: StoragePool, file: string): Promise<void> {
+  const copy = async (): Promise<void> => {
+    if ((await to.stat(file)) !== null || (await from.stat(file)) === null) return;
+    await to.clone(await from.attach(file, { format: "raw", exclusive: false }), file, { format: "raw", sizeBytes: null });
+  };
+  const key = `${to.pool.path ?? to.pool.id}/${file}`;
+  if (!copies.has(key))
+    copies.set(
+      key,
+      copy().finally(() => copies.delete(key)),
+    );
+  await copies.get(key);
+}
+
+function requireImageVolume({ volumes }: Rows, vm: Vm, pools: Pools): [Volume, StoragePool] {
   const what = `the saved memory of VM ${vm.definition.name}`;
   const volume = volumes.get(vm.memoryImage?.volumeId ?? "");
   if (volume === undefined) throw new RoostError({ kind: "conflict", reason: `${what} was discarded` });

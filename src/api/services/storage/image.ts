@@ -7,7 +7,7 @@ import type { Image } from "../../../gen/roost/v1/image.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validate.ts";
 import { isResponsive, type Node } from "../../../model/node/node.ts";
 import { imageFileName, groupImageCopies, requireImageNameFree } from "../../../model/storage/image.ts";
-import { preferredPool } from "../../../model/storage/pool.ts";
+import { findPoolByName, isNetworkPool, preferredPool } from "../../../model/storage/pool.ts";
 import {
   findAttachedVolume,
   volumeNodeId,
@@ -41,7 +41,8 @@ function toImage(view: View, name: string, copies: readonly Volume[]): Image {
     nodes: ready.flatMap(({ nodeId }) => (nodeId === null ? [] : [nodeName(view, nodeId)])).toSorted(),
     usedBy: [...users],
     source: formatSource(first?.source ?? ""),
-    checksum: ready[0]?.checksum ?? first?.checksum ?? "",
+    // It is the checksum of the imported file, which a network pool has converted.
+    checksum: isNetworkPool(findPoolByName(view, first?.pool ?? "")) ? "" : (ready[0]?.checksum ?? first?.checksum ?? ""),
     vdc: first?.vdc ?? DEFAULT_VDC,
     createdAtMs: first?.createdAtMs ?? 0,
   };

@@ -278,12 +278,12 @@ function osXml(spec: DomainSpec, options: DomainXmlOptions): Record<string, unkn
 }
 
 /** Secure boot needs the q35 machine. All VMs with UEFI have it, so that secure boot can be switched on later. */
-function uefiXml({ kind, nvramPath }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
+function uefiXml({ kind, nvram }: FirmwareSpec, { arch, isHandedOver }: DomainXmlOptions): Record<string, unknown> {
   const secure = kind === "uefi-secure" ? { "@_secure": "yes" } : {};
   return {
     type: { "@_arch": arch, "@_machine": "q35", "#text": "hvm" },
     loader: { "@_readonly": "yes", ...secure, "@_type": "pflash", "#text": FIRMWARE_FILES[kind].code },
-    nvram: isHandedOver === true ? { "@_type": "file", source: { "@_file": nvramPath, ...KEEP_OWNER } } : nvramPath,
+    nvram: nvram.kind === "file" && isHandedOver !== true ? nvram.path : { "@_type": sourceType(nvram), ...sourceXml(nvram, true) },
   };
 }
 
@@ -326,7 +326,7 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
   // Return discarded and zeroed blocks to the pool.
   const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
   return {
-    "@_type": source.kind === "nbd" ? "network" : source.kind,
+    "@_type": sourceType(source),
     "@_device": attachment.device,
     driver: { "@_name": "qemu", "@_type": source.format, ...cache, "@_error_policy": onError, ...givesBack },
     ...sourceXml(source, isHandedOver && !readonly),
@@ -342,7 +342,10 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
   };
 }
 
-/** `<source>`, and `<auth>` if the storage needs a login. */
+function sourceType({ kind }: DiskAddress): string {
+  return kind === "nbd" ? "network" : kind;
+}
+
 function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, unknown> {
   if (address.kind === "file") return { source: { "@_file": address.path, ...(keepsOwner ? KEEP_OWNER : {}) } };
   if (address.kind === "block") return { source: { "@_dev": address.path } };
@@ -353,11 +356,11 @@ function sourceXml(address: DiskAddress, keepsOwner: boolean): Record<string, un
   const { protocol, name, hosts, auth, initiator } = address;
   const secret = { "@_type": protocol === "rbd" ? "ceph" : "iscsi", "@_uuid": auth?.secretId };
   return {
-    ...(auth === undefined ? {} : { auth: { "@_username": auth.user, secret } }),
     source: {
       "@_protocol": protocol,
       "@_name": name,
       host: hosts.map((host) => ({ "@_name": host.name, "@_port": String(host.port) })),
+      ...(auth === undefined ? {} : { auth: { "@_username": auth.user, secret } }),
       ...(initiator === undefined ? {} : { initiator: { iqn: { "@_name": initiator } } }),
     },
   };

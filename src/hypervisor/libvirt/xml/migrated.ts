@@ -72,8 +72,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       if (!disks.has(target)) throw mismatchError("disks", `disk ${target} exists on the source node but is not in the VM's definition`);
       disks.delete(target);
       const ours = ownDisks.get(target)!;
-      if (!copied.includes(target))
-        requireSameFile(target, getAttributes(findChild(device, "source"))["@_file"], getAttributes(findChild(ours, "source"))["@_file"]);
+      if (!copied.includes(target)) requireSameFile(target, readVolumeName(device), readVolumeName(ours));
       device[":@"] = { ...getAttributes(device), "@_type": getAttributes(ours)["@_type"] ?? "file" };
       replaceLocalParts(device, ours, DISK_ELEMENTS);
       // As qcow2, a raw disk could name any file of this host.
@@ -126,6 +125,12 @@ function replaceLocalParts(device: Element, ours: Element | undefined, names: re
 
 function nicMac(nic: Element): string {
   return getAttributes(findChild(nic, "mac"))["@_address"] ?? "";
+}
+
+/** Undefined for other disks, whose names may differ between nodes. */
+function readVolumeName(disk: Element): string | undefined {
+  const source = getAttributes(findChild(disk, "source"));
+  return source["@_protocol"] === "rbd" ? source["@_name"] : source["@_file"];
 }
 
 /** A guest that writes to a snapshot on top of its volume would suddenly see older data here. */

@@ -129,7 +129,7 @@ await t.test("the settings of a VM's firmware are wherever its disk is, and go w
   };
   const first = await prepareDisks(NO_ROWS, withFirmware(1, "uefi"), a);
   const nvramPath = join(folder, `vm-${ID}-nvram.raw`);
-  t.same(first.firmware, { kind: "uefi", nvramPath });
+  t.same(first.firmware, { kind: "uefi", nvram: { kind: "file", path: nvramPath } });
   t.same(
     first.disks.map(({ target }) => target),
     ["vda", "vdb"],
@@ -164,7 +164,7 @@ await t.test(
       return { ...row, definition: { ...row.definition, ...tpm } };
     };
     const statePath = join(folder, `vm-${ID}-tpm.raw`);
-    t.same((await prepareDisks(NO_ROWS, withTpm(1), a)).tpm, { statePath });
+    t.same((await prepareDisks(NO_ROWS, withTpm(1), a)).tpm, { state: { kind: "file", path: statePath } });
     const state = await readFile(statePath);
     await prepareDisks(NO_ROWS, withTpm(2), a);
     t.same(await readFile(statePath), state);

@@ -56,8 +56,8 @@ void t.test("the source's machine with this node's mark, files and CPUs", (t) =>
 
 void t.test("the firmware finds its settings where this node has them, and the guest its TPM", (t) => {
   const on = (node: string, generation: number): DomainSpec => {
-    const firmware = { kind: "uefi-secure", nvramPath: `/${node}/nvram.raw` } as const;
-    return { ...specOn(node, generation), boot: null, firmware, tpm: { statePath: `/${node}/tpm.raw` } };
+    const firmware = { kind: "uefi-secure", nvram: { kind: "file", path: `/${node}/nvram.raw` } } as const;
+    return { ...specOn(node, generation), boot: null, firmware, tpm: { state: { kind: "file", path: `/${node}/tpm.raw` } } };
   };
   const xml = buildMigratedXml(fromSource(on("n1", 7), "/n1/tpm.sock"), on("n2", 8), { ...OPTIONS, tpmSocket: "/n2/tpm.sock" });
   t.match(xml, "<nvram>/n2/nvram.raw</nvram>");
