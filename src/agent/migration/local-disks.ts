@@ -76,12 +76,23 @@ export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: 
   }
 }
 
-async function createStateFile(pool: StoragePool, { file }: Volume, content: string, isPadded: boolean, signal: AbortSignal): Promise<void> {
+async function createStateFile(
+  pool: StoragePool,
+  { file }: Volume,
+  content: string,
+  isPadded: boolean,
+  signal: AbortSignal,
+): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), "roost-nvram-"));
   try {
     const path = join(dir, "state.raw");
     await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
-    await pool.clone({ kind: "file", path, format: "raw" }, file, { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null }, { signal });
+    await pool.clone(
+      { kind: "file", path, format: "raw" },
+      file,
+      { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null },
+      { signal },
+    );
   } finally {
     await rm(dir, { recursive: true, force: true });
   }

@@ -164,7 +164,10 @@ export class Operations {
         const vm = this.#requireVm();
         if (vm.diskMove?.phase !== "switching") return;
         let targets: string[] = [];
-        await hypervisor("switching disks", async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref, volumes.locateCopy)));
+        await hypervisor(
+          "switching disks",
+          async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref, volumes.locateCopy)),
+        );
         return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "disks-switched", targets }));
       }
       case "clean-made":

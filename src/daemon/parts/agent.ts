@@ -13,7 +13,15 @@ import type { NetworkReconciler } from "../../agent/networks/networks.ts";
 import { createNicUpHook } from "../../agent/networks/nic-scripts.ts";
 import { LoadMeter } from "../../agent/node/load.ts";
 import { ProbeRunner } from "../../agent/node/custom-probes.ts";
-import { requirePool, poolsHealthy, cleanDisks, vmOwner, prepareDisks, type PrepareOptions, rollbackPrepare } from "../../agent/vms/disks/disks.ts";
+import {
+  requirePool,
+  poolsHealthy,
+  cleanDisks,
+  vmOwner,
+  prepareDisks,
+  type PrepareOptions,
+  rollbackPrepare,
+} from "../../agent/vms/disks/disks.ts";
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vms/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vms/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vms/operations.ts";

@@ -30,7 +30,10 @@ export function withDisksInPool(definition: VmDefinition, pool: string, targets?
 
 /** A disk that has moved to a network pool is raw from then on. */
 export function withPoolFormats(view: Pick<View, "pools" | "poolIdByName">, definition: VmDefinition): VmDefinition {
-  const convert = (disk: DiskDefinition): DiskDefinition => ({ ...disk, format: chooseFormat(findPoolByName(view, disk.pool), disk.format) });
+  const convert = (disk: DiskDefinition): DiskDefinition => ({
+    ...disk,
+    format: chooseFormat(findPoolByName(view, disk.pool), disk.format),
+  });
   return { ...definition, disks: definition.disks.map((disk) => (isOwnDisk(disk) ? convert(disk) : disk)) };
 }
 

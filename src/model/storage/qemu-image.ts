@@ -20,7 +20,10 @@ export interface QemuImageOptions {
   unlocked?: boolean | undefined;
 }
 
-export function toQemuImage(location: DiskAddress & { format: "raw" | "qcow2" }, { id = "disk", unlocked = false }: QemuImageOptions = {}): QemuImage {
+export function toQemuImage(
+  location: DiskAddress & { format: "raw" | "qcow2" },
+  { id = "disk", unlocked = false }: QemuImageOptions = {},
+): QemuImage {
   const secretId = `${id}-secret`;
   const blockdev = { driver: location.format, file: toProtocolNode(location, secretId, unlocked) };
   return { objects: toSecretArgs(location, secretId), blockdev, filename: `json:${JSON.stringify(blockdev)}` };

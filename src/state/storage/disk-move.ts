@@ -6,7 +6,8 @@ import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { withPoolFormats,
+import {
+  withPoolFormats,
   findDiskMoveTask,
   formatDiskMoveCommand,
   getMoveTargets,

@@ -39,12 +39,12 @@
     </disk>
     <disk type="network" device="disk">
       <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
-      <auth username="roost">
-        <secret type="ceph" uuid="2ec115d7-3a88-3ceb-bc12-0ac909a6fd87"/>
-      </auth>
       <source protocol="rbd" name="vms/web">
         <host name="10.0.0.1" port="6789"/>
         <host name="10.0.0.2" port="6789"/>
+        <auth username="roost">
+          <secret type="ceph" uuid="2ec115d7-3a88-3ceb-bc12-0ac909a6fd87"/>
+        </auth>
       </source>
       <backingStore/>
       <target dev="vdb" bus="virtio"/>
@@ -52,11 +52,11 @@
     </disk>
     <disk type="network" device="disk">
       <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
-      <auth username="roost">
-        <secret type="iscsi" uuid="2ec115d7-3a88-3ceb-bc12-0ac909a6fd87"/>
-      </auth>
       <source protocol="iscsi" name="iqn.2026-01.org.example:web/1">
         <host name="san" port="3260"/>
+        <auth username="roost">
+          <secret type="iscsi" uuid="2ec115d7-3a88-3ceb-bc12-0ac909a6fd87"/>
+        </auth>
         <initiator>
           <iqn name="iqn.2026-01.org.example:vm1.gen7"/>
         </initiator>

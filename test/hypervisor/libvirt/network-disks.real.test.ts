@@ -1,4 +1,5 @@
 /** QEMU's tools, libvirt and swtpm on real RBD images, with a key that only a file holds. */
+import "../../support/real/private-network.ts";
 import { execFileSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
 import { copyFileSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -10,7 +11,7 @@ import type { DiskAttachment, DomainSpec } from "../../../src/hypervisor/driver.
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { kill } from "../../../src/hypervisor/process/kill.ts";
-import { hasSwtpm, withNewTpm } from "../../../src/hypervisor/process/tpm.ts";
+import { hasSwtpm, stopTpm, withNewTpm } from "../../../src/hypervisor/process/tpm.ts";
 import { NETWORK_TPM_BYTES } from "../../../src/model/storage/nvram.ts";
 import { copyVolume, findDifference, measureVolume } from "../../../src/storage/copy/copy-volume.ts";
 import type { VolumeLocation } from "../../../src/storage/pool.ts";
@@ -22,7 +23,7 @@ const MIB = 2 ** 20;
 const LIMIT = { what: "copying", timeoutMs: 60_000 };
 
 t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, timeout: 240_000 }, async (t) => {
-  const libvirtd = await startLibvirtd();
+  const libvirtd = await startLibvirtd(1, { sharesNetwork: true });
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
   const ceph = await startCeph();
@@ -62,7 +63,14 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, ti
   t.teardown(() => driver.close());
   const session = await driver.login();
   t.teardown(() => session.logout());
-  const disk = (target: string, source: VolumeLocation): DiskAttachment => ({ source, target, bus: "virtio", device: "disk", readonly: false, cache: "none" });
+  const disk = (target: string, source: VolumeLocation): DiskAttachment => ({
+    source,
+    target,
+    bus: "virtio",
+    device: "disk",
+    readonly: false,
+    cache: "none",
+  });
   const spec: DomainSpec = {
     vmId: "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1fd15c",
     generation: 1,
@@ -77,6 +85,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, ti
     nics: [],
     serialLogPath: null,
   };
+  t.teardown(() => stopTpm(dir, spec));
   await session.define(spec);
   await session.start(spec, { paused: false });
   t.same(findCommandLines(ceph.user.key), [], "the key is in no command line");

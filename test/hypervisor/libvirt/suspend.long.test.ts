@@ -59,7 +59,13 @@ t.test("suspend to disk", { skip }, async (t) => {
     copyFileSync(FIRMWARE_FILES["uefi-secure"].settings, nvramPath);
     await withNewTpm(undefined, (file) => Promise.resolve(copyFileSync(file, statePath)));
     const session = await connect();
-    const spec: DomainSpec = { ...base, firmware: { kind: "uefi-secure", nvram: { kind: "file", path: nvramPath } }, tpm: { state: { kind: "file", path: statePath } }, os: "windows", watchdog: true };
+    const spec: DomainSpec = {
+      ...base,
+      firmware: { kind: "uefi-secure", nvram: { kind: "file", path: nvramPath } },
+      tpm: { state: { kind: "file", path: statePath } },
+      os: "windows",
+      watchdog: true,
+    };
     await start(session, spec);
     await session.save(spec, path, options);
     await session.undefine(spec);

@@ -105,8 +105,11 @@ export function createGuestDir(name: string): Promise<string> {
   return openToQemu(mkdtempSync(join(tmpdir(), `roost-${name}-`)));
 }
 
-/** Starts one, ready to answer; or says why that cannot be done here. Two that shall migrate to each other must be different hosts. */
-export async function startLibvirtd(host = 1): Promise<PrivateLibvirtd | { skip: string }> {
+/**
+ * Starts one, ready to answer; or says why that cannot be done here. Two that shall migrate to each other must be different hosts.
+ * @param sharesNetwork it can reach the servers of a test that has imported private-network.ts
+ */
+export async function startLibvirtd(host = 1, { sharesNetwork = false } = {}): Promise<PrivateLibvirtd | { skip: string }> {
   if (process.getuid?.() !== 0) return { skip: "not root: no namespaces, no libvirtd" };
   const missing = TOOLS.filter((path) => !existsSync(path));
   if (missing.length > 0) return { skip: `not installed: ${missing.join(", ")}` };
@@ -118,7 +121,17 @@ export async function startLibvirtd(host = 1): Promise<PrivateLibvirtd | { skip:
   writeFileSync(join(folder, "etc/libvirtd.conf"), libvirtdConf(host));
   writeFileSync(join(folder, "etc/qemu.conf"), qemuConf());
   writeFileSync(join(folder, "init.sh"), initScript(folder, cache));
-  const namespaces = ["--mount", "--uts", "--ipc", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private"];
+  const namespaces = [
+    "--mount",
+    "--uts",
+    "--ipc",
+    ...(sharesNetwork ? [] : ["--net"]),
+    "--pid",
+    "--fork",
+    "--kill-child",
+    "--propagation",
+    "private",
+  ];
   const child = spawn("/usr/bin/unshare", [...namespaces, "/bin/sh", join(folder, "init.sh")], { stdio: ["pipe", "pipe", "pipe"] });
   let said = "";
   child.stderr.on("data", (chunk: Buffer) => (said += chunk.toString()));

@@ -334,14 +334,26 @@ async function planNvram(
   from: string | null,
 ): Promise<DiskPlan> {
   const pool = requirePool(pools, disk.pool, `the VM's ${field}`);
-  if (isTpmState(disk)) return { disk: { ...disk, sizeBytes: isNetworkPool(pool.pool) ? NETWORK_TPM_BYTES : null }, field, pool, name, own: true, source: null };
+  if (isTpmState(disk))
+    return {
+      disk: { ...disk, sizeBytes: isNetworkPool(pool.pool) ? NETWORK_TPM_BYTES : null },
+      field,
+      pool,
+      name,
+      own: true,
+      source: null,
+    };
   const isCopied = firmware !== undefined && (await pool.stat(name)) === null;
   if (isCopied && from !== null) return await planDisk(() => name, { ...disk, source: from }, field, pools, undefined);
   const source: VolumeLocation | null = isCopied ? { kind: "file", path: FIRMWARE_FILES[firmware].settings, format: "raw" } : null;
   return { disk, field, pool, name, own: true, source };
 }
 
-function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, { format: _, ...address }: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
+function nvramAttachment(
+  { firmware }: Vm["definition"],
+  disk: DiskDefinition,
+  { format: _, ...address }: VolumeLocation,
+): Pick<Attachments, "firmware" | "tpm"> {
   if (isTpmState(disk)) return { tpm: { state: address } };
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvram: address } };
 }

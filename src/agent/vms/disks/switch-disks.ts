@@ -15,7 +15,13 @@ export type LocateCopy = (copy: Volume, ref: DomainRef) => Promise<string>;
  * the cluster state names. Idempotent.
  * @returns the targets of the disks whose copy the hypervisor has open
  */
-export async function switchDisks(session: Session, view: Pick<View, "volumes">, vm: Vm, ref: DomainRef, locate?: LocateCopy): Promise<string[]> {
+export async function switchDisks(
+  session: Session,
+  view: Pick<View, "volumes">,
+  vm: Vm,
+  ref: DomainRef,
+  locate?: LocateCopy,
+): Promise<string[]> {
   if ((await session.state(ref))?.state !== "paused") await session.pause(ref);
   const switched: string[] = [];
   for (const { disk, copy } of resolveTransfers(view, vm, vm.diskMove?.copies ?? [])) {
