@@ -169,6 +169,9 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListPoolDrivers: inVdc(view("pool", "GET /pool-drivers")),
     TakeOverPool: needsRecentLogin(admin("pool", "POST /pools/{name}/take-over")),
   },
+  StorageService: {
+    GetStorage: view("cluster", "GET /storage"),
+  },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),
     GetVolume: inVdc(view("volume", "GET /volumes/{volume}")),

@@ -30,6 +30,7 @@ import { imageService } from "./services/storage/image.ts";
 import { haService } from "./services/ha/ha.ts";
 import { nodeService } from "./services/node/node.ts";
 import { policyService } from "./services/placement/policy.ts";
+import { storageService } from "./services/storage/cluster.ts";
 import { poolService } from "./services/storage/pool.ts";
 import { schedulerService } from "./services/placement/scheduler.ts";
 import { statusService } from "./services/cluster/status.ts";
@@ -99,6 +100,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   NodeService: nodeService,
   PolicyService: policyService,
   PoolService: poolService,
+  StorageService: storageService,
   ResourceService: resourceService,
   SchedulerService: schedulerService,
   StatusService: statusService,

@@ -55,6 +55,7 @@ const ROOT: Overview = {
     {
       heading: "Storage and networking",
       common: {
+        storage: "Set up replicated storage on the hosts' own disks",
         pool: "Manage storage pools",
         volume: "Manage storage volumes",
         backup: "Back up VMs, and manage stores and schedules",

@@ -20,6 +20,7 @@ import { addHaCommands } from "./commands/ha/ha.ts";
 import { addLimitCommands } from "./commands/limits.ts";
 import { addSchedulerCommands } from "./commands/placement/scheduler.ts";
 import { addManifestCommands } from "./commands/apply.ts";
+import { addStorageCommands } from "./commands/storage/cluster.ts";
 import { addPoolVerbs } from "./commands/storage/pool.ts";
 import { addLeaseCommands, addNetworkVerbs } from "./commands/network/network.ts";
 import { addLoginCommands, addUiCommand } from "./commands/access/login.ts";
@@ -109,6 +110,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     const group = addResourceCommands(program, io, kind);
     EXTRA_VERBS[kind.name]?.(group, io, kind);
   }
+  addStorageCommands(program);
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
   addSnapshotCommands(program);

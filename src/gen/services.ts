@@ -19,6 +19,7 @@ import type { ResourceService } from "./roost/v1/resource.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
 import type { SnapshotService } from "./roost/v1/snapshot.ts";
 import type { StatusService } from "./roost/v1/status.ts";
+import type { StorageService } from "./roost/v1/storage.ts";
 import type { SubscriptionService } from "./roost/v1/subscription.ts";
 import type { TaskService } from "./roost/v1/task.ts";
 import type { TemplateService } from "./roost/v1/snapshot.ts";
@@ -49,6 +50,7 @@ export interface Services {
   SchedulerService: SchedulerService;
   SnapshotService: SnapshotService;
   StatusService: StatusService;
+  StorageService: StorageService;
   SubscriptionService: SubscriptionService;
   TaskService: TaskService;
   TemplateService: TemplateService;

@@ -1,0 +1,10 @@
+/** roost storage: the cluster storage on the hosts' own disks. */
+import type { RoostCommand } from "../../command.ts";
+import { addStorageShowCommand } from "./cluster-show.ts";
+
+export function addStorageCommands(program: RoostCommand): void {
+  const group = program
+    .command("storage")
+    .description("Set up and manage the cluster storage, which replicates VM disks across the hosts' own disks");
+  addStorageShowCommand(group);
+}
