@@ -11,7 +11,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 
-const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
+const POOLS = ["shared", "local", "ceph"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
 const NODE: Parameters<CommandLog["hello"]>[1] = { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] };
 const GIB = 2 ** 30;
 const disks = (name: string): VmDefinition["disks"] => ["vda", "vdb"].map((target) => ({ ...diskIn(name), target, sizeBytes: GIB }));
@@ -88,6 +88,20 @@ t.test("a live move switches the rows only when the node reports what QEMU has o
   t.ok(start(log, move("local")), "the old files in the trash do not keep it from moving back");
   t.same(log.replayed(3), log.state);
 });
+
+for (const how of ["live", "cold"])
+  t.test(`a ${how} move to a network pool records the disk as raw, and its old file as qcow2`, async (t) => {
+    const log = cluster("local", { disks: [{ ...diskIn("local"), format: "qcow2" }] });
+    log.ok({ type: "pool.create", pool: { id: "p-ceph", name: "ceph", kind: "rbd", shared: true } });
+    const listFormats = (): string[] => [...log.state.volumes.values()].map((row) => `${row.pool} ${row.format}`).toSorted();
+    if (how === "cold") stop(log);
+    const task = start(log, move("ceph"));
+    t.same(listFormats(), ["ceph raw", "local qcow2"]);
+    answer(log, task, how === "cold" ? { copied: ["vda"] } : {});
+    if (how === "live") log.report("v", { kind: "disks-switched", targets: ["vda"] });
+    t.same(listFormats(), ["ceph raw", "local qcow2"]);
+    t.match([log.vm("v").definition.disks[0], log.volume("v")], [{ pool: "ceph", format: "raw" }, { pool: "ceph", format: "raw" }]);
+  });
 
 t.test("a disk whose mirror fails at the last moment stays where it is", async (t) => {
   const log = cluster("local");

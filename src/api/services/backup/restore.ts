@@ -23,6 +23,8 @@ import { type CallContext, findCachedResult, propose, readState } from "../../co
 import { asState, findNode, findVm } from "../../lookup.ts";
 import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
+import type { VmConfig } from "../../../model/storage/snapshot.ts";
+import { findPoolByName, isNetworkPool } from "../../../model/storage/pool.ts";
 
 type Methods = "RestoreBackup" | "ResumeRestore" | "TestBackup" | "AttachBackup" | "DetachBackup";
 
@@ -151,6 +153,7 @@ async function planRestore(
   // The guest keeps its host keys and does not run its first-boot setup again, unless it will be a second machine.
   const isSuccessor = into.kind === "new-vm" && findOriginal(unfiltered(view), backup) === undefined;
   const { live } = request;
+  if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));
   const command: Command<"restore.start"> = {
     type: "restore.start",
     backupId: backup.id,
@@ -162,6 +165,16 @@ async function planRestore(
     live,
   };
   return { command, warnings };
+}
+
+/** @param vm the VM whose disks are replaced. They stay in their pools, unless the request names one. */
+function warnOfFullRestore(view: View, vm: Vm | undefined, { definition }: VmConfig, pool: string | undefined): string[] {
+  const pools = definition.disks
+    .filter(isOwnDisk)
+    .map((disk) => pool ?? vm?.definition.disks.find(({ target }) => target === disk.target)?.pool ?? disk.pool);
+  return [...new Set(pools)]
+    .filter((name) => isNetworkPool(findPoolByName(view, name)))
+    .map((name) => `pool ${name} does not support live restores, so its disks are restored completely before the VM starts`);
 }
 
 function withOnlyDisks(definition: VmDefinition, { disks }: BackupManifest): VmDefinition {
