@@ -16,10 +16,11 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   await cluster.sampler.stop();
   const { base, sharedDir } = cluster.lab;
   const [n1, n2] = [cluster.node(1), cluster.node(2)];
-  const ceph = await startCeph({ address: n1.address.replace(/\d+$/, "254") });
+  const ceph = await startCeph({ address: n1.ip.replace(/\d+$/, "254") });
   t.teardown(() => ceph.stop());
   const roost = (line: string, input = ""): Promise<string> => cluster.must(line.split(" "), { input, timeoutMs: 2 * SOON_MS });
-  const rbd = (line: string): Buffer => execFileSync("rbd", ["-c", ceph.configPath, "-p", "roost", "--no-progress", ...line.split(" ")], { maxBuffer: 2 ** 26 });
+  const rbd = (line: string): Buffer =>
+    execFileSync("rbd", ["-c", ceph.configPath, "-p", "roost", "--no-progress", ...line.split(" ")], { maxBuffer: 2 ** 26 });
   const waitForLog = (name: string, pattern: RegExp): Promise<RegExpExecArray> =>
     waitFor(`${pattern} from ${name}`, async () => pattern.exec(await roost(`vm logs ${name}`)), 2 * SOON_MS, { everyMs: 1_000 });
   /** The counter that the guest finds on its disk when it boots. */
@@ -115,7 +116,10 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   });
 
   await t.test("UEFI and TPM state", async (t) => {
-    await roost("vm create -f - --node n1 --wait", "name: efi\ncpus: 1\nmemory: 128MiB\nfirmware: uefi\ntpm: true\ndisks: [{pool: ceph, size: 1MiB}]");
+    await roost(
+      "vm create -f - --node n1 --wait",
+      "name: efi\ncpus: 1\nmemory: 128MiB\nfirmware: uefi\ntpm: true\ndisks: [{pool: ceph, size: 1MiB}]",
+    );
     await waitForLog("efi", /Shell>|BdsDxe/);
     await roost("vm migrate efi --node n2 --wait");
     await roost("snapshot create efi booted --wait");

@@ -11,7 +11,12 @@ import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 
-const POOLS = ["shared", "local", "ceph"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
+const POOLS = ["shared", "local", "ceph"].map((name) => ({
+  ...INFO.pools[0]!,
+  poolId: `p-${name}`,
+  totalBytes: 2 ** 40,
+  freeBytes: 2 ** 39,
+}));
 const NODE: Parameters<CommandLog["hello"]>[1] = { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] };
 const GIB = 2 ** 30;
 const disks = (name: string): VmDefinition["disks"] => ["vda", "vdb"].map((target) => ({ ...diskIn(name), target, sizeBytes: GIB }));
@@ -100,7 +105,13 @@ for (const how of ["live", "cold"])
     answer(log, task, how === "cold" ? { copied: ["vda"] } : {});
     if (how === "live") log.report("v", { kind: "disks-switched", targets: ["vda"] });
     t.same(listFormats(), ["ceph raw", "local qcow2"]);
-    t.match([log.vm("v").definition.disks[0], log.volume("v")], [{ pool: "ceph", format: "raw" }, { pool: "ceph", format: "raw" }]);
+    t.match(
+      [log.vm("v").definition.disks[0], log.volume("v")],
+      [
+        { pool: "ceph", format: "raw" },
+        { pool: "ceph", format: "raw" },
+      ],
+    );
   });
 
 t.test("a disk whose mirror fails at the last moment stays where it is", async (t) => {

@@ -54,8 +54,8 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
       if (tagName(child) === "initrd" && spec.boot.initrdPath !== null) child["initrd"] = [{ "#text": spec.boot.initrdPath }];
     }
   }
-  const nvram = boot === undefined ? undefined : findChild(boot, "nvram");
-  if (nvram !== undefined && spec.firmware !== undefined) Object.assign(nvram, { ":@": {} }, findChild(named("os")[0]!, "nvram"));
+  for (const nvram of childElements(boot).filter((child) => tagName(child) === "nvram"))
+    if (spec.firmware !== undefined) Object.assign(nvram, { ":@": {} }, findChild(named("os")[0]!, "nvram"));
   const devices = theirs.find((child) => tagName(child) === "devices");
   const isDisk = (device: Element): boolean => tagName(device) === "disk";
   const ownDisks = new Map(

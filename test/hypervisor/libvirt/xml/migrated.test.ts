@@ -88,7 +88,13 @@ void t.test("a disk across the network is reached as this node reaches it", (t) 
 void t.test("the source cannot choose the RBD images, monitors or secrets", (t) => {
   const on = (node: string, generation: number): DomainSpec => {
     const auth = { user: node, secretId: `secret-${node}`, secretPath: "/run/key" };
-    const image = (name: string) => ({ kind: "network" as const, protocol: "rbd" as const, name, hosts: [{ name: node, port: 3300 }], auth });
+    const image = (name: string) => ({
+      kind: "network" as const,
+      protocol: "rbd" as const,
+      name,
+      hosts: [{ name: node, port: 3300 }],
+      auth,
+    });
     const spec = specOn("n2", generation);
     const disks = [{ ...spec.disks[0]!, source: { ...image(`${node}/vda`), format: "raw" as const } }];
     return { ...spec, boot: null, disks, firmware: { kind: "uefi", nvram: image(`${node}/nvram`) } };
@@ -99,7 +105,7 @@ void t.test("the source cannot choose the RBD images, monitors or secrets", (t) 
   t.throws(() => migrate(source.replace("/vda", "/other")), /now uses hostile\/other/);
   const other = '<source protocol="rbd" name="other"/>';
   t.throws(() => migrate(source.replace("</disk>", `<mirror type="network">${other}</mirror></disk>`)), /devices disk mirror/);
-  t.throws(() => migrate(source.replace("</os>", `<nvram type="network">${other}</nvram></os>`)), /nvram/);
+  t.notMatch(migrate(source.replace("</os>", `<nvram type="network">${other}</nvram></os>`)), "other");
   t.end();
 });
 
