@@ -37,6 +37,7 @@ import { Lifecycle } from "./parts/shutdown.ts";
 import { startTransfer } from "./parts/transfer.ts";
 import { startUsageMeter } from "./parts/usage.ts";
 import { startLogRotation } from "./service/logs.ts";
+import { openServices } from "./service/services.ts";
 import { recordAgent } from "./startup/pid-file.ts";
 
 export interface DaemonEffects {
@@ -67,7 +68,8 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const vault = await openVault(identity.nodeId);
   const components = new ComponentRegistry(clock);
   components.add("agent", () => healthy(`version ${VERSION}, up ${formatDuration(Math.round(process.uptime() * 1_000))}`));
-  const context: PartContext = { config, identity, certificate, vault, stopping, components, clock, log, fatal };
+  const services = openServices(config, clock);
+  const context: PartContext = { config, identity, certificate, vault, stopping, components, services, clock, log, fatal };
   await mkdir(config.data, { recursive: true, mode: 0o700 });
   await recordAgent(config, "running");
   const serialLogs = await openSerialLogs(context);

@@ -1,12 +1,24 @@
 /** Daemons that the agent manages but that must outlive it, such as Ceph's: restarting the agent must not interrupt any guest's I/O. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Clock } from "../clock.ts";
+import { asRoostError } from "../errors.ts";
+import { rotateFile } from "../files/truncate.ts";
+import { startDetached } from "./detached.ts";
+import { cleanEnvironment, killProcessGroup, lastOutputLine, runProgram } from "./run.ts";
+import { readStartTicks } from "./start-time.ts";
 
 export interface ServiceSpec {
-  /** Unique on the host, such as `roost-ceph-osd-3`. */
+  /** Unique on the host, such as `roost-ceph-osd-3`. It starts with `roost-`. */
   name: string;
   description: string;
   /** Must keep the program in the foreground. */
   command: readonly [string, ...string[]];
   env?: Readonly<Record<string, string>>;
+  /** Runs before each start. If it throws, the start has failed. */
+  prepare?: () => Promise<void>;
 }
 
 export interface ServiceStatus {
@@ -14,7 +26,7 @@ export interface ServiceStatus {
   pid: number | null;
   /** The command that it is running with; null if it is not running. */
   command: readonly string[] | null;
-  /** How it last exited, with its last line of output; null if that is not known. */
+  /** Why it failed to start or exited soon after. Null once it has been running for a while. */
   problem: string | null;
 }
 
@@ -22,8 +34,167 @@ export interface ServiceStatus {
 export interface ServiceManager {
   /** Starts the service unless it is running, with a backoff if it keeps failing. Callers poll this, which restarts what has failed. */
   ensure(spec: ServiceSpec): Promise<ServiceStatus>;
-  /** Resolves once it has exited, after SIGKILL if necessary. Idempotent. */
-  stop(name: string): Promise<void>;
+  /** Resolves once it has exited, after SIGKILL if necessary. Idempotent. @param graceMs how long it may take to exit after SIGTERM */
+  stop(name: string, graceMs?: number): Promise<void>;
   /** The names of the running services with this prefix. */
   list(prefix: string): Promise<string[]>;
+}
+
+/** What differs between hosts with and without systemd. */
+export interface ServiceLauncher {
+  /** Calls `onStarted` as soon as it knows the PID. The process must lead its own process group. */
+  launch(spec: ServiceSpec, onStarted: (pid: number) => void): Promise<void>;
+  readOutput(name: string): Promise<string>;
+  limitLog?(name: string): Promise<void>;
+}
+
+/** A service that exits sooner than this is restarted with a backoff. */
+const STABLE_MS = 15_000;
+const RESTART_DELAY_MS = { first: 1_000, most: 30_000 };
+const GRACE_MS = 20_000;
+/** A process in uninterruptible sleep may never exit. */
+const KILL_TIMEOUT_MS = 5_000;
+const POLL_MS = 20;
+const LOG_CHECK_MS = 60_000;
+const MAX_LOG_BYTES = 16 * 2 ** 20;
+
+interface ProcessRecord {
+  pid: number;
+  /** Tells the process from a later one with the same PID. */
+  identity: string | null;
+  command: readonly string[];
+}
+
+interface History {
+  /** Null unless this agent started it, and has not seen it exit. */
+  startedMs: number | null;
+  failures: number;
+  retryMs: number;
+  logCheckMs: number;
+  problem: string | null;
+}
+
+export class Services implements ServiceManager {
+  readonly #dir: string;
+  readonly #launcher: ServiceLauncher;
+  readonly #clock: Clock;
+  readonly #histories = new Map<string, History>();
+  readonly #queues = new Map<string, Promise<unknown>>();
+
+  /** @param dir where the running processes are recorded */
+  constructor(dir: string, launcher: ServiceLauncher, clock: Clock) {
+    this.#dir = dir;
+    this.#launcher = launcher;
+    this.#clock = clock;
+  }
+
+  ensure(spec: ServiceSpec): Promise<ServiceStatus> {
+    return this.#enqueue(spec.name, async () => {
+      const { name } = spec;
+      const history = this.#histories.get(name) ?? { startedMs: null, failures: 0, retryMs: 0, logCheckMs: 0, problem: null };
+      this.#histories.set(name, history);
+      const nowMs = this.#clock.monotonicMs();
+      let running = await this.#find(name);
+      const isStable = history.startedMs === null || nowMs - history.startedMs >= STABLE_MS;
+      if (running === null) {
+        if (!isStable) this.#recordFailure(history, `it exited: ${lastOutputLine(await this.#launcher.readOutput(name)) || "no output"}`);
+        history.startedMs = null;
+        if (nowMs >= history.retryMs) running = await this.#start(spec, history);
+      } else if (isStable) Object.assign(history, { failures: 0, problem: null });
+      if (nowMs >= history.logCheckMs) {
+        history.logCheckMs = nowMs + LOG_CHECK_MS;
+        await this.#launcher.limitLog?.(name);
+      }
+      return { pid: running?.pid ?? null, command: running?.command ?? null, problem: history.problem };
+    });
+  }
+
+  stop(name: string, graceMs = GRACE_MS): Promise<void> {
+    return this.#enqueue(name, async () => {
+      this.#histories.delete(name);
+      if (!(await this.#signal(name, "SIGTERM", graceMs)) && !(await this.#signal(name, "SIGKILL", KILL_TIMEOUT_MS)))
+        throw new Error(`${name} did not exit after SIGKILL`);
+      await rm(join(this.#dir, name), { force: true });
+    });
+  }
+
+  async list(prefix: string): Promise<string[]> {
+    const names = (await readdir(this.#dir).catch(() => [])).filter((name) => name.startsWith(prefix));
+    const found = await Promise.all(names.map((name) => this.#find(name)));
+    return names.filter((_, index) => found[index] !== null);
+  }
+
+  #enqueue<T>(name: string, work: () => Promise<T>): Promise<T> {
+    const result = (this.#queues.get(name) ?? Promise.resolve()).then(work, work);
+    this.#queues.set(name, result);
+    return result;
+  }
+
+  async #start(spec: ServiceSpec, history: History): Promise<ProcessRecord | null> {
+    try {
+      await spec.prepare?.();
+      await mkdir(this.#dir, { recursive: true, mode: 0o700 });
+      await this.#launcher.launch(spec, (pid) => {
+        const record: ProcessRecord = { pid, identity: identifyProcess(pid), command: spec.command };
+        writeFileSync(join(this.#dir, spec.name), JSON.stringify(record));
+      });
+      history.startedMs = this.#clock.monotonicMs();
+    } catch (error) {
+      const { message, hint } = asRoostError(error);
+      this.#recordFailure(history, hint === undefined ? message : `${message}; ${hint}`);
+    }
+    return await this.#find(spec.name);
+  }
+
+  #recordFailure(history: History, problem: string): void {
+    history.problem = problem;
+    history.retryMs = this.#clock.monotonicMs() + Math.min(RESTART_DELAY_MS.most, RESTART_DELAY_MS.first * 2 ** history.failures++);
+  }
+
+  /** Resolves to true once the service is not running, and to false on timeout. */
+  async #signal(name: string, signal: NodeJS.Signals, timeoutMs: number): Promise<boolean> {
+    const running = await this.#find(name);
+    if (running === null) return true;
+    killProcessGroup(running.pid, signal);
+    for (const endMs = performance.now() + timeoutMs; identifyProcess(running.pid) === running.identity; await sleep(POLL_MS))
+      if (performance.now() >= endMs) return false;
+    return true;
+  }
+
+  async #find(name: string): Promise<ProcessRecord | null> {
+    const record = await readFile(join(this.#dir, name), "utf8")
+      .then((text) => JSON.parse(text) as ProcessRecord)
+      .catch(() => null);
+    return record !== null && record.identity !== null && identifyProcess(record.pid) === record.identity ? record : null;
+  }
+}
+
+/** Null if the process has exited, even if its parent has not reaped it. */
+function identifyProcess(pid: number): string | null {
+  try {
+    const status = readFileSync(`/proc/${pid}/status`, "latin1");
+    if (/^State:\s+Z/m.test(status) && /^Threads:\s+1$/m.test(status)) return null;
+    return `${readFileSync("/proc/sys/kernel/random/boot_id", "latin1").trim()} ${readStartTicks(pid)}`;
+  } catch {
+    return null;
+  }
+}
+
+/** Runs each service as a detached process, with a log file in `logDir`. */
+export function createProcessLauncher(logDir: string): ServiceLauncher {
+  const toLogPath = (name: string): string => join(logDir, `${name}.log`);
+  return {
+    async launch({ name, command, env }, onStarted) {
+      await mkdir(logDir, { recursive: true, mode: 0o700 });
+      const { pid } = startDetached(command, { logPath: toLogPath(name), env: { ...cleanEnvironment(), ...env } });
+      if (pid === undefined) throw new Error(`${command[0]} is not installed`);
+      onStarted(pid);
+    },
+    readOutput: (name) =>
+      runProgram("tail", ["--bytes=4096", toLogPath(name)], { timeoutMs: KILL_TIMEOUT_MS }).then(
+        ({ stdout }) => stdout,
+        () => "",
+      ),
+    limitLog: async (name) => void (await rotateFile(toLogPath(name), MAX_LOG_BYTES).catch(() => {})),
+  };
 }

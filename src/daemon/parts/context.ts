@@ -3,6 +3,7 @@ import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import type { Logger } from "../../base/log.ts";
+import type { ServiceManager } from "../../base/process/services.ts";
 import type { ComponentRegistry } from "../../cluster/components.ts";
 import type { Identity } from "../../cluster/joining/identity.ts";
 import type { NodeCertificate } from "../../cluster/certificates/node-certificate.ts";
@@ -20,6 +21,8 @@ export interface PartContext {
   stopping: Lifecycle;
   /** Where a part registers its health check for `roost status --components`. */
   components: ComponentRegistry;
+  /** Runs daemons that outlive the agent. */
+  services: ServiceManager;
   clock: Clock;
   log: Logger;
   /** Exits the process: an invariant was violated, and the agent cannot recover. */

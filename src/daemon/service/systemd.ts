@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { DetachedProcess } from "../../base/process/detached.ts";
 import { runProgram } from "../../base/process/run.ts";
+import type { ServiceLauncher } from "../../base/process/services.ts";
 import { AGENT_UNIT, SERVICE_DATA_DIR } from "./units.ts";
 
 /** The directories for units of packages, and for those of an administrator. */
@@ -67,16 +68,51 @@ export async function isHostShuttingDown(program = "systemctl", mark?: string): 
  * @param env added to systemd's environment
  */
 export async function startUnit(name: string, command: readonly string[], env: Readonly<Record<string, string>>): Promise<DetachedProcess> {
-  const properties = [`Before=${AGENT_UNIT}`, "RefuseManualStop=yes", "OOMScoreAdjust=-1000", "TimeoutStopSec=90"];
+  await runTransientUnit(name, command, env, ["RefuseManualStop=yes", "OOMScoreAdjust=-1000"]);
+  // Only systemd knows whether it has exited. The caller notices that it does not respond.
+  return { exitReason: () => null };
+}
+
+/** Guests do I/O until they have shut down, and systemd stops libvirtd only after them. */
+const STORAGE_PROPERTIES = [
+  "Before=libvirtd.service virtqemud.service libvirt-guests.service",
+  "After=network.target network-online.target",
+  `RequiresMountsFor=${SERVICE_DATA_DIR}`,
+  "OOMScoreAdjust=-900",
+  "LimitNOFILE=1048576",
+  "TasksMax=infinity",
+  "NoNewPrivileges=yes",
+];
+
+/** Runs each service as a transient unit, which logs to the journal. */
+export const systemdLauncher: ServiceLauncher = {
+  async launch({ name, description, command, env = {} }, onStarted) {
+    // The previous agent may have been killed before it recorded the process.
+    if ((await mainPid(name)) === 0) await runTransientUnit(name, command, env, [`Description=${description}`, ...STORAGE_PROPERTIES]);
+    const pid = await mainPid(name);
+    if (pid !== 0) onStarted(pid);
+  },
+  // With `--unit`, the last lines would be systemd's own.
+  readOutput: (name) =>
+    runProgram("journalctl", [`_SYSTEMD_UNIT=${name}.service`, "--lines=20", "--output=cat"], { timeoutMs: QUERY_TIMEOUT_MS }).then(
+      ({ stdout }) => stdout,
+      () => "",
+    ),
+};
+
+async function runTransientUnit(
+  name: string,
+  command: readonly string[],
+  env: Readonly<Record<string, string>>,
+  properties: readonly string[],
+): Promise<void> {
   const words = [
     "--quiet",
     "--collect",
     `--unit=${name}`,
     "--service-type=exec",
-    ...properties.map((property) => `--property=${property}`),
+    ...[`Before=${AGENT_UNIT}`, "TimeoutStopSec=90", ...properties].map((property) => `--property=${property}`),
+    ...Object.entries(env).map(([key, value]) => `--setenv=${key}=${value}`),
   ];
-  const variables = Object.entries(env).map(([key, value]) => `--setenv=${key}=${value}`);
-  await runProgram("systemd-run", [...words, ...variables, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
-  // Only systemd knows whether it has exited. The caller notices that it does not respond.
-  return { exitReason: () => null };
+  await runProgram("systemd-run", [...words, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
 }
