@@ -12,7 +12,8 @@ import { updateIdentity } from "../cluster/joining/identity.ts";
 import type { Store } from "../cluster/store.ts";
 import { PARK_MS } from "../model/node/node.ts";
 import { shouldStopWithCluster } from "../model/cluster/shutdown.ts";
-import { evacuateHost, type HostShutdownDeps } from "./host/shutdown.ts";
+import { findCeph } from "../model/storage/ceph.ts";
+import { evacuateHost, type HostShutdownDeps, waitForStorage } from "./host/shutdown.ts";
 import type { PartContext } from "./parts/context.ts";
 import { isService } from "./service/systemd.ts";
 
@@ -83,9 +84,10 @@ export interface ShutdownDeps {
 /** Protects the VMs as far as possible before the daemon stops on a signal. Never throws. */
 export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostShutdown, endVms, clock, log }: ShutdownDeps): Promise<void> {
   const held = (): string[] => [...(store.view().claimsByNode.get(nodeId) ?? [])];
-  if (held().length === 0) return;
+  if (held().length === 0 && findCeph(store.view()) === null) return;
   if (await checkHostShutdown()) {
-    return await evacuateHost({ nodeId, store, stopVms: endVms, clock, log });
+    if (held().length > 0) await evacuateHost({ nodeId, store, stopVms: endVms, clock, log });
+    return await waitForStorage({ nodeId, store, clock, log });
   }
   if (!held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
   try {

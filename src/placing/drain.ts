@@ -9,6 +9,7 @@ import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { type Drain, type DrainBlock, isResponsive, type Node } from "../model/node/node.ts";
 import { findLocalPool } from "../model/placement/constraints.ts";
+import { checkStorageCanSpare } from "../model/storage/ceph-safety.ts";
 import { localPoolHint } from "../model/storage/disk-move.ts";
 import { isLiveMigratable } from "../model/placement/migration-blockers.ts";
 import type { View } from "../model/view.ts";
@@ -159,7 +160,8 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
         toShutDown.push(vm);
       }
     }
-    const done = steps.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
+    const isEmpty = steps.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
+    const done = isEmpty && (drain.done || checkStorageCanSpare(store.view(), node.id) === null);
     const report = { done, blocked, restarting: [...new Set(restarting)] };
     const before = { done: drain.done, blocked: drain.blocked, restarting: drain.restarting };
     // Record the VMs before they are shut down, so that a later leader starts them again.

@@ -25,6 +25,7 @@ import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMess
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/backup.ts";
 import { describeBackupUse, listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
+import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
 import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
@@ -164,6 +165,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     witness: node.witness === true,
     nonVoter: node.nonVoter === true,
     ...(node.drain === undefined ? {} : { drain: toDrain(view, node.drain) }),
+    storageWait: checkStorageCanSpare(view, node.id) ?? "",
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,

@@ -25,7 +25,7 @@ import { isGeneratedFileName } from "../../model/storage/volume-names.ts";
 export interface Wait {
   /** Path of the job; empty: the task as a whole. */
   path: string;
-  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker";
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage";
   text: string;
   /** 0: not known. */
   untilMs: number;
@@ -105,7 +105,7 @@ function listStorageWaits(view: View, task: Task, nowMs: number): Wait[] {
   const text = findStorageWait({ ceph, nodes: view.nodes, cephDisks: view.cephDisks }, job.name as StorageJob, getTaskDisks(task)) ?? "";
   const { leftBytes = 0, bytesPerSecond = 0 } = ceph.status?.recovery ?? {};
   const untilMs = job.progress === null || bytesPerSecond === 0 ? 0 : nowMs + Math.ceil(leftBytes / bytesPerSecond) * 1_000;
-  return [{ path: job.path, kind: "worker", text, untilMs, pool: "", place: 0 }];
+  return [{ path: job.path, kind: "storage", text, untilMs, pool: "", place: 0 }];
 }
 
 function listTaskWaits(view: View, task: Task, nowMs: number): Wait[] {
@@ -362,6 +362,7 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     if (wait.kind === "turn") add(`to stop waiting, cancel the earlier task with \`roost task cancel ${wait.text.split(" ")[0] ?? ""}\``);
     if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
       add(`fix the error on ${node}; the rollback then continues automatically, and other tasks for ${name} wait until it finishes`);
+    if (wait.kind === "storage") add("run `roost storage show` to see the state of the disks and monitors");
     if (wait.kind === "guest") add(`to stop the VM immediately, run \`roost vm stop --force ${name}\``);
   }
   switch (task.state) {

@@ -102,10 +102,12 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     let last: Task | null = null;
     let lastRevision = 0;
     // The VM's row says why the scheduler has found no node.
-    for await (const now of watchChanges(context.store, [id, object.id], context.signal)) {
+    // What a storage task waits for follows from Ceph's status and the nodes' reports.
+    const isStorage = object.kind === "storage";
+    for await (const now of watchChanges(context.store, [id, object.id, ...(isStorage ? ["self", ...view.nodes.keys()] : [])], context.signal)) {
       const task = now.tasks.get(id);
       if (task === undefined) return;
-      const revision = now.vms.get(object.id)?.revision ?? 0;
+      const revision = isStorage ? now.index : (now.vms.get(object.id)?.revision ?? 0);
       if (task === last && revision === lastRevision) continue;
       last = task;
       lastRevision = revision;

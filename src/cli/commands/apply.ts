@@ -266,7 +266,9 @@ async function exportManifest(session: Session, names: readonly string[]): Promi
       printWarnings(io, [`${kind.plural} were skipped, because you do not have permission to list them`]);
       return [];
     });
-    documents.push(...resources.map((resource) => writeManifest(kind, resource)));
+    // What the cluster creates for itself cannot be applied.
+    const own = resources.filter((resource) => !("managed" in resource && resource.managed === true));
+    documents.push(...own.map((resource) => writeManifest(kind, resource)));
   }
   if (wanted.length === 0 || wanted.includes(VM)) documents.push(...(await exportVms(session)));
   if (format === "json") return await printValue(io, format, documents);

@@ -4,6 +4,7 @@ import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { resolveSettings } from "../../model/settings.ts";
+import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
 import type { View } from "../../model/view.ts";
 
 export interface HostShutdownDeps {
@@ -60,6 +61,21 @@ export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostS
   log.warn("host is shutting down; force stopping VMs that did not shut down in time", { vms: held() });
   await end("destroy");
   await emptied(REPORT_TIMEOUT_MS);
+}
+
+/** Keeps this host's Ceph daemons running while VMs elsewhere depend on them, for at most `host.shutdownLimitMs`. */
+export async function waitForStorage({ nodeId, store, clock, log }: Omit<HostShutdownDeps, "stopVms">): Promise<void> {
+  const findReason = (): string | null => {
+    const view = store.view();
+    const hasGuests = [...view.claimsByNode].some(([id, vms]) => id !== nodeId && vms.size > 0);
+    return hasGuests ? checkStorageCanSpare(view, nodeId) : null;
+  };
+  const reason = findReason();
+  if (reason === null) return;
+  const limitMs = resolveSettings(store.view().cluster)["host.shutdownLimitMs"];
+  log.info("host is shutting down; waiting until the cluster storage can spare it", { reason, limitMs });
+  if (!(await waitForCondition(() => findReason() === null, limitMs, store, clock)))
+    log.warn("host is shutting down although the cluster storage needs it", { reason: findReason() });
 }
 
 function hasMigrations(view: View, nodeId: string): boolean {

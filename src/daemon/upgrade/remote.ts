@@ -65,7 +65,8 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
     async begin(sha256, release) {
       const planned = await plan(sha256, release);
       if (planned.phase === "same") return planned;
-      const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data], {
+      // The caller has already waited for the cluster storage.
+      const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data, "--force"], {
         logPath: join(dir, "log"),
         env: process.env,
       });

@@ -85,7 +85,7 @@ export interface Drain {
   allowRestart: boolean;
   /** Number of concurrent migrations. */
   parallel: number;
-  /** True once the node is empty. */
+  /** True once the node is empty, and the cluster storage can spare it. */
   done: boolean;
   /** VMs that cannot currently be migrated, with the reasons, sorted by name. The leader keeps retrying. */
   blocked: DrainBlock[];

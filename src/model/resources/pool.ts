@@ -108,7 +108,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       message: text.what,
       hint: text.do,
     }));
-    const status = { nodes: listPoolNodes(view, pool), findings };
+    const status = { nodes: listPoolNodes(view, pool), findings, managed: pool.managed === true };
     return {
       id,
       name,

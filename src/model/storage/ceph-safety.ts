@@ -58,7 +58,8 @@ export function checkStorageCanSpare(view: Pick<View, "ceph" | "cephDisks" | "no
   if (!isServing(nodeId)) return null;
   if (status.problem !== undefined) return "the cluster storage is not responding";
   // The report counts on these nodes, but they may stop at any moment, or already have.
-  const away = sortedRows(view.nodes).find((node) => node.id !== nodeId && mayBeOff(node) && isServing(node.id));
+  const own = view.nodes.get(nodeId);
+  const away = sortedRows(view.nodes).find((node) => node !== own && mayStopFirst(node, own) && isServing(node.id));
   if (away !== undefined)
     return `the cluster storage can spare only one node at a time, and ${away.name} is ${away.state === "maintenance" ? "in maintenance" : "stopping or unreachable"}`;
   if (status.spareNodes.includes(nodeId)) return null;
@@ -67,6 +68,9 @@ export function checkStorageCanSpare(view: Pick<View, "ceph" | "cephDisks" | "no
   return "the cluster storage would be left with too few replicas or monitors to serve I/O";
 }
 
-function mayBeOff(node: Node): boolean {
-  return node.state !== "removed" && (!isResponsive(node) || node.state === "maintenance" || node.parkedMs > 0);
+/** Of two hosts that are shutting down, the one that joined first goes first. */
+function mayStopFirst(node: Node, own: Node | undefined): boolean {
+  if (node.state === "removed") return false;
+  if (!isResponsive(node) || node.state === "maintenance" || node.parkedMs > 0) return true;
+  return node.info?.notReady?.leaving === true && (own?.info?.notReady?.leaving !== true || node.peerId < own.peerId);
 }

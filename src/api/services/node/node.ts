@@ -18,7 +18,7 @@ import { requireUserCaller } from "../../auth/user-admin.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
 import { toNode } from "../../messages/convert.ts";
-import { findNode, paginate, type Purpose } from "../../lookup.ts";
+import { findNode, paginate } from "../../lookup.ts";
 import { planDrain } from "../../../placing/drain.ts";
 import { describeNodeWait } from "../../messages/wait-reasons.ts";
 import { watchChanges } from "../../watch.ts";
@@ -37,10 +37,9 @@ async function changeNode(
   context: CallContext,
   { node: name, requestId }: { node: string; requestId: string },
   command: (nodeId: string) => Command,
-  purpose: Purpose = "use",
 ): Promise<{ node: NodeMessage }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const node = findNode(view, name, purpose);
+  const node = findNode(view, name);
   await propose(context, command(node.id), requestId);
   const after = context.store.view();
   return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
@@ -96,7 +95,9 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     let there = new Set<string>();
     const concerns = ({ changedIds }: Change): boolean => {
       if (changedIds.has(id)) return true;
-      const { vms } = context.store.view();
+      const { vms, nodes } = context.store.view();
+      // A drain also waits for the cluster storage.
+      if (changedIds.has("self") && nodes.get(id)?.drain !== undefined) return true;
       return [...changedIds].some((one) => there.has(one) || vms.get(one)?.claim?.nodeId === id);
     };
     for await (const now of watchChanges(context.store, concerns, context.signal)) {
@@ -188,22 +189,15 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       throw invalid("confirmed", "can only be used with `--dead`", "omit `--confirmed`; a running node reports its own VMs");
     }
     const user = actorName(context.identity);
-    const answer = await changeNode(
-      context,
-      request,
-      (nodeId) => ({
-        type: "node.remove",
-        nodeId,
-        dead: request.dead,
-        proof: request.confirmed ? { kind: "operator", nodeId, user } : null,
-      }),
-      "destroy",
-    );
-    const nodeId = answer.node.id ?? "";
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const found = findNode(view, request.node, "destroy");
+    const nodeId = found.id;
+    const proof = request.confirmed ? { kind: "operator" as const, nodeId, user } : null;
+    const { taskIds: [taskId = ""] = [] } = await propose(context, { type: "node.remove", nodeId, dead: request.dead, proof }, request.requestId);
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
-    const row = after.nodes.get(nodeId);
-    return row === undefined ? answer : { node: toNode(after, row, computeUsage(after), context.store.leadership().leaderNodeId) };
+    const node = toNode(after, after.nodes.get(nodeId) ?? found, computeUsage(after), context.store.leadership().leaderNodeId);
+    return { node, taskId };
   },
 
   async InspectNode({ onlyVmId }, context) {

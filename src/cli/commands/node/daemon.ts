@@ -25,6 +25,7 @@ import { readToken, TOKEN_HELP } from "../../input/join-token.ts";
 import { printList, printValue } from "../../output/format.ts";
 import { type GlobalOptions, withSession } from "../../client/session.ts";
 import { formatFields } from "../../output/table.ts";
+import { SKIP_STORAGE_WAIT, waitForStorage } from "./storage-wait.ts";
 
 const SAVED_OPTIONS_HELP = `
 These options are saved in the data directory and reused on later starts:
@@ -113,7 +114,8 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       "Stop without suspending failover, for example if the node has no quorum or was removed; its HA VMs stop when their claims expire",
     )
     .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while HA VMs are running on this node)")
-    .action((options: { data?: string; park?: string | boolean; all?: boolean }, command: RoostCommand) => {
+    .option(...SKIP_STORAGE_WAIT)
+    .action((options: { data?: string; park?: string | boolean; all?: boolean; force?: boolean }, command: RoostCommand) => {
       const park = typeof options.park === "string" ? parseDuration(options.park) : null;
       if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
@@ -126,6 +128,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       }
       return withSession(io, command, async (session) => {
         const withoutParking = options.park === false;
+        if (!withoutParking && options.force !== true) await waitForStorage(session);
         const request = { parkMs: park?.value ?? 0, withoutParking, all: options.all === true };
         const { parkedMs, losesQuorum, haVms } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
           const { NO_AGENT_HINT } = await import("../../../base/rpc/client.ts");

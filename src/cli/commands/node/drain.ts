@@ -103,7 +103,8 @@ async function waitForDrained(session: Session, name: string): Promise<void> {
     }
     if (node.drain.done) return;
     const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot migrate: ${reasons.join("; ")}`).join("");
-    const line = `${name}: ${formatCount(node.vms, "VM")} left${blocked}`;
+    const storage = node.storageWait === "" ? "" : `\n  waiting for storage: ${node.storageWait}`;
+    const line = `${name}: ${formatCount(node.vms, "VM")} left${blocked}${storage}`;
     if (line !== lastPrinted) io.err(`${line}\n`);
     lastPrinted = line;
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);

@@ -21,7 +21,7 @@ import { colorNodeState } from "./state.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import { addNodeBatchCommand, changeNodes, getNode, listNodes, NODE_SELECTOR, selectNodes } from "./select.ts";
-import { WAIT } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import { watchWithRetry } from "../../client/watch.ts";
 import { isBySelector, type Selection } from "../vm/select.ts";
 
@@ -293,6 +293,8 @@ function addDelete(node: RoostCommand, io: Io): void {
       await confirm(io, [loss], "Remove the node?", yes || confirmed);
       await changeNodes(session, [found], async (id) => {
         const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
+        if (answer.taskId !== "" && wait) await followTask(session, { id: answer.taskId, name }, { onward: false });
+        else if (answer.taskId !== "") io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);
         if (answer.node?.removing !== true) return answer;
         if (wait) return { node: await waitForRemoval(session, found) };
         io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);

@@ -13,6 +13,7 @@ import type { UploadSource, Handlers } from "../../handlers.ts";
 import type { Io } from "../../io.ts";
 import { printList } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
+import { SKIP_STORAGE_WAIT, waitForStorage } from "./storage-wait.ts";
 
 /** Half of the maximum request size. */
 const CHUNK_BYTES = 2 * 2 ** 20;
@@ -30,6 +31,7 @@ export function addUpgradeCommand(program: RoostCommand, io: Io, handlers: Handl
     .command("upgrade <file>")
     .description("Upgrade roost without stopping VMs")
     .option("--all", "Upgrade every node, one at a time (run this on a voter)")
+    .option(...SKIP_STORAGE_WAIT)
     .option("--data <dir>", CONFIG_RULES.data.about)
     .addHelpText(
       "after",
@@ -48,9 +50,10 @@ Examples:
   roost upgrade ./roost_1.2.0_amd64.deb --all
 `,
     )
-    .action(async (file: string, options: { all?: boolean; data?: string }, command: RoostCommand) => {
+    .action(async (file: string, options: { all?: boolean; data?: string; force?: boolean }, command: RoostCommand) => {
       const path = file.startsWith("/") ? file : `${io.env["PWD"] ?? process.cwd()}/${file}`;
       if (options.all === true) return await withSession(io, command, (session) => upgradeAll(session, command, handlers, path));
+      if (options.force !== true) await withSession(io, command, (session) => waitForStorage(session));
       const format = command.outputFormat();
       const answer = await handlers.upgrade(path, options.data ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial);
       await print(io, format, [{ node: answer.node, from: answer.from, to: answer.to, result: answer.isSame ? "same" : "done" }]);
@@ -128,6 +131,7 @@ async function upgradeAll(session: Session, command: RoostCommand, handlers: Han
       const { from, to } = planned;
       if (planned.phase !== "same") {
         await waitForHealthy(session, lasting, away);
+        if (command.opts()["force"] !== true) await waitForStorage(session, target.client);
         await upgradeOne(session, target).catch((thrown: unknown) => {
           const left = targets.slice(targets.indexOf(target)).map((one) => one.node.name);
           throw abortedError(thrown, node.name, left);

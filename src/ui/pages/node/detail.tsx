@@ -245,9 +245,11 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
       <section class="stack">
         <h2>{node.drain?.done === true ? "In maintenance" : "Draining"}</h2>
         <p class="soft">
-          {node.vms === 0
-            ? "No VMs are running on this node. You can safely power off the host."
-            : `${formatCount(node.vms, "VM")} left to migrate.`}
+          {node.vms > 0
+            ? `${formatCount(node.vms, "VM")} left to migrate.`
+            : node.storageWait === ""
+              ? "No VMs are running on this node. You can safely power off the host."
+              : `Do not power off the host yet: ${node.storageWait}.`}
         </p>
         {node.drain?.blocked.map(({ vm, reasons }) => (
           <p key={vm}>

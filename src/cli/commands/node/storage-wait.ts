@@ -1,0 +1,34 @@
+/** Makes a command that stops a node wait until the cluster storage can spare it. */
+import { sleep } from "../../../base/async/sleep.ts";
+import { precondition } from "../../../base/errors.ts";
+import type { RpcClient } from "../../../base/rpc/client.ts";
+import type { Node__Output } from "../../../gen/roost/v1/node.ts";
+import type { Session } from "../../client/session.ts";
+import { isDryRun } from "../../io.ts";
+
+export const SKIP_STORAGE_WAIT = ["--force", "Do not wait until the cluster storage can spare the node"] as const;
+
+const POLL_MS = 1_000;
+
+/** Waits for the node that `client` is connected to. A node that cannot be asked is left to the command, which explains that better. */
+export async function waitForStorage({ io, limits, waitMs, client: own }: Session, client: RpcClient = own): Promise<void> {
+  if (isDryRun(io)) return;
+  const fetchNode = async (): Promise<Node__Output | null> => {
+    // A node must be able to stop without quorum.
+    const consistency = "CONSISTENCY_STALE";
+    const { read } = await client.call("NodeService", "ListNodes", { pageSize: 1, consistency }, limits);
+    return (await client.call("NodeService", "GetNode", { node: read?.nodeId ?? "", consistency }, limits)).node;
+  };
+  const endMs = io.nowMs() + waitMs;
+  let lastPrinted = "";
+  for (let node = await fetchNode().catch(() => null); node !== null && node.storageWait !== ""; node = await fetchNode()) {
+    if (io.nowMs() > endMs || io.signal.aborted)
+      throw precondition(
+        `${node.name} cannot stop now: ${node.storageWait}`,
+        "check `roost storage show`, wait longer with `--timeout`, or pass `--force`, which may block the I/O of VMs",
+      );
+    if (node.storageWait !== lastPrinted) io.err(`${node.name}: waiting for storage: ${node.storageWait}\n`);
+    lastPrinted = node.storageWait;
+    await sleep(POLL_MS);
+  }
+}

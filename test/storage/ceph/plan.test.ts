@@ -1,0 +1,130 @@
+import t from "tap";
+import { getReplicaLayout } from "../../../src/model/storage/ceph-layout.ts";
+import { findCeph } from "../../../src/model/storage/ceph.ts";
+import { formatCrushMap, planCrushMap } from "../../../src/storage/ceph/crush.ts";
+import type { CephMaps } from "../../../src/storage/ceph/maps.ts";
+import { CENTRAL_CONFIG, type Observation, planCeph } from "../../../src/storage/ceph/plan.ts";
+import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../../src/storage/ceph/status.ts";
+import { GIB, storageCluster } from "../../support/cluster/storage.ts";
+
+/** Rows, and a healthy Ceph that agrees with them. */
+async function convergedCluster(size = 3) {
+  const cluster = await storageCluster(size);
+  const { state, monitors } = cluster;
+  await cluster.report();
+  const osds = [...state.cephDisks.keys()].map((uuid, osd) => ({ osd, uuid, up: 1, in: 1, up_from: 5, state: ["exists", "up"] }));
+  const pool = { pool_name: "roost", size: 3, min_size: 2, crush_rule: 0, pg_num: 128, pg_num_target: 128, application_metadata: { rbd: {} } };
+  const maps: CephMaps = {
+    monitors: [...monitors],
+    osdMap: { crush_version: 1, require_osd_release: "pacific", osds, pools: [pool] },
+    crush: { buckets: [], rules: [] },
+    entities: ["client.roost", ...monitors.map(({ nodeId }) => `mgr.${nodeId}`)],
+    config: { ...CENTRAL_CONFIG },
+    releases: ["pacific"],
+  };
+  const groups = { num_pg_by_state: [{ name: "active+clean", num: 128 }], num_bytes: 0, total_bytes: 300 * GIB, total_used_raw_bytes: GIB };
+  const stats = { groups, usedBytes: new Map<number, number>(), latencyMs: new Map<number, number>() };
+  const summary = { health: { checks: {} }, quorum_names: monitors.map(({ nodeId }) => nodeId), monmap: { epoch: 1 }, osdmap: { epoch: 1 } };
+  const seen: Observation = { summary, maps, manager: { active_name: "", available: true, num_standby: 2 }, stats, isSettled: true };
+  /** The steps that follow the update of the CRUSH map, each as its kind or command. */
+  const plan = (): string[] => {
+    maps.crush = planCrushMap(state, maps);
+    const names = (text: string): string => text.replaceAll(/[\da-f-]{36}/g, (id) => state.nodes.get(id)?.name ?? id);
+    return planCeph(state, findCeph(state)!, seen).map((step) => (step.kind === "command" ? names(Object.values(step.words).join(" ")) : step.kind));
+  };
+  return { ...cluster, seen, maps, stats, summary, osds, plan };
+}
+
+await t.test("nothing is planned for a cluster that agrees with its rows, or for OSDs and monitors that they do not name", async (t) => {
+  const { state, maps, plan, disk, node } = await convergedCluster(4);
+  t.same(plan(), []);
+  const before = formatCrushMap(maps.crush);
+  state.write({ table: "cephDisks", key: disk("n3")!.id, row: null });
+  state.write({ table: "nodes", key: node("n3").id, row: null });
+  t.same([plan(), formatCrushMap(maps.crush)], [[], before]);
+});
+
+await t.test("a change of zone moves the host, and keeps the ids on which placement depends", async (t) => {
+  const { maps, plan, editNode } = await convergedCluster();
+  const listHosts = (): number[] => maps.crush.buckets.filter(({ type_name }) => type_name === "host").map(({ id }) => id);
+  plan();
+  const before = listHosts();
+  for (const name of ["n1", "n2", "n3"]) editNode(name, { zone: name === "n3" ? "b" : "a" });
+  plan();
+  t.match(formatCrushMap(maps.crush), "chooseleaf firstn 0 type host", "two zones cannot hold three replicas apart");
+  editNode("n2", { zone: "c" });
+  plan();
+  t.match(formatCrushMap(maps.crush), "chooseleaf firstn 0 type zone");
+  t.same(listHosts(), before);
+});
+
+await t.test("a policy's replicas are spread over its zones as far as their hosts allow", async (t) => {
+  const layout = (hostZones: string, replicas: number): string[] => {
+    const hosts = hostZones.split("").map((zone, index) => ({ nodeId: String(index), zone, sizeBytes: 1 }));
+    return getReplicaLayout(hosts, { replicas, zones: ["a", "b"] }).map((group) => `${group.replicas} in ${group.zone ?? "any"}`);
+  };
+  t.same(layout("aabbc", 4), ["2 in a", "2 in b"]);
+  t.same(layout("abbbc", 3), ["1 in a", "2 in b"]);
+  t.same(layout("abcc", 3), ["3 in any"]);
+});
+
+await t.test("a lost OSD is purged only while settled statistics show all data available without it", async (t) => {
+  const { seen, stats, osds, plan, ask, report, disk } = await convergedCluster();
+  osds[2]!.up = 0;
+  await report({ down: [disk("n3")!.id] });
+  await ask({ type: "ceph.remove-disks", diskIds: [disk("n3")!.id], replacement: null, force: false });
+  const planWith = (name: string): string[] => ((stats.groups.num_pg_by_state = [{ name, num: 1 }]), plan());
+  for (const name of ["stale+active+clean", "down", "undersized+degraded+peered", "unknown"]) t.same(planWith(name), [], name);
+  t.same(planWith("active+undersized+degraded"), ["purge-osd"]);
+  seen.isSettled = false;
+  t.same(plan(), []);
+  Object.assign(seen, { isSettled: true, stats: { ...stats, groups: { ...stats.groups, unfound_objects: 1 } } });
+  t.same(plan(), []);
+});
+
+await t.test("monitors follow the voters, one at a time and without losing quorum", async (t) => {
+  const { maps, summary, plan, editNode, node } = await convergedCluster(4);
+  const planMonitors = (): string[] => plan().filter((step) => step.startsWith("mon "));
+  editNode("n3", { role: "follower" });
+  editNode("n4", { role: "voter" });
+  t.same(plan(), ["create-key", "auth rm mgr.n3"], "a working monitor waits for its successor");
+  maps.monitors.push({ nodeId: node("n4").id, address: "10.0.0.4" });
+  summary.quorum_names.push(node("n4").id);
+  t.same(planMonitors(), ["mon rm n3"]);
+  editNode("n2", { info: { ...node("n2").info!, ceph: { version: "", address: "10.0.9.2", problems: [] } } });
+  summary.quorum_names = ["n1", "n3", "n4"].map((name) => node(name).id);
+  t.same(planMonitors(), ["mon rm n2"], "the one that is down goes first");
+  maps.monitors.pop();
+  editNode("n2", { info: { ...node("n2").info!, ceph: { version: "", address: null, problems: [] } } });
+  editNode("n4", { role: "follower" });
+  summary.quorum_names = ["n1", "n3"].map((name) => node(name).id);
+  t.same(planMonitors(), [], "one of the remaining two is down");
+});
+
+await t.test("a new release is required only once every daemon is running it", async (t) => {
+  const { maps, osds, plan } = await convergedCluster();
+  maps.releases = ["pacific", "reef"];
+  t.same(plan(), []);
+  maps.releases = ["reef"];
+  t.same(plan(), ["osd require-osd-release reef"]);
+  osds[0]!.up = 0;
+  t.same(plan(), []);
+});
+
+await t.test("placement groups grow with the disks", async (t) => {
+  t.same((await convergedCluster(8)).plan(), ["osd pool set roost pg_num 256"]);
+});
+
+await t.test("the status ignores small changes, delays numbers, and names slow disks", async (t) => {
+  const { state, seen, stats, osds } = await convergedCluster();
+  const getStatus = () => toCephStatus(state, seen, EMPTY_STATUS, []);
+  const before = getStatus();
+  stats.groups.total_used_raw_bytes += 2 ** 20;
+  t.same(getStatus(), before);
+  stats.groups.total_used_raw_bytes += 10 * GIB;
+  t.equal(getReportDelayMs(before, getStatus()), 30_000);
+  stats.latencyMs = new Map([0, 1, 2].map((id) => [id, id === 1 ? 420 : 3]));
+  t.same(getStatus().disks.flatMap(({ id, slowMs }) => (slowMs === undefined ? [] : [[id, slowMs]])), [[osds[1]!.uuid, 400]]);
+  osds[0]!.up = 0;
+  t.equal(getReportDelayMs(before, getStatus()), 0);
+});
