@@ -452,7 +452,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     min: 1_000,
     max: 480_000,
     storedOnlyIfSet: true,
-    about: "Timeout for each phase of a host shutdown: migrating VMs, shutting down the remaining guests, and waiting for the cluster storage.",
+    about:
+      "Timeout for each phase of a host shutdown: migrating VMs, shutting down the remaining guests, and waiting for the cluster storage.",
   },
   "ha.openSession": {
     kind: "number",

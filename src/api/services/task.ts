@@ -104,7 +104,11 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     // The VM's row says why the scheduler has found no node.
     // What a storage task waits for follows from Ceph's status and the nodes' reports.
     const isStorage = object.kind === "storage";
-    for await (const now of watchChanges(context.store, [id, object.id, ...(isStorage ? ["self", ...view.nodes.keys()] : [])], context.signal)) {
+    for await (const now of watchChanges(
+      context.store,
+      [id, object.id, ...(isStorage ? ["self", ...view.nodes.keys()] : [])],
+      context.signal,
+    )) {
       const task = now.tasks.get(id);
       if (task === undefined) return;
       const revision = isStorage ? now.index : (now.vms.get(object.id)?.revision ?? 0);

@@ -13,7 +13,15 @@ async function convergedCluster(size = 3) {
   const { state, monitors } = cluster;
   await cluster.report();
   const osds = [...state.cephDisks.keys()].map((uuid, osd) => ({ osd, uuid, up: 1, in: 1, up_from: 5, state: ["exists", "up"] }));
-  const pool = { pool_name: "roost", size: 3, min_size: 2, crush_rule: 0, pg_num: 128, pg_num_target: 128, application_metadata: { rbd: {} } };
+  const pool = {
+    pool_name: "roost",
+    size: 3,
+    min_size: 2,
+    crush_rule: 0,
+    pg_num: 128,
+    pg_num_target: 128,
+    application_metadata: { rbd: {} },
+  };
   const maps: CephMaps = {
     monitors: [...monitors],
     osdMap: { crush_version: 1, require_osd_release: "pacific", osds, pools: [pool] },
@@ -24,13 +32,20 @@ async function convergedCluster(size = 3) {
   };
   const groups = { num_pg_by_state: [{ name: "active+clean", num: 128 }], num_bytes: 0, total_bytes: 300 * GIB, total_used_raw_bytes: GIB };
   const stats = { groups, usedBytes: new Map<number, number>(), latencyMs: new Map<number, number>() };
-  const summary = { health: { checks: {} }, quorum_names: monitors.map(({ nodeId }) => nodeId), monmap: { epoch: 1 }, osdmap: { epoch: 1 } };
+  const summary = {
+    health: { checks: {} },
+    quorum_names: monitors.map(({ nodeId }) => nodeId),
+    monmap: { epoch: 1 },
+    osdmap: { epoch: 1 },
+  };
   const seen: Observation = { summary, maps, manager: { active_name: "", available: true, num_standby: 2 }, stats, isSettled: true };
   /** The steps that follow the update of the CRUSH map, each as its kind or command. */
   const plan = (): string[] => {
     maps.crush = planCrushMap(state, maps);
     const names = (text: string): string => text.replaceAll(/[\da-f-]{36}/g, (id) => state.nodes.get(id)?.name ?? id);
-    return planCeph(state, findCeph(state)!, seen).map((step) => (step.kind === "command" ? names(Object.values(step.words).join(" ")) : step.kind));
+    return planCeph(state, findCeph(state)!, seen).map((step) =>
+      step.kind === "command" ? names(Object.values(step.words).join(" ")) : step.kind,
+    );
   };
   return { ...cluster, seen, maps, stats, summary, osds, plan };
 }
@@ -124,7 +139,10 @@ await t.test("the status ignores small changes, delays numbers, and names slow d
   stats.groups.total_used_raw_bytes += 10 * GIB;
   t.equal(getReportDelayMs(before, getStatus()), 30_000);
   stats.latencyMs = new Map([0, 1, 2].map((id) => [id, id === 1 ? 420 : 3]));
-  t.same(getStatus().disks.flatMap(({ id, slowMs }) => (slowMs === undefined ? [] : [[id, slowMs]])), [[osds[1]!.uuid, 400]]);
+  t.same(
+    getStatus().disks.flatMap(({ id, slowMs }) => (slowMs === undefined ? [] : [[id, slowMs]])),
+    [[osds[1]!.uuid, 400]],
+  );
   osds[0]!.up = 0;
   t.equal(getReportDelayMs(before, getStatus()), 0);
 });

@@ -193,7 +193,11 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const found = findNode(view, request.node, "destroy");
     const nodeId = found.id;
     const proof = request.confirmed ? { kind: "operator" as const, nodeId, user } : null;
-    const { taskIds: [taskId = ""] = [] } = await propose(context, { type: "node.remove", nodeId, dead: request.dead, proof }, request.requestId);
+    const { taskIds: [taskId = ""] = [] } = await propose(
+      context,
+      { type: "node.remove", nodeId, dead: request.dead, proof },
+      request.requestId,
+    );
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
     const node = toNode(after, after.nodes.get(nodeId) ?? found, computeUsage(after), context.store.leadership().leaderNodeId);

@@ -294,7 +294,8 @@ function addDelete(node: RoostCommand, io: Io): void {
       await changeNodes(session, [found], async (id) => {
         const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, requestId: io.newId() });
         if (answer.taskId !== "" && wait) await followTask(session, { id: answer.taskId, name }, { onward: false });
-        else if (answer.taskId !== "") io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);
+        else if (answer.taskId !== "")
+          io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);
         if (answer.node?.removing !== true) return answer;
         if (wait) return { node: await waitForRemoval(session, found) };
         io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);

@@ -107,6 +107,8 @@ export interface Node__Output {
   witness: boolean;
   /** The node is never promoted to voter. */
   nonVoter: boolean;
+  /** Why the cluster storage cannot spare the node now. Empty if it can. A drain does not finish until then. */
+  storageWait: string;
   /** The node is being removed. */
   removing: boolean;
   /** What the node is waiting for, if anything. */
@@ -140,7 +142,7 @@ export interface Drain__Output {
   limitMs: number;
   allowRestart: boolean;
   parallel: number;
-  /** No VMs are running on the node. */
+  /** No VMs are running on the node, and the cluster storage can spare it. */
   done: boolean;
   blocked: DrainBlock__Output[];
 }
@@ -461,6 +463,8 @@ export type RemoveNodeRequest = Sent<RemoveNodeRequest__Output>;
 
 export interface RemoveNodeResponse__Output {
   node: Node__Output | null;
+  /** The task that removes a failed node's disks from the cluster storage. Empty if it had none. */
+  taskId: string;
 }
 export type RemoveNodeResponse = Sent<RemoveNodeResponse__Output>;
 

@@ -36,6 +36,8 @@ export interface Pool__Output {
   revision: number;
   /** An NFSv4 export, as HOST:/PATH, that every node mounts at `path`. It implies `shared`, and `path` defaults to /mnt/roost/NAME. */
   nfs: string;
+  /** The pool of the cluster storage, which cannot be changed or deleted. */
+  managed: boolean;
 }
 export type Pool = Sent<Pool__Output>;
 

@@ -129,8 +129,8 @@ export type JobProgress = Sent<JobProgress__Output>;
 export interface TaskWait__Output {
   /** The waiting job. Empty if the whole task is waiting. */
   path: string;
-  /** One of: turn, scheduler, slot, node, back-off, guest, worker. */
-  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker";
+  /** One of: turn, scheduler, slot, node, back-off, guest, worker, storage. */
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage";
   text: string;
   /** When the wait ends, or 0 if unknown. */
   untilMs: number;
