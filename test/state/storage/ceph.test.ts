@@ -106,7 +106,7 @@ await t.test("a device cannot be added twice", async (t) => {
 await t.test("node removal", async (t) => {
   const { ask, node, editNode, report, disk } = await formedCluster();
   const remove = (dead: boolean) => ask({ type: "node.remove", nodeId: node("n3").id, dead, proof: null });
-  await t.rejects(remove(false), { hint: /roost storage disk remove n3 --all/ });
+  await t.rejects(remove(false), /n3 has disks of the cluster storage/);
   editNode("n3", { state: "fenced" });
   await report({ spareNodes: [] });
   await t.rejects(remove(true), /cannot be removed now/, "its disks are still needed if only its agent has failed");

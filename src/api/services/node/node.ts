@@ -18,7 +18,7 @@ import { requireUserCaller } from "../../auth/user-admin.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
 import { toNode } from "../../messages/convert.ts";
-import { findNode, paginate } from "../../lookup.ts";
+import { findNode, paginate, type Purpose } from "../../lookup.ts";
 import { planDrain } from "../../../placing/drain.ts";
 import { describeNodeWait } from "../../messages/wait-reasons.ts";
 import { watchChanges } from "../../watch.ts";
@@ -37,9 +37,10 @@ async function changeNode(
   context: CallContext,
   { node: name, requestId }: { node: string; requestId: string },
   command: (nodeId: string) => Command,
+  purpose: Purpose = "use",
 ): Promise<{ node: NodeMessage }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-  const node = findNode(view, name);
+  const node = findNode(view, name, purpose);
   await propose(context, command(node.id), requestId);
   const after = context.store.view();
   return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
