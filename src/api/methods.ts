@@ -171,6 +171,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   },
   StorageService: {
     GetStorage: view("cluster", "GET /storage"),
+    DeleteStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks/delete")),
   },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),

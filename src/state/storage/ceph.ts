@@ -87,14 +87,14 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead }: { dead: b
     throw precondition(
       `node ${node.name} has disks of the cluster storage`,
       disks.some(isDiskStaying)
-        ? `move their data to other nodes with \`roost storage disk remove ${node.name} --all --wait\``
+        ? `move their data to other nodes with \`roost storage disk delete ${node.name} --all --wait\``
         : "wait until their data has moved to other nodes; follow it with `roost task list --open`",
     );
   const risk = disks.length === 0 ? null : checkLastCopy(ceph.status);
   if (risk !== null)
     throw precondition(
       `node ${node.name} may hold the last copy of some data, because ${risk}`,
-      `bring it or the other failed nodes back, or accept the loss of that data with \`roost storage disk remove ${node.name} --all --force\``,
+      `bring it or the other failed nodes back, or accept the loss of that data with \`roost storage disk delete ${node.name} --all --force\``,
     );
   // The report may predate the node's failure, or only its agent may have failed.
   const needed = !dead || disks.some((disk) => isDiskUp(ceph.status, disk)) ? checkStorageCanSpare(tx.state, node.id) : null;
@@ -137,7 +137,7 @@ function createDisks(tx: Transaction, disks: readonly NewCephDisk[]): string[] {
     if (created.some(isSame) || tx.rows("cephDisks", isSame).length > 0)
       throw precondition(
         `disk ${formatDisk(tx.state, disk)} is already part of the cluster storage`,
-        "to format it again, first remove it with `roost storage disk remove`",
+        "to format it again, first remove it with `roost storage disk delete`",
       );
     created.push({ ...disk, osdId: null, phase: "adding", revision: tx.index });
   }

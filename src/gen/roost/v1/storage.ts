@@ -7,6 +7,8 @@ import type { Task__Output } from "./task.ts";
 export interface StorageService {
   /** Returns the health, capacity, monitors and disks of the cluster storage. Without quorum, it returns the serving node's last known state. */
   GetStorage: Rpc<GetStorageRequest__Output, GetStorageResponse__Output>;
+  /** Removes disks from the cluster storage, after moving the data off those that work. Refused if it could cost the last copy of some data. */
+  DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
 }
 
 export interface GetStorageRequest__Output {
@@ -22,6 +24,24 @@ export interface GetStorageResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type GetStorageResponse = Sent<GetStorageResponse__Output>;
+
+export interface DeleteStorageDisksRequest__Output {
+  /** Required. */
+  node: string;
+  /** Each is a disk's id, its path, or its OSD, such as `osd.2`. */
+  disks: string[];
+  /** All disks of the node, instead of `disks`. */
+  all: boolean;
+  /** Gives up failed disks even if they hold the last copy of some data. */
+  force: boolean;
+  requestId: string;
+}
+export type DeleteStorageDisksRequest = Sent<DeleteStorageDisksRequest__Output>;
+
+export interface DeleteStorageDisksResponse__Output {
+  taskId: string;
+}
+export type DeleteStorageDisksResponse = Sent<DeleteStorageDisksResponse__Output>;
 
 export interface Storage__Output {
   /** `unknown`: there is no current report, so the other fields may be out of date. One of: forming, ok, warning, error, unknown. */

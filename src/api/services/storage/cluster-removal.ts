@@ -1,0 +1,40 @@
+/** Takes disks out of the cluster storage. */
+import { invalid, notFound, precondition } from "../../../base/errors.ts";
+import { formatList } from "../../../base/text/format-list.ts";
+import type { DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse } from "../../../gen/roost/v1/storage.ts";
+import type { Node } from "../../../model/node/node.ts";
+import { isDiskStaying } from "../../../model/storage/ceph-safety.ts";
+import { type CephDisk, listNodeDisks } from "../../../model/storage/ceph.ts";
+import type { View } from "../../../model/view.ts";
+import { type CallContext, propose, readState } from "../../context.ts";
+import { findNode } from "../../lookup.ts";
+
+export async function deleteStorageDisks(
+  request: DeleteStorageDisksRequest__Output,
+  context: CallContext,
+): Promise<DeleteStorageDisksResponse> {
+  const { all, force, requestId } = request;
+  if (all === request.disks.length > 0) throw invalid("disks", "expected either disks or `--all`");
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const node = findNode(view, request.node, "destroy");
+  const own = listNodeDisks(view, node.id);
+  if (own.length === 0) throw precondition(`node ${node.name} has no disks in the cluster storage`);
+  // If all are already leaving, the applier says so, or accepts `force` for them.
+  const remaining = own.some(isDiskStaying) ? own.filter(isDiskStaying) : own;
+  const diskIds = (all ? remaining : request.disks.map((name) => findDisk(view, node, name))).map(({ id }) => id);
+  const { taskIds: [taskId = ""] = [] } = await propose(
+    context,
+    { type: "ceph.remove-disks", diskIds: [...new Set(diskIds)], replacement: null, force },
+    requestId,
+  );
+  return { taskId };
+}
+
+function findDisk(view: View, node: Node, name: string): CephDisk {
+  const disks = listNodeDisks(view, node.id);
+  const getOsdName = ({ id, osdId }: CephDisk): string => (osdId === null ? id : `osd.${osdId}`);
+  const disk = disks.find((one) => [one.id, one.device, getOsdName(one)].includes(name));
+  if (disk !== undefined) return disk;
+  const known = disks.map((one) => `${getOsdName(one)} (${one.device ?? "file"})`);
+  throw notFound(`disk of node ${node.name}`, name, known.length === 0 ? undefined : `use one of ${formatList(known, 12)}`);
+}

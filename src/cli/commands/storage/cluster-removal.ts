@@ -1,0 +1,46 @@
+/** roost storage disk delete and replace. */
+import { formatList } from "../../../base/text/format-list.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import type { Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+
+interface RemovalOptions {
+  all?: boolean;
+  force?: boolean;
+  yes?: boolean;
+  wait?: boolean;
+}
+
+const FORCE = ["--force", "Give up a failed disk even if it holds the last copy of some data"] as const;
+const FORCE_WARNING = "Any data that is only on a failed disk will be lost permanently.";
+
+export function addDiskRemovalCommands(disk: RoostCommand): void {
+  disk
+    .command("delete <node> [disk...]")
+    .aliases(["rm", "remove"])
+    .summary("Remove disks from the cluster storage")
+    .description(
+      "Remove disks from the cluster storage. The data of a working disk is moved to the others first. Name a disk by its path or its OSD, such as osd.2.",
+    )
+    .option("--all", "Remove all disks of the node")
+    .option(...FORCE)
+    .option(...YES)
+    .option(...WAIT)
+    .addHelpText("after", "\nExamples:\n  roost storage disk delete n2 osd.4 --wait\n  roost storage disk delete n4 --all\n")
+    .sessionAction(
+      async (session, node: string, disks: string[], { all = false, force = false, yes = false, wait = false }: RemovalOptions) => {
+        const { io } = session;
+        const what = `${all ? "All disks" : formatList(disks)} of node ${node} will be removed from the cluster storage.`;
+        if (all || disks.length > 0) await confirm(io, force ? [what, FORCE_WARNING] : [what], "Remove?", yes);
+        const response = await session.call("StorageService", "DeleteStorageDisks", { node, disks, all, force, requestId: io.newId() });
+        await report(session, node, response, wait, wait ? "removed" : "removing");
+      },
+    );
+}
+
+async function report(session: Session, node: string, { taskId }: { taskId: string }, wait: boolean, outcome: string): Promise<void> {
+  if (wait) await followTask(session, { id: taskId, name: node }, { onward: false });
+  if (session.isStructured) await session.print({ taskId });
+  else session.io.out(`${node}: ${outcome} (${taskId})\n`);
+}
