@@ -18,6 +18,9 @@ import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
 
 const START_TIMEOUT_MS = 10_000;
+/** Version 1 of swtpm's state file (swtpm_nvstore_linear.h). Each entry begins with the offset of its data. */
+const HEADER = { signature: "nilmptws\x01", sizeAt: 10, entriesAt: 12, entryBytes: 12 };
+const PAGE_BYTES = 4_096;
 const EXPORT_EXIT_MS = 2_000;
 const POLL_MS = 20;
 /** The pid files of swtpm and of the export, and the export's mount point and log. */
@@ -37,10 +40,27 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
     await writeFile(path, "");
     const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
     await runProgram("swtpm_setup", args, { what: "creating a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
+    await writeFile(path, alignState(await readFile(path)));
     return await use(path);
   } finally {
     await rm(dir, { recursive: true, force: true });
   }
+}
+
+/**
+ * swtpm syncs as many pages as its state is long. If the state starts in the middle of a page, its end may stay in the page cache, and be lost with
+ * the node. swtpm stores the state after the header, whose size it reads from the header, so this pads the header to a page.
+ */
+function alignState(file: Buffer): Buffer {
+  if (file.toString("latin1", 0, HEADER.signature.length) !== HEADER.signature) return file;
+  const headerBytes = file.readUInt16LE(HEADER.sizeAt);
+  const aligned = Buffer.concat([Buffer.concat([file.subarray(0, headerBytes)], PAGE_BYTES), file.subarray(headerBytes)]);
+  aligned.writeUInt16LE(PAGE_BYTES, HEADER.sizeAt);
+  for (let at = HEADER.entriesAt; at < headerBytes; at += HEADER.entryBytes) {
+    const offset = file.readUInt32LE(at);
+    if (offset !== 0) aligned.writeUInt32LE(offset - headerBytes + PAGE_BYTES, at);
+  }
+  return aligned;
 }
 
 /** Where a domain's QEMU finds its TPM. libvirt's AppArmor profile allows the QEMU to use a socket with this name (virt-aa-helper.c). */

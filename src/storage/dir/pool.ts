@@ -359,15 +359,7 @@ export class DirPool implements StoragePool {
         await requireEqual({ ...source, format: format(source.format) }, { kind: "file", path: temp, format: format(want.format) }, limit);
       if (usable.hasBitmaps === true && want.format === "qcow2") await removeBitmaps(temp, "all");
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
-      // Without that extension the format is probed from the content, which a guest may have written.
-      if (want.format !== "raw" || name.endsWith(".raw")) return;
-      const { header } = await this.#withPool(work, () => inspectVolumeFile(temp, name, false));
-      if (header.format !== "raw")
-        throw invalid(
-          "format",
-          `${source.path} is raw, but starts with the header of another image format`,
-          "copy it to a volume whose name ends in .raw",
-        );
+      if (want.format === "raw") await this.#requireRawHeader(temp, name, source.path, work);
     });
   }
 
@@ -389,7 +381,20 @@ export class DirPool implements StoragePool {
       await this.#runTool(work, "qemu-img", args, options, this.#limits.copyMs).finally(stopWatching);
       if (options?.compare === true) await requireEqual(source, { kind: "file", path: temp, format: want.format }, limit);
       if (want.sizeBytes !== null && want.sizeBytes > from.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
+      if (want.format === "raw") await this.#requireRawHeader(temp, name, "the disk", work);
     });
+  }
+
+  /** Without the extension `.raw` the format is probed from the content, which a guest may have written. */
+  async #requireRawHeader(temp: string, name: string, source: string, work: string): Promise<void> {
+    if (name.endsWith(".raw")) return;
+    const { header } = await this.#withPool(work, () => inspectVolumeFile(temp, name, false));
+    if (header.format === "raw") return;
+    throw invalid(
+      "format",
+      `${source} is raw, but starts with the header of another image format`,
+      "copy it to a volume whose name ends in .raw",
+    );
   }
 
   /** Reports the progress of a copy, by the space that it takes so far. Returns a function that stops this. */

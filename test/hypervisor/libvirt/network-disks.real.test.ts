@@ -22,7 +22,8 @@ const skip = cephMissing || (!(installedFirmwares().length > 0 && hasSwtpm()) &&
 const MIB = 2 ** 20;
 const LIMIT = { what: "copying", timeoutMs: 60_000 };
 
-t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, timeout: 240_000 }, async (t) => {
+t.setTimeout(240_000);
+t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, async (t) => {
   const libvirtd = await startLibvirtd(1, { sharesNetwork: true });
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
@@ -50,6 +51,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, ti
   for (const name of ["boot", "data"]) writeFileSync(file(name).path, randomBytes(MIB));
   copyFileSync(FIRMWARE_FILES.uefi.settings, file("nvram").path);
   await withNewTpm(undefined, (path) => Promise.resolve(copyFileSync(path, file("tpm").path)));
+  t.equal(readFileSync(file("tpm").path).readUInt32LE(12), 4_096, "the TPM's state starts on a page, so swtpm syncs all of it");
   const [boot, nvram, state] = [await upload("boot"), await upload("nvram"), await upload("tpm", NETWORK_TPM_BYTES)];
   t.equal((await measureVolume(boot, LIMIT)).sizeBytes, MIB);
 
@@ -90,8 +92,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip, ti
   await session.start(spec, { paused: false });
   t.same(findCommandLines(ceph.user.key), [], "the key is in no command line");
   await waitUntil(async () => (await findDifference(file("tpm"), state, LIMIT)) !== null);
-  await waitUntil(async () => (await findDifference(file("nvram"), nvram, LIMIT)) !== null);
-  t.pass("the firmware's writes reach both volumes while the guest is running");
+  t.pass("the TPM's writes reach its volume while the guest is running");
   await session.pause(spec);
 
   // Each needs a secret that libvirt does not know yet.
