@@ -444,3 +444,17 @@ t.test("names and references", async (t) => {
     t.equal(splitReference(bad), null, JSON.stringify(bad));
   }
 });
+
+t.test("a disk that is stored in a network pool is raw", async (t) => {
+  const findPool = (name: string) => ({ id: name, name, kind: name, shared: true, createdAtMs: 0, revision: 1 });
+  const disks = [
+    { pool: "rbd", size: "1GiB" },
+    { pool: "iscsi", size: "1GiB", format: "qcow2" },
+    { source: "rbd/base" },
+    { pool: "dir", source: "rbd/base", clone: false },
+    { pool: "dir", source: "rbd/base" },
+    { pool: "rbd", source: "dir/base", clone: false },
+  ];
+  const result = validateDefinition(asReceived(readDefinition({ ...MINIMAL, disks }).input), { ...CONTEXT, findPool });
+  t.same(result.ok && result.definition.disks.map(({ format }) => format), ["raw", "raw", "raw", "raw", "qcow2", "qcow2"]);
+});

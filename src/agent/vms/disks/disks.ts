@@ -349,11 +349,8 @@ async function planNvram(
   return { disk, field, pool, name, own: true, source };
 }
 
-function nvramAttachment(
-  { firmware }: Vm["definition"],
-  disk: DiskDefinition,
-  { format: _, ...address }: VolumeLocation,
-): Pick<Attachments, "firmware" | "tpm"> {
+function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, at: VolumeLocation): Pick<Attachments, "firmware" | "tpm"> {
+  const { format: _, ...address } = at;
   if (isTpmState(disk)) return { tpm: { state: address } };
   return firmware === undefined ? {} : { firmware: { kind: firmware, nvram: address } };
 }
