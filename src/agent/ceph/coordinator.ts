@@ -116,7 +116,7 @@ export class CephCoordinator {
         break;
       }
     }
-    log.info("updated Ceph", { step: JSON.stringify({ ...step, source: undefined }) });
+    log.info("updated Ceph", { step: describeStep(step) });
     return true;
   }
 
@@ -167,4 +167,10 @@ export class CephCoordinator {
       log.info("deleted an unused Ceph pool", { pool: name });
     }
   }
+}
+
+function describeStep(step: CephStep): string {
+  if (step.kind === "command") return Object.values(step.words).join(" ");
+  if (step.kind === "purge-osd") return `purge osd.${step.osd.osd}`;
+  return step.kind === "set-crush-map" ? step.kind : `${step.kind} ${step.kind === "create-key" ? step.entity : step.diskId}`;
 }

@@ -41,7 +41,7 @@ export function findStorageWait(view: StorageView, job: StorageJob, { added, rem
     case "remove-disks": {
       const disks = removed.flatMap((id) => view.cephDisks.get(id) ?? []);
       if (disks.length === 0) return null;
-      const risk = checkLastCopy(status);
+      const risk = status.unsettled !== true && disks.some(({ phase }) => phase === "lost") ? checkLastCopy(status) : null;
       return risk === null ? (copying ?? `removing ${list(disks)}`) : `keeping ${list(disks)} while ${risk}`;
     }
     case "rebalance":

@@ -28,7 +28,7 @@ export function startStorageTask(
 /** Called when the whole cluster comes back. */
 export function startRestartTask(tx: Transaction, cause: string): void {
   const ceph = tx.get("ceph", "self");
-  if (ceph?.status == null) return;
+  if (ceph?.isFormed !== true) return;
   const open = tx.listOpenTasks(ceph.fsid);
   if (open.length >= TASK_LIMITS.queuedPerObject || open.some(({ action }) => action === "restart-storage")) return;
   startStorageTask(tx, "restart-storage", CLUSTER_POOL, {}, cause);
