@@ -44,6 +44,7 @@ const MANAGER_CAPS = { mon: "profile mgr", osd: "allow *", mds: "allow *" };
 /** Replicas of placement groups for each disk. Ceph recommends 100. */
 const GROUPS_PER_DISK = { production: 100, trial: 16 };
 const MIN_GROUPS = 8;
+const MIN_MONITORS = 3;
 
 export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] {
   const { maps } = seen;
@@ -157,7 +158,9 @@ function planMonitors(view: View, { maps: { monitors }, summary: { quorum_names:
     const node = view.nodes.get(nodeId);
     // After a recovery, the rows may be older than Ceph.
     if (node === undefined || node.leftOut !== undefined) return node?.removing !== undefined;
-    return node.role !== "voter" || node.removing !== undefined || (node.info?.ceph?.address ?? address) !== address;
+    // Raft shrinks from three voters to one, but Ceph's maps must not end up on a single disk.
+    const isSurplus = node.role !== "voter" && (monitors.length > MIN_MONITORS || !quorum.includes(nodeId));
+    return isSurplus || node.removing !== undefined || (node.info?.ceph?.address ?? address) !== address;
   };
   const isJoining = listMonitorNodes(view).some(
     (node) => isResponsive(node) && node.removing === undefined && !monitors.some(({ nodeId }) => nodeId === node.id),

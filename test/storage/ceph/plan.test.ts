@@ -112,6 +112,10 @@ await t.test("monitors follow the voters, one at a time and without losing quoru
   maps.monitors.pop();
   editNode("n2", { info: { ...node("n2").info!, ceph: { version: "", address: null, problems: [] } } });
   editNode("n4", { role: "follower" });
+  summary.quorum_names = ["n1", "n2", "n3"].map((name) => node(name).id);
+  t.same(planMonitors(), [], "a demoted node keeps the third monitor");
+  editNode("n3", { removing: { atMs: 0, actor: "" } });
+  t.same(planMonitors(), ["mon rm n3"]);
   summary.quorum_names = ["n1", "n3"].map((name) => node(name).id);
   t.same(planMonitors(), [], "one of the remaining two is down");
 });
