@@ -1,0 +1,85 @@
+/** What the state says about iSCSI pools (docs/design/043-iscsi.md). Pure. */
+import { invalid, precondition } from "../../base/errors.ts";
+import type { Node } from "../node/node.ts";
+import { listRequiredPools } from "../placement/constraints.ts";
+import type { View } from "../view.ts";
+import { listDefinitions, type Vm } from "../vm/vm.ts";
+import type { MountFinding } from "./mount.ts";
+import { findPoolByName, type Pool } from "./pool.ts";
+
+/** The driver for an existing LUN on a SAN. Its pool has only the volume `SAN_VOLUME`. */
+export const SAN_KIND = "iscsi-san";
+export const SAN_VOLUME = "lun";
+
+type PoolRows = Pick<View, "pools" | "poolIdByName">;
+type PoolConfig = Pick<Pool, "kind" | "settings">;
+
+/** The pool that stores this pool's data, which is the pool itself unless it is an iSCSI pool. */
+export function getBackingPool(view: PoolRows, pool: Pool): Pool {
+  return findPoolByName(view, getBackingName(pool) ?? "") ?? pool;
+}
+
+export function getBackingName({ kind, settings }: PoolConfig): string | undefined {
+  return kind === "iscsi" ? settings?.["backing"] : undefined;
+}
+
+/** The name of the only node that serves the pool. Undefined if every node serves its own VMs. */
+export function getStorageNodeName({ kind, settings }: PoolConfig): string | undefined {
+  return kind === "iscsi" ? settings?.["node"] : undefined;
+}
+
+export function findStorageNode({ nodes }: Pick<View, "nodes">, pool: PoolConfig): Node | undefined {
+  const name = getStorageNodeName(pool);
+  return name === undefined ? undefined : [...nodes.values()].find((node) => node.name === name && node.state !== "removed");
+}
+
+/** Returns a pool of the VM that only one node serves. */
+export function findSingleNodePool(view: PoolRows & Pick<View, "nodes">, vm: Vm): { pool: string; node: string } | null {
+  for (const pool of listDefinitions(vm).flatMap(listRequiredPools)) {
+    const node = getStorageNodeName(findPoolByName(view, pool) ?? { kind: "" });
+    if (node !== undefined) return { pool, node };
+  }
+  return null;
+}
+
+/** Throws unless a new pool's settings name a backing pool that it can use. */
+export function requireValidBacking(view: PoolRows & Pick<View, "nodes">, pool: PoolConfig): void {
+  const [name, nodeName] = [getBackingName(pool), getStorageNodeName(pool)];
+  if (name === undefined) return;
+  const backing = findPoolByName(view, name);
+  if (backing === undefined) throw invalid("backing", `pool ${name} does not exist`, "list the pools with `roost pool list`");
+  if (backing.kind === "rbd") {
+    if (nodeName !== undefined) throw invalid("node", `must be omitted, because every node can serve the Ceph pool ${name}`);
+    return;
+  }
+  if (backing.kind !== "dir" || backing.shared) throw invalid("backing", `expected an rbd pool or a local dir pool, not pool ${name}`);
+  if (nodeName === undefined)
+    throw invalid("node", `is required, because pool ${name} is local to each node`, "name the storage node with `--set node=NODE`");
+  const node = findStorageNode(view, pool);
+  if (node === undefined || node.witness === true) throw invalid("node", `expected a node that can run VMs, not ${nodeName}`);
+}
+
+export function listIscsiFindings(pool: Pool): (MountFinding & { nodes: string[] })[] {
+  const node = getStorageNodeName(pool);
+  if (node === undefined) return [];
+  const what = "is served by one node, a single point of failure: while that node is down, its VMs cannot use their disks on any node";
+  return [{ severity: "warning", nodes: [node], what, do: "for HA, move the disks to a pool on Ceph; see `roost docs iscsi`" }];
+}
+
+export function isSanSource(view: PoolRows, source: string | null | undefined): boolean {
+  return findPoolByName(view, source?.split("/")[0] ?? "")?.kind === SAN_KIND;
+}
+
+/** A SAN has no lock that keeps a second VM from writing to a LUN, so the state must. */
+export function requireSanLunsFree(view: PoolRows, disks: Vm["definition"]["disks"], listOthers: () => Iterable<Vm>): void {
+  for (const disk of disks.filter(({ source }) => isSanSource(view, source))) {
+    const isConflict = (other: typeof disk): boolean =>
+      other.source === disk.source && [disk, other].some(({ clone, readonly }) => !clone && !readonly) && !(disk.shareable && other.shareable);
+    const user = [...listOthers()].find((vm) => listDefinitions(vm).some((definition) => definition.disks.some(isConflict)));
+    if (user !== undefined)
+      throw precondition(
+        `the LUN ${disk.source} is already used by VM ${user.definition.name}`,
+        "remove the disk from that VM, or make it shareable in both if the guests use a cluster file system",
+      );
+  }
+}

@@ -1,0 +1,70 @@
+/** The names and credentials with which QEMU reaches a LUN. */
+import { createHash, randomUUID } from "node:crypto";
+import { mkdir, rename, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { invalid, notFound, unavailable } from "../../base/errors.ts";
+import type { NetworkAddress } from "../../model/storage/disk.ts";
+import type { Pool } from "../../model/storage/pool.ts";
+import { deriveVolumeId } from "../../model/storage/volume-names.ts";
+import { type OpenOptions, type StoragePool, unsupportedError, type VolumeFormat, type VolumeHolder, type VolumeLocation } from "../pool.ts";
+import { DATA_LUN } from "./tgtd.ts";
+
+export const IQN_PREFIX = "iqn.2026-01.local.roost:";
+
+/** Each generation of a VM has its own name, so a target can tell it from the earlier ones. Copies use their node's name. */
+export function formatInitiator(nodeId: string, holder: VolumeHolder | null): string {
+  return IQN_PREFIX + (holder === null ? `node-${nodeId}` : `${holder.owner}.gen${holder.generation}`);
+}
+
+export function formatTargetPrefix(poolId: string): string {
+  return `${IQN_PREFIX}${poolId}.`;
+}
+
+/** Volume names may contain characters that an IQN may not. */
+export function formatTarget(poolId: string, ...key: unknown[]): string {
+  return formatTargetPrefix(poolId) + createHash("sha256").update(JSON.stringify(key)).digest("hex").slice(0, 24);
+}
+
+/** Writes a CHAP password to the file from which QEMU's tools and libvirt read it. */
+export async function storeChapSecret(
+  { runDir = tmpdir(), nodeId }: OpenOptions,
+  poolId: string,
+  { user, password }: { user: string; password: string },
+): Promise<NonNullable<NetworkAddress["auth"]>> {
+  const secretPath = join(runDir, `${poolId}.${nodeId}.chap`);
+  const temp = `${secretPath}.${randomUUID()}`;
+  await mkdir(runDir, { recursive: true });
+  await writeFile(temp, password, { mode: 0o600, flag: "wx" });
+  await rename(temp, secretPath);
+  return { user, secretId: deriveVolumeId(`chap/${poolId}/${nodeId}`), secretPath };
+}
+
+export async function toLunLocation(
+  options: OpenOptions,
+  poolId: string,
+  lun: { target: string; password: string; portal: NetworkAddress["hosts"][number]; holder: VolumeHolder | null },
+): Promise<VolumeLocation> {
+  // It may come from another node, and becomes part of a domain's XML.
+  if (!lun.target.startsWith(formatTargetPrefix(poolId)) || !/^[\w.:-]+$/.test(lun.target)) throw unavailable("the target's name is invalid");
+  return {
+    kind: "network",
+    protocol: "iscsi",
+    format: "raw",
+    name: `${lun.target}/${DATA_LUN}`,
+    hosts: [lun.portal],
+    initiator: formatInitiator(options.nodeId, lun.holder),
+    auth: await storeChapSecret(options, poolId, { user: options.nodeId, password: lun.password }),
+  };
+}
+
+/** Throws `invalid` for any other format than raw. */
+export function requireRaw(pool: Pool, format: VolumeFormat | null): void {
+  if (format !== null && format !== "raw") throw invalid("format", `pool ${pool.name} holds only raw volumes`, "use the format raw");
+}
+
+/** Implements `StoragePool.file`, which a LUN cannot. */
+export async function refuseFile(pool: StoragePool, name: string): Promise<never> {
+  if ((await pool.stat(name)) === null) throw notFound(`volume in pool ${pool.pool.name}`, name);
+  throw unsupportedError(pool.pool, "opening a volume as a file");
+}

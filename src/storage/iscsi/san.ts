@@ -1,0 +1,103 @@
+/**
+ * The `iscsi-san` pool driver: one existing LUN on a SAN, which VMs use in place. roost never writes to it, so it can hold no generation marks, and
+ * roost cannot change the SAN's access list, so there is no fence. Only the proof that the old guest has stopped protects it.
+ */
+import { asRoostError, invalid, notFound } from "../../base/errors.ts";
+import { joinHostPort, parseAddress, splitHostPort } from "../../base/host-port.ts";
+import { runProgram } from "../../base/process/run.ts";
+import { SAN_VOLUME } from "../../model/storage/iscsi.ts";
+import type { Pool } from "../../model/storage/pool.ts";
+import { toQemuImage } from "../copy/qemu-image.ts";
+import { type PoolDriver, type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
+import { IQN_PREFIX, refuseFile, storeChapSecret } from "./addresses.ts";
+
+const DEFAULT_PORT = 3260;
+/** Each probe is a login, which the SAN may log. */
+const PROBE_TTL_MS = { ok: 60_000, failed: 5_000 };
+
+const validateIqn = (name: string): string | null =>
+  /^(?:iqn|eui|naa)\.[\w.:-]{1,219}$/.test(name) ? null : "expected an iSCSI name, such as iqn.2001-05.com.example:erp";
+
+export const SAN_DRIVER: PoolDriver = {
+  about: "one existing iSCSI LUN on a SAN, which roost never formats or deletes",
+  settings: {
+    portal: {
+      about: "the SAN's address, such as 10.0.5.10 or san1:3260",
+      validate: (text) => (parseAddress(joinHostPort(parsePortal(text).name, parsePortal(text).port)) ? null : "expected HOST or HOST:PORT"),
+    },
+    target: { about: "the target's name, such as iqn.2001-05.com.example:erp", validate: validateIqn },
+    lun: { about: "the LUN's number, such as 1", validate: (text) => (/^(?:0|[1-9]\d{0,3})$/.test(text) ? null : "expected a number") },
+    initiator: { about: `the initiator name that all nodes use; defaults to ${IQN_PREFIX}POOL`, isOptional: true, validate: validateIqn },
+    user: { about: "CHAP user name", isOptional: true, validate: (text) => (/^[!-~]{1,255}$/.test(text) ? null : "expected a user name") },
+    password: {
+      about: "CHAP password",
+      isOptional: true,
+      isSecret: true,
+      validate: (text) => (/^[ -~]{1,255}$/.test(text) ? null : "expected up to 255 ASCII characters"),
+    },
+  },
+  open: async (pool, options) => openSanPool(pool, options),
+};
+
+function parsePortal(text: string): { name: string; port: number } {
+  const { host, port } = splitHostPort(text);
+  return { name: host, port: port ?? DEFAULT_PORT };
+}
+
+function openSanPool(pool: Pool, options: ResolvedOpenOptions): StoragePool {
+  const { portal = "", target, lun, user, initiator = IQN_PREFIX + pool.name.toLowerCase() } = pool.settings ?? {};
+  let password: string | undefined;
+  let probe: { info: Promise<VolumeInfo>; expiresMs: number } | null = null;
+
+  const locate = async (): Promise<VolumeLocation> => {
+    const at: VolumeLocation = { kind: "network", protocol: "iscsi", format: "raw", name: `${target}/${lun}`, hosts: [parsePortal(portal)], initiator };
+    if (user === undefined) return at;
+    password ??= (await options.secrets?.())?.["password"];
+    if (password === undefined) throw invalid("password", "is required with a CHAP user", "set it with `roost pool set --secrets-file`");
+    return { ...at, auth: await storeChapSecret(options, pool.id, { user, password }) };
+  };
+  const readInfo = async (): Promise<VolumeInfo> => {
+    const { objects, filename } = toQemuImage(await locate());
+    const limit = { what: `logging in to ${portal}`, timeoutMs: options.limits.statusMs, package: "qemu-utils" };
+    const { stdout } = await runProgram("qemu-img", ["info", ...objects, "--output=json", filename], limit);
+    const sizeBytes = (JSON.parse(stdout) as { "virtual-size": number })["virtual-size"];
+    if (probe !== null) probe.expiresMs = performance.now() + PROBE_TTL_MS.ok;
+    return { name: SAN_VOLUME, format: "raw", sizeBytes, allocatedBytes: sizeBytes };
+  };
+  const inspect = (): Promise<VolumeInfo> => {
+    if (probe === null || probe.expiresMs < performance.now()) probe = { info: readInfo(), expiresMs: performance.now() + PROBE_TTL_MS.failed };
+    return probe.info;
+  };
+  const refuse = (operation: string) => (): Promise<never> => Promise.reject<never>(unsupportedError(pool, operation));
+
+  const self: StoragePool = {
+    pool,
+    marks: {
+      add: async (owner, generation) => ({ owner, generation, nodeId: options.nodeId, volumes: [], making: {}, previous: null }),
+      check: async () => {},
+      read: async () => null,
+      record: async () => {},
+      remove: async () => {},
+    },
+    async status() {
+      const problem = await inspect().then(
+        () => "",
+        (error: unknown) => asRoostError(error).message,
+      );
+      return { poolId: pool.id, available: problem === "", problem, totalBytes: 0, freeBytes: 0 };
+    },
+    list: async () => [await inspect()],
+    stat: async (name) => (name === SAN_VOLUME ? await inspect() : null),
+    create: refuse("creating a volume"),
+    clone: refuse("creating a volume"),
+    resize: refuse("resizing a LUN"),
+    delete: async (name) => name === SAN_VOLUME && (await refuse("deleting a LUN")()),
+    async attach(name) {
+      if (name !== SAN_VOLUME) throw notFound(`volume in pool ${pool.name}`, name, `use ${pool.name}/${SAN_VOLUME}`);
+      return await locate();
+    },
+    detach: async () => {},
+    file: (name) => refuseFile(self, name),
+  };
+  return self;
+}
