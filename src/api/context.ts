@@ -35,6 +35,7 @@ import type { InspectNodeResponse__Output } from "../gen/roost/v1/node.ts";
 import { asState } from "./lookup.ts";
 import type { LocalAuditLog } from "./auth/audit-notes.ts";
 import { actorName, type Identity } from "./auth/authenticate.ts";
+import type { IscsiHost } from "../storage/iscsi/host.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -108,6 +109,8 @@ export interface Hooks {
   upload: (piece: { pool: string; name: string; offset: number; data: Uint8Array }) => Promise<number>;
   /** Serves one of this node's volumes to another node, if that has a reason to read it. */
   exportVolume: VolumeTransfers["export"];
+  /** Runs another node's authorized request for an iSCSI pool that this node serves. */
+  serveStorage: IscsiHost["serve"];
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */

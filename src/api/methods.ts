@@ -166,6 +166,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   PoolService: {
     GetPoolSecrets: { right: null, about: "pool", nodes: "all" },
     ExportVolume: { right: null, about: "volume", nodes: "all" },
+    CallStorageNode: { right: null, about: "pool", nodes: "all" },
     ListPoolDrivers: inVdc(view("pool", "GET /pool-drivers")),
     TakeOverPool: needsRecentLogin(admin("pool", "POST /pools/{name}/take-over")),
   },

@@ -35,6 +35,11 @@ export function transferPort(apiPort: number): number {
   return apiPort + 3;
 }
 
+/** The iSCSI portal. It is not 3260, because installing tgt starts a service that takes that port. */
+export function iscsiPort(apiPort: number): number {
+  return transferPort(apiPort) + TRANSFER_PORT_COUNT;
+}
+
 /** The URL of a node's web UI, without a trailing slash. */
 export function webOrigin(apiAddress: string): string {
   const { host, port } = splitListen(apiAddress);

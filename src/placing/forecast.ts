@@ -14,6 +14,7 @@ import { compareHaOrder } from "../scheduler/items.ts";
 import { viewAfterFailure } from "../scheduler/tolerance/after-failure.ts";
 import { planPlacements } from "../scheduler/plan.ts";
 import { PlacementOverlay } from "./tentative-view.ts";
+import { listSingleNodePools } from "../model/storage/iscsi.ts";
 
 export interface VmOutcome {
   vmId: string;
@@ -152,6 +153,8 @@ export function failoverObstacles(
       const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));
       const canFence = (view.fencing.get(nodeId)?.devices.length ?? 0) > 0 && getSettings(view)["ha.fence"] !== "never";
       if (noProof !== null && (!canFence || node?.leftOut !== undefined)) return { code: "no-proof", fate: "waits", why: noProof };
+      const server = listSingleNodePools(view, vm).find(({ nodeId }) => gone.has(nodeId));
+      if (server !== undefined) return { code: "local-disk", fate: "waits", why: server.why };
       const image = findLostImage(vm);
       if (image !== undefined)
         return { code: "image", fate: "waits", why: `no other node has a copy of image ${parseImageName(image)} yet` };

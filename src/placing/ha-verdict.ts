@@ -8,6 +8,7 @@ import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { RiskModel, type Headroom } from "../scheduler/tolerance/risk.ts";
 import { definitionObstacle, failoverObstacles, forecastFailure, type Obstacle } from "./forecast.ts";
+import { listSingleNodePools } from "../model/storage/iscsi.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -81,6 +82,9 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
     const node = view.nodes.get(vm.claim?.nodeId ?? "");
     const obstacle = definitionObstacle(view, vm);
     if (obstacle !== null) return { code: obstacle.code, reason: obstacle.why };
+    // It would fail over from any other node, but it stops wherever it runs if the storage node fails.
+    const [server] = listSingleNodePools(view, vm);
+    if (server !== undefined) return { code: "local-disk", reason: server.why };
     if (node === undefined || !isRunning(vm)) return NOT_RUNNING;
     if (isNodeDown(node)) return { code: "unreachable", reason: `its node ${node.name} is ${node.state}` };
     const found = cached(obstacles, node.id, () => findObstacles([node.id]))(vm);

@@ -19,6 +19,7 @@ import type { DiskAddress, NbdAddress } from "../model/storage/disk.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import type { StoragePolicy } from "../model/storage/storage-policy.ts";
 import type { RawFile } from "../model/storage/raw-files.ts";
+import type { IscsiHost } from "./iscsi/host.ts";
 
 export interface StoragePool {
   readonly pool: Pool;
@@ -53,6 +54,8 @@ export interface StoragePool {
   ): Promise<VolumeInfo>;
   /** Enlarges a volume that nobody uses. Refuses to make it smaller. It is no error if it has that size already. */
   resize(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
+  /** Enlarges a volume that a guest on this node is using, before its hypervisor is told. Absent if the hypervisor enlarges it itself. */
+  growInUse?(name: string, sizeBytes: number, options?: CallOptions): Promise<VolumeInfo>;
   /** Returns false if the volume did not exist, or is not the one that was meant. Throws `conflict` while a process has it open. */
   delete(name: string, options?: DeleteOptions): Promise<boolean>;
   /**
@@ -129,6 +132,8 @@ export interface AttachRequest {
   exclusive: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
+  /** The holder only reads it. Without a holder, only an exclusive attachment may be written to. */
+  readonly?: boolean;
   /** The caller supplies the blocks that an overlay lacks. Otherwise an overlay is refused, because they would read as zeros. */
   hasBacking?: boolean;
 }
@@ -219,6 +224,8 @@ export interface OpenOptions {
   secrets?: () => Promise<Readonly<Record<string, string>>>;
   /** Where the driver may keep files that must not outlive a reboot, such as its keys. Other users can traverse it. Defaults to the temporary directory. */
   runDir?: string;
+  /** Required for iSCSI pools. */
+  iscsi?: IscsiHost;
   limits?: Partial<PoolLimits>;
 }
 

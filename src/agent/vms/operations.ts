@@ -34,6 +34,8 @@ export interface VmVolumes {
   clean(vm: Vm, call: VolumeCall): Promise<void>;
   /** Releases what `prepare` or `prepareIncoming` has set up on this node for the generation. Never throws. */
   detach(ref: DomainRef): Promise<void>;
+  /** Absent: the hypervisor can enlarge every volume itself. */
+  grow?(vm: Vm, disk: { target: string; sizeBytes: number }): Promise<void>;
   /** Resolves once this node has no writes in flight to these files. */
   waitForWrites(paths: readonly string[]): Promise<void>;
   /** True if the VM's pools are available and have free space for its writes. */
@@ -353,7 +355,10 @@ export class Operations {
     for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => session.unplug(ref, { disk }));
     for (const nic of removedNics) await change(nic, STEPS.unplugged, () => session.unplug(ref, { nic }));
     if (pending.length > 0) await this.#recordUnplugs(filterAttached(pending, await session.devices(ref)));
-    for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, () => session.grow(ref, disk));
+    for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, async () => {
+        await this.#deps.volumes.grow?.(this.#requireVm(), disk);
+        await session.grow(ref, disk);
+      });
     for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
     // Skip a NIC if one with the same MAC address could not be removed.
     for (const nic of addedNics.filter(({ mac }) => !this.#skippedDevices.has(mac)))

@@ -21,6 +21,7 @@ import type { Event } from "../../state/outcome.ts";
 import { State } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
+import { isSanSource } from "../../model/storage/iscsi.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -381,6 +382,8 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
   for (const reference of named) {
     if (reference === null || reference === undefined) continue;
+    // The cluster does not know whose data is on it.
+    if (isSanSource(view, reference)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${reference}` });
     const volumes = findVolumes(view, reference);
     // A file without a row is a manually added image, unless it has a generated name. In that case it is a leftover of a VM, or a name
     // that another tenant may get later.

@@ -62,12 +62,15 @@ import { previewHandover } from "../../model/storage/disk-transfer.ts";
 import type { View } from "../../model/view.ts";
 import { attachCopy } from "../../agent/vms/disks/empty-copy.ts";
 import { formatDiskAddress } from "../../model/storage/disk.ts";
+import type { IscsiHost } from "../../storage/iscsi/host.ts";
+import { maintainIscsi, openIscsi } from "./iscsi.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
 export interface AgentPart {
   agent: Agent;
   pools: PoolManager;
+  iscsi: IscsiHost;
   backupStores: BackupStores;
   transfers: VolumeTransfers;
   folders: HostDirs;
@@ -100,7 +103,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const known = await KnownPools.open(join(config.data, "pools"));
   const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
   const runDir = join(process.getuid?.() === 0 ? "/run" : tmpdir(), "roost-pools", nodeId);
-  const pools = new PoolManager(nodeId, replica, { known, folders, runDir, readSecrets, clock, log });
+  const iscsi = await openIscsi(context, replica, runDir, (name) => pools.byName.get(name));
+  const pools: PoolManager = new PoolManager(nodeId, replica, { iscsi, known, folders, runDir, readSecrets, clock, log });
   const backupStores = openBackupStores(context, replica, folders);
   const storeMonitor = new StoreMonitor({
     store: replica,
@@ -221,6 +225,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   return {
     agent,
     pools,
+    iscsi,
     backupStores,
     transfers,
     folders,
@@ -230,6 +235,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     start() {
       stopping.onStop(() => exports.stop());
       exports.start();
+      maintainIscsi(context, iscsi, pools);
       stopping.onStop(() => agent.stop());
       agent.start();
       stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
@@ -310,6 +316,7 @@ function createVmVolumes(
     locateCopy: async (copy, ref) => formatDiskAddress(await attachCopy(requirePool(pools.byName, copy.pool, copy.file), copy, ref)),
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
+    grow: async (vm, disk) => await growDiskInUse(replica.view(), vm, await pools.current(), disk),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
     poolsHealthy: async (vm) => exports.isServing(vm) && (await poolsHealthy(vm, pools.byName)),
     waitForWrites: waitForPendingWrites,

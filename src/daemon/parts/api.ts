@@ -185,6 +185,10 @@ function createHooks(
       return await pool.uploads.add(piece.name, piece);
     },
     exportVolume: (peerId, request) => part.transfers.export(peerId, request),
+    async serveStorage(...request) {
+      await pools.refresh();
+      return await part.iscsi.serve(...request);
+    },
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
     async stopAgent({ parkMs }) {
       if (parkMs > 0) await agent.park(parkMs);

@@ -17,6 +17,7 @@ import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, type DetachedDisk } from "../storage/detached-disks.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
+import { listIscsiFindings } from "../storage/iscsi.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -67,6 +68,7 @@ export type FindingCode =
   | "pool-folder"
   | "disk-trouble"
   | "pool-mount"
+  | "single-storage-node"
   | "hypervisor"
   | "keeper"
   | "node-down"
@@ -332,11 +334,11 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   return found;
 }
 
-/** Shared pools whose file system or mount options limit HA. */
+/** Shared pools whose file system, mount options or single server limit HA. */
 function mountFindings(view: View): Finding[] {
   return [...view.pools.values()].flatMap((pool) =>
-    poolMountFindings(view, pool).map(({ nodes, ...finding }) => ({
-      code: "pool-mount" as const,
+    [...poolMountFindings(view, pool), ...listIscsiFindings(pool)].map(({ nodes, ...finding }) => ({
+      code: pool.kind === "iscsi" ? ("single-storage-node" as const) : ("pool-mount" as const),
       where: formatList(nodes),
       ...findingSubject("pool", pool.name),
       ...finding,

@@ -50,6 +50,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "orphan-volume": ({ subject }) => `Orphaned ${subject}`,
   pool: ({ name, where }) => `Pool ${name} is unavailable on ${where}`,
   "pool-folder": ({ name, where }) => `Pool ${name} is outside the allowed directories on ${where}`,
+  "single-storage-node": ({ name, where }) => `Node ${where} is a single point of failure for pool ${name}`,
   "pool-mount": ({ name, where }) => `The way pool ${name} is mounted on ${where} affects HA`,
   "pool-room": ({ name, where }) => `Pool ${name} is running out of space${where === "cluster" ? "" : ` on ${where}`}`,
   quorum: () => "Quorum is at risk",

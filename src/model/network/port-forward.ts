@@ -1,6 +1,6 @@
 /** Port forwards, from a port on every node to a port of a VM. Pure. */
 import type { Violation } from "../../base/errors.ts";
-import { splitHostPort, TRANSFER_PORT_COUNT, transferPort, webPort } from "../../base/host-port.ts";
+import { iscsiPort, splitHostPort, TRANSFER_PORT_COUNT, transferPort, webPort } from "../../base/host-port.ts";
 import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node/node.ts";
 
@@ -41,6 +41,7 @@ export function findPortConflict(
     api,
     webPort(api),
     ...Array.from({ length: TRANSFER_PORT_COUNT }, (_, index) => transferPort(api) + index),
+    iscsiPort(api),
   ];
   const isRoostPort = ({ apiAddress, peerAddress, state }: Pick<Node, "apiAddress" | "peerAddress" | "state">): boolean =>
     state !== "removed" && [port(peerAddress), ...listPorts(port(apiAddress))].includes(forward.port);

@@ -7,10 +7,11 @@ import { listRequiredPools } from "../placement/constraints.ts";
 import { formatLabels } from "../resource-fields.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import { poolMountFindings } from "../storage/mount.ts";
-import { poolLocation, type Pool, poolSecretPath } from "../storage/pool.ts";
+import { isNetworkPool, poolLocation, type Pool, poolSecretPath } from "../storage/pool.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
+import { getBackingName, listIscsiFindings, requireValidBacking } from "../storage/iscsi.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
 
@@ -92,7 +93,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       id: before?.id ?? newId(),
       name,
       kind: driver || "dir",
-      shared: shared || isNfs,
+      shared: shared || isNfs || isNetworkPool({ kind: driver }),
       ...((before === undefined || before.confined === true) && { confined: true }),
       ...(path !== "" && { path }),
       ...(Object.keys(settings).length > 0 && { settings }),
@@ -102,7 +103,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   toMessage(pool, view) {
     const { id, name, kind: driver, path = "", secrets = {}, shared, createdAtMs, revision } = pool;
     const { nfs = "", ...settings } = pool.settings ?? {};
-    const findings = poolMountFindings(view, pool).map(({ severity, nodes, ...text }) => ({
+    const findings = [...poolMountFindings(view, pool), ...listIscsiFindings(pool)].map(({ severity, nodes, ...text }) => ({
       severity,
       nodes,
       message: text.what,
@@ -127,6 +128,7 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
   warnings: (pool) => [...listPoolProblems(pool), ...pool.findings.map((one) => `${one.nodes.join(", ")}: it ${one.message}; ${one.hint}`)],
   checkConflicts(pool, view, before) {
     if (before?.managed === true) throw precondition(`pool ${pool.name} belongs to the cluster storage and cannot be changed`);
+    if (before === undefined) requireValidBacking(view, pool);
     const others = listResources(POOL, view).filter(({ id }) => id !== pool.id);
     const twin = others.find((other) => other.kind === pool.kind && poolLocation(other) === poolLocation(pool));
     if (twin !== undefined) throw precondition(`${poolLocation(pool)} is already used by pool ${twin.name}`);
@@ -140,7 +142,8 @@ export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
       throw precondition(`${pool.path} overlaps the directory of pool ${nested.name} (${nested.path})`, "give each pool its own directory");
   },
   summarize: (pool) => `${pool.kind} pool at ${poolLocation(pool)}${pool.shared ? ", shared" : ""}`,
-  usedBy: ({ name }, { vms, snapshots, volumes }) => [
+  usedBy: ({ name }, { vms, snapshots, volumes, pools }) => [
+    ...[...pools.values()].filter((pool) => getBackingName(pool) === name).map((pool) => `pool ${pool.name}`),
     ...[...vms.values()]
       .filter((vm) => listDefinitions(vm).some((definition) => listRequiredPools(definition).includes(name)))
       .map(({ definition }) => `VM ${definition.name}`),

@@ -33,13 +33,14 @@ export function findStorageNode({ nodes }: Pick<View, "nodes">, pool: PoolConfig
   return name === undefined ? undefined : [...nodes.values()].find((node) => node.name === name && node.state !== "removed");
 }
 
-/** Returns a pool of the VM that only one node serves. */
-export function findSingleNodePool(view: PoolRows & Pick<View, "nodes">, vm: Vm): { pool: string; node: string } | null {
-  for (const pool of listDefinitions(vm).flatMap(listRequiredPools)) {
-    const node = getStorageNodeName(findPoolByName(view, pool) ?? { kind: "" });
-    if (node !== undefined) return { pool, node };
-  }
-  return null;
+/** The storage nodes that the VM cannot run without. */
+export function listSingleNodePools(view: PoolRows & Pick<View, "nodes">, vm: Vm): { nodeId: string; why: string }[] {
+  return [...view.pools.values()].flatMap((pool) => {
+    const name = getStorageNodeName(pool);
+    if (name === undefined || !listDefinitions(vm).flatMap(listRequiredPools).includes(pool.name)) return [];
+    const why = `it uses pool ${pool.name}, whose storage node ${name} is a single point of failure`;
+    return { nodeId: findStorageNode(view, pool)?.id ?? "", why };
+  });
 }
 
 /** Throws unless a new pool's settings name a backing pool that it can use. */

@@ -37,7 +37,7 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 
 /** The pool to use when none is specified: the shared one, because it allows failover, or else `default`. Null if that is ambiguous. */
 export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
-  const all = [...pools.values()];
+  const all = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
   const shared = all.filter((pool) => pool.shared);
   if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
   return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);
@@ -45,7 +45,7 @@ export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): 
 
 /** True if the pool's volumes are raw disks that QEMU reaches over the network, and not files. */
 export function isNetworkPool(pool: Pick<Pool, "kind"> | undefined): boolean {
-  return pool?.kind === "rbd" || pool?.kind === "iscsi";
+  return pool?.kind === "rbd" || pool?.kind === "iscsi" || pool?.kind === "iscsi-san";
 }
 
 /** The format that a new volume gets. A network pool is thin and has snapshots by itself, so qcow2 is converted to raw. */

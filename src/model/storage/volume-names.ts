@@ -20,9 +20,18 @@ export function isGeneratedFileName(file: string): boolean {
   return extension === "raw" || extension === "qcow2";
 }
 
-/** Also true for images, and for files that other tools name after a disk, such as libvirt's external snapshots. */
+/** Starts the names under which an iSCSI pool stores its volumes and marks in its backing pool. */
+export function formatLunPrefix(poolName: string): string {
+  return `lun+${poolName}+`;
+}
+
+export function isLunFileName(file: string): boolean {
+  return file.startsWith("lun+");
+}
+
+/** Also true for images, LUNs, and files that other tools name after a disk, such as libvirt's external snapshots. */
 export function isReservedFileName(file: string): boolean {
-  return GENERATED.test(file) || /^image-[a-z0-9.-]+$/.test(file);
+  return GENERATED.test(file) || isLunFileName(file) || /^image-[a-z0-9.-]+$/.test(file);
 }
 
 /** Names the files that have no row of their own: a VM's UEFI and TPM state, and the disks of feature level 4 (see below). */

@@ -568,7 +568,7 @@ function tooSmallError(sizeBytes: number, source: string, sourceBytes: number): 
 }
 
 /** Identifies the file and its last modification. */
-async function fileStamp(path: string): Promise<string> {
+export async function fileStamp(path: string): Promise<string> {
   const { ino, mtimeNs, size } = await stat(path, { bigint: true });
   return `${ino} ${mtimeNs} ${size}`;
 }

@@ -34,6 +34,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   async *readFile() {},
   upload: () => Promise.resolve(0),
   exportVolume: notHere,
+  serveStorage: notHere,
   receiveMigration: () => {},
   stopAgent: async () => {},
   upgrades: { receive: ({ size }) => Promise.resolve(size), plan: notHere, begin: notHere, last: () => Promise.resolve(null) },

@@ -413,6 +413,12 @@ async function growVolume({ disk, pool, name }: DiskPlan, options: VolumeCall | 
   options?.step?.(STEPS.diskGrown, `${pool.pool.name}/${name}, ${formatBytes(sizeBytes)}`);
 }
 
+/** Enlarges a running VM's volume if its hypervisor cannot. */
+export async function growDiskInUse(view: Rows, vm: Vm, pools: Pools, { target, sizeBytes }: { target: string; sizeBytes: number }): Promise<void> {
+  const disk = vm.definition.disks.find((one) => one.target === target);
+  if (disk !== undefined) await pools.get(disk.pool)?.growInUse?.(diskFileName(view, vm.id, disk), sizeBytes);
+}
+
 async function attachVolume(
   step: DiskPlan,
   holder: VolumeHolder,
@@ -424,7 +430,7 @@ async function attachVolume(
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
     return await pool.attach(
       name,
-      { format: disk.format, exclusive, holder, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) },
+      { format: disk.format, exclusive, holder, readonly: disk.readonly, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) },
       options,
     );
   } catch (error) {

@@ -9,6 +9,8 @@ import { type CallContext, propose, readState } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
 import { hasPool } from "../../resource-hooks.ts";
 import { waitForNodes } from "../../wait-for-nodes.ts";
+import type { View } from "../../../model/view.ts";
+import { isAuthorized, parseRequest } from "../../../storage/iscsi/protocol.ts";
 
 export const poolService: ServiceMethods<"PoolService", CallContext> = {
   async GetPoolSecrets({ poolId }, context) {
@@ -27,6 +29,20 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     // The caller may have learned of its job before this node did.
     await readState(context, "CONSISTENCY_LINEARIZABLE");
     return await hooks.exportVolume(identity.nodeId, request);
+  },
+
+  async CallStorageNode({ poolId, operation, params }, context) {
+    const { identity, hooks, store, signal } = context;
+    if (identity.kind !== "node") throw denied("only nodes can call a storage node");
+    const request = parseRequest(operation, params);
+    const findAllowed = (view: View) => {
+      const pool = view.pools.get(poolId);
+      return pool !== undefined && isAuthorized(view, identity.nodeId, pool, request) ? pool : undefined;
+    };
+    // The caller may have learned of its claim or job before this node did.
+    const pool = findAllowed(store.view()) ?? findAllowed((await readState(context, "CONSISTENCY_LINEARIZABLE")).view);
+    if (pool === undefined) throw denied(`the calling node has no VM or job that needs the storage operation ${operation}`);
+    return { result: JSON.stringify(await hooks.serveStorage(identity.nodeId, pool, request, signal)) };
   },
 
   async ListPoolDrivers() {

@@ -324,7 +324,9 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
   // An attached backup is not worth pausing a guest for.
   const onError = source.kind === "nbd" ? "report" : "stop";
   // Return discarded and zeroed blocks to the pool.
-  const givesBack = readonly ? {} : { "@_discard": "unmap", "@_detect_zeroes": "unmap" };
+  // Zeros would become WRITE SAME commands over iSCSI, which tgt writes to Ceph one sector at a time.
+  const detectsZeros = source.kind === "network" && source.protocol === "iscsi" ? {} : { "@_detect_zeroes": "unmap" };
+  const givesBack = readonly ? {} : { "@_discard": "unmap", ...detectsZeros };
   return {
     "@_type": sourceType(source),
     "@_device": attachment.device,

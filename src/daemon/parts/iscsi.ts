@@ -1,0 +1,62 @@
+/** This node's iSCSI target. tgtd runs only while it has a LUN to serve, and keeps running when the agent stops. */
+import type { PoolManager } from "../../agent/jobs/pools.ts";
+import { sleep } from "../../base/async/sleep.ts";
+import { asRoostError } from "../../base/errors.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import type { Store } from "../../cluster/store.ts";
+import { degraded, healthy } from "../../model/health/component.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { IscsiHost, type IscsiHostDeps } from "../../storage/iscsi/host.ts";
+import type { PartContext } from "./context.ts";
+
+/** Guests wait for this long, plus their own reconnect, after tgtd has crashed. */
+const SYNC_INTERVAL_MS = { serving: 1_000, idle: 10_000 };
+
+export function openIscsi(
+  { config, identity, certificate, services }: PartContext,
+  store: Pick<Store, "view">,
+  runDir: string,
+  findPool: IscsiHostDeps["findPool"],
+): Promise<IscsiHost> {
+  return IscsiHost.load({
+    nodeId: identity.nodeId,
+    view: () => store.view(),
+    findPool,
+    async callNode(node, request, { timeoutMs, signal }) {
+      const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
+      try {
+        return await client.call("PoolService", "CallStorageNode", request, { timeoutMs, ...(signal && { signal }) });
+      } finally {
+        client.close();
+      }
+    },
+    services,
+    dataDir: config.data,
+    runDir,
+  });
+}
+
+/** Needs no quorum, because guests on other nodes may be waiting for their LUNs. */
+export function maintainIscsi({ stopping, components, log }: PartContext, host: IscsiHost, pools: PoolManager): void {
+  const stopped = new AbortController();
+  let problem: string | null = null;
+  const sync = async (): Promise<unknown[]> => {
+    if (host.gateway.exports.length > 0) await pools.refresh();
+    return await host.sync();
+  };
+  const run = async (): Promise<void> => {
+    while (!stopped.signal.aborted) {
+      const [error] = await sync().catch((thrown: unknown) => [thrown]);
+      const reason = error === undefined ? null : asRoostError(error).message;
+      if (reason !== null && reason !== problem) log.warn("failed to serve an iSCSI LUN; retrying", { reason });
+      problem = reason;
+      await sleep(SYNC_INTERVAL_MS[host.gateway.exports.length > 0 ? "serving" : "idle"], stopped.signal);
+    }
+  };
+  components.add("iscsi-target", () => {
+    const { length } = host.gateway.exports;
+    return problem !== null ? degraded(problem) : length === 0 ? null : healthy(`serving ${formatCount(length, "LUN")}`);
+  });
+  stopping.onStop(() => stopped.abort());
+  void run();
+}
