@@ -3,15 +3,15 @@
  * firewalld, ufw and iptables all store their rules in nftables, so only that is queried.
  */
 import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/port-forward.ts";
-import { DEFAULT_API_PORT, TRANSFER_PORT_COUNT, transferPort } from "../base/host-port.ts";
+import { DEFAULT_API_PORT, iscsiPort } from "../base/host-port.ts";
 
 export interface BlockingFirewall {
   what: string;
   do: string;
 }
 
-/** From the API port to the last port for bulk data. */
-const TCP_PORTS = [DEFAULT_API_PORT, transferPort(DEFAULT_API_PORT) + TRANSFER_PORT_COUNT - 1];
+/** From the API port to the iSCSI portal. */
+const TCP_PORTS = [DEFAULT_API_PORT, iscsiPort(DEFAULT_API_PORT)];
 const UDP_PORTS = [VXLAN_PORT, WIREGUARD_PORT];
 
 /** @param nft runs nft with these arguments, and returns its output */

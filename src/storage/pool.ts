@@ -132,6 +132,8 @@ export interface AttachRequest {
   exclusive: boolean;
   /** Whose hypervisor opens the volume. Absent for a lookup or a copy, which must leave nothing to detach. */
   holder?: VolumeHolder;
+  /** The caller only checks that the volume can be attached, and will not open it. */
+  isLookup?: boolean;
   /** The holder only reads it. Without a holder, only an exclusive attachment may be written to. */
   readonly?: boolean;
   /** The caller supplies the blocks that an overlay lacks. Otherwise an overlay is refused, because they would read as zeros. */

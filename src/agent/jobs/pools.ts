@@ -18,6 +18,7 @@ import { openPool } from "../../storage/drivers.ts";
 import type { StoragePool, VolumeInfo } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import { openStaging, withStaging } from "../../storage/staging.ts";
+import type { IscsiHost } from "../../storage/iscsi/host.ts";
 
 /** Retry delays for an unavailable pool. At first another node may still be marking it; later it needs an operator. */
 const NEW_POOL_MS = 60_000;
@@ -32,6 +33,7 @@ interface Effects {
   folders: HostDirs;
   /** See `OpenOptions`. */
   runDir?: string;
+  iscsi?: IscsiHost;
   readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
   clock: Clock;
   log: Logger;
@@ -68,7 +70,7 @@ export class PoolManager {
   readonly #known: KnownPools;
   readonly #allowedDirs: HostDirs;
   readonly #readSecrets: Effects["readSecrets"];
-  readonly #dirs: Pick<Effects, "runDir">;
+  readonly #host: Pick<Effects, "runDir" | "iscsi">;
   readonly #store: Store;
   readonly #clock: Clock;
   readonly #log: Logger;
@@ -84,7 +86,8 @@ export class PoolManager {
     this.#known = effects.known;
     this.#allowedDirs = effects.folders;
     this.#readSecrets = effects.readSecrets;
-    this.#dirs = effects.runDir === undefined ? {} : { runDir: effects.runDir };
+    const { runDir, iscsi } = effects;
+    this.#host = { ...(runDir !== undefined && { runDir }), ...(iscsi !== undefined && { iscsi }) };
     this.#store = store;
     this.#clock = effects.clock;
     this.#log = effects.log.child("pools");
@@ -182,7 +185,7 @@ export class PoolManager {
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
       folders: this.#allowedDirs,
-      ...this.#dirs,
+      ...this.#host,
       secrets: async () => (await this.#readSecrets?.(pool)) ?? {},
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),

@@ -21,7 +21,7 @@ import type { Event } from "../../state/outcome.ts";
 import { State } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
-import { isSanSource } from "../../model/storage/iscsi.ts";
+import { isSanSource, SAN_KIND } from "../../model/storage/iscsi.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -279,6 +279,7 @@ function listResourceVdcs(view: View, command: Command<"resource.create" | "reso
  * their own attributes.
  */
 export function requireInVdcs(identity: Identity, callerView: View, { command, what }: { command: Command; what: string }): void {
+  if (identity.kind === "user") requireSanAccess(identity, unfiltered(callerView), command);
   if (identity.kind !== "user" || hasRole(identity.grants, "operator", null) || /^(?:user|session)\./.test(command.type)) return;
   // Other tenants' volumes are hidden from the caller, but they decide what the caller may use.
   const view = unfiltered(callerView);
@@ -290,6 +291,14 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
     requireNetworks(identity, view, definition);
     requireSources(identity, view, definition, writers);
   }
+}
+
+/** The cluster does not know whose data is on a SAN's LUN. */
+function requireSanAccess(identity: UserIdentity, view: View, command: Command): void {
+  if (![...view.pools.values()].some(({ kind }) => kind === SAN_KIND)) return;
+  for (const { boot, disks } of requestedDefinitions(view, command))
+    for (const source of [boot?.kernel, boot?.initrd, ...disks.map((disk) => disk.source)])
+      if (isSanSource(view, source)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${source}` });
 }
 
 /** A rename also updates the firewalls that name the VM, and drops the old name, which may have been meant for another VM. */
@@ -382,8 +391,6 @@ function requireSources(identity: UserIdentity, view: View, { boot, disks }: VmD
   const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
   for (const reference of named) {
     if (reference === null || reference === undefined) continue;
-    // The cluster does not know whose data is on it.
-    if (isSanSource(view, reference)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${reference}` });
     const volumes = findVolumes(view, reference);
     // A file without a row is a manually added image, unless it has a generated name. In that case it is a leftover of a VM, or a name
     // that another tenant may get later.

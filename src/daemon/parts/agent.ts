@@ -17,6 +17,7 @@ import {
   requirePool,
   poolsHealthy,
   cleanDisks,
+  growDiskInUse,
   vmOwner,
   prepareDisks,
   type PrepareOptions,

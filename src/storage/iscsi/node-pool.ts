@@ -1,6 +1,6 @@
 /** An iSCSI pool in the directory of one storage node, which runs every operation (storage-node.ts). */
 import { randomBytes } from "node:crypto";
-import { asRoostError, invalid, RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, RoostError, unavailable } from "../../base/errors.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/storage/pool.ts";
 import { copyVolume, measureVolume } from "../copy/copy-volume.ts";
@@ -78,8 +78,13 @@ export class NodeLunPool implements StoragePool {
     });
   };
 
-  attach: StoragePool["attach"] = async (name, { format, exclusive, readonly, holder = null }, options) => {
+  attach: StoragePool["attach"] = async (name, { format, exclusive, readonly, isLookup, holder = null }, options) => {
     requireRaw(this.pool, format);
+    // The storage node exports a volume only for a VM or job that exists, and a VM is validated before it does.
+    if (isLookup === true) {
+      if ((await this.stat(name)) === null) throw notFound(`volume in pool ${this.pool.name}`, name);
+      return { kind: "network", protocol: "iscsi", format: "raw", name, hosts: [] };
+    }
     if (holder !== null) this.#holders.add(`${holder.owner} ${holder.generation}`);
     const isWritable = holder === null ? exclusive : readonly !== true;
     const lun = await this.#call("attach", { name, holder, exclusive, isWritable }, options);

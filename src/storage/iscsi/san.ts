@@ -2,12 +2,12 @@
  * The `iscsi-san` pool driver: one existing LUN on a SAN, which VMs use in place. roost never writes to it, so it can hold no generation marks, and
  * roost cannot change the SAN's access list, so there is no fence. Only the proof that the old guest has stopped protects it.
  */
-import { asRoostError, invalid, notFound } from "../../base/errors.ts";
+import { asRoostError, invalid, notFound, unavailable } from "../../base/errors.ts";
 import { joinHostPort, parseAddress, splitHostPort } from "../../base/host-port.ts";
-import { runProgram } from "../../base/process/run.ts";
+import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { SAN_VOLUME } from "../../model/storage/iscsi.ts";
 import type { Pool } from "../../model/storage/pool.ts";
-import { toQemuImage } from "../copy/qemu-image.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
 import { type PoolDriver, type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
 import { IQN_PREFIX, refuseFile, storeChapSecret } from "./addresses.ts";
 
@@ -59,7 +59,11 @@ function openSanPool(pool: Pool, options: ResolvedOpenOptions): StoragePool {
   const readInfo = async (): Promise<VolumeInfo> => {
     const { objects, filename } = toQemuImage(await locate());
     const limit = { what: `logging in to ${portal}`, timeoutMs: options.limits.statusMs, package: "qemu-utils" };
-    const { stdout } = await runProgram("qemu-img", ["info", ...objects, "--output=json", filename], limit);
+    const { stdout } = await runProgram("qemu-img", ["info", ...objects, "--output=json", filename], limit).catch((error: unknown) => {
+      // The message starts with the whole address, as JSON.
+      const reason = error instanceof ProgramError ? /\}': (.+)/.exec(error.stderr)?.[1] : undefined;
+      throw reason === undefined ? error : unavailable(`cannot open the LUN at ${portal}: ${reason}`);
+    });
     const sizeBytes = (JSON.parse(stdout) as { "virtual-size": number })["virtual-size"];
     if (probe !== null) probe.expiresMs = performance.now() + PROBE_TTL_MS.ok;
     return { name: SAN_VOLUME, format: "raw", sizeBytes, allocatedBytes: sizeBytes };

@@ -19,7 +19,7 @@ import { STEPS } from "../../../model/task/definitions.ts";
 import type { JobProgress } from "../../../model/task/task.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
-import type { CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
+import type { AttachRequest, CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
 import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
 import { findTemplateNvram, groupImageCopies } from "../../../model/storage/image.ts";
 
@@ -47,6 +47,8 @@ export type PrepareOptions = VolumeCall & {
   /** Times the pools' fences. Absent: the system clock. */
   clock?: Clock;
 };
+
+type PlanOptions = CallOptions & Pick<AttachRequest, "isLookup">;
 
 /** The volume is missing, or lacks the guest's latest writes. It is never recreated, and older data is never used instead. */
 export class DiskLostError extends RoostError {}
@@ -251,7 +253,7 @@ export async function planVolumes(
   definition: Vm["definition"],
   nameFile: NameFile,
   pools: Pools,
-  options: (CallOptions & { nvramSource?: string | null }) | undefined,
+  options: (PlanOptions & { nvramSource?: string | null }) | undefined,
 ): Promise<{ boot: DirectBoot | null; plans: DiskPlan[] }> {
   const violations: Violation[] = [];
   const hints = new Set<string>();
@@ -295,7 +297,7 @@ async function planDisk(
   disk: DiskDefinition,
   field: string,
   pools: Pools,
-  options: CallOptions | undefined,
+  options: PlanOptions | undefined,
 ): Promise<DiskPlan> {
   if (disk.source === null) {
     if (disk.sizeBytes === null && disk.volumeId === undefined)
@@ -306,7 +308,7 @@ async function planDisk(
   const sourcePool = requirePool(pools, reference.pool, disk.source);
   if (!disk.clone) {
     const info = await sourcePool.stat(reference.file);
-    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false }, options);
+    await sourcePool.attach(reference.file, { format: disk.format, exclusive: false, isLookup: true }, options);
     if (disk.sizeBytes !== null && disk.sizeBytes !== info?.sizeBytes) {
       throw invalid(
         "sizeBytes",
@@ -320,7 +322,7 @@ async function planDisk(
   const name = nameFile(disk);
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
-    (await pool.stat(name)) === null ? await sourcePool.attach(reference.file, { format: null, exclusive: false }, options) : null;
+    (await pool.stat(name)) === null ? await sourcePool.attach(reference.file, { format: null, exclusive: false, isLookup: options?.isLookup === true }, options) : null;
   return { disk, field, pool, name, own: true, source };
 }
 

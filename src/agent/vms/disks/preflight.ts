@@ -30,7 +30,7 @@ async function validateVmDisks(
 ): Promise<Violation[]> {
   const violations: Violation[] = [];
   // The volumes have no rows yet, so any unused name will do.
-  const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, options).then(
+  const plans = await planVolumes(vm.definition, (disk) => vmFileName(vm.id, disk), pools, { ...options, isLookup: true }).then(
     ({ plans }) => plans,
     (error: unknown) => {
       if (!(error instanceof RoostError) || error.fault.kind !== "invalid") throw error;

@@ -6,7 +6,7 @@ import type { Volume as VolumeMessage } from "../../../gen/roost/v1/volume.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import { getSettings } from "../../../model/placement/constraints.ts";
 import { preferredPool } from "../../../model/storage/pool.ts";
-import { isGeneratedFileName } from "../../../model/storage/volume-names.ts";
+import { isGeneratedFileName, isLunFileName } from "../../../model/storage/volume-names.ts";
 import { diskVolumeId, volumeName, volumeNodeId, formatSource, listVolumeUsers, type Volume } from "../../../model/storage/volume.ts";
 import type { View } from "../../../model/view.ts";
 import { DEFAULT_VDC, type VmDefinition } from "../../../model/vm/vm.ts";
@@ -60,7 +60,7 @@ function describeAttachment(view: View, { id, vmId }: Volume): Pick<VolumeMessag
 function parseNewReference(reference: string): { pool: string; file: string } {
   const { pool, file } = parseVolumeReference(reference);
   checkVolumeName(file);
-  if (isGeneratedFileName(file)) throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
+  if (isGeneratedFileName(file) || isLunFileName(file)) throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
   return { pool, file };
 }
 

@@ -1,0 +1,61 @@
+/** An iSCSI pool on Ceph, against real tgtd and Ceph. */
+import t, { type Test } from "tap";
+import type { Pool } from "../../../src/model/storage/pool.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
+import { poolContract } from "../../contract/pool.ts";
+import { storageFenceContract } from "../../contract/storage-fence.ts";
+import { cephMissing, startCeph } from "../../support/real/ceph.ts";
+import { connectWriter, openIscsiNodes, QEMU_BYTES, runQemuIo, tgtMissing } from "../../support/real/iscsi.ts";
+
+const MIB = 2 ** 20;
+const RECONNECT_MS = 60_000;
+const forVm = (generation: number) => ({ format: "raw", exclusive: true, holder: { owner: "vm-1", generation } }) as const;
+
+t.setTimeout(600_000);
+await t.test("iSCSI on Ceph", { skip: tgtMissing || cephMissing, timeout: 600_000 }, async (t) => {
+  const ceph = await startCeph();
+  t.teardown(() => ceph.stop());
+  const settings = { monitors: ceph.user.monitors, pool: "roost", user: "roost" };
+  const row: Pool = { id: "p-data", name: "data", kind: "rbd", shared: true, settings, createdAtMs: 0, revision: 0 };
+  let count = 0;
+  const openNodes = (t: Test) =>
+    openIscsiNodes(t, {
+      name: `luns${++count}`,
+      async openBacking(options) {
+        const pool = await openPool(row, { ...options, secrets: async () => ({ key: ceph.user.key }) });
+        t.teardown(() => pool.forget?.());
+        return pool;
+      },
+    });
+  const open = async (t: Test) => {
+    const { a, b } = await openNodes(t);
+    return { a: a.pool, b: b.pool };
+  };
+
+  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES });
+  await storageFenceContract(t, { open, connect: (at) => connectWriter(t, at, 4_000) });
+
+  await t.test("a guest outlasts tgtd and a resize, but a restarted tgtd does not readmit a fenced one", async (t) => {
+    const { a, b } = await openNodes(t);
+    await a.pool.create("x.raw", { format: "raw", sizeBytes: MIB });
+    await a.pool.fence!(forVm(1).holder, new AbortController().signal);
+    const at = await a.pool.attach("x.raw", forVm(1));
+    const write = await connectWriter(t, at);
+    t.ok(await write(RECONNECT_MS));
+    await a.pool.growInUse!("x.raw", 2 * MIB);
+    t.ok(await write(RECONNECT_MS));
+    t.match(await runQemuIo(at, "length"), /2 MiB/);
+
+    await a.killTgtd();
+    const killedMs = performance.now();
+    t.same(await a.restore(), []);
+    t.ok(await write(RECONNECT_MS));
+    t.comment(`writes resumed ${(performance.now() - killedMs).toFixed(0)} ms after tgtd was killed`);
+
+    await a.killTgtd();
+    await b.pool.fence!(forVm(2).holder, new AbortController().signal);
+    const current = await connectWriter(t, await b.pool.attach("x.raw", forVm(2)));
+    t.match(await (await a.reload()).restore(), [{ fault: { kind: "conflict" } }]);
+    t.same([await write(4_000), await current(RECONNECT_MS)], [false, true]);
+  });
+});

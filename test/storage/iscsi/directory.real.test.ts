@@ -1,0 +1,92 @@
+/** An iSCSI pool on a storage node, and a SAN's LUN, against real tgtd. */
+import { randomBytes } from "node:crypto";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import t, { type Test } from "tap";
+import type { NetworkAddress } from "../../../src/model/storage/disk.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
+import type { VolumeLocation } from "../../../src/storage/pool.ts";
+import { poolContract } from "../../contract/pool.ts";
+import { storageFenceContract } from "../../contract/storage-fence.ts";
+import { connectWriter, openIscsiNodes, QEMU_BYTES, runQemuIo, tgtMissing } from "../../support/real/iscsi.ts";
+import { faultOf } from "../support.ts";
+
+const MIB = 2 ** 20;
+const RECONNECT_MS = 30_000;
+const RAW = { format: "raw", sizeBytes: MIB } as const;
+const forVm = (generation: number, owner = "vm-1") => ({ format: "raw", exclusive: true, holder: { owner, generation } }) as const;
+
+/** The contracts mostly use their first pool, which should be the remote one. */
+async function open(t: Test) {
+  const { a, b } = await openIscsiNodes(t);
+  return { a: b.pool, b: a.pool };
+}
+
+await t.test("the contracts", { skip: tgtMissing, timeout: 300_000 }, async (t) => {
+  await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES });
+  await storageFenceContract(t, { open, connect: (at) => connectWriter(t, at) });
+});
+
+await t.test("a guest outlasts tgtd, its agent and a resize, and a fenced one stays out", { skip: tgtMissing, timeout: 120_000 }, async (t) => {
+  const { a, b } = await openIscsiNodes(t);
+  await b.pool.create("x.raw", RAW);
+  const stale = await a.pool.attach("x.raw", forVm(1));
+  const old = await connectWriter(t, stale);
+  t.match(await faultOf(b.pool.attach("x.raw", forVm(1, "vm-2"))), { kind: "conflict" }, "a second VM is refused");
+  t.match(await faultOf(b.pool.delete("x.raw")), { kind: "conflict" });
+  t.match(await faultOf(b.pool.resize("x.raw", 2 * MIB)), { kind: "conflict" });
+
+  await a.killTgtd();
+  await b.pool.fence!(forVm(2).holder, new AbortController().signal);
+  const at = await b.pool.attach("x.raw", forVm(2));
+  const current = await connectWriter(t, at);
+  await a.killTgtd();
+  const restarted = await a.reload();
+  t.same(await restarted.restore(), []);
+  t.ok(await current(RECONNECT_MS), "it reconnects by itself");
+  t.notOk(await old());
+  await t.rejects(runQemuIo(stale, "length"));
+  t.match(await faultOf(restarted.pool.attach("x.raw", forVm(1))), { kind: "conflict", reason: /fenced/ });
+
+  await b.pool.growInUse!("x.raw", 2 * MIB);
+  t.ok(await current(RECONNECT_MS));
+  t.match(await runQemuIo(at, "length"), /2 MiB/);
+
+  t.same(await restarted.host.sync(), []);
+  t.same(restarted.host.gateway.exports, [], "an export whose VM has no claim is revoked");
+});
+
+await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 }, async (t) => {
+  const { a, b, dir } = await openIscsiNodes(t);
+  const source = { kind: "file", path: join(dir, "source.raw"), format: "raw" } as const;
+  const content = randomBytes(4 * MIB);
+  writeFileSync(source.path, content);
+  await b.pool.clone(source, "x.iso", { format: "raw", sizeBytes: null }, { compare: true });
+  const file = join(dir, "a/data/lun+luns+x.iso.raw");
+  t.ok(readFileSync(file).equals(content), "a file of another node arrives");
+
+  const readable = await a.pool.attach("x.iso", { ...forVm(1, "vm-2"), exclusive: false, readonly: true });
+  await t.rejects(runQemuIo(readable, "write 0 512"), { stderr: /write protected/ });
+  const at = (await b.pool.attach("x.iso", { ...forVm(1), exclusive: false })) as VolumeLocation & NetworkAddress;
+  const { auth, ...anonymous } = at;
+  await t.rejects(runQemuIo(anonymous, "length"), { stderr: /log in/ }, "CHAP is required");
+  await t.rejects(runQemuIo({ ...at, auth: (readable as NetworkAddress).auth! }, "length"), { stderr: /log in/ }, "each node has its own account");
+  await t.rejects(runQemuIo({ ...at, initiator: `${at.initiator}0` }, "length"), { stderr: /log in/ });
+  await runQemuIo(at, "discard 0 4M", ["-d", "unmap"]);
+  t.equal(statSync(file).blocks, 0);
+
+  const [target = "", lun = ""] = at.name.split("/");
+  const settings = { portal: `${at.hosts[0]!.name}:${at.hosts[0]!.port}`, target, lun, initiator: at.initiator!, user: auth!.user };
+  const openSan = (password: string) =>
+    openPool(
+      { id: "p-san", name: "san", kind: "iscsi-san", shared: true, settings, createdAtMs: 0, revision: 0 },
+      { nodeId: "b", mayInitialise: true, runDir: dir, secrets: async () => ({ password }), limits: { statusMs: 20_000 } },
+    );
+  t.match(await (await openSan("wrong")).status(), { available: false, problem: /log in/ });
+  const san = await openSan(readFileSync(auth!.secretPath, "utf8"));
+  t.match(await san.list(), [{ name: "lun", sizeBytes: 4 * MIB }]);
+  await QEMU_BYTES.write(await san.attach("lun", forVm(1)), 0, "SAN");
+  for (const refused of [() => san.delete("lun"), () => san.create("lun", RAW), () => san.resize("lun", 8 * MIB)])
+    t.match(await faultOf(refused()), { kind: "unsupported" });
+  t.equal(readFileSync(file).toString("latin1", 0, 3), "SAN");
+});
