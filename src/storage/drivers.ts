@@ -10,7 +10,11 @@ import { SAN_KIND } from "../model/storage/iscsi.ts";
 const DEFAULT_LIMITS: PoolLimits = { fileMs: 10_000, statusMs: 3_000, toolMs: 30_000, copyMs: 3_600_000 };
 
 /** All kinds of pools (docs/development/new-pool-driver.md). */
-export const POOL_DRIVERS = new Map<string, PoolDriver>([["dir", DIR_DRIVER], ["iscsi", ISCSI_DRIVER], [SAN_KIND, SAN_DRIVER]]);
+export const POOL_DRIVERS = new Map<string, PoolDriver>([
+  ["dir", DIR_DRIVER],
+  ["iscsi", ISCSI_DRIVER],
+  [SAN_KIND, SAN_DRIVER],
+]);
 
 type Settings = Readonly<Record<string, string>>;
 

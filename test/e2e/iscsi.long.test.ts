@@ -22,12 +22,14 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
   const exercise = async (t: Test, pool: string, findServer: (node: LabNode) => LabNode): Promise<void> => {
     const name = `on-${pool}`;
     writeFileSync(join(sharedDir, `${name}.img`), Buffer.concat([bootSector(name)], BOOT_SECTOR_DISK_BYTES));
-    const disks = `[{pool: ${pool}, source: shared/${name}.img, bus: ide}, {pool: ${pool}, size: 1MiB}]`;
+    const disks = `[{pool: ${pool}, source: shared/${name}.img, bus: virtio}]`;
     await roost("vm create -f - --node n2 --wait", `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}`);
     await cluster.waitForMarks(n2, name);
 
+    cluster.sampler.migrating.add((await cluster.vm(name)).id);
     await roost(`vm migrate ${name} --node n3 --wait`);
     await cluster.waitForOutput(n3, name);
+    cluster.sampler.migrating.clear();
     t.pass("it keeps writing after a live migration");
 
     const server = findServer(n3);
@@ -37,12 +39,12 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
     await cluster.waitForOutput(n3, name);
     t.notMatch(await n3.serialLog(name), /disk-error/, "and after tgtd was killed");
 
-    await roost(`vm disk resize ${name} vda 2MiB --wait`);
+    await roost(`vm set ${name} --disk-size vda=2MiB --wait`);
     await cluster.waitForOutput(n3, name);
     t.same((await cluster.vm(name)).warnings, [], "a disk grows while it is in use");
     await roost(`snapshot create ${name} s1 --wait`);
 
-    await n3.kill();
+    await n3.kill("all");
     const recovered = await cluster.until("running elsewhere", [name], ({ state, node }) => state === "running" && node !== "n3", 120_000);
     await cluster.assertFailedOver(t, n3, recovered);
     await cluster.powerOn(n3);
@@ -50,7 +52,7 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
 
     await roost(`vm stop ${name} --force --wait`);
     await roost(`snapshot create ${name} s2 --wait`);
-    await roost(`snapshot rollback ${name}/s1 --yes --wait`);
+    await roost(`snapshot rollback ${name} s1 --yes --wait`);
     await roost(`vm delete ${name} --now --yes --wait`);
   };
 

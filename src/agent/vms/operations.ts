@@ -355,7 +355,8 @@ export class Operations {
     for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => session.unplug(ref, { disk }));
     for (const nic of removedNics) await change(nic, STEPS.unplugged, () => session.unplug(ref, { nic }));
     if (pending.length > 0) await this.#recordUnplugs(filterAttached(pending, await session.devices(ref)));
-    for (const disk of grownDisks) await change(disk.target, STEPS.diskGrown, async () => {
+    for (const disk of grownDisks)
+      await change(disk.target, STEPS.diskGrown, async () => {
         await this.#deps.volumes.grow?.(this.#requireVm(), disk);
         await session.grow(ref, disk);
       });

@@ -75,7 +75,9 @@ export function isSanSource(view: PoolRows, source: string | null | undefined): 
 export function requireSanLunsFree(view: PoolRows, disks: Vm["definition"]["disks"], listOthers: () => Iterable<Vm>): void {
   for (const disk of disks.filter(({ source }) => isSanSource(view, source))) {
     const isConflict = (other: typeof disk): boolean =>
-      other.source === disk.source && [disk, other].some(({ clone, readonly }) => !clone && !readonly) && !(disk.shareable && other.shareable);
+      other.source === disk.source &&
+      [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
+      !(disk.shareable && other.shareable);
     const user = [...listOthers()].find((vm) => listDefinitions(vm).some((definition) => definition.disks.some(isConflict)));
     if (user !== undefined)
       throw precondition(

@@ -7,7 +7,14 @@ import { invalid, notFound, unavailable } from "../../base/errors.ts";
 import type { NetworkAddress } from "../../model/storage/disk.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { deriveVolumeId } from "../../model/storage/volume-names.ts";
-import { type OpenOptions, type StoragePool, unsupportedError, type VolumeFormat, type VolumeHolder, type VolumeLocation } from "../pool.ts";
+import {
+  type OpenOptions,
+  type StoragePool,
+  unsupportedError,
+  type VolumeFormat,
+  type VolumeHolder,
+  type VolumeLocation,
+} from "../pool.ts";
 import { DATA_LUN } from "./tgtd.ts";
 
 export const IQN_PREFIX = "iqn.2026-01.local.roost:";
@@ -46,7 +53,8 @@ export async function toLunLocation(
   lun: { target: string; password: string; portal: NetworkAddress["hosts"][number]; holder: VolumeHolder | null },
 ): Promise<VolumeLocation> {
   // It may come from another node, and becomes part of a domain's XML.
-  if (!lun.target.startsWith(formatTargetPrefix(poolId)) || !/^[\w.:-]+$/.test(lun.target)) throw unavailable("the target's name is invalid");
+  if (!lun.target.startsWith(formatTargetPrefix(poolId)) || !/^[\w.:-]+$/.test(lun.target))
+    throw unavailable("the target's name is invalid");
   return {
     kind: "network",
     protocol: "iscsi",

@@ -58,9 +58,16 @@ export class Backing {
     return {
       add: (owner, ...rest) => run(owner, async (marks, stored) => restore(owner, await marks.add(stored, ...rest))),
       check: (owner, ...rest) => run(owner, (marks, stored) => marks.check(stored, ...rest)),
-      read: (owner, generation) => run(owner, (marks, stored) => marks.read(stored, generation).then((mark) => mark && restore(owner, mark))),
+      read: (owner, generation) =>
+        run(owner, (marks, stored) => marks.read(stored, generation).then((mark) => mark && restore(owner, mark))),
       record: (owner, generation, record) =>
-        run(owner, (marks, stored) => marks.record(stored, generation, renameVolumes(record, (name) => this.toFile(name)))),
+        run(owner, (marks, stored) =>
+          marks.record(
+            stored,
+            generation,
+            renameVolumes(record, (name) => this.toFile(name)),
+          ),
+        ),
       remove: (owner, generation) => run(owner, (marks, stored) => marks.remove(stored, generation)),
     };
   }

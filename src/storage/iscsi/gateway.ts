@@ -101,7 +101,8 @@ export class Gateway {
       if (holder !== null && holder.generation < floor)
         throw new RoostError({ kind: "conflict", reason: `generation ${holder.generation} of ${holder.owner} has been fenced` });
       const target = formatTarget(poolId, volume, nodeId, formatInitiator(nodeId, holder), isWritable);
-      const isRival = (other: Export): boolean => exclusive && isSameLun(other, request) && other.holder !== null && other.target !== target;
+      const isRival = (other: Export): boolean =>
+        exclusive && isSameLun(other, request) && other.holder !== null && other.target !== target;
       await this.#requireUnused(isRival);
       const password = this.#config.passwords[nodeId] ?? randomBytes(12).toString("base64url");
       const entry = { ...request, ...this.#deps.now(), target };
@@ -122,7 +123,8 @@ export class Gateway {
   }
 
   detach(poolId: string, nodeId: string, { owner, generation }: VolumeHolder): Promise<void> {
-    const matches = (entry: Export): boolean => entry.nodeId === nodeId && entry.holder?.owner === owner && entry.holder.generation === generation;
+    const matches = (entry: Export): boolean =>
+      entry.nodeId === nodeId && entry.holder?.owner === owner && entry.holder.generation === generation;
     // Every VM that stops is detached from every pool, and must not wait for the queue.
     return this.exports.some(matches) ? this.revoke(poolId, matches) : Promise.resolve();
   }
@@ -131,7 +133,8 @@ export class Gateway {
   fence(poolId: string, { owner, generation }: VolumeHolder): Promise<void> {
     return this.#queue.run(async () => {
       const isOwn = (fence: Fence): boolean => fence.poolId === poolId && fence.owner === owner;
-      const isOlder = (entry: Export): boolean => entry.poolId === poolId && entry.holder?.owner === owner && entry.holder.generation < generation;
+      const isOlder = (entry: Export): boolean =>
+        entry.poolId === poolId && entry.holder?.owner === owner && entry.holder.generation < generation;
       const { fences, exports } = this.#config;
       if (!fences.some((fence) => isOwn(fence) && fence.generation >= generation))
         await this.#save({
@@ -183,8 +186,8 @@ export class Gateway {
       const targets = await this.#start();
       for (const entry of exports) await this.#open(entry, targets).catch((error: unknown) => errors.push(error));
       if (exports.length + targets.length > 0) return errors;
-      await this.#tgtd.shutDown();
-      await this.#deps.services.stop(this.#deps.serviceName);
+      // tgtd ignores SIGTERM.
+      await this.#deps.services.stop(this.#deps.serviceName, 0);
       return errors;
     });
   }
@@ -232,8 +235,9 @@ export class Gateway {
     // If tgtd cannot bind its first portal, it listens on port 3260 of all addresses. So that one is a free port on loopback.
     const command = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
     const spec = { name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
-    const { problem } = await services.ensure(spec);
-    for (const deadlineMs = performance.now() + START_TIMEOUT_MS; performance.now() < deadlineMs; await sleep(20)) {
+    let problem: string | null = null;
+    for (const deadlineMs = performance.now() + START_TIMEOUT_MS; performance.now() < deadlineMs; await sleep(50)) {
+      ({ problem } = await services.ensure(spec));
       const targets = await this.#tgtd.listTargets();
       if (targets !== null) return targets;
     }
@@ -260,7 +264,8 @@ export class Gateway {
 
   /** Neither store caches writes. A guest outlives a crash of tgtd or of the storage node, and would not learn that a cache was lost. */
   async #describeStore(poolId: string, at: VolumeLocation): Promise<Pick<TargetSpec, "store" | "attributes">> {
-    if (at.kind === "file" && !at.path.includes(",")) return { store: [`path=${at.path}`, "bsoflags=sync"], attributes: ["thin_provisioning=1"] };
+    if (at.kind === "file" && !at.path.includes(","))
+      return { store: [`path=${at.path}`, "bsoflags=sync"], attributes: ["thin_provisioning=1"] };
     if (at.kind !== "network" || at.auth === undefined) throw unavailable("tgtd cannot open a path that contains a comma");
     const options = {
       ...CLIENT_OPTIONS,
@@ -274,7 +279,10 @@ export class Gateway {
     const configPath = join(this.#deps.runDir, `${poolId}.tgtd.conf`);
     await writeFile(configPath, ["[global]", ...Object.entries(options).map((option) => option.join(" = ")), ""].join("\n"));
     // tgt mistakes the result of a successful `rbd_discard` for an error, which would pause the guest. So the LUN must not offer UNMAP.
-    return { store: [`path=${at.name}`, "bstype=rbd", `bsopts=conf=${configPath};id=${at.auth.user}`], attributes: ["thin_provisioning=0"] };
+    return {
+      store: [`path=${at.name}`, "bstype=rbd", `bsopts=conf=${configPath};id=${at.auth.user}`],
+      attributes: ["thin_provisioning=0"],
+    };
   }
 }
 

@@ -49,7 +49,9 @@ export class IscsiHost {
       async locate({ poolId, volume, holder, isWritable }) {
         const pool = deps.view().pools.get(poolId);
         if (pool === undefined) throw unavailable(`the pool of volume ${volume} is not known to this node`);
-        return await host.openBacking(pool).attach(volume, { format: "raw", exclusive: false, readonly: !isWritable, ...(holder && { holder }) });
+        return await host
+          .openBacking(pool)
+          .attach(volume, { format: "raw", exclusive: false, readonly: !isWritable, ...(holder && { holder }) });
       },
     });
     const host: IscsiHost = new IscsiHost(deps, gateway);
@@ -85,7 +87,8 @@ export class IscsiHost {
 
   /** Runs a request that `isAuthorized` allows. */
   async serve(nodeId: string, pool: Pool, { operation, params }: StorageRequest, signal?: AbortSignal): Promise<unknown> {
-    if (findStorageNode(this.#deps.view(), pool)?.id !== this.#deps.nodeId) throw denied(`this node is not the storage node of pool ${pool.name}`);
+    if (findStorageNode(this.#deps.view(), pool)?.id !== this.#deps.nodeId)
+      throw denied(`this node is not the storage node of pool ${pool.name}`);
     const { name, port } = this.getPortal(pool);
     const handle = HANDLERS[operation] as (params: unknown, context: RequestContext) => Promise<unknown>;
     const context = { pool, backing: this.openBacking(pool), gateway: this.gateway, portal: joinHostPort(name, port), nodeId, signal };
@@ -105,7 +108,8 @@ export class IscsiHost {
     const view = this.#deps.view();
     const pool = view.pools.get(poolId);
     if (pool === undefined) return false;
-    if (holder === null) return (isConnected || Date.now() - atMs < IDLE_COPY_MS) && getNodeAccess(view, nodeId, pool.name, volume) !== null;
+    if (holder === null)
+      return (isConnected || Date.now() - atMs < IDLE_COPY_MS) && getNodeAccess(view, nodeId, pool.name, volume) !== null;
     const vm = findClaimedVm(view, nodeId, holder);
     return vm !== undefined && (isConnected || getVmAccess(view, vm, pool.name, volume) !== null);
   }

@@ -6,7 +6,14 @@ import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/storage/p
 import { copyVolume, measureVolume } from "../copy/copy-volume.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import { checkVolumeName } from "../names.ts";
-import { type CallOptions, checkSize, type CreateVolumeOptions, type ResolvedOpenOptions, type StoragePool, type VolumeInfo } from "../pool.ts";
+import {
+  type CallOptions,
+  checkSize,
+  type CreateVolumeOptions,
+  type ResolvedOpenOptions,
+  type StoragePool,
+  type VolumeInfo,
+} from "../pool.ts";
 import { formatTargetPrefix, refuseFile, requireRaw, toLunLocation } from "./addresses.ts";
 import type { CallLimit, IscsiHost } from "./host.ts";
 import type { Operation, Params, Result } from "./protocol.ts";
@@ -71,7 +78,10 @@ export class NodeLunPool implements StoragePool {
       throw invalid("sizeBytes", `${formatBytesExact(want.sizeBytes)} is smaller than the source (${formatBytesExact(sizeBytes)})`);
     const space = await this.#call("status", {});
     if (getSpaceLevel({ ...space, freeBytes: space.freeBytes - dataBytes }) === "full")
-      throw new RoostError({ kind: "exhausted", reason: `${limit.what}: the pool is ${formatPoolSpace(space)}` }, "free up space, or use another pool");
+      throw new RoostError(
+        { kind: "exhausted", reason: `${limit.what}: the pool is ${formatPoolSpace(space)}` },
+        "free up space, or use another pool",
+      );
     return await this.#createAtomically(name, { sizeBytes: want.sizeBytes ?? sizeBytes, target: null }, options, async (staged) => {
       const target = await this.attach(staged, { format: "raw", exclusive: true }, options);
       await copyVolume(source, target, { ...limit, progress, compare, dataBytes, isTargetZero: true });
@@ -100,7 +110,8 @@ export class NodeLunPool implements StoragePool {
     requireRaw(this.pool, want.format);
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
     if (options?.signal?.aborted === true) throw unavailable(`creating ${name} was aborted`);
-    if ((await this.stat(name)) !== null) throw new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
+    if ((await this.stat(name)) !== null)
+      throw new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
   }
 
   /** Fills the volume under a temporary name, so that its real name never refers to an incomplete volume. */
@@ -129,6 +140,9 @@ export class NodeLunPool implements StoragePool {
   }
 
   #call<Op extends Operation>(operation: Op, params: Params<Op>, limit?: Partial<CallLimit>): Promise<Result<Op>> {
-    return this.#host.call(this.pool, operation, params, { signal: limit?.signal, timeoutMs: limit?.timeoutMs ?? this.#options.limits.toolMs });
+    return this.#host.call(this.pool, operation, params, {
+      signal: limit?.signal,
+      timeoutMs: limit?.timeoutMs ?? this.#options.limits.toolMs,
+    });
   }
 }

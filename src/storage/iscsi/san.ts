@@ -8,7 +8,14 @@ import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { SAN_VOLUME } from "../../model/storage/iscsi.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
-import { type PoolDriver, type ResolvedOpenOptions, type StoragePool, unsupportedError, type VolumeInfo, type VolumeLocation } from "../pool.ts";
+import {
+  type PoolDriver,
+  type ResolvedOpenOptions,
+  type StoragePool,
+  unsupportedError,
+  type VolumeInfo,
+  type VolumeLocation,
+} from "../pool.ts";
 import { IQN_PREFIX, refuseFile, storeChapSecret } from "./addresses.ts";
 
 const DEFAULT_PORT = 3260;
@@ -23,7 +30,8 @@ export const SAN_DRIVER: PoolDriver = {
   settings: {
     portal: {
       about: "the SAN's address, such as 10.0.5.10 or san1:3260",
-      validate: (text) => (parseAddress(joinHostPort(parsePortal(text).name, parsePortal(text).port)) ? null : "expected HOST or HOST:PORT"),
+      validate: (text) =>
+        parseAddress(joinHostPort(parsePortal(text).name, parsePortal(text).port)) ? null : "expected HOST or HOST:PORT",
     },
     target: { about: "the target's name, such as iqn.2001-05.com.example:erp", validate: validateIqn },
     lun: { about: "the LUN's number, such as 1", validate: (text) => (/^(?:0|[1-9]\d{0,3})$/.test(text) ? null : "expected a number") },
@@ -50,7 +58,14 @@ function openSanPool(pool: Pool, options: ResolvedOpenOptions): StoragePool {
   let probe: { info: Promise<VolumeInfo>; expiresMs: number } | null = null;
 
   const locate = async (): Promise<VolumeLocation> => {
-    const at: VolumeLocation = { kind: "network", protocol: "iscsi", format: "raw", name: `${target}/${lun}`, hosts: [parsePortal(portal)], initiator };
+    const at: VolumeLocation = {
+      kind: "network",
+      protocol: "iscsi",
+      format: "raw",
+      name: `${target}/${lun}`,
+      hosts: [parsePortal(portal)],
+      initiator,
+    };
     if (user === undefined) return at;
     password ??= (await options.secrets?.())?.["password"];
     if (password === undefined) throw invalid("password", "is required with a CHAP user", "set it with `roost pool set --secrets-file`");
@@ -69,7 +84,8 @@ function openSanPool(pool: Pool, options: ResolvedOpenOptions): StoragePool {
     return { name: SAN_VOLUME, format: "raw", sizeBytes, allocatedBytes: sizeBytes };
   };
   const inspect = (): Promise<VolumeInfo> => {
-    if (probe === null || probe.expiresMs < performance.now()) probe = { info: readInfo(), expiresMs: performance.now() + PROBE_TTL_MS.failed };
+    if (probe === null || probe.expiresMs < performance.now())
+      probe = { info: readInfo(), expiresMs: performance.now() + PROBE_TTL_MS.failed };
     return probe.info;
   };
   const refuse = (operation: string) => (): Promise<never> => Promise.reject<never>(unsupportedError(pool, operation));

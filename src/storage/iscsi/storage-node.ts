@@ -46,7 +46,9 @@ export const HANDLERS: Handlers = {
     for (const { name } of leftovers) await discard(name, context);
     const name = `${prefix}${run}+${randomBytes(6).toString("hex")}`;
     if (target === null)
-      return toResult(await backing.describe(name, (dir, file) => dir.create(file, { format: "raw", sizeBytes: sizeBytes ?? 0 }, { signal })));
+      return toResult(
+        await backing.describe(name, (dir, file) => dir.create(file, { format: "raw", sizeBytes: sizeBytes ?? 0 }, { signal })),
+      );
     const source = gateway.exports.find((entry) => entry.target === target && entry.nodeId === nodeId && entry.poolId === pool.id);
     if (source === undefined) throw unavailable("the source of the copy is no longer exported");
     await gateway.requireUnused(source, ({ isWritable }) => isWritable);

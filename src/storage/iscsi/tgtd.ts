@@ -7,9 +7,9 @@ import { connect } from "node:net";
 import { sleep } from "../../base/async/sleep.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
 
-const MODES = { system: 0, target: 1, lun: 2, portal: 3, connection: 6, account: 7 };
-const OPERATIONS = { new: 0, delete: 1, show: 2, bind: 3, unbind: 4, update: 5 };
-const ERRORS = { noTarget: 4, noSession: 6, noConnection: 7, noAcl: 13, userExists: 14, targetActive: 19, lunActive: 20 };
+const MODES = { target: 1, lun: 2, portal: 3, connection: 6, account: 7 };
+const OPERATIONS = { new: 0, delete: 1, show: 2, bind: 3, update: 5 };
+const ERRORS = { noTarget: 4, noSession: 6, noConnection: 7, userExists: 14, targetActive: 19, lunActive: 20 };
 const HEADER_BYTES = 120;
 const TIMEOUT_MS = 8_000;
 const POLL_MS = 10;
@@ -107,12 +107,11 @@ export class Tgtd {
     throw new RoostError({ kind: "timeout", what: "waiting for a LUN's writes in flight", afterMs: TIMEOUT_MS });
   }
 
-  /** tgtd ignores SIGTERM. It must have no targets. */
-  async shutDown(): Promise<void> {
-    await this.#call("system", "delete");
-  }
-
-  async #call(mode: keyof typeof MODES, operation: keyof typeof OPERATIONS, request: Request = {}): Promise<{ error: number; text: string }> {
+  async #call(
+    mode: keyof typeof MODES,
+    operation: keyof typeof OPERATIONS,
+    request: Request = {},
+  ): Promise<{ error: number; text: string }> {
     const { target = -1, lun = 0, session = 0, connection = 0, text, allow = [] } = request;
     const message = Buffer.concat([Buffer.alloc(HEADER_BYTES), Buffer.from(text === undefined ? "" : `${text}\0`)]);
     message.writeUInt32LE(MODES[mode], 0);

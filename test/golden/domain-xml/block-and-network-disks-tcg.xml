@@ -51,7 +51,7 @@
       <serial>roost-vdb</serial>
     </disk>
     <disk type="network" device="disk">
-      <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap" detect_zeroes="unmap"/>
+      <driver name="qemu" type="raw" cache="none" error_policy="stop" discard="unmap"/>
       <source protocol="iscsi" name="iqn.2026-01.org.example:web/1">
         <host name="san" port="3260"/>
         <auth username="roost">

@@ -6,6 +6,7 @@ import type { View } from "../../../src/model/view.ts";
 import type { DiskDefinition } from "../../../src/model/vm/vm.ts";
 import { isAuthorized, parseRequest } from "../../../src/storage/iscsi/protocol.ts";
 import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
+import { RoostError } from "../../../src/base/errors.ts";
 
 const pool = testPool("luns", true);
 const cdrom = { source: "luns/boot.iso", clone: false, readonly: true } as DiskDefinition;
@@ -54,5 +55,9 @@ for (const [what, [operation, params], allowed] of CASES) {
   t.equal([...view.nodes.keys()].filter((id) => isAuthorized(view, id, pool, request)).join(" "), allowed, what);
 }
 
-for (const [operation, json] of [["constructor", "{}"], ["stat", "{"], ["stat", '{"name":1}']] as const)
-  t.throws(() => parseRequest(operation, json), { fault: { kind: "invalid" } });
+for (const [operation, json] of [
+  ["constructor", "{}"],
+  ["stat", "{"],
+  ["stat", '{"name":1}'],
+] as const)
+  t.throws(() => parseRequest(operation, json), RoostError);

@@ -10,6 +10,7 @@ import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { connectWriter, openIscsiNodes, QEMU_BYTES, runQemuIo, tgtMissing } from "../../support/real/iscsi.ts";
 import { faultOf } from "../support.ts";
+import type { ProgramError } from "../../../src/base/process/run.ts";
 
 const MIB = 2 ** 20;
 const RECONNECT_MS = 30_000;
@@ -22,39 +23,47 @@ async function open(t: Test) {
   return { a: b.pool, b: a.pool };
 }
 
+function readRefusal(at: VolumeLocation): Promise<string> {
+  return runQemuIo(at, "write 0 512").catch((error: ProgramError) => error.stderr);
+}
+
 await t.test("the contracts", { skip: tgtMissing, timeout: 300_000 }, async (t) => {
   await poolContract(t, { name: "iscsi", formats: ["raw"], open, bytes: QEMU_BYTES });
   await storageFenceContract(t, { open, connect: (at) => connectWriter(t, at) });
 });
 
-await t.test("a guest outlasts tgtd, its agent and a resize, and a fenced one stays out", { skip: tgtMissing, timeout: 120_000 }, async (t) => {
-  const { a, b } = await openIscsiNodes(t);
-  await b.pool.create("x.raw", RAW);
-  const stale = await a.pool.attach("x.raw", forVm(1));
-  const old = await connectWriter(t, stale);
-  t.match(await faultOf(b.pool.attach("x.raw", forVm(1, "vm-2"))), { kind: "conflict" }, "a second VM is refused");
-  t.match(await faultOf(b.pool.delete("x.raw")), { kind: "conflict" });
-  t.match(await faultOf(b.pool.resize("x.raw", 2 * MIB)), { kind: "conflict" });
+await t.test(
+  "a guest outlasts tgtd, its agent and a resize, and a fenced one stays out",
+  { skip: tgtMissing, timeout: 120_000 },
+  async (t) => {
+    const { a, b } = await openIscsiNodes(t);
+    await b.pool.create("x.raw", RAW);
+    const stale = await a.pool.attach("x.raw", forVm(1));
+    const old = await connectWriter(t, stale);
+    t.match(await faultOf(b.pool.attach("x.raw", forVm(1, "vm-2"))), { kind: "conflict" }, "a second VM is refused");
+    t.match(await faultOf(b.pool.delete("x.raw")), { kind: "conflict" });
+    t.match(await faultOf(b.pool.resize("x.raw", 2 * MIB)), { kind: "conflict" });
 
-  await a.killTgtd();
-  await b.pool.fence!(forVm(2).holder, new AbortController().signal);
-  const at = await b.pool.attach("x.raw", forVm(2));
-  const current = await connectWriter(t, at);
-  await a.killTgtd();
-  const restarted = await a.reload();
-  t.same(await restarted.restore(), []);
-  t.ok(await current(RECONNECT_MS), "it reconnects by itself");
-  t.notOk(await old());
-  await t.rejects(runQemuIo(stale, "length"));
-  t.match(await faultOf(restarted.pool.attach("x.raw", forVm(1))), { kind: "conflict", reason: /fenced/ });
+    await a.killTgtd();
+    await b.pool.fence!(forVm(2).holder, new AbortController().signal);
+    const at = await b.pool.attach("x.raw", forVm(2));
+    const current = await connectWriter(t, at);
+    await a.killTgtd();
+    const restarted = await a.reload();
+    t.same(await restarted.restore(), []);
+    t.ok(await current(RECONNECT_MS), "it reconnects by itself");
+    t.notOk(await old());
+    await t.rejects(runQemuIo(stale, "length"));
+    t.match(await faultOf(restarted.pool.attach("x.raw", forVm(1))), { kind: "conflict", reason: /fenced/ });
 
-  await b.pool.growInUse!("x.raw", 2 * MIB);
-  t.ok(await current(RECONNECT_MS));
-  t.match(await runQemuIo(at, "length"), /2 MiB/);
+    await b.pool.growInUse!("x.raw", 2 * MIB);
+    t.ok(await current(RECONNECT_MS));
+    t.match(await runQemuIo(at, "length"), /2 MiB/);
 
-  t.same(await restarted.host.sync(), []);
-  t.same(restarted.host.gateway.exports, [], "an export whose VM has no claim is revoked");
-});
+    t.same(await restarted.host.sync(), []);
+    t.same(restarted.host.gateway.exports, [], "an export whose VM has no claim is revoked");
+  },
+);
 
 await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 }, async (t) => {
   const { a, b, dir } = await openIscsiNodes(t);
@@ -66,12 +75,12 @@ await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 },
   t.ok(readFileSync(file).equals(content), "a file of another node arrives");
 
   const readable = await a.pool.attach("x.iso", { ...forVm(1, "vm-2"), exclusive: false, readonly: true });
-  await t.rejects(runQemuIo(readable, "write 0 512"), { stderr: /write protected/ });
+  t.match(await readRefusal(readable), /write protected/);
   const at = (await b.pool.attach("x.iso", { ...forVm(1), exclusive: false })) as VolumeLocation & NetworkAddress;
   const { auth, ...anonymous } = at;
-  await t.rejects(runQemuIo(anonymous, "length"), { stderr: /log in/ }, "CHAP is required");
-  await t.rejects(runQemuIo({ ...at, auth: (readable as NetworkAddress).auth! }, "length"), { stderr: /log in/ }, "each node has its own account");
-  await t.rejects(runQemuIo({ ...at, initiator: `${at.initiator}0` }, "length"), { stderr: /log in/ });
+  t.match(await readRefusal(anonymous), /log in/, "CHAP is required");
+  t.match(await readRefusal({ ...at, auth: (readable as NetworkAddress).auth! }), /log in/, "each node has its own account");
+  t.match(await readRefusal({ ...at, initiator: `${at.initiator}0` }), /log in/);
   await runQemuIo(at, "discard 0 4M", ["-d", "unmap"]);
   t.equal(statSync(file).blocks, 0);
 

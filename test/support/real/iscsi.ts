@@ -18,7 +18,8 @@ import type { VolumeBytes } from "../../contract/pool.ts";
 import { testNode, testPool, testView } from "../cluster/builders.ts";
 
 /** For tap's `skip` option. */
-export const tgtMissing = (!existsSync("/usr/sbin/tgtd") || process.getuid?.() !== 0) && "needs root and tgt: run `node scripts/packages.ts`";
+export const tgtMissing =
+  (!existsSync("/usr/sbin/tgtd") || process.getuid?.() !== 0) && "needs root and tgt: run `node scripts/packages.ts`";
 
 export interface IscsiNode {
   pool: StoragePool;
@@ -33,7 +34,10 @@ export interface IscsiNode {
 type OpenBacking = (options: OpenOptions & { runDir: string }) => Promise<StoragePool>;
 
 /** Without `openBacking`, the pool is in a directory of node a */
-export async function openIscsiNodes(t: Test, { name = "luns", openBacking }: { name?: string; openBacking?: OpenBacking } = {}): Promise<{ a: IscsiNode; b: IscsiNode; dir: string }> {
+export async function openIscsiNodes(
+  t: Test,
+  { name = "luns", openBacking }: { name?: string; openBacking?: OpenBacking } = {},
+): Promise<{ a: IscsiNode; b: IscsiNode; dir: string }> {
   const dir = mkdtempSync(join(tmpdir(), "roost-iscsi-"));
   const daemons = new Map<string, ChildProcess>();
   const stop = async (name: string): Promise<void> => {
@@ -117,7 +121,8 @@ export async function connectWriter(t: Test, at: VolumeLocation, refusedMs = 1_5
     child.stdin.write(`${command}\n`);
     const signal = AbortSignal.timeout(waitMs);
     let output = "";
-    while (!/wrote|failed|\dMiB|\d MiB/.test(output) && !signal.aborted) output += String(await once(child.stdout, "data", { signal }).catch(() => ""));
+    while (!/wrote|failed|\dMiB|\d MiB/.test(output) && !signal.aborted)
+      output += String(await once(child.stdout, "data", { signal }).catch(() => ""));
     return output;
   };
   if ((await send("length", 20_000)) === "") throw new Error("qemu-io could not open the LUN");

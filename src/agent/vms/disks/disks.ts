@@ -19,7 +19,15 @@ import { STEPS } from "../../../model/task/definitions.ts";
 import type { JobProgress } from "../../../model/task/task.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
-import type { AttachRequest, CallOptions, DeleteOptions, CreateVolumeOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
+import type {
+  AttachRequest,
+  CallOptions,
+  DeleteOptions,
+  CreateVolumeOptions,
+  StoragePool,
+  VolumeHolder,
+  VolumeLocation,
+} from "../../../storage/pool.ts";
 import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
 import { findTemplateNvram, groupImageCopies } from "../../../model/storage/image.ts";
 
@@ -322,7 +330,9 @@ async function planDisk(
   const name = nameFile(disk);
   // When the copy exists, its source is no longer needed, and may have been deleted.
   const source =
-    (await pool.stat(name)) === null ? await sourcePool.attach(reference.file, { format: null, exclusive: false, isLookup: options?.isLookup === true }, options) : null;
+    (await pool.stat(name)) === null
+      ? await sourcePool.attach(reference.file, { format: null, exclusive: false, isLookup: options?.isLookup === true }, options)
+      : null;
   return { disk, field, pool, name, own: true, source };
 }
 
@@ -416,7 +426,12 @@ async function growVolume({ disk, pool, name }: DiskPlan, options: VolumeCall | 
 }
 
 /** Enlarges a running VM's volume if its hypervisor cannot. */
-export async function growDiskInUse(view: Rows, vm: Vm, pools: Pools, { target, sizeBytes }: { target: string; sizeBytes: number }): Promise<void> {
+export async function growDiskInUse(
+  view: Rows,
+  vm: Vm,
+  pools: Pools,
+  { target, sizeBytes }: { target: string; sizeBytes: number },
+): Promise<void> {
   const disk = vm.definition.disks.find((one) => one.target === target);
   if (disk !== undefined) await pools.get(disk.pool)?.growInUse?.(diskFileName(view, vm.id, disk), sizeBytes);
 }
@@ -432,7 +447,13 @@ async function attachVolume(
     const exclusive = !disk.readonly && disk.shareable !== true && options?.arriving !== true;
     return await pool.attach(
       name,
-      { format: disk.format, exclusive, holder, readonly: disk.readonly, ...(options?.backings?.has(disk.target) === true && { hasBacking: true }) },
+      {
+        format: disk.format,
+        exclusive,
+        holder,
+        readonly: disk.readonly,
+        ...(options?.backings?.has(disk.target) === true && { hasBacking: true }),
+      },
       options,
     );
   } catch (error) {

@@ -60,7 +60,8 @@ function describeAttachment(view: View, { id, vmId }: Volume): Pick<VolumeMessag
 function parseNewReference(reference: string): { pool: string; file: string } {
   const { pool, file } = parseVolumeReference(reference);
   checkVolumeName(file);
-  if (isGeneratedFileName(file) || isLunFileName(file)) throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
+  if (isGeneratedFileName(file) || isLunFileName(file))
+    throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
   return { pool, file };
 }
 

@@ -6,6 +6,8 @@ export interface PoolService {
   GetPoolSecrets: Rpc<GetPoolSecretsRequest__Output, GetPoolSecretsResponse__Output>;
   /** Used between nodes: offers a volume through the bulk transport to a node whose job copies from it. No user can call it. */
   ExportVolume: Rpc<ExportVolumeRequest__Output, ExportVolumeResponse__Output>;
+  /** Used between nodes: runs an operation on the storage node of an iSCSI pool, for a node whose VMs or jobs need it. No user can call it. */
+  CallStorageNode: Rpc<CallStorageNodeRequest__Output, CallStorageNodeResponse__Output>;
   /** The storage drivers, with their settings. */
   ListPoolDrivers: Rpc<ListPoolDriversRequest__Output, ListPoolDriversResponse__Output>;
   /** Lets a node use the pool's directory as it is: on a new disk, or left behind by a removed node or pool. Deletes nothing. */
@@ -135,3 +137,19 @@ export interface ExportVolumeResponse__Output {
   sizeBytes: number;
 }
 export type ExportVolumeResponse = Sent<ExportVolumeResponse__Output>;
+
+export interface CallStorageNodeRequest__Output {
+  /** Required. */
+  poolId: string;
+  /** Required. */
+  operation: string;
+  /** As JSON. */
+  params: string;
+}
+export type CallStorageNodeRequest = Sent<CallStorageNodeRequest__Output>;
+
+export interface CallStorageNodeResponse__Output {
+  /** As JSON. */
+  result: string;
+}
+export type CallStorageNodeResponse = Sent<CallStorageNodeResponse__Output>;
