@@ -8,6 +8,8 @@ import type { Change } from "../../src/cluster/store.ts";
 import { prepareShutdown, RESTART_PARK_MS } from "../../src/daemon/exit-triggers.ts";
 import { EXTERNAL_STOP_MS } from "../../src/daemon/host/shutdown.ts";
 import { isHostShuttingDown } from "../../src/daemon/service/systemd.ts";
+import { testVm } from "../support/cluster/builders.ts";
+import { storageCluster } from "../support/cluster/storage.ts";
 import { ManualClock } from "../support/fakes/manual-clock.ts";
 import { CommandLog } from "../state/log.ts";
 
@@ -122,4 +124,23 @@ t.test("systemd says whether the host shuts down", async (t) => {
   }
   t.equal(await isHostShuttingDown(program, join(folder, "none")), false, "a host without systemd");
   t.equal(await isHostShuttingDown(join(folder, "missing"), folder), false);
+});
+
+t.test("a host without VMs shuts down only when the storage that other VMs use can spare it", async (t) => {
+  const { store, state, node, report } = await storageCluster();
+  await report({ spareNodes: [] });
+  state.write({ table: "vms", key: "web", row: testVm("web", {}, { claim: node("n2").id }) });
+  const ended = prepareShutdown({
+    nodeId: node("n1").id,
+    parkMs: 0,
+    store,
+    park: async () => {},
+    checkHostShutdown: async () => true,
+    endVms: async () => 0,
+    clock: new ManualClock(),
+    log: silentLogger,
+  });
+  t.equal(await isOver(ended), false);
+  await report();
+  t.equal(await isOver(ended), true);
 });

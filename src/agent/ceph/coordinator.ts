@@ -6,6 +6,7 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
+import { sortedRows } from "../../model/resource.ts";
 import { type Ceph, CEPH_POOL, findCeph, findCoordinator } from "../../model/storage/ceph.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Command } from "../../state/commands.ts";
@@ -126,7 +127,7 @@ export class CephCoordinator {
     const spareNodes = await observer.listSpareNodes(client, view, seen).catch(() => []);
     const status = toCephStatus(view, seen, ceph.status ?? EMPTY_STATUS, spareNodes);
     const report: Report = { monitors, status, registered: [], drained: [], purged: [] };
-    for (const { id, osdId, phase } of [...view.cephDisks.values()]) {
+    for (const { id, osdId, phase } of sortedRows(view.cephDisks)) {
       const osd = osdMap.osds.find(({ uuid }) => uuid === id);
       if (osd === undefined) {
         if (phase === "draining" || phase === "lost") report.purged.push(id);

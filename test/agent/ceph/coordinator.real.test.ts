@@ -36,7 +36,10 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
   const { isFormed, monitors, status } = findCeph(state)!;
   t.same([isFormed, monitors.map(({ nodeId }) => nodeId)], [true, ["a"]]);
   t.match(monitors[0]?.address, /^127\.\d+\.\d+\.1$/);
-  t.same([...state.cephDisks.values()].map(({ osdId }) => osdId).toSorted(), [1, 2, 3, 4]);
+  t.same(
+    [...state.cephDisks.values()].map(({ osdId }) => osdId ?? 0).toSorted((a, b) => a - b),
+    [1, 2, 3, 4],
+  );
   t.ok(maps.entities.includes(`mgr.${node("n3").id}`) && !maps.entities.includes(`mgr.${node("n4").id}`), "only voters have a manager");
   t.ok(maps.crush.buckets.some(({ name }) => name === "zone-east"));
   t.same(

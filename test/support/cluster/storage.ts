@@ -5,14 +5,14 @@ import type { Node } from "../../../src/model/node/node.ts";
 import { type CephDisk, type CephStatus, findCeph, type NewCephDisk } from "../../../src/model/storage/ceph.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { EMPTY_STATUS } from "../../../src/storage/ceph/status.ts";
-import { testCluster } from "../api/cluster.ts";
+import { type TestCluster, testCluster } from "../api/cluster.ts";
 
 export const GIB = 2 ** 30;
 const CLEAN = { total: 8, clean: 8, degraded: 0, inactive: 0 };
 
 /** Each node has one disk, and the first three have a monitor. The storage has not formed yet. */
-export async function storageCluster(size = 3) {
-  const cluster = await testCluster(size);
+export async function storageCluster(size = 3, existing?: TestCluster) {
+  const cluster = existing ?? (await testCluster(size));
   const { store } = cluster;
   const { state } = store;
   state.write({ table: "cluster", key: "self", row: { ...state.cluster!, level: LEVEL_5 } });
