@@ -6,6 +6,7 @@ import type { Finding } from "../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../model/health/alert.ts";
 import { stateBackupProblems } from "../model/cluster/state-backup.ts";
 import { findingSubject, diagnose } from "../model/health/doctor.ts";
+import { storageFindings } from "../model/health/storage.ts";
 import type { Node } from "../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../model/placement/tolerance.ts";
 import { getSettings } from "../model/placement/constraints.ts";
@@ -32,6 +33,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...unreachableProblems(view, nowMs),
     ...recoveryProblems(view, nowMs),
     ...diagnose(view, []),
+    ...storageFindings(view, nowMs),
     ...guardianFindings(view),
     ...failedFindings(view),
     ...certificateFindings(view, nowMs),

@@ -4,11 +4,14 @@ import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
 import { getBackupTimes } from "../model/backup/backup.ts";
 import { latestStateBackup } from "../model/cluster/state-backup.ts";
+import { assessStorage } from "../model/health/storage.ts";
 import type { Counters } from "../model/health/usage.ts";
 import { unmanagedUsage, isResponsive, type Node } from "../model/node/node.ts";
 import { nodeUsage, computeUsage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import { getVdcName } from "../model/access/vdc.ts";
+import { measureCapacity } from "../model/storage/ceph-capacity.ts";
+import { findCeph } from "../model/storage/ceph.ts";
 import type { View } from "../model/view.ts";
 import { evaluateClusterHa, VERDICT_CODES } from "../placing/ha-verdict.ts";
 import { State } from "../state/state.ts";
@@ -34,6 +37,8 @@ export interface MetricsInput {
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
+  /** Wall clock. */
+  nowMs: number;
   /** Statistics of the agent process. */
   process: { cpuSeconds: number; memoryBytes: number; startedSeconds: number };
 }
@@ -57,6 +62,7 @@ export function describeMetrics(): { name: string; type: string; labelNames: str
   const metrics = collectMetrics({
     view: new State(),
     nodeId: "",
+    nowMs: 0,
     leadership: { leading: true, term: 0, silentMs: 0 },
     usage: { node: () => null, vms: () => [] },
     process: { cpuSeconds: 0, memoryBytes: 0, startedSeconds: 0 },
@@ -96,7 +102,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
-    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...backupMetrics(view), ...schedulerMetrics(view)] : []),
+    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...storageMetrics(view, measured.nowMs), ...backupMetrics(view), ...schedulerMetrics(view)] : []),
     counter("process_cpu_seconds_total", "CPU time used by the agent.", one(process.cpuSeconds)),
     gauge("process_resident_memory_bytes", "Resident memory of the agent.", one(process.memoryBytes)),
     gauge("process_start_time_seconds", "Start time of the agent, in seconds since the Unix epoch.", one(process.startedSeconds)),
@@ -250,6 +256,44 @@ function clusterMetrics(view: View): Metric[] {
         value: tasks.filter((task) => task.state === state).length,
       })),
     ),
+  ];
+}
+
+function storageMetrics(view: View, nowMs: number): Metric[] {
+  const ceph = findCeph(view);
+  const health = assessStorage(view, nowMs)?.health;
+  // Without a current report, a gap in the series is better than the last value.
+  const status = ceph?.status?.problem === undefined ? (ceph?.status ?? null) : null;
+  const one = (value = 0): Sample[] => (status === null ? [] : [{ value }]);
+  const share = (groups = 0): Sample[] => one(groups / Math.max(1, status?.groups.total ?? 0));
+  const { usableBytes, usedBytes } = measureCapacity(view);
+  const disks = (status?.disks ?? []).flatMap((seen) => {
+    const disk = view.cephDisks.get(seen.id);
+    if (disk === undefined) return [];
+    const labels = { node: view.nodes.get(disk.nodeId)?.name ?? disk.nodeId, device: disk.device ?? "file", osd: String(disk.osdId) };
+    return [{ labels, up: Number(seen.isUp), slow: Number(seen.slowMs !== undefined), size: disk.sizeBytes, used: seen.usedBytes }];
+  });
+  const byDisk = (field: "up" | "slow" | "size" | "used"): Sample[] => disks.map(({ labels, [field]: value }) => ({ labels, value }));
+  return [
+    gauge(
+      "roost_storage_health{health}",
+      "1 for the current health of the cluster storage: forming, ok, warning, error or unknown. 0 for the others.",
+      (health === undefined ? [] : ["forming", "ok", "warning", "error", "unknown"]).map((name) => ({
+        labels: { health: name },
+        value: Number(name === health),
+      })),
+    ),
+    gauge("roost_storage_usable_bytes", "Data that the cluster storage can hold with three replicas.", one(usableBytes)),
+    gauge("roost_storage_used_bytes", "Data in the cluster storage, not counting replicas.", one(usedBytes)),
+    gauge("roost_storage_recovery_bytes", "Data that is waiting to be copied between disks.", one(status?.recovery?.leftBytes)),
+    gauge("roost_storage_degraded_ratio", "Share of the placement groups that lack a replica.", share(status?.groups.degraded)),
+    gauge("roost_storage_unavailable_ratio", "Share of the placement groups that block I/O.", share(status?.groups.inactive)),
+    gauge("roost_storage_monitors", "Number of Ceph monitors.", one(ceph?.monitors.length)),
+    gauge("roost_storage_monitors_up", "Number of Ceph monitors in quorum.", one(status?.quorum.length)),
+    gauge("roost_storage_disk_up{node,device,osd}", "1 if the disk's daemon is up.", byDisk("up")),
+    gauge("roost_storage_disk_slow{node,device,osd}", "1 if the disk is far slower than the others.", byDisk("slow")),
+    gauge("roost_storage_disk_size_bytes{node,device,osd}", "Size of the disk.", byDisk("size")),
+    gauge("roost_storage_disk_used_bytes{node,device,osd}", "Used space on the disk.", byDisk("used")),
   ];
 }
 

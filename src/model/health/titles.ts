@@ -2,6 +2,7 @@
 import { capitalize } from "../../base/text/case.ts";
 import type { View } from "../view.ts";
 import type { Problem } from "./alert.ts";
+import { formatCheckTitle } from "./ceph-checks.ts";
 import type { FindingCode } from "./doctor.ts";
 
 /** Problems that only the alert service reports. */
@@ -61,6 +62,22 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "scratch-files": ({ name, where }) => `Pool ${name} has unused scratch files on ${where}`,
   secrets: () => "The cluster's secrets cannot be decrypted",
   sessions: ({ where }) => `Leaked hypervisor sessions on ${where}`,
+  "storage-blocked": () => "Some data in the cluster storage is unavailable",
+  "storage-check": ({ subject }) => formatCheckTitle(subject),
+  "storage-daemon": ({ subject, where }) =>
+    subject.startsWith("disk ") ? `The daemon of storage ${subject} keeps failing` : `The storage ${subject} on ${where} keeps failing`,
+  "storage-degraded": () => "The cluster storage is degraded",
+  "storage-disk-down": ({ subject }) => `Storage ${subject} is down`,
+  "storage-disk-slow": ({ subject }) => `Storage ${subject} is slow`,
+  "storage-few-monitors": () => "The cluster storage has too few monitors",
+  "storage-full": () => "The cluster storage is full",
+  "storage-headroom": () => "The cluster storage is too full to heal after a node failure",
+  "storage-monitor": ({ where }) => `The storage monitor on ${where} is out of quorum`,
+  "storage-nearly-full": () => "The cluster storage is nearly full",
+  "storage-offline": ({ where }) => `The storage on ${where} is offline`,
+  "storage-stale": () => "The status of the cluster storage is out of date",
+  "storage-unavailable": () => "The cluster storage is not responding",
+  "storage-versions": () => "The nodes have different Ceph versions",
   unasked: ({ where }) => `Node ${where} could not be inspected`,
   "undo-fails": ({ subject }) => `Rollback is failing in ${subject}`,
   "vm-failed": ({ name }) => `VM ${name} failed`,

@@ -6,6 +6,7 @@ import { listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./written-disks.ts";
 import type { JobParams } from "../task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
+import { countHosts, suggestSharedStorage } from "./ceph-capacity.ts";
 import { chooseFormat, findPoolByName } from "./pool.ts";
 
 /**
@@ -54,7 +55,7 @@ export function formatDiskMoveCommand(name: string, pool: string, stops = false)
 }
 
 /** Explains how to stop a VM from depending on a local pool. */
-export function localPoolHint(view: Pick<View, "pools" | "cluster">, definition: VmDefinition, runs: boolean): string {
+export function localPoolHint(view: Pick<View, "pools" | "cluster" | "nodes">, definition: VmDefinition, runs: boolean): string {
   const { name, disks } = definition;
   const shared = [...view.pools.values()].filter((pool) => pool.shared).map((pool) => pool.name);
   const hasLocalNvram = listNvramDisks(definition).some(({ pool }) => !shared.includes(pool));
@@ -62,6 +63,6 @@ export function localPoolHint(view: Pick<View, "pools" | "cluster">, definition:
   if (!hasLocalNvram && disks.every((disk) => !isOwnDisk(disk) || shared.includes(disk.pool)))
     return `${name} uses a file directly from that pool, such as an ISO or a kernel; run \`roost vm edit ${name}\` to detach the file or switch to a copy in a shared pool`;
   const [only = "POOL"] = shared.length === 1 ? shared : [];
-  const first = shared.length === 0 ? "create a shared pool with `roost pool create --shared`, then " : "";
+  const first = shared.length === 0 ? `${suggestSharedStorage(countHosts(view))}, then ` : "";
   return `${first}move its disks ${shared.length === 0 ? "there" : "to a shared pool"} with \`${formatDiskMoveCommand(name, only, stops)}\``;
 }

@@ -66,9 +66,9 @@ function describeUnprotected({ name, disks }: VmDefinition, localPools: readonly
   const pools = localPools.join(", ");
   const leftBehind = disks.find(({ nvramPool = "" }) => localPools.includes(nvramPool));
   const help = disks.some((disk) => isOwnDisk(disk) && localPools.includes(disk.pool))
-    ? `move its disks to a shared pool with \`roost vm move-disks ${name} --pool POOL\``
+    ? `move its disks to a shared pool with \`roost vm move-disks ${name} --pool POOL\`; if there is none, run \`roost storage init\``
     : leftBehind !== undefined
       ? `its UEFI or TPM state is still there; move it by migrating the VM once with \`roost vm migrate ${name}\`, or with \`roost vm move-disks ${name} --pool ${leftBehind.pool}\` while the VM is stopped`
       : "the VM uses a file directly from that pool, so switch to a copy in a shared pool";
-  return `not HA-protected: pool ${pools} is local to one node, so the VM is unavailable whenever that node is down; ${help} (see \`roost docs pools\`)`;
+  return `not HA-protected: pool ${pools} is local to one node, so the VM is unavailable whenever that node is down; ${help}`;
 }

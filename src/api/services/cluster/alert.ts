@@ -3,7 +3,8 @@ import { testNotification } from "../../../alerts/message.ts";
 import { invalid, notFound } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { Alert as AlertMessage } from "../../../gen/roost/v1/alert.ts";
-import type { Alert, Receiver } from "../../../model/health/alert.ts";
+import { type Alert, type Problem, problemKey, type Receiver } from "../../../model/health/alert.ts";
+import { storageFindings } from "../../../model/health/storage.ts";
 import { receiverSecretPath } from "../../../model/cluster/keyring.ts";
 import { RECEIVER } from "../../../model/resources/receiver.ts";
 import type { View } from "../../../model/view.ts";
@@ -16,8 +17,9 @@ export const alertService: ServiceMethods<"AlertService", CallContext> = {
   async ListAlerts(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
+    const findings = storageFindings(view, context.nowMs());
     return {
-      alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert)),
+      alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert, findings)),
       read: info,
     };
   },
@@ -45,10 +47,12 @@ function requireReceiver(view: View, name: string): Receiver {
   return receiver;
 }
 
-export function toAlert(view: View, alert: Alert): AlertMessage {
+/** @param findings replace the text of the same firing alert, which would keep showing the progress of a recovery as it was at first */
+export function toAlert(view: View, alert: Alert, findings: readonly Problem[]): AlertMessage {
   const { id, beganAtMs, endedAtMs = 0, told } = alert;
+  const current = endedAtMs === 0 ? findings.find((finding) => problemKey(finding) === problemKey(alert)) : undefined;
   return {
-    ...toFinding(view, alert),
+    ...toFinding(view, current ?? alert),
     id,
     startedAtMs: beganAtMs,
     endedAtMs,

@@ -13,7 +13,9 @@ import { diagnose, type Finding, findingKey, findingSubject, type Inspection, ty
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
 import { leftoverFindings, listRepairs, reflinkHints, type Repair } from "../../../model/health/repairs.ts";
+import { storageFindings } from "../../../model/health/storage.ts";
 import { formatProblemTitle } from "../../../model/health/titles.ts";
+import { countHosts, suggestSharedStorage } from "../../../model/storage/ceph-capacity.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
 import { backupFindings, backupHints } from "../../../tasks/backup-findings.ts";
@@ -51,6 +53,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       ...diagnose(view, inspections),
       ...leftoverFindings(view, inspections),
       ...downFindings(view),
+      ...storageFindings(view, context.nowMs()),
       ...guardianFindings(view),
       ...failedFindings(view),
       ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
@@ -266,14 +269,13 @@ export function failedFindings(view: View): Finding[] {
 
 /** VMs that cannot fail over because their disks are local. One finding covers all, since the fix is the same. */
 export function unprotectedFindings(view: View): Finding[] {
-  const hosts = [...view.nodes.values()].filter(({ state, witness }) => state !== "removed" && state !== "joining" && witness !== true);
   // On a single host nothing would help.
-  if (hosts.length < 2) return [];
+  if (countHosts(view) < 2) return [];
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
   if (names.length === 0) return [];
   const first = [...view.pools.values()].some(({ shared }) => shared)
     ? ""
-    : "create a shared pool with `roost pool create NAME --shared`; ";
+    : `${suggestSharedStorage(countHosts(view))}; then `;
   return [
     {
       code: "not-protected",

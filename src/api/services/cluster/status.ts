@@ -5,8 +5,10 @@ import { formatCount } from "../../../base/text/plural.ts";
 import type { Consistency } from "../../../gen/roost/v1/common.ts";
 import type { Component__Output, PoolUsage__Output, StateCount__Output } from "../../../gen/roost/v1/status.ts";
 import type { Alert } from "../../../model/health/alert.ts";
+import { assessStorage, type StorageHealth } from "../../../model/health/storage.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { isNodeDown } from "../../../model/placement/tolerance.ts";
+import { CLUSTER_POOL } from "../../../model/storage/ceph.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import { evaluateClusterHa } from "../../../placing/ha-verdict.ts";
@@ -40,19 +42,22 @@ export const statusService: ServiceMethods<"StatusService", CallContext> = {
       const { voters, silent, mayFail } = getQuorumStatus(view);
       const leader = hasQuorum ? nodeName(view, context.store.leadership().leaderNodeId) : "";
       const ha = evaluateClusterHa(view);
+      const storage = vdcs === null && hasQuorum ? assessStorage(view, context.nowMs()) : null;
       return {
         cluster: view.cluster?.name ?? "",
         node: nodeName(view, context.nodeId),
-        ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts }),
+        ...judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage }),
         hasQuorum,
         quorum: vdcs === null ? { leader, voters, votersUnreachable: silent, votersMayFail: mayFail } : null,
         nodes: countByState(nodes),
         vms: countByState(vms.map(({ state, definition }) => ({ state, name: definition.name }))),
         haStatus: ha.status,
         haSummary: ha.summary,
+        storageHealth: storage?.health ?? "",
+        storageSummary: storage?.summary ?? "",
         pools: pools.slice(0, MAX_ROWS),
         poolCount: pools.length,
-        alerts: alerts.slice(0, MAX_ROWS).map((alert) => toAlert(view, alert)),
+        alerts: alerts.slice(0, MAX_ROWS).map((alert) => toAlert(view, alert, storage?.findings ?? [])),
         alertCount: alerts.length,
         tasks: tasks.slice(0, MAX_ROWS).map((task) => toTask(view, task, context.nowMs())),
         taskCount: tasks.length,
@@ -85,7 +90,7 @@ export const statusService: ServiceMethods<"StatusService", CallContext> = {
 };
 
 /** Never waits long for a leader, because the status matters most when there is none. */
-async function readBestEffort(context: CallContext, consistency: Consistency): Promise<ReadResult & { hasQuorum: boolean }> {
+export async function readBestEffort(context: CallContext, consistency: Consistency): Promise<ReadResult & { hasQuorum: boolean }> {
   const { leading, leaderNodeId, silentMs } = context.store.leadership();
   if (consistency === "CONSISTENCY_STALE") {
     const hasQuorum = leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS);
@@ -136,24 +141,28 @@ interface HealthInput {
   vms: readonly Vm[];
   pools: readonly PoolUsage__Output[];
   alerts: readonly Alert[];
+  storage: StorageHealth | null;
 }
 
 /** Reads the state as well as the alerts, because alerts are debounced and are not raised at all without quorum. */
-function judgeHealth({ hasQuorum, nodes, vms, pools, alerts }: HealthInput): { health: "ok" | "warning" | "error"; problems: string[] } {
+function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage }: HealthInput): { health: "ok" | "warning" | "error"; problems: string[] } {
   const count = <T>(rows: readonly T[], noun: string, suffix: string, matches: (row: T) => boolean): string[] => {
     const { length } = rows.filter(matches);
     return length === 0 ? [] : [formatCount(length, noun) + suffix];
   };
+  const findings = storage?.findings ?? [];
   const errors = [
     ...(hasQuorum ? [] : ["no quorum"]),
     ...count(nodes, "node", " down", isNodeDown),
     ...count(nodes, "node", " not ready", ({ state }) => state === "not-ready"),
     ...count(vms, "VM", " down", ({ state }) => state === "failed" || state === "unknown" || state === "recovering"),
+    ...count(findings, "storage error", "", ({ severity }) => severity === "error"),
     ...count(alerts, "error alert", "", ({ severity }) => severity === "error"),
   ];
   const warnings = [
-    ...count(pools, "pool", " not available on every node", ({ unavailableNodes }) => unavailableNodes > 0),
+    ...count(pools, "pool", " not available on every node", ({ name, unavailableNodes }) => unavailableNodes > 0 && !(name === CLUSTER_POOL && storage?.health === "forming")),
     ...count(nodes, "node", " with problems", (node) => !isNodeDown(node) && (node.info?.problems ?? []).length > 0),
+    ...count(findings, "storage warning", "", ({ severity }) => severity === "warning"),
     ...count(alerts, "warning alert", "", ({ severity }) => severity === "warning"),
   ];
   return { health: errors.length > 0 ? "error" : warnings.length > 0 ? "warning" : "ok", problems: [...errors, ...warnings] };

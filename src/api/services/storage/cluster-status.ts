@@ -1,8 +1,78 @@
 /** What `roost storage show` and the web UI show of the cluster storage. */
-import type { GetStorageRequest__Output, GetStorageResponse } from "../../../gen/roost/v1/storage.ts";
-import { type CallContext, readState } from "../../context.ts";
+import type { GetStorageRequest__Output, GetStorageResponse, Storage, StorageDisk } from "../../../gen/roost/v1/storage.ts";
+import { assessStorage, findDaemonProblem, listStorageNodes, listStorageTasks, type StorageHealth } from "../../../model/health/storage.ts";
+import { isResponsive } from "../../../model/node/node.ts";
+import { countHosts, measureCapacity, measureRecovery } from "../../../model/storage/ceph-capacity.ts";
+import { type Ceph, type CephDisk, type CephDiskStatus, CLUSTER_POOL, findCeph } from "../../../model/storage/ceph.ts";
+import { DEFAULT_REPLICAS } from "../../../model/storage/storage-policy.ts";
+import type { View } from "../../../model/view.ts";
+import type { CallContext } from "../../context.ts";
+import { nodeName } from "../../messages/convert.ts";
+import { toTask } from "../../messages/task.ts";
+import { toFinding } from "../cluster/doctor.ts";
+import { readBestEffort } from "../cluster/status.ts";
+
+/** The coordinator reports through the Raft log. */
+const NO_QUORUM: StorageHealth = { health: "unknown", summary: "The state of the cluster storage is unknown without quorum", findings: [] };
+
+const compare = new Intl.Collator("en", { numeric: true }).compare;
 
 export async function getStorage({ consistency }: GetStorageRequest__Output, context: CallContext): Promise<GetStorageResponse> {
-  const { info } = await readState(context, consistency);
-  return { read: info };
+  const { view, info, hasQuorum } = await readBestEffort(context, consistency);
+  const ceph = findCeph(view);
+  const health = hasQuorum ? assessStorage(view, context.nowMs()) : null;
+  const storage = ceph === null ? null : toStorage(view, ceph, health ?? NO_QUORUM, context.nowMs());
+  return { storage, hostCount: countHosts(view), read: info };
+}
+
+function toStorage(view: View, ceph: Ceph, { health, summary, findings }: StorageHealth, nowMs: number): Storage {
+  const { fsid, network, monitors } = ceph;
+  const status = ceph.status?.problem === undefined ? ceph.status : null;
+  const versions = listStorageNodes(view, ceph).flatMap(({ info }) => info?.ceph?.version ?? []);
+  return {
+    health,
+    summary,
+    findings: findings.map((finding) => toFinding(view, finding)),
+    pool: CLUSTER_POOL,
+    fsid,
+    network: network ?? "",
+    replicas: DEFAULT_REPLICAS,
+    ...measureCapacity(view),
+    recovery: status === null ? null : measureRecovery(status),
+    monitors: monitors
+      .map(({ nodeId, address }) => ({ node: nodeName(view, nodeId), address, inQuorum: status?.quorum.includes(nodeId) === true }))
+      .toSorted((a, b) => compare(a.node, b.node)),
+    disks: [...view.cephDisks.values()]
+      .map((disk) => toDisk(view, ceph, disk))
+      .toSorted((a, b) => compare(`${a.node} ${a.device} ${a.osd}`, `${b.node} ${b.device} ${b.osd}`)),
+    tasks: listStorageTasks(view).map((task) => toTask(view, task, nowMs)),
+    versions: [...new Set(versions)].toSorted(compare),
+  };
+}
+
+function toDisk(view: View, { status }: Ceph, disk: CephDisk): StorageDisk {
+  const { id, nodeId, device, osdId, sizeBytes } = disk;
+  const seen = status?.disks.find((one) => one.id === id);
+  const node = view.nodes.get(nodeId);
+  const state = getDiskState(disk, status?.problem === undefined ? seen : undefined);
+  const isAway = node !== undefined && !isResponsive(node) && seen?.isUp !== true;
+  const slow = seen?.slowMs === undefined ? "" : `writes take ${seen.slowMs} ms`;
+  return {
+    id,
+    node: nodeName(view, nodeId),
+    device: device ?? "",
+    osd: osdId === null ? "" : `osd.${osdId}`,
+    state,
+    sizeBytes,
+    usedBytes: seen?.usedBytes ?? 0,
+    problem: isAway ? `node is ${node.state}` : ((node && findDaemonProblem(node, id)) ?? slow),
+  };
+}
+
+function getDiskState({ phase }: CephDisk, seen: CephDiskStatus | undefined): NonNullable<StorageDisk["state"]> {
+  if (phase !== "active") return phase === "lost" ? "removing" : phase;
+  if (seen === undefined) return "unknown";
+  if (!seen.isUp) return "down";
+  if (!seen.isIn) return "out";
+  return seen.slowMs === undefined ? "up" : "slow";
 }

@@ -89,7 +89,7 @@ async function checkHost(io: Io, handlers: Handlers, data: string | undefined, c
   if (findings.length > 0) throw new Exit(EXIT.failed);
 }
 
-function formatFinding(io: Io, finding: Finding__Output): string {
+export function formatFinding(io: Io, finding: Finding__Output): string {
   const { severity, title, code, message, hint } = finding;
   return `${severityLabel(io, severity)} ${title} ${colorize(io, "dim", `[${code}]`)}
   Reason: ${message}

@@ -75,7 +75,7 @@ function formatStatus(io: Io, status: Status): string {
     ["Nodes", seesCluster ? formatStateCounts(status.nodes, formatNodeState) : ""],
     ["VMs", formatStateCounts(status.vms, formatVmState)],
     ["HA", status.hasQuorum ? colorizeHa(io, haStatus, haSummary) : "unknown without quorum"],
-    ["Storage", formatRows(formatPools(status.pools), status.poolCount, "roost pool list")],
+    ["Storage", formatStorage(io, status)],
     ["Alerts", seesCluster ? formatRows(alerts, status.alertCount, "roost alert list") : ""],
     ["Tasks", formatRows(tasks, status.taskCount, "roost task list --open")],
   ]);
@@ -110,6 +110,15 @@ function formatStateCounts(counts: readonly StateCount__Output[], formatState: (
   });
   const line = parts.join(", ");
   return parts.length === 0 ? "none" : line.length <= MAX_LINE_LENGTH ? line : joinLines(parts);
+}
+
+function formatStorage(io: Io, { pools, poolCount, storageHealth, storageSummary, quorum, haStatus }: Status): string {
+  const list = formatRows(formatPools(pools), poolCount, "roost pool list");
+  const see = "(see `roost storage show`)";
+  if (storageHealth === "ok") return joinLines([storageSummary, list]);
+  if (storageHealth !== "") return joinLines([`${colorHealth(io, storageHealth)}: ${storageSummary} ${see}`, list]);
+  const needsShared = quorum !== null && haStatus === "unprotected" && pools.length === poolCount && !pools.some(({ shared }) => shared);
+  return needsShared ? joinLines([list, `No pool survives a node failure ${see}`]) : list;
 }
 
 function formatPools(pools: readonly PoolUsage__Output[]): string[] {

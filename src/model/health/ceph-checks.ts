@@ -1,0 +1,86 @@
+/** Ceph's own health checks in plain words (https://docs.ceph.com/en/latest/rados/operations/health-checks/). */
+import { type CephCheck, CLUSTER_POOL } from "../storage/ceph.ts";
+import type { Finding } from "./doctor.ts";
+
+/** ./storage.ts reports these by their cause, or the coordinator resolves them within seconds. */
+const EXPLAINED =
+  /^(?:OSD_(?:\w+_)?DOWN|MON_DOWN|MGR_DOWN|PG_DEGRADED|PG_AVAILABILITY|\w+FULL|OSD_FLAGS|OBJECT_MISPLACED|TOO_FEW_OSDS|POOL_APP_NOT_ENABLED|OSD_UPGRADE_FINISHED|OSD_SCRUB_ERRORS)$/;
+/** These follow from a failed, slow or full disk, if there is one. */
+const SYMPTOMS = /^(?:SLOW_OPS|BLUESTORE_SLOW_OP_ALERT|OSD_SLOW_PING_TIME_\w+|PG_NOT_\w*SCRUBBED|RECENT_CRASH)$/;
+
+const DETAILS = "run `roost storage ceph -- health detail` on a voter";
+
+interface Explanation {
+  title: string;
+  do: string;
+}
+
+const SLOW_NETWORK: Explanation = {
+  title: "The storage network is slow",
+  do: `${DETAILS} to see which links are affected; check them for packet loss and saturation`,
+};
+const MONITOR_SPACE: Explanation = {
+  title: "A storage monitor is running out of disk space",
+  do: `${DETAILS} to see which node; free up space in its data directory, or the monitor will stop`,
+};
+
+const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
+  DAEMON_OLD_VERSION: {
+    title: "Some storage daemons are still running an old Ceph version",
+    do: "upgrade Ceph on each node, then drain and reboot it, one node at a time",
+  },
+  MON_CLOCK_SKEW: {
+    title: "The clocks of the storage monitors differ",
+    do: "enable NTP on every voter (chrony or systemd-timesyncd); check it with `timedatectl`",
+  },
+  MON_DISK_CRIT: MONITOR_SPACE,
+  MON_DISK_LOW: MONITOR_SPACE,
+  OBJECT_UNFOUND: {
+    title: "Some recent writes exist only on disks that are down",
+    do: "bring those disks back, and do not remove or replace them; VMs that access this data are blocked until then",
+  },
+  OSDMAP_FLAGS: {
+    title: "Someone has paused a function of the cluster storage",
+    do: "when the maintenance is over, run `roost storage ceph -- osd unset FLAG` on a voter",
+  },
+  OSD_SLOW_PING_TIME_BACK: SLOW_NETWORK,
+  OSD_UNKNOWN: {
+    title: "The cluster storage has disks that roost does not know",
+    do: "do not erase those disks, because they may hold data; restore a newer state backup if you have one",
+  },
+  PG_DAMAGED: {
+    title: "Some replicas in the cluster storage are damaged",
+    do: `${DETAILS} to list them; repair each with \`roost storage ceph -- pg repair ID\`; replace the disk if this recurs`,
+  },
+  RECENT_CRASH: {
+    title: "A storage daemon crashed recently",
+    do: "on a voter, list the crashes with `roost storage ceph -- crash ls`; dismiss them with `roost storage ceph -- crash archive-all`",
+  },
+  SLOW_OPS: {
+    title: "The cluster storage is responding slowly",
+    do: `${DETAILS} to see which daemons are affected; check their nodes' load, disks and network`,
+  },
+};
+
+const PREFIX = "Ceph check ";
+
+/** @param hasCause a disk is known to be down, slow or full */
+export function checkFindings(checks: readonly CephCheck[], hasCause: boolean): Finding[] {
+  // Both directions use the same network, so Ceph reports a slow one twice.
+  const byCode = new Map(checks.map((check) => [check.code.replace(/(?<=PING_TIME_)FRONT/, "BACK"), check]));
+  return [...byCode]
+    .filter(([code]) => !EXPLAINED.test(code) && !(hasCause && SYMPTOMS.test(code)))
+    .map(([code, { severity, message }]) => ({
+      code: "storage-check",
+      severity,
+      where: "cluster",
+      subject: PREFIX + code,
+      about: { kind: "pool", name: CLUSTER_POOL },
+      what: `Ceph reports: ${message}`,
+      do: EXPLANATIONS[code]?.do ?? `${DETAILS}; look up ${code} under "Health checks" in Ceph's documentation`,
+    }));
+}
+
+export function formatCheckTitle(subject: string): string {
+  return EXPLANATIONS[subject.slice(PREFIX.length)]?.title ?? `The cluster storage needs attention (${subject})`;
+}
