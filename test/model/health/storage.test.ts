@@ -119,7 +119,7 @@ t.test("trouble on a running node", async (t) => {
   t.same(found(), ["storage-monitor n2"]);
   setCeph("n2", { problems: [] });
   const disks = ["n1", "n2", "n3"].map((name) => ({ id: disk(name)!.id, isUp: true, isIn: true, usedBytes: 0 }));
-  await report({ disks: disks.with(1, { ...disks[1]!, slowMs: 400 }), checks: checks("SLOW_OPS") });
+  await report({ disks: disks.map((one) => ({ ...one, ...(one.id === id && { slowMs: 400 }) })), checks: checks("SLOW_OPS") });
   t.same(found(), ["storage-disk-slow n2"]);
 });
 

@@ -18,7 +18,7 @@ export interface GetStatusRequest__Output {
 }
 export type GetStatusRequest = Sent<GetStatusRequest__Output>;
 
-/** Callers who only have roles in some vdcs get the VMs and tasks of those vdcs, and no `quorum`, `nodes`, `shutdown` or `alerts`. */
+/** Callers who only have roles in some vdcs get the VMs and tasks of those vdcs, and no `quorum`, `nodes`, `shutdown`, `alerts` or `storage_*`. */
 export interface GetStatusResponse__Output {
   cluster: string;
   /** The node that served the request. */
@@ -49,6 +49,9 @@ export interface GetStatusResponse__Output {
   /** The vdcs that the response is limited to; empty if the caller sees the whole cluster. */
   vdcs: string[];
   read: ReadInfo__Output | null;
+  /** As in `Storage`, or empty if there is no cluster storage. */
+  storageHealth: string;
+  storageSummary: string;
 }
 export type GetStatusResponse = Sent<GetStatusResponse__Output>;
 
