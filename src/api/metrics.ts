@@ -102,7 +102,15 @@ function collectMetrics(measured: MetricsInput): Metric[] {
     ...poolMetrics(view, nodeId),
     ...nodeMetrics(measured.usage),
     ...vmMetrics(view, measured.usage),
-    ...(leadership.leading ? [...clusterMetrics(view), ...haMetrics(view), ...storageMetrics(view, measured.nowMs), ...backupMetrics(view), ...schedulerMetrics(view)] : []),
+    ...(leadership.leading
+      ? [
+          ...clusterMetrics(view),
+          ...haMetrics(view),
+          ...storageMetrics(view, measured.nowMs),
+          ...backupMetrics(view),
+          ...schedulerMetrics(view),
+        ]
+      : []),
     counter("process_cpu_seconds_total", "CPU time used by the agent.", one(process.cpuSeconds)),
     gauge("process_resident_memory_bytes", "Resident memory of the agent.", one(process.memoryBytes)),
     gauge("process_start_time_seconds", "Start time of the agent, in seconds since the Unix epoch.", one(process.startedSeconds)),

@@ -17,7 +17,7 @@ import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, type DetachedDisk } from "../storage/detached-disks.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
-import { listIscsiFindings } from "../storage/iscsi.ts";
+import { getBackingPool, listIscsiFindings } from "../storage/iscsi.ts";
 import { isStorageServing, type StorageFindingCode } from "./storage.ts";
 
 /** What was found on one node. */
@@ -181,7 +181,7 @@ function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
     // ./storage.ts judges it by its fullest disk.
-    if (pool.managed === true) continue;
+    if (getBackingPool(view, pool).managed === true) continue;
     for (const node of view.nodes.values()) {
       const status = isResponsive(node) ? node.info?.pools.find(({ poolId, available }) => poolId === pool.id && available) : undefined;
       const spaceLevel = status === undefined ? "enough" : getSpaceLevel(status);
@@ -274,14 +274,17 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       `the agent restarts the keeper automatically; if this persists, check \`roost log\` on ${where}`,
     );
   for (const pool of inspection.missingPools) {
-    const { name = pool.poolId, managed = false } = view.pools.get(pool.poolId) ?? {};
-    if (managed && !isStorageServing(view, nodeId)) continue;
+    const row = view.pools.get(pool.poolId);
+    const { name = pool.poolId, managed = false } = row ?? {};
+    if (row !== undefined && getBackingPool(view, row).managed === true && !isStorageServing(view, nodeId)) continue;
     add(
       "pool",
       "error",
       findingSubject("pool", name),
       pool.problem,
-      managed ? `check the storage network on ${where}; run \`roost doctor --host\` there to see what it lacks` : `restore access to the pool on ${where}; or, if it is no longer needed, run \`roost pool delete ${name}\``,
+      managed
+        ? `check the storage network on ${where}; run \`roost doctor --host\` there to see what it lacks`
+        : `restore access to the pool on ${where}; or, if it is no longer needed, run \`roost pool delete ${name}\``,
     );
   }
   const here = new Set<string>();

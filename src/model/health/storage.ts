@@ -193,7 +193,9 @@ function dataFindings(facts: Facts, nowMs: number): Finding[] {
   if (groups.degraded === 0 || down.length > 0 || unsettled === true) return [];
   const isCatchingUp =
     nodes.some((node) => isPlannedAway(node) || nowMs - node.stateSinceMs < GRACE_MS) ||
-    listStorageTasks(view).some(({ action }) => action === "add-storage-disks");
+    // Ceph also calls data degraded while it moves to a new disk, or off a working one.
+    listStorageTasks(view).some(({ action }) => action === "add-storage-disks") ||
+    [...view.cephDisks.values()].some(({ phase }) => phase === "draining");
   if (recovery !== null && isCatchingUp) return [];
   const isHealing = recovery !== null && checkCanHeal(facts) === null;
   const todo = isHealing ? "wait, and do not stop any node in the meantime" : "add a disk with `roost storage disk add`";
@@ -235,9 +237,15 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
   const isOutOfQuorum = hasMonitor && !status.quorum.includes(id);
   const log = `check \`roost log --node ${name}\``;
   const isAllDown = !disks.some((disk) => isDiskUp(status, disk)) && (hasMonitor ? isOutOfQuorum : true);
-  const lacks = node.info?.ceph === undefined ? "Ceph is not installed" : node.info.ceph.address === null ? `it has no address in ${ceph.network}` : null;
+  const lacks =
+    node.info?.ceph === undefined
+      ? "Ceph is not installed"
+      : node.info.ceph.address === null
+        ? `it has no address in ${ceph.network}`
+        : null;
   if (isAllDown && down.length > 0 && (isOutOfQuorum || down.length > 1 || lacks !== null)) {
-    const why = lacks ?? node.info?.ceph?.problems[0]?.message ?? "the node is running, but the other nodes cannot reach its storage daemons";
+    const why =
+      lacks ?? node.info?.ceph?.problems[0]?.message ?? "the node is running, but the other nodes cannot reach its storage daemons";
     const todo = `check the storage network and the firewall on ${name}; run \`roost doctor --host\` there; ${log}`;
     return [add("storage-offline", `node ${name}`, `${why}; ${describeHealing(facts)}`, todo)];
   }
@@ -251,7 +259,9 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
     const isLastCopy = status.groups.inactive > 0 && status.unsettled !== true;
     if (down.includes(disk)) {
       const what = `${problem ?? "its daemon is not responding"}; ${describeHealing(facts)}`;
-      found.push(add("storage-disk-down", subject, what, `${check}; ${isLastCopy ? "do not replace it while data is unavailable" : replace}`));
+      found.push(
+        add("storage-disk-down", subject, what, `${check}; ${isLastCopy ? "do not replace it while data is unavailable" : replace}`),
+      );
     } else if (problem !== undefined) found.push(add("storage-daemon", subject, problem, `${log}; ${replace}`));
     else if (slowMs !== undefined) {
       const what = `writes take ${formatDuration(slowMs)}, far longer than on the other disks, which slows down all VMs`;

@@ -273,9 +273,7 @@ export function unprotectedFindings(view: View): Finding[] {
   if (countHosts(view) < 2) return [];
   const names = [...view.vms.values()].filter(({ warnings }) => warnings.length > 0).map(({ definition }) => definition.name);
   if (names.length === 0) return [];
-  const first = [...view.pools.values()].some(({ shared }) => shared)
-    ? ""
-    : `${suggestSharedStorage(countHosts(view))}; then `;
+  const first = [...view.pools.values()].some(({ shared }) => shared) ? "" : `${suggestSharedStorage(countHosts(view))}; then `;
   return [
     {
       code: "not-protected",

@@ -145,7 +145,10 @@ interface HealthInput {
 }
 
 /** Reads the state as well as the alerts, because alerts are debounced and are not raised at all without quorum. */
-function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage }: HealthInput): { health: "ok" | "warning" | "error"; problems: string[] } {
+function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage }: HealthInput): {
+  health: "ok" | "warning" | "error";
+  problems: string[];
+} {
   const count = <T>(rows: readonly T[], noun: string, suffix: string, matches: (row: T) => boolean): string[] => {
     const { length } = rows.filter(matches);
     return length === 0 ? [] : [formatCount(length, noun) + suffix];
@@ -160,7 +163,12 @@ function judgeHealth({ hasQuorum, nodes, vms, pools, alerts, storage }: HealthIn
     ...count(alerts, "error alert", "", ({ severity }) => severity === "error"),
   ];
   const warnings = [
-    ...count(pools, "pool", " not available on every node", ({ name, unavailableNodes }) => unavailableNodes > 0 && !(name === CLUSTER_POOL && storage?.health === "forming")),
+    ...count(
+      pools,
+      "pool",
+      " not available on every node",
+      ({ name, unavailableNodes }) => unavailableNodes > 0 && !(name === CLUSTER_POOL && storage?.health === "forming"),
+    ),
     ...count(nodes, "node", " with problems", (node) => !isNodeDown(node) && (node.info?.problems ?? []).length > 0),
     ...count(findings, "storage warning", "", ({ severity }) => severity === "warning"),
     ...count(alerts, "warning alert", "", ({ severity }) => severity === "warning"),

@@ -73,7 +73,14 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
       startedSeconds: Math.round((performance.timeOrigin / 1_000) * 100) / 100,
     };
     return {
-      text: await renderMetrics({ view: store.view(), nodeId, leadership: store.leadership(), usage: hooks.usage, nowMs: context.nowMs(), process: own }),
+      text: await renderMetrics({
+        view: store.view(),
+        nodeId,
+        leadership: store.leadership(),
+        usage: hooks.usage,
+        nowMs: context.nowMs(),
+        process: own,
+      }),
     };
   },
 };

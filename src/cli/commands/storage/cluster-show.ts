@@ -67,7 +67,10 @@ function formatStorage(io: Io, storage: Storage__Output, isWide: boolean): strin
     ["Raw", formatUsage(storage.rawUsedBytes, storage.rawBytes)],
     ["Recovery", recovery === null ? "" : `${doing}, ${formatRecovery(recovery)}`],
     ["Network", storage.network || "shared with the cluster network"],
-    ["Monitors", `${out === monitors.length ? "no quorum" : `${monitors.length - out} of ${monitors.length} in quorum`}: ${names.join(", ")}`],
+    [
+      "Monitors",
+      `${out === monitors.length ? "no quorum" : `${monitors.length - out} of ${monitors.length} in quorum`}: ${names.join(", ")}`,
+    ],
     ["Ceph", `${storage.versions.join(", ")}${isWide ? ` (fsid ${storage.fsid})` : ""}`],
     ...tasks.map((task): [string, string] => ["Task", `${task.id} ${task.action} ${task.objectName}, ${formatTaskLine(io, task)}`]),
   ]);
