@@ -3,6 +3,7 @@ import { assert, type Violation } from "../base/errors.ts";
 import type { Pool } from "../model/storage/pool.ts";
 import { DIR_DRIVER } from "./dir/pool.ts";
 import type { OpenOptions, PoolDriver, PoolLimits, StoragePool } from "./pool.ts";
+import { RBD_DRIVER } from "./rbd/pool.ts";
 import { ISCSI_DRIVER } from "./iscsi/driver.ts";
 import { SAN_DRIVER } from "./iscsi/san.ts";
 import { SAN_KIND } from "../model/storage/iscsi.ts";
@@ -12,6 +13,7 @@ const DEFAULT_LIMITS: PoolLimits = { fileMs: 10_000, statusMs: 3_000, toolMs: 30
 /** All kinds of pools (docs/development/new-pool-driver.md). */
 export const POOL_DRIVERS = new Map<string, PoolDriver>([
   ["dir", DIR_DRIVER],
+  ["rbd", RBD_DRIVER],
   ["iscsi", ISCSI_DRIVER],
   [SAN_KIND, SAN_DRIVER],
 ]);

@@ -72,10 +72,36 @@ export interface StoragePool {
    * A pool that has it also passes test/contract/storage-fence.ts.
    */
   fence?(holder: VolumeHolder, signal: AbortSignal): Promise<void>;
+  /** The holder's hypervisor has opened the volumes that were attached for it. The pool notes how to fence it later. Quick if there are none. */
+  recordClients?(holder: VolumeHolder): Promise<void>;
+  /** Absent if the storage has no snapshots. Unless the volume `isInUse`, throws `conflict` while it is being written. */
+  prepareSnapshot?(name: string, want: { isInUse: boolean; checkpoint?: Checkpoint | undefined }): Promise<VolumeSnapshot>;
   /** The pool was deleted. Undoes what opening it did to this host, but deletes no data. */
   forget?(): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
   file(name: string): Promise<string>;
+}
+
+/** A volume as it was at one instant, for the duration of a capture. */
+export interface VolumeSnapshot {
+  /** Quick enough to pause a guest for. */
+  take(): Promise<void>;
+  /** `changes` lists at least the ranges written since `checkpoint.since`, in ascending order. It is null if they are unknown. */
+  open(): Promise<{ location: VolumeLocation; sizeBytes: number; changes: ByteRange[] | null }>;
+  /** Its clones are not affected. Never rejects. */
+  remove(): Promise<void>;
+}
+
+/** `name` marks an instant for a later capture in the same series, and `since` is the `name` of an earlier one. */
+export interface Checkpoint {
+  series: string;
+  name: string;
+  since: string | null;
+}
+
+export interface ByteRange {
+  offset: number;
+  length: number;
 }
 
 /** What captures of VMs need from a file system. */
@@ -136,6 +162,8 @@ export interface AttachRequest {
   isLookup?: boolean;
   /** The holder only reads it. Without a holder, only an exclusive attachment may be written to. */
   readonly?: boolean;
+  /** Other VMs may write to it too. */
+  shareable?: boolean;
   /** The caller supplies the blocks that an overlay lacks. Otherwise an overlay is refused, because they would read as zeros. */
   hasBacking?: boolean;
 }

@@ -22,7 +22,7 @@ export async function generationMarksContract(t: Test, a: GenerationMarks, b: Ge
   t.equal(await b.read("vm-1", 7), null, "reading adds none");
   await b.check("vm-1", 6, "none above");
 
-  const stale = { kind: "conflict", reason: /has a marker file for generation 6 of vm-1/ };
+  const stale = { kind: "conflict", reason: /has a marker (file )?for generation 6 of vm-1/ };
   t.match(await faultOf(a.add("vm-1", 5)), stale, "the lower one is stale");
   t.match(await faultOf(a.check("vm-1", 5, "own")), stale);
   t.match(await faultOf(a.check("vm-1", 5, "none above")), stale);

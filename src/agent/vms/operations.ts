@@ -32,6 +32,8 @@ export interface VmVolumes {
   rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;
   /** Deletes clones and swap, but never a disk that was not created for the VM. */
   clean(vm: Vm, call: VolumeCall): Promise<void>;
+  /** The domain has opened the disks that were prepared for it. Absent on a node without network pools. */
+  recordClients?(ref: DomainRef): void;
   /** Releases what `prepare` or `prepareIncoming` has set up on this node for the generation. Never throws. */
   detach(ref: DomainRef): Promise<void>;
   /** Absent: the hypervisor can enlarge every volume itself. */
@@ -161,7 +163,8 @@ export class Operations {
       case "prepare-devices":
         return await this.#prepareDevices(onVolumes);
       case "plug":
-        return await hypervisor("updating devices", (session) => this.#hotplug(session));
+        await hypervisor("updating devices", (session) => this.#hotplug(session));
+        return volumes.recordClients?.(ref);
       case "switch-disks": {
         const vm = this.#requireVm();
         if (vm.diskMove?.phase !== "switching") return;
@@ -170,6 +173,7 @@ export class Operations {
           "switching disks",
           async (session) => void (targets = await switchDisks(session, this.#deps.view(), vm, ref, volumes.locateCopy)),
         );
+        volumes.recordClients?.(ref);
         return await awaitReport(reporter.report(ref.vmId, ref.generation, { kind: "disks-switched", targets }));
       }
       case "clean-made":
@@ -207,6 +211,7 @@ export class Operations {
           daemon.reportStartFailure();
           throw error;
         }
+        volumes.recordClients?.(ref);
         if (this.#deps.nicsUp !== undefined)
           await hypervisor("running NIC scripts", (session) => this.#nicsUp(session, this.#requireVm().definition.nics));
         return this.#step(STEPS.startedPaused, "");
@@ -215,6 +220,8 @@ export class Operations {
         await this.#callKeeper(keeper.confirm(ref));
         return this.#step(STEPS.confirmed, "");
       case "resume":
+        // For a domain that has arrived by live migration.
+        volumes.recordClients?.(ref);
         await hypervisor("resuming the domain", (session) => {
           if (mayHaveImage(this.#deps.view(), ref.vmId)) throw unavailable("the VM still has a memory image");
           Object.assign(cache.entry(ref), { resumed: true, ended: false });

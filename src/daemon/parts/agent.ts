@@ -26,7 +26,7 @@ import {
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vms/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vms/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vms/operations.ts";
-import { detachVolumes } from "../../agent/vms/disks/pool-access.ts";
+import { detachVolumes, recordClients } from "../../agent/vms/disks/pool-access.ts";
 import { SeedStore } from "../../agent/vms/cloud-init/seed.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import { listEndpointProblems } from "../../agent/transfer/endpoint.ts";
@@ -318,6 +318,7 @@ function createVmVolumes(
     rollbackPrepare: async (vm, call) => await rollbackPrepare(replica.view(), vm, await pools.current(), call),
     clean: async (vm, call) => await cleanDisks(replica.view(), vm, await pools.current(), call),
     grow: async (vm, disk) => await growDiskInUse(replica.view(), vm, await pools.current(), disk),
+    recordClients: ({ vmId, generation }) => recordClients(pools.byName.values(), { owner: vmOwner(vmId), generation }, context.log),
     detach: ({ vmId, generation }) => detachVolumes(pools.byName.values(), { owner: vmOwner(vmId), generation }, context),
     poolsHealthy: async (vm) => exports.isServing(vm) && (await poolsHealthy(vm, pools.byName)),
     waitForWrites: waitForPendingWrites,

@@ -3,6 +3,7 @@
  * configuration, and each further line is a request. Requests run concurrently, and each gets one line in response.
  */
 import { ADMIN_OPERATIONS } from "./admin-operations.ts";
+import { RBD_OPERATIONS } from "./rbd-operations.ts";
 
 export const BRIDGE_SOURCE = String.raw`
 import errno, json, os, sys, threading
@@ -20,7 +21,7 @@ def command(daemon, words, data):
     if code < 0:
         raise OSError(-code, message)
     return output.decode("latin-1")
-${ADMIN_OPERATIONS}
+${ADMIN_OPERATIONS}${RBD_OPERATIONS}
 def respond(request):
     try:
         response = {"result": OPERATIONS[request["name"]](**request["args"])}

@@ -12,6 +12,8 @@ export interface CephConnection {
   /** Such as `client.admin`. */
   entity: string;
   key: string;
+  /** More of Ceph's configuration options. */
+  options?: Readonly<Record<string, string>>;
 }
 
 export interface CephCallOptions {
@@ -111,7 +113,7 @@ export class CephClient {
   }
 
   #connect(): Coprocess {
-    const { monitors, entity, key } = this.#connection;
+    const { monitors, entity, key, options } = this.#connection;
     const bridge = startCoprocess(PYTHON, ["-I", "-c", BRIDGE_SOURCE], {
       onLine: (line) => {
         const response = JSON.parse(line) as Response & { id: number };
@@ -123,7 +125,7 @@ export class CephClient {
         if (this.#bridge === bridge) this.close(connectionError(reason));
       },
     });
-    bridge.send(JSON.stringify({ entity, options: { ...CLIENT_OPTIONS, ...BRIDGE_OPTIONS, mon_host: monitors, key } }));
+    bridge.send(JSON.stringify({ entity, options: { ...CLIENT_OPTIONS, ...BRIDGE_OPTIONS, ...options, mon_host: monitors, key } }));
     return bridge;
   }
 }

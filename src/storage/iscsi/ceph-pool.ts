@@ -71,6 +71,9 @@ export class CephLunPool implements StoragePool {
     return await toLunLocation(this.#options, this.pool.id, { ...lun, portal, holder });
   };
 
+  recordClients: NonNullable<StoragePool["recordClients"]> = async (holder) =>
+    await this.#backing.open().recordClients?.(this.#backing.toHolder(holder));
+
   detach: StoragePool["detach"] = async (holder) => {
     await this.#gateway.detach(this.pool.id, this.#options.nodeId, holder);
     await this.#backing.open().detach(this.#backing.toHolder(holder));

@@ -452,6 +452,7 @@ async function attachVolume(
         exclusive,
         holder,
         readonly: disk.readonly,
+        shareable: disk.shareable === true,
         ...(options?.backings?.has(disk.target) === true && { hasBacking: true }),
       },
       options,

@@ -33,6 +33,14 @@ export async function fenceEarlierGenerations(
   }
 }
 
+/** Does not wait, because a guest that has just been migrated is still paused. Until it has finished, a fence relies on what the storage knows. */
+export function recordClients(pools: Iterable<StoragePool>, holder: VolumeHolder, log: Logger): void {
+  for (const pool of pools)
+    pool.recordClients?.(holder).catch((thrown: unknown) => {
+      log.warn("failed to record a VM's storage clients", { pool: pool.pool.name, ...holder, reason: asRoostError(thrown).message });
+    });
+}
+
 /** Never throws: a leftover attachment must not delay a failover, and the next generation's fence revokes it. */
 export async function detachVolumes(
   pools: Iterable<StoragePool>,

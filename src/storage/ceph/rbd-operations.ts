@@ -1,0 +1,230 @@
+/** The operations of the bridge (bridge.ts) that the `rbd` pool driver uses. Each takes the name of a Ceph pool as `pool`. */
+export const RBD_OPERATIONS = String.raw`
+import contextlib, rbd, struct
+
+LOCK_FEATURES = [rbd.RBD_FEATURE_EXCLUSIVE_LOCK, rbd.RBD_FEATURE_OBJECT_MAP | rbd.RBD_FEATURE_FAST_DIFF]
+FEATURES = rbd.RBD_FEATURE_LAYERING | rbd.RBD_FEATURE_DEEP_FLATTEN | sum(LOCK_FEATURES)
+images = rbd.RBD()
+
+def open_pool(name):
+    try:
+        io = cluster.open_ioctx(name)
+    except rados.ObjectNotFound:
+        # ENOENT would look like a missing image.
+        raise OSError(errno.ENXIO, name)
+    # Otherwise nothing could be deleted from a full pool.
+    io.set_osdmap_full_try()
+    return io
+
+def pool_operation(function):
+    def run(pool, **args):
+        with open_pool(pool) as io:
+            return function(io, **args)
+    OPERATIONS[function.__name__] = run
+    return function
+
+def encode(text):
+    return struct.pack("<I", len(text.encode())) + text.encode()
+
+def find_image_id(io, name):
+    with contextlib.suppress(rados.ObjectNotFound):
+        return io.read("rbd_id." + name)[4:].decode()
+
+def find_parent_id(image):
+    with contextlib.suppress(rbd.ImageNotFound):
+        return image.parent_id()
+
+def diff(image, since):
+    if not image.features() & rbd.RBD_FEATURE_FAST_DIFF or image.flags() & rbd.RBD_FLAG_FAST_DIFF_INVALID:
+        return None
+    # An object is reported again for each ancestor that has it.
+    extents = {}
+    def add(offset, length, exists):
+        if exists or since:
+            extents[offset] = length
+    image.diff_iterate(0, image.size(), since, add, whole_object=True)
+    return extents
+
+@operation
+def client_id():
+    return cluster.get_instance_id()
+
+@pool_operation
+def read_object(io, name):
+    with contextlib.suppress(rados.ObjectNotFound):
+        return {"text": io.read(name, 1 << 20).decode(), "version": io.get_last_version()}
+
+@pool_operation
+def swap_object(io, name, text, version):
+    with rados.WriteOpCtx() as op:
+        op.new(rados.LIBRADOS_CREATE_EXCLUSIVE) if version is None else op.assert_version(version)
+        op.remove() if text is None else op.write_full(text.encode())
+        try:
+            io.operate_write_op(op, name)
+        except rados.Error as error:
+            if error.errno not in (errno.EEXIST, errno.ENOENT, errno.ERANGE, errno.EOVERFLOW):
+                raise
+            return False
+    return True
+
+@pool_operation
+def list_images(io):
+    return images.list(io)
+
+@pool_operation
+def image_id(io, name):
+    return find_image_id(io, name)
+
+@pool_operation
+def measure_image(io, name):
+    with rbd.Image(io, name, read_only=True) as image:
+        extents = diff(image, None)
+        return {"sizeBytes": image.size(), "allocatedBytes": image.size() if extents is None else min(image.size(), sum(extents.values()))}
+
+@pool_operation
+def describe_image(io, name):
+    with rbd.Image(io, name, read_only=True) as image:
+        depth, parent_id = 0, find_parent_id(image)
+        while parent_id is not None:
+            with rbd.Image(io, image_id=parent_id, read_only=True) as parent:
+                depth, parent_id = depth + 1, find_parent_id(parent)
+        return {
+            "sizeBytes": image.size(),
+            "depth": depth,
+            "dataPool": cluster.pool_reverse_lookup(image.data_pool_id()),
+            "metadata": dict(image.metadata_list()),
+            "snapshots": [snapshot["name"] for snapshot in image.list_snaps() if snapshot["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_USER],
+        }
+
+@pool_operation
+def image_stamp(io, name):
+    with rbd.Image(io, name, read_only=True) as image:
+        io.stat("rbd_header." + image.id())
+        return f"{image.id()} {io.get_last_version()}"
+
+@pool_operation
+def list_changes(io, name, snapshot, since):
+    with rbd.Image(io, name, snapshot, read_only=True) as image:
+        extents = diff(image, since)
+        return None if extents is None else [{"offset": offset, "length": length} for offset, length in sorted(extents.items())]
+
+@pool_operation
+def create_image(io, name, size, data_pool, parent=None):
+    open_pool(data_pool).close()
+    options = {"features": FEATURES, "data_pool": None if data_pool == io.name else data_pool}
+    if parent is None:
+        images.create(io, name, size, **options)
+    else:
+        images.clone(io, parent["image"], parent["snapshot"], io, name, **options)
+
+@pool_operation
+def configure_image(io, name, metadata):
+    with rbd.Image(io, name) as image:
+        for key, value in metadata.items():
+            image.metadata_set(key, value)
+
+@pool_operation
+def grow_image(io, name, size):
+    with rbd.Image(io, name) as image:
+        image.resize(size, allow_shrink=False)
+
+@pool_operation
+def allocate_image(io, name, offset, length):
+    with rbd.Image(io, name) as image:
+        image.write_zeroes(offset, length, rbd.RBD_WRITE_ZEROES_FLAG_THICK_PROVISION)
+        image.flush()
+
+@pool_operation
+def disable_lock(io, name):
+    with rbd.Image(io, name) as image:
+        for features in reversed(LOCK_FEATURES):
+            if image.features() & features:
+                image.update_features(image.features() & features, False)
+
+@pool_operation
+def rename_image(io, name, to):
+    # The steps of librbd's rename, which would also take the lock and so change the stamp.
+    with rados.WriteOpCtx() as op:
+        op.new(rados.LIBRADOS_CREATE_EXCLUSIVE)
+        op.write_full(io.read("rbd_id." + name))
+        io.operate_write_op(op, "rbd_id." + to)
+    finish_rename(io, name, to)
+
+@pool_operation
+def finish_rename(io, name, to):
+    id = find_image_id(io, name)
+    if id is None or id != find_image_id(io, to):
+        return False
+    with contextlib.suppress(rados.ObjectNotFound):
+        io.execute("rbd_directory", "rbd", "dir_rename_image", encode(name) + encode(to) + encode(id))
+    io.remove_object("rbd_id." + name)
+    return True
+
+@pool_operation
+def create_snapshot(io, name, snapshot):
+    with rbd.Image(io, name) as image:
+        image.create_snap(snapshot, rbd.RBD_SNAP_CREATE_SKIP_QUIESCE)
+
+@pool_operation
+def remove_snapshot(io, name, snapshot):
+    with contextlib.suppress(rbd.ImageNotFound), rbd.Image(io, name) as image:
+        image.remove_snap(snapshot)
+
+@pool_operation
+def trash_image(io, name):
+    images.trash_move(io, name)
+
+@pool_operation
+def list_trash(io):
+    return [{"id": entry["id"], "name": entry["name"]} for entry in images.trash_list(io)]
+
+@pool_operation
+def purge_image(io, id, snapshot_prefix):
+    with contextlib.suppress(rbd.ImageNotFound), rbd.Image(io, image_id=id) as image:
+        for snapshot in list(image.list_snaps()):
+            is_trashed = snapshot["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_TRASH
+            if is_trashed or snapshot["name"].startswith(snapshot_prefix):
+                with contextlib.suppress(rbd.ImageBusy):
+                    image.remove_snap_by_id(snapshot["id"])
+        if list(image.list_snaps()):
+            # Its clones need only its snapshots. Shrinking a clone would copy its parent's data into them.
+            if image.size() > 0 and find_parent_id(image) is None:
+                image.resize(0)
+            return False
+    images.trash_remove(io, id, force=True)
+    return True
+
+@pool_operation
+def list_clients(io, name):
+    with rbd.Image(io, name, read_only=True) as image:
+        locks = image.list_lockers()
+        return {
+            "header": "rbd_header." + image.id(),
+            "hasLock": bool(image.features() & rbd.RBD_FEATURE_EXCLUSIVE_LOCK),
+            "watchers": [{"id": watcher["id"], "address": watcher["addr"], "cookie": str(watcher["cookie"])} for watcher in image.watchers_list()],
+            "lockers": [{"id": int(client.split(".")[1]), "address": address, "cookie": cookie} for client, cookie, address in (locks["lockers"] if locks else [])],
+        }
+
+@pool_operation
+def ping_watchers(io, header, timeout_ms):
+    # librbd takes an empty notification to mean that the header has changed, and acknowledges it.
+    replies = []
+    io.aio_notify(header, lambda _, code, acks, timeouts: replies.append((code, acks)), timeout_ms=timeout_ms).wait_for_complete_and_cb()
+    code, acks = replies[0]
+    if code not in (0, -errno.ETIMEDOUT):
+        raise OSError(-code, os.strerror(-code))
+    return [ack[0] for ack in acks]
+
+@pool_operation
+def break_lock(io, header, client, cookie):
+    # librbd's own function would blocklist the client again, which waits for the monitors once more.
+    request = encode("rbd_lock") + struct.pack("<Bq", 8, client) + encode(cookie)
+    with contextlib.suppress(rados.ObjectNotFound):
+        io.execute(header, "lock", "break_lock", struct.pack("<BBI", 1, 1, len(request)) + request)
+
+@operation
+def wait_for_osd_map():
+    code = cluster.wait_for_latest_osdmap()
+    if code < 0:
+        raise OSError(-code, os.strerror(-code))
+`;

@@ -1,0 +1,133 @@
+/** This node's connection to the Ceph pool behind an `rbd` pool, and the small JSON records that the driver keeps there. */
+import { mkdir } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { createHash } from "node:crypto";
+import { unavailable } from "../../base/errors.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import type { NetworkAddress } from "../../model/storage/disk.ts";
+import type { Pool } from "../../model/storage/pool.ts";
+import { type CephCallOptions, CephClient, CephError } from "../ceph/client.ts";
+import type { ResolvedOpenOptions } from "../pool.ts";
+import { parseMonitors } from "./settings.ts";
+
+/** A host can be paused or suspended for a long time, and must still be refused when it wakes up. */
+export const BLOCKLIST_SECONDS = 30 * 86_400;
+
+const LIBRBD_OPTIONS = {
+  // A snapshot, and even its image, can then be deleted while it has clones.
+  rbd_default_clone_format: "2",
+  rbd_cache: "false",
+};
+
+interface Login {
+  client: CephClient;
+  auth: NonNullable<NetworkAddress["auth"]>;
+}
+
+export class RbdConnection {
+  readonly pool: Pool;
+  readonly options: ResolvedOpenOptions;
+  readonly cephPool: string;
+  /** Starts the name of every image and record. The Ceph pool may also hold those of other programs and other clusters. */
+  readonly prefix: string;
+  #login: Promise<Login> | null = null;
+
+  constructor(pool: Pool, options: ResolvedOpenOptions) {
+    this.pool = pool;
+    this.options = options;
+    this.cephPool = pool.settings?.["pool"] ?? "";
+    this.prefix = `roost.${pool.id}.`;
+  }
+
+  /** In an RBD name, `@` would start the name of a snapshot. */
+  toImage(volume: string): string {
+    return this.prefix + volume.replaceAll("@", "%40").replaceAll("/", "%2F");
+  }
+
+  async locate(image: string): Promise<NetworkAddress & { format: "raw" }> {
+    const hosts = parseMonitors(this.pool.settings?.["monitors"] ?? "") ?? [];
+    return { kind: "network", protocol: "rbd", name: `${this.cephPool}/${image}`, hosts, auth: (await this.#logIn()).auth, format: "raw" };
+  }
+
+  async client(): Promise<CephClient> {
+    return (await this.#logIn()).client;
+  }
+
+  /** Runs an operation of ceph/rbd-operations.ts. */
+  async call<T = void>(
+    operation: string,
+    args: object,
+    { timeoutMs = this.options.limits.toolMs, signal }: CephCallOptions = {},
+  ): Promise<T> {
+    try {
+      return await (await this.client()).call<T>(operation, { pool: this.cephPool, ...args }, { timeoutMs, signal });
+    } catch (error) {
+      if (signal?.aborted === true) throw unavailable(`an operation in pool ${this.pool.name} was aborted`, undefined, { cause: error });
+      throw error;
+    }
+  }
+
+  /** Like `call`, but returns null if the image does not exist. */
+  find<T>(operation: string, args: object, options?: CephCallOptions): Promise<T | null> {
+    return this.call<T>(operation, args, options).catch((error: unknown) => {
+      if (hasCode(error, "ENOENT")) return null;
+      throw error;
+    });
+  }
+
+  async read<T>(record: string): Promise<T | null> {
+    const found = await this.#readObject(record);
+    return found === null ? null : (JSON.parse(found.text) as T);
+  }
+
+  /** Replaces a record atomically, and returns its new value. Null means that it does not exist. `change` runs again if another node was faster. */
+  async update<T>(record: string, change: (value: T | null) => T | null): Promise<T | null> {
+    for (;;) {
+      const { text: before = null, version = null } = (await this.#readObject(record)) ?? {};
+      const value = change(before === null ? null : (JSON.parse(before) as T));
+      const text = value === null ? null : JSON.stringify(value);
+      if (text === before || (await this.call<boolean>("swap_object", { name: this.prefix + record, text, version }))) return value;
+    }
+  }
+
+  async close(): Promise<void> {
+    (await this.#login?.catch(() => null))?.client.close();
+  }
+
+  #readObject(record: string): Promise<{ text: string; version: number } | null> {
+    return this.call("read_object", { name: this.prefix + record });
+  }
+
+  #logIn(): Promise<Login> {
+    return (this.#login ??= this.#readKey().catch((error: unknown) => {
+      this.#login = null;
+      throw error;
+    }));
+  }
+
+  async #readKey(): Promise<Login> {
+    const { id, name, settings: { monitors = "", user = "" } = {} } = this.pool;
+    const key = (await this.options.secrets?.())?.["key"];
+    if (key === undefined) throw unavailable(`pool ${name} has no key`);
+    const secretPath = join(this.options.runDir ?? tmpdir(), `rbd-${id}.key`);
+    await mkdir(dirname(secretPath), { recursive: true });
+    await writeDurably(secretPath, key);
+    return {
+      client: new CephClient({ monitors, entity: `client.${user}`, key, options: LIBRBD_OPTIONS }),
+      auth: { user, secretId: toUuid(id), secretPath },
+    };
+  }
+}
+
+export function hasCode(error: unknown, code: string): error is CephError {
+  return error instanceof CephError && error.code === code;
+}
+
+/** The same on all nodes, because a migrating domain refers to its secret by it. */
+function toUuid(text: string): string {
+  return createHash("sha256")
+    .update(text)
+    .digest("hex")
+    .replace(/^(.{8})(.{4})(.{4})(.{4})(.{12}).*/, "$1-$2-$3-$4-$5");
+}

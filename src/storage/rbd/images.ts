@@ -1,0 +1,211 @@
+/** The life of RBD images: temporary ones, the snapshots that they are cloned from, and the trash. */
+import { createHash, randomBytes } from "node:crypto";
+import { SerialQueue } from "../../base/async/serial-queue.ts";
+import { sleep } from "../../base/async/sleep.ts";
+import { unavailable } from "../../base/errors.ts";
+import type { ByteRange, CallOptions, Checkpoint, VolumeSnapshot } from "../pool.ts";
+import type { RbdClients } from "./clients.ts";
+import { hasCode, type RbdConnection } from "./connection.ts";
+
+export interface ImageDetails {
+  sizeBytes: number;
+  /** The number of its ancestors. */
+  depth: number;
+  dataPool: string;
+  metadata: Record<string, string>;
+  /** Oldest first. */
+  snapshots: string[];
+}
+
+export interface Parent {
+  image: string;
+  snapshot: string;
+}
+
+/** `.tmp.NODE.TOKEN.VOLUME` becomes VOLUME, and `.view.NODE.TOKEN.VOLUME` is a clone of its snapshot. No volume's name starts with a dot. */
+const TEMPORARY = /^\.(tmp|view)\.([^.]+)\.([^.]+)\.(.+)$/;
+const SNAPSHOT_PREFIX = "roost.";
+const DATA_POOL_WAIT_MS = 30_000;
+const DATA_POOL_POLL_MS = 250;
+const SWEEP_INTERVAL_MS = 600_000;
+
+/** The temporary images of this process, which can have a pool open more than once. */
+const inUse = new Set<string>();
+
+export class RbdImages {
+  readonly #ceph: RbdConnection;
+  readonly #clients: RbdClients;
+  /** The snapshots behind the open views, by the view's name. */
+  readonly #views = new Map<string, Parent>();
+  /** Clones of one volume would otherwise compete for its lock. */
+  readonly #snapshots = new SerialQueue();
+  readonly #purges = new SerialQueue();
+  #nextPurge: Promise<void> | null = null;
+  #sweptAtMs = -Infinity;
+
+  constructor(ceph: RbdConnection, clients: RbdClients) {
+    this.#ceph = ceph;
+    this.#clients = clients;
+  }
+
+  /** The names of all images, including temporary ones. */
+  async list(): Promise<string[]> {
+    const { prefix } = this.#ceph;
+    const images = await this.#ceph.call<string[]>("list_images", {});
+    return images.flatMap((image) => (image.startsWith(prefix) ? image.slice(prefix.length).replaceAll("%40", "@") : [])).toSorted();
+  }
+
+  describe(name: string): Promise<ImageDetails | null> {
+    return this.#ceph.find("describe_image", { name: this.#ceph.toImage(name) });
+  }
+
+  findParent(view: string): Parent | undefined {
+    return this.#views.get(view);
+  }
+
+  /** Returns the name of a temporary image, which must be passed to `release`. */
+  reserve(kind: "tmp" | "view", volume: string): string {
+    const name = `.${kind}.${this.#ceph.options.nodeId}.${randomBytes(8).toString("hex")}.${volume}`;
+    inUse.add(name);
+    return name;
+  }
+
+  /** Never rejects, because the next sweep tries again. */
+  async release(name: string): Promise<void> {
+    await this.#discard(name).catch(() => {});
+    inUse.delete(name);
+  }
+
+  /** Throws Ceph's `EEXIST` if the volume exists. */
+  async publish(temporary: string, volume: string): Promise<void> {
+    await this.#ceph.call("rename_image", { name: this.#ceph.toImage(temporary), to: this.#ceph.toImage(volume) });
+  }
+
+  /** The coordinator creates a data pool when the first volume needs it. */
+  async create(name: string, want: { sizeBytes: number; dataPool: string; parent?: Parent }, { signal }: CallOptions = {}): Promise<void> {
+    const args = { name: this.#ceph.toImage(name), size: want.sizeBytes, data_pool: want.dataPool, parent: want.parent };
+    for (let waitedMs = 0; waitedMs < DATA_POOL_WAIT_MS; waitedMs += DATA_POOL_POLL_MS) {
+      // Not with the signal, because the image could then appear after its cleanup.
+      const error = await this.#ceph.call("create_image", args).catch((thrown: unknown) => thrown);
+      if (error === null) return;
+      if (!hasCode(error, "ENXIO") || want.dataPool === this.#ceph.cephPool || signal?.aborted === true) throw error;
+      await sleep(DATA_POOL_POLL_MS, signal);
+    }
+    throw unavailable(`the Ceph pool ${want.dataPool} for the volume's storage policy does not exist yet`, "check `roost storage show`");
+  }
+
+  /** Creates an image that shares the current data of a volume. */
+  async clone(volume: string, name: string, want: { sizeBytes: number; dataPool: string }): Promise<void> {
+    const parent = { image: this.#ceph.toImage(volume), snapshot: toSnapshotName(name) };
+    const args = { name: parent.image, snapshot: parent.snapshot };
+    try {
+      await this.#snapshots.run(() => this.#ceph.call("create_snapshot", args));
+      await this.create(name, { ...want, parent });
+    } finally {
+      // Ceph hides it, and keeps it for as long as it has a clone.
+      await this.#snapshots.run(() => this.#ceph.call("remove_snapshot", args));
+    }
+  }
+
+  /**
+   * Readers open a clone of the snapshot, so that they never count as clients of the volume. The snapshot of a checkpoint is kept until the
+   * next but one. If an earlier attempt has left one, that stays instead, because listing too many changes is harmless.
+   */
+  async prepareSnapshot(volume: string, checkpoint?: Checkpoint): Promise<VolumeSnapshot> {
+    const ceph = this.#ceph;
+    const image = ceph.toImage(volume);
+    const details = await this.describe(volume);
+    if (details === null) throw unavailable(`volume ${volume} was deleted from pool ${ceph.pool.name}`);
+    const { next, since, obsolete } = planCheckpoints(checkpoint, details.snapshots);
+    for (const snapshot of obsolete) await ceph.call("remove_snapshot", { name: image, snapshot });
+    const view = this.reserve("view", volume);
+    const parent = { image, snapshot: next ?? toSnapshotName(view) };
+    return {
+      take: () => ceph.call("create_snapshot", { name: image, snapshot: parent.snapshot }),
+      open: async () => {
+        await this.create(view, { sizeBytes: 0, dataPool: details.dataPool, parent });
+        this.#views.set(view, parent);
+        const { sizeBytes } = await ceph.call<ImageDetails>("describe_image", { name: ceph.toImage(view) });
+        const changes =
+          since === null ? null : await ceph.find<ByteRange[]>("list_changes", { name: image, snapshot: parent.snapshot, since });
+        return { location: await ceph.locate(ceph.toImage(view)), sizeBytes, changes };
+      },
+      remove: async () => {
+        this.#views.delete(view);
+        await this.release(view);
+      },
+    };
+  }
+
+  /** Frees the name at once, and the space in the background. An image with clones stays in the trash until they are gone. */
+  async trash(name: string): Promise<void> {
+    await this.#ceph.call("trash_image", { name: this.#ceph.toImage(name) });
+    void this.purge();
+  }
+
+  /** Never rejects. */
+  purge(): Promise<void> {
+    return (this.#nextPurge ??= this.#purges.run(() => {
+      this.#nextPurge = null;
+      return this.#purge().catch(() => {});
+    }));
+  }
+
+  /** Now and then, deletes what a killed agent or a removed node has left. Never rejects. */
+  async sweep(): Promise<void> {
+    if (performance.now() - this.#sweptAtMs < SWEEP_INTERVAL_MS) return;
+    this.#sweptAtMs = performance.now();
+    const { nodeId, nodeName } = this.#ceph.options;
+    for (const name of await this.list().catch(() => [])) {
+      const creator = TEMPORARY.exec(name)?.[2];
+      if (creator !== undefined && !inUse.has(name) && (creator === nodeId || nodeName?.(creator) === null)) await this.release(name);
+    }
+    await this.purge();
+  }
+
+  async #discard(name: string): Promise<void> {
+    const ceph = this.#ceph;
+    const [, kind, , , volume = ""] = TEMPORARY.exec(name) ?? [];
+    // A rename takes several steps. After the first, both names lead to the volume.
+    if (kind === "tmp" && (await ceph.call<boolean>("finish_rename", { name: ceph.toImage(name), to: ceph.toImage(volume) }))) return;
+    if (kind === "view") await ceph.call("remove_snapshot", { name: ceph.toImage(volume), snapshot: toSnapshotName(name) });
+    if ((await ceph.call("image_id", { name: ceph.toImage(name) })) === null) return;
+    await this.#clients.evictTools(name);
+    await this.trash(name);
+  }
+
+  async #purge(): Promise<void> {
+    const ceph = this.#ceph;
+    // Deleting a clone can free its parent.
+    for (let isProgressing = true; isProgressing;) {
+      isProgressing = false;
+      for (const { id, name } of await ceph.call<{ id: string; name: string }[]>("list_trash", {})) {
+        if (!name.startsWith(ceph.prefix)) continue;
+        const purged = ceph.call<boolean>(
+          "purge_image",
+          { id, snapshot_prefix: SNAPSHOT_PREFIX },
+          { timeoutMs: ceph.options.limits.copyMs },
+        );
+        if (await purged.catch(() => false)) isProgressing = true;
+      }
+    }
+  }
+}
+
+function toSnapshotName(temporary: string): string {
+  return SNAPSHOT_PREFIX + TEMPORARY.exec(temporary)?.[3];
+}
+
+/** `next` is null if no snapshot needs to be kept, and `since` if there is none to compare with. */
+function planCheckpoints(
+  checkpoint: Checkpoint | undefined,
+  has: string[],
+): { next: string | null; since: string | null; obsolete: string[] } {
+  if (checkpoint === undefined) return { next: null, since: null, obsolete: [] };
+  const digest = (text: string): string => createHash("sha256").update(text).digest("hex").slice(0, 24);
+  const prefix = `${SNAPSHOT_PREFIX}backup.${digest(checkpoint.series)}.`;
+  const next = prefix + digest(checkpoint.name);
+  const since = has.find((name) => checkpoint.since !== null && name === prefix + digest(checkpoint.since)) ?? null;
+  const obsolete = has.filter((name) => name.startsWith(prefix) && name !== next && name !== since);
+  return { next: has.includes(next) ? null : next, since, obsolete };
+}

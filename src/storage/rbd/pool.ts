@@ -1,0 +1,312 @@
+/** The `rbd` pool driver: raw volumes as RBD images in a Ceph pool, which QEMU opens with librbd. See docs/design/040-rbd.md. */
+import { forEachConcurrently } from "../../base/async/concurrency.ts";
+import { invalid, notFound, RoostError } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatBytes, formatBytesExact } from "../../base/units.ts";
+import type { PoolStatus } from "../../model/node/node.ts";
+import { formatPoolSpace, getSpaceLevel, type Pool } from "../../model/storage/pool.ts";
+import { getDataPool } from "../../model/storage/storage-policy.ts";
+import { compareVolumes, copyVolume, measureVolume } from "../copy/copy-volume.ts";
+import type { GenerationMarks } from "../generation-marks.ts";
+import { checkFileName, checkVolumeName } from "../names.ts";
+import {
+  type AttachRequest,
+  type CallOptions,
+  type Checkpoint,
+  checkSize,
+  type CreateVolumeOptions,
+  type DeleteOptions,
+  MAX_LISTED_VOLUMES,
+  type PoolDriver,
+  type StoragePool,
+  unsupportedError,
+  type VolumeFormat,
+  type VolumeHolder,
+  type VolumeInfo,
+  type VolumeLocation,
+  type VolumeSnapshot,
+} from "../pool.ts";
+import { RbdClients } from "./clients.ts";
+import { BLOCKLIST_SECONDS, hasCode, RbdConnection } from "./connection.ts";
+import { RbdImages } from "./images.ts";
+import { createRbdMarks } from "./marks.ts";
+import { RBD_SETTINGS } from "./settings.ts";
+import { RbdStatus } from "./status.ts";
+
+/** Reads pass through every ancestor, so beyond these depths a volume is copied. Snapshots of VMs get more, so that it is a rollback that copies. */
+const MAX_DEPTH = { volume: 8, capture: 12 };
+const ALLOCATION_BYTES = 256 * 2 ** 20;
+const LIST_CONCURRENCY = 8;
+const THICK = "roost.thick";
+
+/** An image's own options override those of the host and of the Ceph cluster. */
+const IMAGE_OPTIONS = {
+  // This cache would keep flushed writes on one host only.
+  conf_rbd_persistent_cache_mode: "disabled",
+  // Reading must not change the stamp.
+  conf_rbd_atime_update_interval: "0",
+  conf_rbd_blocklist_on_break_lock: "true",
+  conf_rbd_blocklist_expire_seconds: String(BLOCKLIST_SECONDS),
+};
+
+/** A pool is opened again whenever its row changes, and over and over while it is unavailable. By node and pool. */
+const opened = new Map<string, { settings: string; pool: RbdPool }>();
+
+export const RBD_DRIVER: PoolDriver = {
+  about: "raw images in a Ceph pool",
+  settings: RBD_SETTINGS,
+  async open(pool, options) {
+    const key = `${options.nodeId} ${pool.id}`;
+    const settings = JSON.stringify([pool.name, pool.settings, pool.secrets]);
+    if (opened.get(key)?.settings !== settings) opened.set(key, { settings, pool: new RbdPool(new RbdConnection(pool, options)) });
+    return opened.get(key)!.pool;
+  },
+};
+
+interface Layout {
+  dataPool: string;
+  isThick: boolean;
+}
+
+class RbdPool implements StoragePool {
+  readonly pool: Pool;
+  readonly marks: GenerationMarks;
+  readonly #ceph: RbdConnection;
+  readonly #clients: RbdClients;
+  readonly #images: RbdImages;
+  readonly #status: RbdStatus;
+
+  constructor(ceph: RbdConnection) {
+    this.pool = ceph.pool;
+    this.#ceph = ceph;
+    this.#clients = new RbdClients(ceph);
+    this.#images = new RbdImages(ceph, this.#clients);
+    this.#status = new RbdStatus(ceph, () => this.#clients.register());
+    this.marks = createRbdMarks(ceph, (owner) => this.#clients.forgetOwner(owner));
+  }
+
+  async status(): Promise<PoolStatus> {
+    const status = await this.#status.read();
+    if (status.available) void this.#images.sweep();
+    return status;
+  }
+
+  async list(): Promise<VolumeInfo[]> {
+    const names = (await this.#images.list()).filter((name) => !name.startsWith("."));
+    if (names.length > MAX_LISTED_VOLUMES)
+      throw new RoostError({
+        kind: "exhausted",
+        reason: `pool ${this.pool.name} has more than ${formatCount(MAX_LISTED_VOLUMES, "volume")}`,
+      });
+    const found = new Map<string, VolumeInfo | null>();
+    await forEachConcurrently(names, LIST_CONCURRENCY, async (name) => found.set(name, await this.#measure(name)));
+    return names.flatMap((name) => found.get(name) ?? []);
+  }
+
+  async stat(name: string): Promise<VolumeInfo | null> {
+    checkFileName(name);
+    return await this.#measure(name);
+  }
+
+  async create(name: string, { sizeBytes }: { sizeBytes: number }, options: CreateVolumeOptions = {}): Promise<VolumeInfo> {
+    checkSize(sizeBytes);
+    return await this.#createAtomically(name, options, (temporary, layout) => this.#createEmpty(temporary, sizeBytes, 0, layout, options));
+  }
+
+  async clone(
+    source: VolumeLocation,
+    name: string,
+    want: { format: VolumeFormat; sizeBytes: number | null },
+    options: CreateVolumeOptions = {},
+  ): Promise<VolumeInfo> {
+    if (want.sizeBytes !== null) checkSize(want.sizeBytes);
+    const chooseSize = (sourceBytes: number): number => {
+      if ((want.sizeBytes ?? sourceBytes) >= sourceBytes) return want.sizeBytes ?? sourceBytes;
+      const message = `${formatBytesExact(want.sizeBytes ?? 0)} is smaller than the source (${formatBytesExact(sourceBytes)})`;
+      throw invalid("sizeBytes", message, "specify a size at least as large as the source, or omit the size");
+    };
+    return await this.#createAtomically(name, options, async (temporary, layout) => {
+      if (await this.#cloneImage(source, temporary, chooseSize, layout)) return;
+      const limit = { what: `copying a disk to ${name}`, timeoutMs: this.#ceph.options.limits.copyMs, signal: options.signal };
+      const { sizeBytes, dataBytes } = await measureVolume(source, limit);
+      await this.#createEmpty(temporary, chooseSize(sizeBytes), source.kind === "network" ? 0 : dataBytes, layout, options);
+      const target = await this.#ceph.locate(this.#ceph.toImage(temporary));
+      await copyVolume(source, target, { ...limit, dataBytes, progress: options.progress, isTargetZero: true });
+      if (options.compare === true) await compareVolumes(source, target, limit);
+    });
+  }
+
+  async resize(name: string, sizeBytes: number, options: CallOptions = {}): Promise<VolumeInfo> {
+    checkSize(sizeBytes);
+    checkFileName(name);
+    const details = (await this.#clients.requireUnused(name)) ? await this.#images.describe(name) : null;
+    if (details === null) throw this.#notFoundError(name);
+    if (sizeBytes < details.sizeBytes)
+      throw invalid(
+        "sizeBytes",
+        `cannot shrink ${name} from ${formatBytesExact(details.sizeBytes)} to ${formatBytesExact(sizeBytes)}`,
+        "create a smaller volume and copy the data inside the guest; shrinking would lose data",
+      );
+    const isThick = details.metadata[THICK] === "true";
+    if (isThick) await this.#requireSpace(sizeBytes - details.sizeBytes);
+    if (sizeBytes > details.sizeBytes) await this.#ceph.call("grow_image", { name: this.#ceph.toImage(name), size: sizeBytes }, options);
+    if (isThick) await this.#allocate(name, details.sizeBytes, sizeBytes, options);
+    return await this.#requireInfo(name);
+  }
+
+  async delete(name: string, { stamp }: DeleteOptions = {}): Promise<boolean> {
+    checkFileName(name);
+    if (!(await this.#clients.requireUnused(name))) return false;
+    if (stamp !== undefined && (await this.#readStamp(name)) !== stamp) return false;
+    await this.#images.trash(name);
+    return true;
+  }
+
+  async attach(name: string, want: AttachRequest): Promise<VolumeLocation> {
+    checkFileName(name);
+    if (!(await this.#clients.attach(name, want))) throw this.#notFoundError(name);
+    return await this.#ceph.locate(this.#ceph.toImage(name));
+  }
+
+  recordClients(holder: VolumeHolder): Promise<void> {
+    return this.#clients.recordClients(holder);
+  }
+
+  detach(holder: VolumeHolder): Promise<void> {
+    return this.#clients.detach(holder);
+  }
+
+  fence(holder: VolumeHolder, signal: AbortSignal): Promise<void> {
+    return this.#clients.fence(holder, signal);
+  }
+
+  async prepareSnapshot(
+    name: string,
+    { isInUse, checkpoint }: { isInUse: boolean; checkpoint?: Checkpoint | undefined },
+  ): Promise<VolumeSnapshot> {
+    checkFileName(name);
+    if (!isInUse) await this.#requireNoWriter(name);
+    return await this.#images.prepareSnapshot(name, checkpoint);
+  }
+
+  async forget(): Promise<void> {
+    opened.delete(`${this.#ceph.options.nodeId} ${this.pool.id}`);
+    await this.#images.purge();
+    await this.#ceph.close();
+  }
+
+  async file(name: string): Promise<string> {
+    throw (await this.stat(name)) === null ? this.#notFoundError(name) : unsupportedError(this.pool, "using a volume as a file");
+  }
+
+  async #createAtomically(
+    name: string,
+    options: CreateVolumeOptions,
+    fill: (temporary: string, layout: Layout) => Promise<void>,
+  ): Promise<VolumeInfo> {
+    checkVolumeName(name);
+    const ceph = this.#ceph;
+    const taken = (): RoostError => new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
+    if ((await ceph.call<string | null>("image_id", { name: ceph.toImage(name) }, options)) !== null) throw taken();
+    await this.#requireSpace(0);
+    const policy = this.pool.managed === true ? options.policy : undefined;
+    const layout = { dataPool: policy === undefined ? ceph.cephPool : getDataPool(policy).name, isThick: policy?.thick === true };
+    const temporary = this.#images.reserve("tmp", name);
+    try {
+      await fill(temporary, layout);
+      await ceph.call(
+        "configure_image",
+        { name: ceph.toImage(temporary), metadata: { ...IMAGE_OPTIONS, [THICK]: String(layout.isThick) } },
+        options,
+      );
+      await options.confirm?.((await this.#readStamp(temporary)) ?? "");
+      await this.#images.publish(temporary, name).catch((error: unknown) => Promise.reject(hasCode(error, "EEXIST") ? taken() : error));
+    } finally {
+      await this.#images.release(temporary);
+    }
+    return await this.#requireInfo(name);
+  }
+
+  async #createEmpty(
+    name: string,
+    sizeBytes: number,
+    dataBytes: number,
+    { dataPool, isThick }: Layout,
+    options: CreateVolumeOptions,
+  ): Promise<void> {
+    await this.#requireSpace(isThick ? sizeBytes : dataBytes);
+    await this.#images.create(name, { sizeBytes, dataPool }, options);
+    if (isThick) await this.#allocate(name, 0, sizeBytes, options);
+  }
+
+  /** Shares the data of a source in this pool. Returns false if the source must be copied instead. */
+  async #cloneImage(source: VolumeLocation, name: string, chooseSize: (sourceBytes: number) => number, layout: Layout): Promise<boolean> {
+    const ceph = this.#ceph;
+    const prefix = `${ceph.cephPool}/${ceph.prefix}`;
+    if (source.kind !== "network" || source.protocol !== "rbd" || !source.name.startsWith(prefix)) return false;
+    const volume = source.name.slice(prefix.length).replaceAll("%40", "@");
+    const captured = this.#images.findParent(volume);
+    if (captured === undefined) await this.#requireNoWriter(volume);
+    const details = await this.#images.describe(volume);
+    if (details === null) throw this.#notFoundError(volume);
+    const sizeBytes = chooseSize(details.sizeBytes);
+    const isTooDeep = captured === undefined ? details.depth >= MAX_DEPTH.volume : details.depth > MAX_DEPTH.capture;
+    if (isTooDeep || layout.isThick || layout.dataPool !== details.dataPool) return false;
+    const want = { sizeBytes, dataPool: layout.dataPool };
+    if (captured === undefined) await this.#images.clone(volume, name, want);
+    else await this.#images.create(name, { ...want, parent: captured });
+    if (sizeBytes > details.sizeBytes) await ceph.call("grow_image", { name: ceph.toImage(name), size: sizeBytes });
+    return true;
+  }
+
+  async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: CreateVolumeOptions): Promise<void> {
+    for (let offset = fromBytes; offset < toBytes; offset += ALLOCATION_BYTES) {
+      progress?.(offset, toBytes);
+      const args = { name: this.#ceph.toImage(name), offset, length: Math.min(ALLOCATION_BYTES, toBytes - offset) };
+      await this.#ceph.call("allocate_image", args, { signal, timeoutMs: this.#ceph.options.limits.copyMs });
+    }
+  }
+
+  async #requireNoWriter(name: string): Promise<void> {
+    if (!(await this.#clients.evictFailedWriters(name))) return;
+    throw new RoostError(
+      { kind: "conflict", reason: `volume ${name} in pool ${this.pool.name} is being written` },
+      "stop the VM that uses it, then try again",
+    );
+  }
+
+  async #requireSpace(bytes: number): Promise<void> {
+    const space = await this.#status.read();
+    if (getSpaceLevel({ ...space, freeBytes: space.freeBytes - bytes }) !== "full") return;
+    const more = bytes === 0 ? "" : `, with ${formatBytes(bytes)} still to write`;
+    throw new RoostError(
+      {
+        kind: "exhausted",
+        reason: `pool ${this.pool.name} is ${formatPoolSpace(space)}${more}; the last 5% is reserved so that running VMs can keep writing`,
+      },
+      "free up space (see `roost trash list` and `roost trash empty`), or add disks",
+    );
+  }
+
+  /** A client takes the lock before it writes, which changes the version of the image's header. */
+  #readStamp(name: string): Promise<string | null> {
+    return this.#ceph.find("image_stamp", { name: this.#ceph.toImage(name) });
+  }
+
+  async #measure(name: string): Promise<VolumeInfo | null> {
+    const size = await this.#ceph.find<Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">>("measure_image", {
+      name: this.#ceph.toImage(name),
+    });
+    return size === null ? null : { name, format: "raw", ...size };
+  }
+
+  async #requireInfo(name: string): Promise<VolumeInfo> {
+    const info = await this.#measure(name);
+    if (info === null) throw this.#notFoundError(name);
+    return info;
+  }
+
+  #notFoundError(name: string): RoostError {
+    return notFound(`volume in pool ${JSON.stringify(this.pool.name)}`, name);
+  }
+}

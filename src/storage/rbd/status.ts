@@ -1,0 +1,84 @@
+/** The health and capacity of an `rbd` pool. */
+import { withTimeout } from "../../base/async/timeout.ts";
+import { asRoostError, unavailable } from "../../base/errors.ts";
+import { runProgram } from "../../base/process/run.ts";
+import type { PoolStatus } from "../../model/node/node.ts";
+import type { PoolSpace } from "../../model/storage/pool.ts";
+import { hasCode, type RbdConnection } from "./connection.ts";
+
+/** Ceph stalls for some seconds when a node fails. That is just when VMs need the pool, so its status changes only after this long. */
+const PROBE_TIMEOUT_MS = 15_000;
+/** How long a caller waits for a fresh status if there is an earlier one. */
+const REFRESH_MS = 250;
+
+interface PoolUsage {
+  name: string;
+  stats: { stored: number; max_avail: number; quota_bytes?: number };
+}
+
+export class RbdStatus {
+  readonly #ceph: RbdConnection;
+  readonly #checkAccess: () => Promise<void>;
+  #last: PoolStatus | null = null;
+  #probe: Promise<PoolStatus> | null = null;
+  #hasQemuDriver = false;
+
+  /** @param checkAccess reads from the pool's OSDs */
+  constructor(ceph: RbdConnection, checkAccess: () => Promise<void>) {
+    this.#ceph = ceph;
+    this.#checkAccess = checkAccess;
+  }
+
+  async read(): Promise<PoolStatus> {
+    this.#probe ??= withTimeout(this.#measure(), PROBE_TIMEOUT_MS, "checking the pool")
+      .then(
+        (space) => (this.#last = { poolId: this.#ceph.pool.id, available: true, problem: "", ...space }),
+        (error: unknown) => (this.#last = this.#toFailure(error)),
+      )
+      .finally(() => (this.#probe = null));
+    const waitMs = this.#last === null ? this.#ceph.options.limits.statusMs : REFRESH_MS;
+    return await withTimeout(this.#probe, waitMs, "checking the pool").catch((error: unknown) => this.#last ?? this.#toFailure(error));
+  }
+
+  async #measure(): Promise<PoolSpace> {
+    const { cephPool, pool } = this.#ceph;
+    // A blocklisted client connects again on its next call.
+    await this.#checkAccess().catch((error: unknown) => (hasCode(error, "ESHUTDOWN") ? this.#checkAccess() : Promise.reject(error)));
+    await this.#requireQemuDriver();
+    const client = await this.#ceph.client();
+    const { pools } = await client.query<{ pools: PoolUsage[] }>({ prefix: "df", detail: "detail" }, { timeoutMs: PROBE_TIMEOUT_MS });
+    const own = pools.filter(({ name }) => name === cephPool || (pool.managed === true && name.startsWith(`${cephPool}.`)));
+    const usedBytes = own.reduce((sum, { stats }) => sum + stats.stored, 0);
+    // `max_avail` accounts for replicas, and for the fullest disk.
+    const { max_avail = 0, quota_bytes = 0 } = own.find(({ name }) => name === cephPool)?.stats ?? {};
+    const freeBytes = quota_bytes === 0 ? max_avail : Math.max(0, Math.min(max_avail, quota_bytes - usedBytes));
+    return { totalBytes: usedBytes + freeBytes, freeBytes };
+  }
+
+  async #requireQemuDriver(): Promise<void> {
+    if (this.#hasQemuDriver) return;
+    const { stdout } = await runProgram("qemu-img", ["--help"], { what: "listing QEMU's drivers", package: "qemu-utils" });
+    this.#hasQemuDriver = /\brbd\b/.test(stdout);
+    if (!this.#hasQemuDriver)
+      throw unavailable("QEMU has no RBD driver on this node", "install it with `apt-get install qemu-block-extra`");
+  }
+
+  #toFailure(error: unknown): PoolStatus {
+    return { poolId: this.#ceph.pool.id, available: false, problem: this.#explain(error), totalBytes: 0, freeBytes: 0 };
+  }
+
+  #explain(thrown: unknown): string {
+    const { message, hint, fault } = asRoostError(thrown);
+    const { cephPool, pool } = this.#ceph;
+    const { monitors, user } = pool.settings ?? {};
+    if (hint !== undefined) return `${message}; ${hint}`;
+    if (pool.managed === true) return "the cluster storage is not ready, or this node cannot reach it; see `roost storage show`";
+    if (hasCode(thrown, "ENXIO")) return `Ceph has no pool named ${cephPool}; create it with \`ceph osd pool create ${cephPool}\``;
+    if (hasCode(thrown, "EPERM") || hasCode(thrown, "EACCES"))
+      return `Ceph does not allow client.${user} to use pool ${cephPool}; check its capabilities with \`ceph auth get client.${user}\``;
+    if (/permission/i.test(message)) return `Ceph rejected the key of client.${user}; compare it with \`ceph auth get-key client.${user}\``;
+    if (fault.kind === "timeout" || /timed out/i.test(message))
+      return `Ceph at ${monitors} is not responding; check that this node can reach its monitors and OSDs, and run \`ceph status\``;
+    return message;
+  }
+}
