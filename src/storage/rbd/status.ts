@@ -57,7 +57,11 @@ export class RbdStatus {
 
   async #requireQemuDriver(): Promise<void> {
     if (this.#hasQemuDriver) return;
-    const { stdout } = await runProgram("qemu-img", ["--help"], { what: "listing QEMU's drivers", package: "qemu-utils" });
+    const { stdout } = await runProgram("qemu-img", ["--help"], {
+      what: "listing QEMU's drivers",
+      timeoutMs: PROBE_TIMEOUT_MS,
+      package: "qemu-utils",
+    });
     this.#hasQemuDriver = /\brbd\b/.test(stdout);
     if (!this.#hasQemuDriver)
       throw unavailable("QEMU has no RBD driver on this node", "install it with `apt-get install qemu-block-extra`");
