@@ -1,5 +1,4 @@
 /** The end of a live disk move. */
-import { basename } from "node:path";
 import { asRoostError } from "../../../base/errors.ts";
 import type { DomainRef, Session } from "../../../hypervisor/driver.ts";
 import { resolveTransfers } from "../../../model/storage/disk-transfer.ts";
@@ -32,7 +31,7 @@ export async function switchDisks(
       throw error;
     });
     // The address of a LUN does not contain the name of its volume.
-    const isCopy = address.startsWith("iscsi:") ? address === (await locate?.(copy, ref)) : basename(address) === copy.file;
+    const isCopy = address.startsWith("iscsi:") ? address === (await locate?.(copy, ref)) : address.endsWith(copy.file);
     if (isCopy) switched.push(disk.target);
   }
   return switched;
