@@ -35,6 +35,7 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   await roost(`pool create ceph --driver rbd --shared ${settings} --secrets-file -`, `key=${ceph.user.key}\n`);
   const listNodes = async () => (await cluster.json<{ nodes: { available: boolean }[] }>(["pool", "show", "ceph"])).nodes;
   await waitFor("the pool on both nodes", async () => (await listNodes()).filter(({ available }) => available).length === 2, SOON_MS);
+  const prefix = `roost.${(await cluster.json<{ id: string }>(["pool", "show", "ceph"])).id}.`;
   const disk = Buffer.concat([bootSector("web")], BOOT_SECTOR_DISK_BYTES);
   await writeFile(join(sharedDir, "web.raw"), disk);
   execFileSync("qemu-img", ["convert", "-f", "raw", "-O", "qcow2", join(sharedDir, "web.raw"), join(base, "web.qcow2")]);
@@ -128,7 +129,10 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
     await roost("vm resume efi --node n1 --wait");
     await roost("vm stop efi --force --wait");
     const { id } = await cluster.vm("efi");
-    t.ok(rbd(`export vm-${id}-nvram.raw -`).includes(Buffer.from("BootOrder", "utf16le")), "the firmware's variables are in the pool");
+    t.ok(
+      rbd(`export ${prefix}vm-${id}-nvram.raw -`).includes(Buffer.from("BootOrder", "utf16le")),
+      "the firmware's variables are in the pool",
+    );
     await roost("vm move-disks efi --pool shared --wait");
     await roost("vm start efi --wait");
     await roost("vm delete efi --now --yes --wait");
@@ -140,6 +144,6 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   });
 
   t.notMatch((await cluster.roost(["doctor"])).stdout, /volume/i);
-  rbd("create --size 1M vol-00000000-0000-4000-8000-000000000000.raw");
+  rbd(`create --size 1M ${prefix}vol-00000000-0000-4000-8000-000000000000.raw`);
   t.match((await cluster.roost(["doctor"])).stdout, /vol-00000000-/, "doctor finds an orphan");
 });

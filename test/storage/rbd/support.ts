@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import type { Test } from "tap";
 import { CEPH_CLIENT, CEPH_POOL } from "../../../src/model/storage/ceph.ts";
 import type { Pool } from "../../../src/model/storage/pool.ts";
-import { toQemuImage } from "../../../src/storage/copy/qemu-image.ts";
+import { toQemuImage } from "../../../src/model/storage/qemu-image.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
 import type { StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
 import type { VolumeBytes } from "../../contract/pool.ts";

@@ -1,1 +1,0 @@
-export { toQemuImage } from "../../model/storage/qemu-image.ts";
