@@ -9,7 +9,7 @@ import { RoostError } from "../../src/base/errors.ts";
 import type { LabBackend, LabNodeConfig } from "./backend.ts";
 import { LoopbackBackend } from "./loopback.ts";
 import { NamespaceBackend, checkNamespaces } from "./namespaces.ts";
-import { freeSubnet } from "./network.ts";
+import { createStoragePort, freeSubnet, networkNames, setStorageLink } from "./network.ts";
 import { LabNode, type QemuProcess } from "./node.ts";
 import type { Progress } from "./paths.ts";
 
@@ -41,6 +41,8 @@ interface LabRecord {
 }
 
 export const DEFAULT_BASE = "/tmp/roost-lab";
+/** This machine has no port in it, so all labs can use the same one. */
+const STORAGE_SUBNET = "10.79.0";
 const MAX_NODES = 20;
 /** Unix socket addresses hold 107 bytes; the longest below the base is nN/data/run/NAME.sock. */
 const BASE_MAX_BYTES = 70;
@@ -172,6 +174,16 @@ export class Lab {
   nodesRunning(domainOrUuid: string): LabNode[] {
     const runs = ({ uuid, domain, state }: QemuProcess): boolean => state !== "T" && (uuid === domainOrUuid || domain === domainOrUuid);
     return this.nodes.filter((node) => node.qemuProcesses().some(runs));
+  }
+
+  /** Connects the nodes with a second network, which `LabNode.cut` does not affect. Needs namespaces. Returns its CIDR. */
+  async addStorageNetwork(): Promise<string> {
+    for (const { name, place } of this.nodes) await createStoragePort(networkNames(this.base), name, `${STORAGE_SUBNET}.${place.index}`);
+    return `${STORAGE_SUBNET}.0/24`;
+  }
+
+  async setStorageLink(node: LabNode, state: "up" | "down"): Promise<void> {
+    await setStorageLink(networkNames(this.base), node.name, state);
   }
 
   /** Removes all processes, namespaces, networks and files. */

@@ -60,6 +60,25 @@ export async function createPort(names: NetworkNames, node: string, address: str
   await ip(ns, "link set eth0 up");
 }
 
+/** Gives the node a second port, `eth1`, on a bridge of its own. */
+export async function createStoragePort(names: NetworkNames, node: string, address: string): Promise<void> {
+  const [ns, port] = [names.nodeNs(node), storagePort(node)];
+  // Fails harmlessly if the bridge exists.
+  await tryRun(["ip", "-n", names.switchNs, ..."link add br1 up type bridge stp_state 0 forward_delay 0".split(" ")]);
+  await ip(names.switchNs, `link add ${port} type veth peer name eth1 netns ${ns}`);
+  await ip(names.switchNs, `link set ${port} master br1 up`);
+  await ip(ns, `addr add ${address}/24 dev eth1`);
+  await ip(ns, "link set eth1 up");
+}
+
+export async function setStorageLink(names: NetworkNames, node: string, state: "up" | "down"): Promise<void> {
+  await ip(names.switchNs, `link set ${storagePort(node)} ${state}`);
+}
+
+function storagePort(node: string): string {
+  return `${node}-storage`;
+}
+
 /** Takes the link down for both directions. For one direction, a zero-length queue drops the packets. */
 export async function cutPort(names: NetworkNames, node: string, direction: CutDirection): Promise<void> {
   if (direction === "both") await ip(names.switchNs, `link set ${node} down`);

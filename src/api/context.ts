@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import type { BackupStores } from "../agent/backups/stores.ts";
+import type { StorageHost } from "../agent/ceph/host.ts";
 import type { GuestManager } from "../agent/guest-agents/guests.ts";
 import type { VolumeTransfers } from "../agent/transfer/volumes.ts";
 import type { Consoles } from "../agent/vms/console/consoles.ts";
@@ -74,6 +75,8 @@ export interface Hooks {
   ) => Promise<InspectNodeResponse__Output>;
   /** The wall clock of another node, ms, accurate to half a second. */
   readRemoteClock: (apiAddress: string, limits: { timeoutMs: number; signal: AbortSignal }) => Promise<number>;
+  /** What the serving node's host offers the cluster storage. */
+  inspectStorageHost: (network: string | null) => Promise<StorageHost>;
   /** Returns why the serving node does not allow a pool in that directory, or null. */
   checkPoolPath: (path: string) => Promise<RoostError | null>;
   /** Fetches the checksum list of a well-known cloud image from the serving node. */

@@ -36,6 +36,7 @@ const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "findPublished",
   "inspect",
   "inspectRemote",
+  "inspectStorageHost",
   "nodeClient",
   "upgrades.plan",
   "checkPoolPath",

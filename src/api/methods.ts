@@ -172,6 +172,11 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   },
   StorageService: {
     GetStorage: view("cluster", "GET /storage"),
+    InitStorage: needsRecentLogin(admin("cluster", "POST /storage")),
+    AddStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks")),
+    ListHostDisks: admin("node", "GET /storage/host-disks"),
+    InspectStorageHost: allowVoters(admin("node", null)),
+    GetStorageKey: { right: null, about: "cluster", nodes: "all" },
     DeleteStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks/delete")),
   },
   VolumeService: {

@@ -18,6 +18,7 @@ import { syncIdentity } from "./identity-sync.ts";
 import { startAlerts } from "./parts/alerts.ts";
 import { openAgent } from "./parts/agent.ts";
 import { serveApi } from "./parts/api.ts";
+import { startCephDaemons } from "./parts/ceph-daemons.ts";
 import { startCertificateRenewal } from "./parts/certificate.ts";
 import { startCephCoordinator } from "./parts/ceph-coordinator.ts";
 import { openConsensus } from "./parts/consensus.ts";
@@ -84,6 +85,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   await consensus.start();
 
   // This node's own work. The API serves before the agent starts, because other nodes may call this one as soon as it is ready.
+  const ceph = await startCephDaemons(context, replica, consensus.removed);
   const hypervisor = await openHypervisor(context, replica, bootClock);
   await setDataDirPermissions(config.data).catch((error: unknown) =>
     log.error("QEMU may be unable to access pools in the data directory", { reason: asRoostError(error).message }),
@@ -98,6 +100,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
     hypervisor,
     serialLogs,
     networks,
+    ceph,
     guests,
     bootId: bootClock.bootId,
   });

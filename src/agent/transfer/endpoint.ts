@@ -29,7 +29,7 @@ export function listEndpointProblems(apiAddress: string, network: string): strin
   return canServe ? [] : [`it has no address in the migration network ${network}, so VMs and disks cannot be transferred`];
 }
 
-function findAddress(network: string, addresses: readonly string[]): string | undefined {
+export function findAddress(network: string, addresses: readonly string[]): string | undefined {
   const { first, last } = parseCidr(network) ?? { first: 0, last: 0 };
   return addresses.find((address) => (parseIp(address) ?? -1) >= first && (parseIp(address) ?? -1) <= last);
 }

@@ -26,7 +26,7 @@ export interface ServiceStatus {
   pid: number | null;
   /** The command that it is running with; null if it is not running. */
   command: readonly string[] | null;
-  /** Why it failed to start or exited soon after. Null once it has been running for a while. */
+  /** Why it failed to start or exited soon after. Null while it is running, unless it keeps failing. */
   problem: string | null;
 }
 
@@ -105,7 +105,11 @@ export class Services implements ServiceManager {
         history.logCheckMs = nowMs + LOG_CHECK_MS;
         await this.#launcher.limitLog?.(name);
       }
-      return { pid: running?.pid ?? null, command: running?.command ?? null, problem: history.problem };
+      return {
+        pid: running?.pid ?? null,
+        command: running?.command ?? null,
+        problem: running !== null && history.failures < 2 ? null : history.problem,
+      };
     });
   }
 

@@ -1,6 +1,7 @@
 /** Records outside the data directory which node it holds, so that `roost up` on an unmounted disk cannot create a second cluster. */
 import { chmod, mkdir, readdir, readFile, realpath, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { CEPH_DIR } from "../../agent/ceph/workspace.ts";
 import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
@@ -99,7 +100,8 @@ async function listMountPoints(): Promise<string[]> {
  */
 export async function setDataDirPermissions(data: string): Promise<void> {
   for (const entry of await readdir(data, { withFileTypes: true })) {
-    if (POOL_DIRS.includes(entry.name) || entry.isSymbolicLink()) continue;
+    // Ceph's daemons have a user of their own, too.
+    if ([...POOL_DIRS, CEPH_DIR].includes(entry.name) || entry.isSymbolicLink()) continue;
     const path = join(data, entry.name);
     try {
       await chmod(path, (await stat(path)).mode & 0o700);

@@ -6,6 +6,7 @@ import type { KeeperStatus } from "../../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../../agent/node/host-info.ts";
 import type { ProbeRunner } from "../../agent/node/custom-probes.ts";
 import type { NetworkReconciler } from "../../agent/networks/networks.ts";
+import type { NodeCeph } from "../../model/node/ceph-info.ts";
 import { parseMemoryOption, type NodeConfig } from "../../model/node/config.ts";
 import { VERSION } from "../../base/version.ts";
 import type { Capabilities, Driver } from "../../hypervisor/driver.ts";
@@ -24,6 +25,8 @@ export interface NodeInfoSources {
   pools: PoolManager;
   probes: ProbeRunner;
   networks: NetworkReconciler;
+  /** Null if Ceph is not installed. `memoryMib` is what its daemons need. */
+  storage: { ceph: NodeCeph; memoryMib: number } | null;
   load: LoadMeter;
   bootId: string;
   certificateEndsMs: number;
@@ -78,7 +81,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems } = probes.current;
   const { guardian, watchdogMs, freezes } = await informants.keeper();
-  const { lostAddress, networks } = informants;
+  const { lostAddress, networks, storage } = informants;
   const wrong = [
     ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
     ...(informants.diskStuck ? ["disk stuck"] : []),
@@ -93,6 +96,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const bridges = [...probed.bridges.filter((name) => !isManagedInterface(name)), ...networks.bridges()].toSorted();
   return {
     ...probed,
+    ...(storage !== null && { ceph: storage.ceph, reserveMib: Math.min(probed.memoryMib, probed.reserveMib + storage.memoryMib) }),
     bridges,
     ...(foreign.length === 0 ? {} : { foreign }),
     networks: [...networks.statuses()],

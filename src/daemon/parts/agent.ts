@@ -53,6 +53,7 @@ import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";
 import { publicDir, type PartContext } from "./context.ts";
 import { openBackupStores } from "./backups.ts";
+import type { CephPart } from "./ceph-daemons.ts";
 import { checkHypervisor } from "./health-checks.ts";
 import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
@@ -91,6 +92,7 @@ export interface AgentPartDeps {
   hypervisor: HypervisorPart;
   serialLogs: SerialLogs;
   networks: NetworkReconciler;
+  ceph: CephPart;
   guests: GuestManager | null;
   bootId: string;
 }
@@ -172,6 +174,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       pools,
       probes,
       networks,
+      storage: await needs.ceph.describe(),
       load,
       bootId,
       certificateEndsMs: expiresAtMs(certificate.tls.cert),
@@ -222,6 +225,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   components.add("hypervisor", () => (identity.witness === true ? null : checkHypervisor(agent, driver.kind)));
   components.add("vm-reconciler", () => agent.reconcileMonitor.health());
   certificate.onChange(() => void report("the new certificate"));
+  needs.ceph.onChange(() => void report("storage status"));
   networks.onChange(() => void report("network status"));
   return {
     agent,

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { sendNotification } from "../../alerts/send.ts";
 import type { UsageSource } from "../../agent/usage/meter.ts";
 import { Leftovers } from "../../agent/capture/leftovers.ts";
+import { inspectStorageHost } from "../../agent/ceph/host.ts";
 import type { GuestManager } from "../../agent/guest-agents/guests.ts";
 import { inspectNode } from "../../agent/node/inspect.ts";
 import { Consoles } from "../../agent/vms/console/consoles.ts";
@@ -147,6 +148,8 @@ function createHooks(
       }
     },
     readRemoteClock,
+    inspectStorageHost: (network) =>
+      inspectStorageHost(context.config.data, replica.view().nodes.get(identity.nodeId)?.apiAddress ?? identity.apiAddress, network),
     // A witness has no pools.
     findPublished,
     checkPoolPath: async (path) => (identity.witness === true ? null : await checkPoolPath(path, folders)),

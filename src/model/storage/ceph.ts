@@ -14,6 +14,8 @@ export { CEPH_POOL } from "./storage-policy.ts";
 /** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */
 export const CEPH_CLIENT = "roost";
 export const MONITOR_PORT = 3300;
+/** A manager takes one of these TCP ports, and an OSD four. */
+export const DAEMON_PORTS = { first: 6800, last: 7099 };
 
 export interface Ceph {
   fsid: string;

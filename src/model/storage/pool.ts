@@ -35,7 +35,7 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
   return { id, name: DEFAULT_POOL, kind: "dir", shared: false };
 }
 
-/** The pool to use when none is specified: the shared one, because it allows failover, or else `default`. Null if that is ambiguous. */
+/** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
 export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
   const all = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
   const shared = all.filter((pool) => pool.shared);

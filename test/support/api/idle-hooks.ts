@@ -11,6 +11,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   snapshotTables: () => [],
   inspect: notHere,
   inspectRemote: notHere,
+  inspectStorageHost: notHere,
   removeLeftover: notHere,
   readRemoteClock: () => Promise.resolve(Date.now()),
   checkPoolPath: () => Promise.resolve(null),

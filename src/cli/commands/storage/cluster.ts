@@ -1,10 +1,16 @@
 /** roost storage: the cluster storage on the hosts' own disks. */
 import type { RoostCommand } from "../../command.ts";
+import { addDiskCommands, addStorageInitCommand } from "./cluster-init.ts";
+import { addDiskRemovalCommands } from "./cluster-removal.ts";
 import { addStorageShowCommand } from "./cluster-show.ts";
 
 export function addStorageCommands(program: RoostCommand): void {
   const group = program
     .command("storage")
     .description("Set up and manage the cluster storage, which replicates VM disks across the hosts' own disks");
+  addStorageInitCommand(group);
   addStorageShowCommand(group);
+  const disk = group.command("disk").description("Manage the disks of the cluster storage");
+  addDiskCommands(disk);
+  addDiskRemovalCommands(disk);
 }

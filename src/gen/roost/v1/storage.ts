@@ -7,6 +7,16 @@ import type { Task__Output } from "./task.ts";
 export interface StorageService {
   /** Returns the health, capacity, monitors and disks of the cluster storage. Without quorum, it returns the serving node's last known state. */
   GetStorage: Rpc<GetStorageRequest__Output, GetStorageResponse__Output>;
+  /** Sets up the cluster storage and its pool `cluster` on three or more hosts. */
+  InitStorage: Rpc<InitStorageRequest__Output, InitStorageResponse__Output>;
+  /** Formats disks and adds them to the cluster storage. */
+  AddStorageDisks: Rpc<AddStorageDisksRequest__Output, AddStorageDisksResponse__Output>;
+  /** Lists the hosts' disks, and whether the cluster storage can use them. */
+  ListHostDisks: Rpc<ListHostDisksRequest__Output, ListHostDisksResponse__Output>;
+  /** Used between nodes: what the serving node's host offers the cluster storage. */
+  InspectStorageHost: Rpc<InspectStorageHostRequest__Output, InspectStorageHostResponse__Output>;
+  /** Returns the client key, or the key of one of its disks, to the agent of a node that is not a voter. No user can call it. */
+  GetStorageKey: Rpc<GetStorageKeyRequest__Output, GetStorageKeyResponse__Output>;
   /** Removes disks from the cluster storage, after moving the data off those that work. Refused if it could cost the last copy of some data. */
   DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
 }
@@ -111,3 +121,163 @@ export interface StorageDisk__Output {
   problem: string;
 }
 export type StorageDisk = Sent<StorageDisk__Output>;
+
+export interface InitStorageRequest__Output {
+  /** If there are none and `file_size_bytes` is 0, every empty disk is used. */
+  disks: DiskName__Output[];
+  /** Allows named disks that contain data. */
+  wipe: boolean;
+  /** Uses a file of this size in each node's data directory, and small caches. For labs and trials. */
+  fileSizeBytes: number;
+  /** The IPv4 subnet for storage traffic. By default, it uses the cluster network. */
+  network: string;
+  /** Only returns the plan, even if it has blocking problems. */
+  dryRun: boolean;
+  /** The id of the plan that the user has confirmed. The request fails if other disks would be formatted now. */
+  planId: string;
+  requestId: string;
+}
+export type InitStorageRequest = Sent<InitStorageRequest__Output>;
+
+export interface InitStorageResponse__Output {
+  /** Absent in the response to a repeated request. */
+  plan: StoragePlan__Output | null;
+  /** Empty in a dry run. */
+  taskId: string;
+}
+export type InitStorageResponse = Sent<InitStorageResponse__Output>;
+
+export interface AddStorageDisksRequest__Output {
+  /** If there are none and `file_size_bytes` is 0, every empty disk of `nodes` is used. */
+  disks: DiskName__Output[];
+  /** Allows named disks that contain data. */
+  wipe: boolean;
+  /** Adds a file of this size to each of `nodes`. */
+  fileSizeBytes: number;
+  /** By default, all nodes. */
+  nodes: string[];
+  /** Only returns the plan, even if it has blocking problems. */
+  dryRun: boolean;
+  /** The id of the plan that the user has confirmed. The request fails if other disks would be formatted now. */
+  planId: string;
+  requestId: string;
+}
+export type AddStorageDisksRequest = Sent<AddStorageDisksRequest__Output>;
+
+export interface AddStorageDisksResponse__Output {
+  /** Absent in the response to a repeated request. */
+  plan: StoragePlan__Output | null;
+  /** Empty in a dry run. */
+  taskId: string;
+}
+export type AddStorageDisksResponse = Sent<AddStorageDisksResponse__Output>;
+
+export interface DiskName__Output {
+  /** Required. */
+  node: string;
+  /** Required. Such as `/dev/sdb`, or a link in /dev/disk/by-id. */
+  device: string;
+}
+export type DiskName = Sent<DiskName__Output>;
+
+export interface StoragePlan__Output {
+  /** Changes with the disks and their contents. */
+  id: string;
+  /** The disks that are formatted. */
+  disks: HostDisk__Output[];
+  /** The disks that the automatic selection has left out. */
+  skipped: HostDisk__Output[];
+  /** Blocking ones first. */
+  problems: StorageProblem__Output[];
+}
+export type StoragePlan = Sent<StoragePlan__Output>;
+
+/** Something that a host or the cluster lacks. */
+export interface StorageProblem__Output {
+  /** Empty if it concerns the whole cluster. */
+  node: string;
+  message: string;
+  hint: string;
+  /** The request fails until it is fixed. */
+  blocking: boolean;
+}
+export type StorageProblem = Sent<StorageProblem__Output>;
+
+/** A disk or partition of a host. */
+export interface HostDisk__Output {
+  node: string;
+  /** Empty for a file in the node's data directory. */
+  device: string;
+  /** A path that survives a reboot, if there is one. */
+  stablePath: string;
+  sizeBytes: number;
+  model: string;
+  /** `has-data`: it is used only if it is named, with `wipe`. One of: available, has-data, unusable, member. */
+  state: "available" | "has-data" | "unusable" | "member";
+  /** Why it is not selected automatically. Empty if it is. */
+  reason: string;
+  /** The partition tables, file systems and other signatures on it, with their UUIDs. */
+  signatures: string[];
+}
+export type HostDisk = Sent<HostDisk__Output>;
+
+export interface ListHostDisksRequest__Output {
+  /** By default, all nodes. */
+  node: string;
+}
+export type ListHostDisksRequest = Sent<ListHostDisksRequest__Output>;
+
+export interface ListHostDisksResponse__Output {
+  disks: HostDisk__Output[];
+  /** The nodes that did not respond. */
+  problems: StorageProblem__Output[];
+}
+export type ListHostDisksResponse = Sent<ListHostDisksResponse__Output>;
+
+export interface InspectStorageHostRequest__Output {
+  /** The storage network, if there is one. */
+  network: string;
+}
+export type InspectStorageHostRequest = Sent<InspectStorageHostRequest__Output>;
+
+export interface InspectStorageHostResponse__Output {
+  missingPackages: string[];
+  /** Empty if the host has none in the network. */
+  address: string;
+  /** On the file system of the data directory. */
+  freeBytes: number;
+  devices: BlockDevice__Output[];
+  /** By the host's clock. */
+  startedAtMs: number;
+  endedAtMs: number;
+}
+export type InspectStorageHostResponse = Sent<InspectStorageHostResponse__Output>;
+
+export interface BlockDevice__Output {
+  path: string;
+  /** Its links in /dev/disk, the most stable one first. */
+  aliases: string[];
+  partitions: string[];
+  sizeBytes: number;
+  model: string;
+  wwn: string;
+  /** A whole, fixed, local disk. */
+  isPlain: boolean;
+  signatures: string[];
+  osdUuids: string[];
+  /** Why it cannot be used even with a confirmation. */
+  obstacle: string;
+}
+export type BlockDevice = Sent<BlockDevice__Output>;
+
+export interface GetStorageKeyRequest__Output {
+  /** `client.roost`, or `osd.` and the id of a disk. */
+  entity: string;
+}
+export type GetStorageKeyRequest = Sent<GetStorageKeyRequest__Output>;
+
+export interface GetStorageKeyResponse__Output {
+  /** The key, by entity. */
+  secrets: { [key: string]: string };
+}
+export type GetStorageKeyResponse = Sent<GetStorageKeyResponse__Output>;

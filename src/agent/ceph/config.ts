@@ -1,0 +1,98 @@
+/** The configuration file of a node's Ceph daemons, and the memory that they need. Pure. */
+import { type Ceph, DAEMON_PORTS, formatMonitorHosts } from "../../model/storage/ceph.ts";
+import { CLIENT_OPTIONS } from "../../storage/ceph/client.ts";
+
+type Options = Readonly<Record<string, string | number | boolean>>;
+
+/** With Ceph's defaults, a node failure stalls I/O for 30 s. A daemon reads these when it starts, and they override the central configuration. */
+const TIMEOUTS: Options = {
+  // Daemons are clients of the monitors, too.
+  ...CLIENT_OPTIONS,
+  mon_lease: 0.8,
+  mon_lease_ack_timeout_factor: 1.5,
+  mon_election_timeout: 0.5,
+  mon_tick_interval: 1,
+  mon_osd_adjust_heartbeat_grace: false,
+  mon_osd_adjust_down_out_interval: false,
+  osd_heartbeat_interval: 1,
+  osd_heartbeat_grace: 2,
+  osd_mon_heartbeat_interval: 2,
+  paxos_min_wait: 0.02,
+  paxos_propose_interval: 0.05,
+};
+
+const MIB = 2 ** 20;
+
+/** `monitorMib` includes the manager. Ceph's memory targets are not limits, so the reservations add a margin. */
+const PROFILES: Readonly<Record<Ceph["profile"], { monitorMib: number; diskMib: number; options: Options }>> = {
+  production: { monitorMib: 1_536, diskMib: 3_584, options: { mon_memory_target: 1_024 * MIB, osd_memory_target: 3_072 * MIB } },
+  trial: {
+    monitorMib: 192,
+    diskMib: 512,
+    options: {
+      bluestore_cache_autotune: false,
+      bluestore_cache_size: 64 * MIB,
+      // Without its Python modules, a manager takes 40 MiB instead of 300.
+      mgr_module_path: "$mgr_data",
+      mon_data_avail_warn: 2,
+      ms_async_op_threads: 2,
+      osd_mclock_skip_benchmark: true,
+      osd_op_num_shards: 2,
+      osd_op_num_threads_per_shard: 1,
+    },
+  },
+};
+
+export function computeCephMemoryMib(profile: Ceph["profile"], { hasMonitor, disks }: { hasMonitor: boolean; disks: number }): number {
+  return (hasMonitor ? PROFILES[profile].monitorMib : 0) + disks * PROFILES[profile].diskMib;
+}
+
+/** Every path is below `dir`, so that nothing is shared with another Ceph cluster on the host. */
+export function formatConfig(
+  { fsid, profile, monitors }: Pick<Ceph, "fsid" | "profile" | "monitors">,
+  dir: string,
+  address: string,
+): string {
+  const isIpv6 = address.includes(":");
+  const sections: Record<string, Options> = {
+    global: {
+      fsid,
+      mon_host: formatMonitorHosts(monitors),
+      ms_bind_msgr1: false,
+      ms_bind_port_min: DAEMON_PORTS.first,
+      ms_bind_port_max: DAEMON_PORTS.last,
+      ms_bind_ipv4: !isIpv6,
+      ms_bind_ipv6: isIpv6,
+      run_dir: `${dir}/run`,
+      crash_dir: `${dir}/run`,
+      admin_socket: "$run_dir/$type.asok",
+      // The service manager collects and limits the output.
+      log_file: "",
+      log_to_stderr: true,
+      mon_cluster_log_to_file: false,
+      // Otherwise, each of the coordinator's queries is logged.
+      debug_mon: "-1/5",
+      debug_rocksdb: "0/5",
+      clog_to_monitors: "default=true audit=false",
+      // A monitor exits below this percentage. The default of 5 is 50 GB on a system disk of 1 TB.
+      mon_data_avail_crit: 1,
+      mgr_initial_modules: "",
+      ...TIMEOUTS,
+      ...PROFILES[profile].options,
+    },
+    mon: { mon_data: `${dir}/mon` },
+    mgr: { mgr_data: `${dir}/run`, keyring: `${dir}/mgr.keyring` },
+    // The coordinator owns the CRUSH map.
+    osd: { admin_socket: "$run_dir/$name.asok", osd_crush_update_on_start: false, osd_class_update_on_start: false },
+    client: { keyring: `${dir}/admin.keyring`, admin_socket: "", log_to_stderr: false },
+  };
+  const lines = Object.entries(sections).flatMap(([name, options]) => [
+    `[${name}]`,
+    ...Object.entries(options).map(([option, value]) => `${option} = ${value}`),
+  ]);
+  return ["# Written by roost, which overwrites any changes.", ...lines, ""].join("\n");
+}
+
+export function formatKeyring(entity: string, key: string, caps: readonly string[] = []): string {
+  return [`[${entity}]`, `key = ${key}`, ...caps.map((daemon) => `caps ${daemon} = "allow *"`), ""].join("\n");
+}

@@ -1,0 +1,181 @@
+/** Keeps this node's Ceph daemons running as its replica of the state says (docs/design/039-cluster-storage.md). */
+import { existsSync } from "node:fs";
+import { readlink } from "node:fs/promises";
+import type { Clock } from "../../base/clock.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { ServiceStatus } from "../../base/process/services.ts";
+import type { NodeCeph } from "../../model/node/ceph-info.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
+import { listMonitorNodes } from "../../model/storage/ceph.ts";
+import type { View } from "../../model/view.ts";
+import { computeCephMemoryMib } from "./config.ts";
+import { CephVersion, findStorageAddress } from "./host.ts";
+import { deleteMonitor, isMember, reconcileManager, reconcileMonitor } from "./monitor.ts";
+import { deleteOsd, isPurged, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
+import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
+
+export interface DaemonEffects extends WorkspaceEffects {
+  clock: Clock;
+  /** Called when `describe` would return something new. */
+  onChange: () => void;
+}
+
+interface DaemonState {
+  problem: string | null;
+  /** Its program has been replaced since it started. */
+  isOutdated: boolean;
+}
+
+/** Long enough for the coordinator to report the effect of the previous node's restart. */
+const RESTART_TURN_MS = 15_000;
+/** Asking the monitors takes a process. */
+const RETRY_MS = 3_000;
+const PURGE_CHECK_MS = 30_000;
+
+export class CephDaemons {
+  readonly #effects: DaemonEffects;
+  readonly #version = new CephVersion();
+  /** By `mon`, `mgr` or disk id. */
+  readonly #states = new Map<string, DaemonState>();
+  readonly #busy = new Map<string, Promise<void>>();
+  readonly #pausedUntilMs = new Map<string, number>();
+  #workspace: Workspace | null = null;
+  #turnSinceMs: number | null = null;
+
+  constructor(effects: DaemonEffects) {
+    this.#effects = effects;
+  }
+
+  /** Null if Ceph is not installed. */
+  async describe(): Promise<{ ceph: NodeCeph; memoryMib: number } | null> {
+    const { store, nodeId } = this.#effects;
+    const [node, version] = [store.view().nodes.get(nodeId), await this.#version.read()];
+    if (version === null || node === undefined || node.witness === true) return null;
+    const local = selectLocalCeph(store.view(), nodeId);
+    const address = await this.#findAddress(node.apiAddress, local?.network ?? null);
+    const problems = [...this.#states].flatMap(([daemon, { problem }]) => (problem === null ? [] : [{ daemon, message: problem }]));
+    const outdated = this.#findOutdated();
+    const memoryMib =
+      local === null ? 0 : computeCephMemoryMib(local.profile, { hasMonitor: local.wantsMonitor, disks: local.disks.length });
+    return { ceph: { version, address, problems, ...(outdated !== null && { outdated }) }, memoryMib };
+  }
+
+  /** Does not wait for the daemons, so that a slow disk delays none of the others. Resolves to false if there is no cluster storage. */
+  async reconcile(): Promise<boolean> {
+    const effects = this.#effects;
+    const local = selectLocalCeph(effects.store.view(), effects.nodeId);
+    const known = local === null ? [] : ["mon", "mgr", ...local.disks.map(({ id }) => id)];
+    for (const daemon of this.#states.keys()) if (!known.includes(daemon)) this.#setState(daemon, null);
+    if (local === null) {
+      await this.settle();
+      await stopDaemons(effects, null, () => true);
+      return false;
+    }
+    const address = await this.#findAddress(local.apiAddress, local.network);
+    // The link may only be down. The daemons keep running, and are reachable again when it is back.
+    if (address === null) return true;
+    const workspace = new Workspace(effects, local, address);
+    const isNew = this.#workspace?.local.fsid !== local.fsid || this.#workspace.address !== address;
+    await workspace.writeConfig();
+    this.#workspace = workspace;
+    if (isNew) effects.onChange();
+    this.#supervise("mon", () => reconcileMonitor(workspace));
+    this.#supervise("mgr", () => reconcileManager(workspace));
+    for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk));
+    this.#launch("cleanup", () => this.#deleteRemovedDisks(workspace));
+    this.#launch("upgrade", () => this.#restartOutdated(workspace));
+    return true;
+  }
+
+  /** Resolves when the work that `reconcile` has started is done. */
+  async settle(): Promise<void> {
+    await Promise.all(this.#busy.values());
+  }
+
+  /** For a node that has been removed from the cluster. It keeps whatever Ceph still counts on. */
+  async retire(): Promise<void> {
+    const { services, log } = this.#effects;
+    await this.settle();
+    await Promise.all((await services.list(SERVICE_PREFIX)).map((name) => services.stop(name)));
+    const workspace = this.#workspace;
+    if (workspace === null) return;
+    for (const id of await listLocalOsds(workspace)) if (await isPurged(workspace, id).catch(() => false)) await deleteOsd(workspace, id);
+    if (!existsSync(workspace.path("mon"))) return;
+    if (await isMember(workspace).catch(() => true))
+      log.warn("this removed node still has the keys of the cluster storage; delete them once the storage is healthy", {
+        path: workspace.path(),
+      });
+    else await deleteMonitor(workspace);
+  }
+
+  #findAddress(apiAddress: string, network: string | null): Promise<string | null> {
+    const { store, nodeId } = this.#effects;
+    return findStorageAddress(apiAddress, network, this.#workspace?.address ?? store.view().nodes.get(nodeId)?.info?.ceph?.address);
+  }
+
+  #launch(key: string, work: () => Promise<void>): void {
+    const { clock, log } = this.#effects;
+    if (this.#busy.has(key) || clock.monotonicMs() < (this.#pausedUntilMs.get(key) ?? 0)) return;
+    const done = work().catch((error: unknown) => {
+      this.#pausedUntilMs.set(key, clock.monotonicMs() + RETRY_MS);
+      log.debug("failed to manage a Ceph daemon; will retry", { daemon: key, reason: asRoostError(error).message });
+    });
+    this.#busy.set(
+      key,
+      done.finally(() => this.#busy.delete(key)),
+    );
+  }
+
+  #supervise(daemon: string, reconcile: () => Promise<ServiceStatus | null>): void {
+    this.#launch(daemon, async () => {
+      const status = await reconcile();
+      const program = status?.pid == null ? "" : await readlink(`/proc/${status.pid}/exe`).catch(() => "");
+      this.#setState(daemon, status && { problem: status.problem, isOutdated: program.endsWith(" (deleted)") });
+    });
+  }
+
+  #setState(daemon: string, state: DaemonState | null): void {
+    const before = this.#states.get(daemon);
+    if (state === null) this.#states.delete(daemon);
+    else this.#states.set(daemon, state);
+    if (before?.problem === state?.problem && before?.isOutdated === state?.isOutdated) return;
+    if (state?.problem != null) this.#effects.log.warn("a Ceph daemon is not running", { daemon, reason: state.problem });
+    this.#effects.onChange();
+  }
+
+  async #deleteRemovedDisks(workspace: Workspace): Promise<void> {
+    const { local } = workspace;
+    const ids = [...new Set([...local.disks.map(({ id }) => id), ...(await listLocalOsds(workspace))])];
+    // These belong to an earlier cluster storage.
+    await stopDaemons(this.#effects, local, (name) => name.startsWith(OSD_PREFIX) && !ids.includes(name.slice(OSD_PREFIX.length)));
+    for (const id of ids.slice(local.disks.length)) {
+      if (await isPurged(workspace, id)) await deleteOsd(workspace, id);
+      else this.#pausedUntilMs.set("cleanup", this.#effects.clock.monotonicMs() + PURGE_CHECK_MS);
+    }
+  }
+
+  #findOutdated(): NonNullable<NodeCeph["outdated"]> | null {
+    const daemons = [...this.#states].filter(([, { isOutdated }]) => isOutdated).map(([daemon]) => daemon);
+    return daemons.includes("mon") || daemons.includes("mgr") ? "mon" : daemons.length > 0 ? "osd" : null;
+  }
+
+  async #restartOutdated({ local }: Workspace): Promise<void> {
+    const { store, nodeId, clock } = this.#effects;
+    const outdated = this.#findOutdated();
+    this.#turnSinceMs = outdated !== null && mayRestart(store.view(), nodeId, outdated) ? (this.#turnSinceMs ?? clock.monotonicMs()) : null;
+    if (outdated === null || this.#turnSinceMs === null || clock.monotonicMs() - this.#turnSinceMs < RESTART_TURN_MS) return;
+    this.#turnSinceMs = null;
+    if ((await this.#version.read()) === null || !mayRestart(await requireCurrent(this.#effects, local), nodeId, outdated)) return;
+    await stopDaemons(this.#effects, local, (name) => name.startsWith(OSD_PREFIX) === (outdated === "osd"));
+  }
+}
+
+/** After a package upgrade, the nodes restart their daemons one at a time, and all monitors before any OSD, as Ceph requires. */
+export function mayRestart(view: View, nodeId: string, daemons: NonNullable<NodeCeph["outdated"]>): boolean {
+  const nodes = [...view.nodes.values()].filter(isResponsive).toSorted((a, b) => a.peerId - b.peerId);
+  const next = nodes.find(({ info }) => info?.ceph?.outdated === "mon") ?? nodes.find(({ info }) => info?.ceph?.outdated === "osd");
+  if (next?.id !== nodeId || next.info?.ceph?.outdated !== daemons || checkStorageCanSpare(view, nodeId) !== null) return false;
+  const release = Number.parseInt(next.info.ceph.version);
+  return daemons === "mon" || listMonitorNodes(view).every(({ info }) => Number.parseInt(info!.ceph!.version) >= release);
+}

@@ -1,0 +1,152 @@
+/** The host's block devices, and what is on them. */
+import { constants } from "node:fs";
+import { open, readdir, realpath } from "node:fs/promises";
+import { join } from "node:path";
+import { Semaphore } from "../../base/async/concurrency.ts";
+import { asRoostError } from "../../base/errors.ts";
+import { runProgram } from "../../base/process/run.ts";
+import { formatBytes } from "../../base/units.ts";
+
+export interface BlockDevice {
+  /** Such as `/dev/sdb`. It may name another disk after a reboot. */
+  path: string;
+  /** Its links in /dev/disk, the most stable one first. */
+  aliases: string[];
+  /** The paths of its partitions. */
+  partitions: string[];
+  sizeBytes: number;
+  model: string;
+  wwn: string;
+  /** A whole, fixed, local disk. Others are used only if they are named. */
+  isPlain: boolean;
+  /** What is on it and on its partitions, with UUIDs, so that a confirmation to erase one disk does not fit another. */
+  signatures: string[];
+  /** The UUIDs of the OSDs on it and on its partitions. */
+  osdUuids: string[];
+  /** Why it cannot be used even with a confirmation. Empty if it can. */
+  obstacle: string;
+}
+
+/** A node in the tree that lsblk prints. */
+interface ListedDevice {
+  name: string;
+  type: string;
+  size: number;
+  ro: boolean;
+  rm: boolean;
+  model: string | null;
+  wwn: string | null;
+  tran: string | null;
+  mountpoint: string | null;
+  children?: ListedDevice[];
+}
+
+export const MIN_DISK_BYTES = 2 * 2 ** 30;
+const LIMIT = { timeoutMs: 8_000, package: "util-linux" };
+const ALIAS_DIRS = ["/dev/disk/by-id", "/dev/disk/by-path"];
+const BLUESTORE_LABEL = /^bluestore block device\n([0-9a-f-]{36})\n/;
+const ERASE_BYTES = 16 * 2 ** 20;
+const PARALLEL_PROBES = 8;
+
+/** @param only the path of one device. By default, it lists all. */
+export async function listBlockDevices(only?: string): Promise<BlockDevice[]> {
+  const [devices, aliases] = await Promise.all([listDevices(only), readAliases()]);
+  const probes = new Semaphore(PARALLEL_PROBES);
+  return await Promise.all(devices.map((device) => probes.run(() => inspect(device, aliases))));
+}
+
+/** The device with this OSD's label, whatever its name is now. */
+export async function findOsdDevice(uuid: string): Promise<string | null> {
+  // Holders come after their members, and a multipath device must be preferred to its paths.
+  for (const { name } of (await listDevices()).toReversed()) if ((await readOsdUuid(name).catch(() => null)) === uuid) return name;
+  return null;
+}
+
+/** Null unless the device or file has a BlueStore label. */
+export async function readOsdUuid(path: string): Promise<string | null> {
+  await using file = await open(path, "r");
+  const { buffer } = await file.read(Buffer.alloc(64), 0, 64, 0);
+  return BLUESTORE_LABEL.exec(buffer.toString("latin1"))?.[1] ?? null;
+}
+
+/** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */
+export async function eraseDevice({ path, partitions }: BlockDevice): Promise<void> {
+  await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], LIMIT);
+  await using device = await open(path, constants.O_WRONLY | constants.O_EXCL);
+  await device.writeFile(Buffer.alloc(ERASE_BYTES));
+  await device.sync();
+}
+
+async function listDevices(only?: string): Promise<ListedDevice[]> {
+  const columns = "NAME,TYPE,SIZE,RO,RM,MODEL,WWN,TRAN,MOUNTPOINT";
+  const target = only === undefined ? [] : [await realpath(only)];
+  const { stdout } = await runProgram("lsblk", ["--json", "--bytes", "--paths", "--output", columns, ...target], LIMIT);
+  const { blockdevices = [] } = JSON.parse(stdout || "{}") as { blockdevices?: ListedDevice[] };
+  // A device with several parents is listed under each.
+  const all = only === undefined ? new Map(blockdevices.flatMap(flatten).map((device) => [device.name, device])).values() : blockdevices;
+  return [...all].filter(({ size, type }) => size > 0 && type !== "rom");
+}
+
+function flatten(device: ListedDevice): ListedDevice[] {
+  return [device, ...(device.children ?? []).flatMap(flatten)];
+}
+
+async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string[]>): Promise<BlockDevice> {
+  const { name, type, size, rm, tran } = device;
+  const partitions = (device.children ?? []).filter((child) => child.type === "part").map((child) => child.name);
+  const found: BlockDevice = {
+    path: name,
+    aliases: aliases.get(await realpath(name).catch(() => name)) ?? [],
+    partitions,
+    sizeBytes: size,
+    model: device.model?.trim() ?? "",
+    wwn: type === "disk" ? (device.wwn ?? "") : "",
+    isPlain:
+      type === "disk" && /^\/dev\/(?:sd|vd|xvd|nvme)/.test(name) && !rm && !["usb", "iscsi", "fc", "tcp", "rdma"].includes(tran ?? ""),
+    signatures: partitions.length === 0 ? [] : ["partitions"],
+    osdUuids: [],
+    obstacle: findObstacle(device),
+  };
+  try {
+    for (const path of [name, ...partitions]) {
+      const uuid = await readOsdUuid(path);
+      if (uuid !== null) found.osdUuids.push(uuid);
+      found.signatures.push(...(uuid === null ? [] : [`Ceph OSD ${uuid}`]), ...(await readSignatures(path)));
+    }
+    // This also detects ZFS, a running OSD, and a mount in another namespace.
+    if (found.obstacle === "") await (await open(name, constants.O_RDONLY | constants.O_EXCL)).close();
+  } catch (error) {
+    const isBusy = (error as NodeJS.ErrnoException).code === "EBUSY";
+    found.obstacle ||= isBusy ? "it is in use" : `it cannot be read: ${asRoostError(error).message}`;
+  }
+  return { ...found, signatures: [...new Set(found.signatures)] };
+}
+
+function findObstacle(device: ListedDevice): string {
+  const tree = flatten(device);
+  const mountPoint = tree.find(({ mountpoint }) => mountpoint !== null)?.mountpoint;
+  if (mountPoint !== undefined) return mountPoint === "[SWAP]" ? "it is used as swap" : `it is mounted at ${mountPoint}`;
+  const holder = tree.slice(1).find(({ type }) => type !== "part");
+  if (holder !== undefined) return `it is used by ${holder.name}`;
+  if (device.ro) return "it is read-only";
+  return device.size < MIN_DISK_BYTES ? `it is smaller than ${formatBytes(MIN_DISK_BYTES)}` : "";
+}
+
+/** Reads the device itself. lsblk would show udev's cache, which may be outdated. */
+async function readSignatures(path: string): Promise<string[]> {
+  const { stdout } = await runProgram("wipefs", ["--json", "--output", "TYPE,UUID", path], LIMIT);
+  const { signatures = [] } = JSON.parse(stdout || "{}") as { signatures?: { type: string; uuid: string | null }[] };
+  return signatures.filter(({ type }) => type !== "ceph_bluestore").map(({ type, uuid }) => (uuid === null ? type : `${type} ${uuid}`));
+}
+
+async function readAliases(): Promise<Map<string, string[]>> {
+  const aliases = new Map<string, string[]>();
+  for (const dir of ALIAS_DIRS) {
+    // LVM's links are named after a signature, and disappear with it.
+    for (const name of (await readdir(dir).catch(() => [])).filter((link) => !link.startsWith("lvm-pv-")).toSorted()) {
+      const target = await realpath(join(dir, name)).catch(() => "");
+      aliases.set(target, [...(aliases.get(target) ?? []), join(dir, name)]);
+    }
+  }
+  return aliases;
+}

@@ -1,0 +1,74 @@
+/** What a host offers the cluster storage: packages, an address, space and disks. */
+import { lookup } from "node:dns/promises";
+import { existsSync } from "node:fs";
+import { stat, statfs } from "node:fs/promises";
+import { machine, networkInterfaces } from "node:os";
+import { splitListen } from "../../base/host-port.ts";
+import { runProgram } from "../../base/process/run.ts";
+import { findAddress } from "../transfer/endpoint.ts";
+import { type BlockDevice, listBlockDevices } from "./disks.ts";
+
+export interface StorageHost {
+  missingPackages: string[];
+  /** Empty if the host has none in the storage network. */
+  address: string;
+  /** On the file system of the data directory. */
+  freeBytes: number;
+  devices: BlockDevice[];
+}
+
+const OSD_PROGRAM = "/usr/bin/ceph-osd";
+
+/** Debian's packages, each with one of its files. */
+const PACKAGES: Readonly<Record<string, string>> = {
+  "ceph-mon": "/usr/bin/ceph-mon",
+  "ceph-mgr": "/usr/bin/ceph-mgr",
+  "ceph-osd": OSD_PROGRAM,
+  "qemu-block-extra": `/usr/lib/${machine()}-linux-gnu/qemu/block-rbd.so`,
+};
+
+export async function inspectStorageHost(dataDir: string, apiAddress: string, network: string | null): Promise<StorageHost> {
+  const [address, { bavail, bsize }, devices] = await Promise.all([
+    findStorageAddress(apiAddress, network),
+    statfs(dataDir),
+    listBlockDevices(),
+  ]);
+  const missingPackages = Object.keys(PACKAGES).filter((name) => !existsSync(PACKAGES[name]!));
+  return { missingPackages, address: address ?? "", freeBytes: bavail * bsize, devices };
+}
+
+/** @param current the address in use, which is kept as long as the host has it */
+export async function findStorageAddress(
+  apiAddress: string,
+  network: string | null,
+  current: string | null = null,
+): Promise<string | null> {
+  const own = Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map(({ address }) => address));
+  const resolved = await lookup(splitListen(apiAddress).host, { all: true }).catch(() => null);
+  if (network === null && resolved === null) return current;
+  const cluster = (resolved ?? []).map(({ address }) => address);
+  // An interface without carrier is not listed, but its address can still be bound.
+  if (network === null)
+    return cluster.find((address) => address === current) ?? cluster.find((address) => own.includes(address)) ?? cluster[0]!;
+  return findAddress(network, [...own.filter((address) => address === current || cluster.includes(address)), ...own]) ?? null;
+}
+
+/** Costs a few `stat` calls, unless the packages have changed. */
+export class CephVersion {
+  #known: { stamp: string; version: string } | null = null;
+
+  /** Null unless all of Ceph's daemons are installed. */
+  async read(): Promise<string | null> {
+    try {
+      const { ino, ctimeMs } = await stat(OSD_PROGRAM);
+      await Promise.all([stat(PACKAGES["ceph-mon"]!), stat(PACKAGES["ceph-mgr"]!)]);
+      if (this.#known?.stamp !== `${ino} ${ctimeMs}`) {
+        const { stdout } = await runProgram(OSD_PROGRAM, ["--version"], { timeoutMs: 5_000 });
+        this.#known = { stamp: `${ino} ${ctimeMs}`, version: /\d+\.\d+\.\d+/.exec(stdout)?.[0] ?? "" };
+      }
+      return this.#known.version;
+    } catch {
+      return null;
+    }
+  }
+}

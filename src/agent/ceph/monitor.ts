@@ -1,0 +1,106 @@
+/** This node's monitor and manager. A monitor store is deleted only after the other monitors have confirmed that they do without it. */
+import { existsSync } from "node:fs";
+import { mkdir, rename, rm, writeFile } from "node:fs/promises";
+import { syncDir } from "../../base/files/atomic-write.ts";
+import type { ServiceStatus } from "../../base/process/services.ts";
+import { type CephMonitor, formatMonitorHosts } from "../../model/storage/ceph.ts";
+import { formatKeyring } from "./config.ts";
+import { ADMIN, requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
+
+const MONITOR = `${SERVICE_PREFIX}mon`;
+const MANAGER = `${SERVICE_PREFIX}mgr`;
+
+/** Resolves to null if no monitor should be running. */
+export async function reconcileMonitor(workspace: Workspace): Promise<ServiceStatus | null> {
+  const { effects, local } = workspace;
+  const { nodeId } = effects;
+  const listed = local.monitors.find((monitor) => monitor.nodeId === nodeId);
+  const hasStore = existsSync(workspace.path("mon"));
+  if (!hasStore) await workspace.stop(MONITOR);
+  if (listed === undefined && !(local.wantsMonitor && local.isFormed)) {
+    if (!hasStore) return null;
+    // It may have joined after the last report, and the others may need its vote.
+    if (await isMember(workspace)) return null;
+    await workspace.stop(MONITOR);
+    await deleteMonitor(workspace);
+    return null;
+  }
+  // After a change of address, it keeps the old one until the coordinator has removed it. Then it joins again.
+  const address = formatAddress(listed ?? { nodeId, address: workspace.address });
+  return await workspace.ensure({
+    name: MONITOR,
+    type: "mon",
+    id: nodeId,
+    args: ["--public-addrv", address],
+    async prepare() {
+      // A monitor that has been removed refuses to start with its old store.
+      const isObsolete = hasStore && listed === undefined && !(await isMember(workspace).catch(() => true));
+      if (isObsolete) await deleteMonitor(workspace);
+      if (isObsolete || !hasStore) await createMonitor(workspace);
+      return [workspace.path("mon")];
+    },
+  });
+}
+
+export async function reconcileManager(workspace: Workspace): Promise<ServiceStatus | null> {
+  const { effects, local } = workspace;
+  if (!local.wantsMonitor || !local.isFormed) {
+    await workspace.stop(MANAGER);
+    return null;
+  }
+  return await workspace.ensure({
+    name: MANAGER,
+    type: "mgr",
+    id: effects.nodeId,
+    args: ["--public-addr", workspace.address],
+    prepare: async () => [await workspace.writeKeyring("mgr", `mgr.${effects.nodeId}`)],
+  });
+}
+
+export async function isMember(workspace: Workspace): Promise<boolean> {
+  const { mons } = await workspace.query<{ mons: { name: string }[] }>("mon dump");
+  return mons.some(({ name }) => name === workspace.effects.nodeId);
+}
+
+/** The store holds every key of the cluster storage. */
+export async function deleteMonitor(workspace: Workspace): Promise<void> {
+  workspace.effects.log.info("deleting the store of this node's former monitor");
+  const remove = (name: string): Promise<void> => rm(workspace.path(name), { recursive: true, force: true });
+  for (const name of ["admin.keyring", "mgr.keyring", "mon.tmp"]) await remove(name);
+  await rename(workspace.path("mon"), workspace.path("mon.tmp"));
+  await remove("mon.tmp");
+}
+
+/**
+ * Only the founders start from a monitor map of their own. Later, the map has to come from monitors with quorum. Otherwise, two monitors that
+ * have lost their data could elect each other and form a second, empty cluster.
+ */
+async function createMonitor(workspace: Workspace): Promise<void> {
+  const { effects, local } = workspace;
+  await requireCurrent(effects, local);
+  const [store, map, keyring] = [workspace.path("mon.tmp"), workspace.path("monmap"), workspace.path("mon.keyring")];
+  await rm(store, { recursive: true, force: true });
+  await mkdir(store, { mode: 0o700 });
+  await workspace.writeKeyring("admin", ADMIN);
+  if (local.isFormed) await writeFile(map, await workspace.ask({ prefix: "mon getmap" }));
+  else {
+    const founders = local.monitors.flatMap((monitor) => ["--addv", monitor.nodeId, formatAddress(monitor)]);
+    await workspace.runTool("monmaptool", ["--create", "--clobber", "--fsid", local.fsid, "--enable-all-features", ...founders, map]);
+  }
+  const entries = [
+    formatKeyring("mon.", await effects.readKey("mon."), ["mon"]),
+    formatKeyring(ADMIN, await effects.readKey(ADMIN), ["mon", "mgr", "osd"]),
+  ];
+  await writeFile(keyring, entries.join(""), { mode: 0o600 });
+  try {
+    await workspace.runTool("ceph-mon", ["--mkfs", "--id", effects.nodeId, "--mon-data", store, "--monmap", map, "--keyring", keyring]);
+  } finally {
+    await rm(keyring);
+  }
+  await rename(store, workspace.path("mon"));
+  await syncDir(workspace.path());
+}
+
+function formatAddress(monitor: CephMonitor): string {
+  return `[${formatMonitorHosts([monitor])}]`;
+}

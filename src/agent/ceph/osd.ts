@@ -1,0 +1,114 @@
+/** This node's OSDs. All that an OSD needs is in the label on its disk, so its directory is rebuilt before each start. */
+import { mkdir, readdir, realpath, rm, symlink, truncate, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { nullIfMissing, precondition } from "../../base/errors.ts";
+import type { ServiceStatus } from "../../base/process/services.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatBytes } from "../../base/units.ts";
+import type { CephDisk } from "../../model/storage/ceph.ts";
+import type { View } from "../../model/view.ts";
+import { type BlockDevice, eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "./disks.ts";
+import { requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
+
+export const OSD_PREFIX = `${SERVICE_PREFIX}osd-`;
+const REPLACE_HINT = "replace it with `roost storage disk replace`";
+
+/** Resolves to null if the OSD should not be running. */
+export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promise<ServiceStatus | null> {
+  const { id, osdId } = disk;
+  if (osdId === null || disk.phase === "lost") {
+    await workspace.stop(OSD_PREFIX + id);
+    return null;
+  }
+  const [dir, keyring] = [workspace.path(`osd-${id}`), workspace.path(`osd-${id}.keyring`)];
+  const { address } = workspace;
+  return await workspace.ensure({
+    name: OSD_PREFIX + id,
+    type: "osd",
+    id: String(osdId),
+    args: ["--osd-data", dir, "--keyring", keyring, "--public-addr", address, "--cluster-addr", address],
+    async prepare() {
+      await workspace.writeKeyring(`osd-${id}`, `osd.${osdId}`, `osd.${id}`);
+      await rm(dir, { recursive: true, force: true });
+      await mkdir(dir, { mode: 0o700 });
+      const labeled = await findLabeledDevice(workspace, disk);
+      if (labeled === null || !(await isFormatted(workspace, labeled))) return [dir, keyring, await format(workspace, disk, labeled, dir)];
+      await workspace.runTool("ceph-bluestore-tool", ["prime-osd-dir", "--dev", labeled, "--path", dir, "--no-mon-config"]);
+      await symlink(labeled, join(dir, "block"));
+      return [dir, keyring, labeled];
+    },
+  });
+}
+
+/** The ids of the disks that have files here. */
+export async function listLocalOsds(workspace: Workspace): Promise<string[]> {
+  return (await readdir(workspace.path())).flatMap((name) => /^osd-(.+)\.keyring$/.exec(name)?.[1] ?? []);
+}
+
+/** A missing row is not enough to delete an OSD, because the state may have been restored from an older backup. */
+export async function isPurged(workspace: Workspace, id: string): Promise<boolean> {
+  const { osds } = await workspace.query<{ osds: { uuid: string }[] }>("osd dump");
+  return !osds.some(({ uuid }) => uuid === id);
+}
+
+/** A device keeps its label, so that using it again takes a confirmation. */
+export async function deleteOsd(workspace: Workspace, id: string): Promise<void> {
+  await workspace.effects.services.stop(OSD_PREFIX + id);
+  for (const suffix of ["", ".img", ".keyring"]) await rm(workspace.path(`osd-${id}${suffix}`), { recursive: true, force: true });
+  workspace.effects.log.info("deleted the files of a removed disk", { diskId: id });
+}
+
+async function findLabeledDevice(workspace: Workspace, { id, device }: CephDisk): Promise<string | null> {
+  const expected = await nullIfMissing(realpath(device ?? workspace.path(`osd-${id}.img`)));
+  if (expected !== null && (await readOsdUuid(expected)) === id) return expected;
+  const renamed = device === null ? null : await findOsdDevice(id);
+  return renamed && (await realpath(renamed));
+}
+
+/** `ceph-osd --mkfs` sets `ready` last. Without it, the OSD has never stored any data. */
+async function isFormatted(workspace: Workspace, device: string): Promise<boolean> {
+  const labels = await workspace.runTool("ceph-bluestore-tool", ["show-label", "--dev", device, "--no-mon-config"]);
+  return Object.values(JSON.parse(labels) as Record<string, { ready?: string }>).some(({ ready }) => ready === "ready");
+}
+
+/** @param labeled the device on which an earlier attempt was interrupted */
+async function format(workspace: Workspace, disk: CephDisk, labeled: string | null, dir: string): Promise<string> {
+  const { id, device, sizeBytes } = disk;
+  if (disk.phase !== "adding") throw precondition("the disk is missing or has lost its data", REPLACE_HINT);
+  const view = await requireCurrent(workspace.effects, workspace.local);
+  let path = workspace.path(`osd-${id}.img`);
+  if (device === null) {
+    await writeFile(path, "", { mode: 0o600 });
+    await truncate(path, sizeBytes);
+  } else {
+    const [found] = (await nullIfMissing(listBlockDevices(labeled ?? device))) ?? [];
+    const refusal = found === undefined ? "it does not exist" : checkFormat(view, disk, found);
+    if (found === undefined || refusal !== null) throw precondition(`cannot format ${device}: ${refusal}`, REPLACE_HINT);
+    await eraseDevice(found);
+    path = await realpath(found.path);
+  }
+  workspace.effects.log.info("formatting a disk", { diskId: id, path });
+  await symlink(path, join(dir, "block"));
+  const keyring = ["--keyring", workspace.path(`osd-${id}.keyring`)];
+  await workspace.runTool("ceph-osd", [
+    "--mkfs",
+    "--id",
+    String(disk.osdId),
+    "--osd-uuid",
+    id,
+    "--osd-data",
+    dir,
+    ...keyring,
+    "--no-mon-config",
+  ]);
+  return path;
+}
+
+/** Why the device must not be formatted, or null. It may have changed since the operator chose it, or the name may now mean another one. */
+export function checkFormat(view: Pick<View, "cephDisks">, { id, sizeBytes, wipe = [] }: CephDisk, device: BlockDevice): string | null {
+  if (device.osdUuids.some((uuid) => uuid !== id && view.cephDisks.has(uuid))) return "it holds another disk of the cluster storage";
+  if (device.obstacle !== "") return device.obstacle;
+  if (device.sizeBytes !== sizeBytes) return `its size has changed to ${formatBytes(device.sizeBytes)}`;
+  const unconfirmed = device.signatures.filter((signature) => signature !== `Ceph OSD ${id}` && !wipe.includes(signature));
+  return unconfirmed.length === 0 ? null : `it now contains ${formatList(unconfirmed)}`;
+}

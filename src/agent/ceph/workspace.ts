@@ -1,0 +1,162 @@
+/** The directory of this node's Ceph daemons, and the operations that all of them need. */
+import { existsSync } from "node:fs";
+import { chmod, mkdir, readFile, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { RoostError, unavailable } from "../../base/errors.ts";
+import { writeDurably } from "../../base/files/atomic-write.ts";
+import type { Logger } from "../../base/log.ts";
+import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import type { ServiceManager, ServiceStatus } from "../../base/process/services.ts";
+import type { Store } from "../../cluster/store.ts";
+import { type Ceph, CEPH_CLIENT, type CephDisk, findCeph, formatMonitorHosts, listNodeDisks } from "../../model/storage/ceph.ts";
+import type { View } from "../../model/view.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { CephClient, type CephCommand } from "../../storage/ceph/client.ts";
+import { formatConfig, formatKeyring } from "./config.ts";
+
+/** The part of the state that decides which daemons a node runs. */
+export interface LocalCeph extends Pick<Ceph, "fsid" | "profile" | "network" | "monitors" | "isFormed"> {
+  apiAddress: string;
+  wantsMonitor: boolean;
+  disks: CephDisk[];
+}
+
+export interface WorkspaceEffects {
+  nodeId: string;
+  dataDir: string;
+  store: Pick<Store, "view" | "read">;
+  services: ServiceManager;
+  /** See `deriveCephKey`. A node that is not a voter has to ask one, and gets only the client's key and those of its own disks. */
+  readKey: (entity: string) => Promise<string>;
+  log: Logger;
+}
+
+export interface DaemonSpec {
+  name: string;
+  type: "mon" | "mgr" | "osd";
+  id: string;
+  args: string[];
+  /** Runs before each start, and returns the paths that the daemon must own. */
+  prepare: () => Promise<string[]>;
+}
+
+export const CEPH_DIR = "ceph";
+export const SERVICE_PREFIX = "roost-ceph-";
+export const ADMIN = "client.admin";
+const USER = "ceph";
+const TIMEOUT_MS = 5_000;
+const TOOL_TIMEOUT_MS = 300_000;
+
+export function selectLocalCeph(view: View, nodeId: string): LocalCeph | null {
+  const [ceph, node] = [findCeph(view), view.nodes.get(nodeId)];
+  if (ceph === null || node === undefined || node.witness === true) return null;
+  const { fsid, profile, network, monitors, isFormed } = ceph;
+  const wantsMonitor = node.role === "voter" && node.removing === undefined;
+  return { fsid, profile, network, monitors, isFormed, apiAddress: node.apiAddress, wantsMonitor, disks: listNodeDisks(view, nodeId) };
+}
+
+/** Starting a daemon needs no quorum. But the local replica may be far behind, so nothing is stopped or formatted without this check. */
+export async function requireCurrent({ store, nodeId }: WorkspaceEffects, local: LocalCeph | null): Promise<View> {
+  const view = await store.read({ timeoutMs: TIMEOUT_MS });
+  if (isDeepEqual(selectLocalCeph(view, nodeId), local)) return view;
+  throw new RoostError({ kind: "conflict", reason: "the cluster storage has just changed" });
+}
+
+export class Workspace {
+  readonly effects: WorkspaceEffects;
+  readonly local: LocalCeph;
+  readonly address: string;
+
+  constructor(effects: WorkspaceEffects, local: LocalCeph, address: string) {
+    this.effects = effects;
+    this.local = local;
+    this.address = address;
+  }
+
+  path(...names: string[]): string {
+    return join(this.effects.dataDir, CEPH_DIR, this.local.fsid, ...names);
+  }
+
+  async writeConfig(): Promise<void> {
+    const [path, text] = [this.path("ceph.conf"), formatConfig(this.local, this.path(), this.address)];
+    if ((await readFile(path, "utf8").catch(() => "")) === text) return;
+    await mkdir(this.path("run"), { recursive: true, mode: 0o700 });
+    await writeDurably(path, text);
+  }
+
+  /** Keys are kept in files, so that the daemons start without a voter. Returns the path. */
+  async writeKeyring(file: string, entity: string, keyName = entity): Promise<string> {
+    const path = this.path(`${file}.keyring`);
+    if (!existsSync(path)) await writeDurably(path, formatKeyring(entity, await this.effects.readKey(keyName)));
+    return path;
+  }
+
+  async runTool(program: string, args: readonly string[]): Promise<string> {
+    const env = { ...cleanEnvironment(), CEPH_CONF: this.path("ceph.conf") };
+    return (await runProgram(program, args, { env, timeoutMs: TOOL_TIMEOUT_MS })).stdout;
+  }
+
+  /** Only monitors with quorum respond. */
+  async ask(words: CephCommand): Promise<Buffer> {
+    const stored = /^key = (\S+)$/m.exec(await readFile(this.path("admin.keyring"), "utf8").catch(() => ""))?.[1];
+    const entity = stored === undefined ? `client.${CEPH_CLIENT}` : ADMIN;
+    const client = new CephClient({
+      monitors: formatMonitorHosts(this.local.monitors),
+      entity,
+      key: stored ?? (await this.effects.readKey(entity)),
+    });
+    try {
+      return await client.command(words, { timeoutMs: TIMEOUT_MS });
+    } catch (cause) {
+      throw unavailable("the other monitors are not responding", "see `roost docs cluster-storage`", { cause });
+    } finally {
+      client.close();
+    }
+  }
+
+  async query<T>(prefix: string): Promise<T> {
+    return JSON.parse((await this.ask({ prefix, format: "json" })).toString("utf8")) as T;
+  }
+
+  /** Starts the daemon, or restarts it if its arguments have changed. */
+  async ensure({ name, type, id, args, prepare }: DaemonSpec): Promise<ServiceStatus> {
+    const identity = [`ceph-${type}`, "--foreground", "--conf", this.path("ceph.conf"), "--id", id, ...args] as const;
+    const isUnprivileged = await canDropPrivileges(this.effects.dataDir);
+    const status = await this.effects.services.ensure({
+      name,
+      description: `Ceph ${type}.${id} of the roost cluster storage`,
+      command: [...identity, ...(isUnprivileged ? ["--setuser", USER, "--setgroup", USER] : [])],
+      // By default, a daemon's address includes its PID. If that repeats after a reboot, its peers miss the restart and never finish peering.
+      env: { CEPH_USE_RANDOM_NONCE: "1" },
+      prepare: async () => {
+        const owned = [this.path("run"), ...(await prepare())];
+        this.effects.log.info("starting a Ceph daemon", { daemon: `${type}.${id}` });
+        if (!isUnprivileged) return;
+        for (const path of [dirname(this.path()), this.path()]) await chmod(path, 0o711);
+        await this.runTool("chown", ["--recursive", "--no-dereference", `${USER}:`, this.path("ceph.conf"), ...owned]);
+      },
+    });
+    if (status.command !== null && !isDeepEqual(status.command.slice(0, identity.length), identity)) await this.stop(name);
+    return status;
+  }
+
+  async stop(name: string): Promise<void> {
+    await stopDaemons(this.effects, this.local, (running) => running === name);
+  }
+}
+
+export async function stopDaemons(effects: WorkspaceEffects, local: LocalCeph | null, matches: (name: string) => boolean): Promise<void> {
+  const names = (await effects.services.list(SERVICE_PREFIX)).filter(matches);
+  if (names.length === 0) return;
+  await requireCurrent(effects, local);
+  effects.log.info("stopping Ceph daemons", { services: names.join(" ") });
+  await Promise.all(names.map((name) => effects.services.stop(name)));
+}
+
+/** Ceph's user must be able to reach the data directory, which it cannot in a home directory or a lab. */
+async function canDropPrivileges(dataDir: string): Promise<boolean> {
+  if (process.getuid?.() !== 0) return false;
+  for (let dir = dirname(dataDir); dir !== "/"; dir = dirname(dir)) if (((await stat(dir)).mode & 0o001) === 0) return false;
+  await chmod(dataDir, 0o711);
+  return true;
+}
