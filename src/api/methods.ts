@@ -178,6 +178,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     InspectStorageHost: allowVoters(admin("node", null)),
     GetStorageKey: { right: null, about: "cluster", nodes: "all" },
     DeleteStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks/delete")),
+    ReplaceStorageDisk: needsRecentLogin(admin("cluster", "POST /storage/disks/replace")),
   },
   VolumeService: {
     ListVolumes: inVdc(view("volume", "GET /volumes")),

@@ -34,3 +34,19 @@ await t.test("the pool of the cluster storage is not exported", async (t) => {
   t.match((await run("pool list")).out, /^cluster /m);
   t.notMatch((await run("export pool")).out, /name: cluster/);
 });
+
+await t.test("disks are named by path or OSD, and removing them asks first", async (t) => {
+  const { run, report, disk } = await storageHost(t, 5);
+  await report({}, { registered: [{ diskId: disk("n4")!.id, osdId: 7 }] });
+  t.match(await run("storage disk delete n4 osd.7"), { code: 2, err: /--yes/ });
+  t.match(await run("storage disk delete n4 --yes"), { code: 2, err: /--all/ }, "no names does not mean everything");
+  t.match(await run("storage disk delete n4 osd.8 --yes"), { code: 3, err: /osd\.7 \(\/dev\/sdb\)/ });
+  t.match(await run("storage disk delete n4 osd.7 --dry-run"), { code: 0 });
+  t.equal(disk("n4")?.phase, "active");
+  t.match(await run("storage disk delete n4 osd.7 --yes"), { code: 0, out: /^n4: removing \(t2\)/ });
+  t.match(await run("storage disk remove n5 --all --yes"), { code: 0 });
+  t.match(await run("storage disk delete n3 /dev/sdb --yes"), { err: /only 2 nodes would have a working disk/ });
+  t.match(await run("storage disk replace n3 /dev/sdb --yes"), { code: 2, err: /path of the new disk/ });
+  await report({ recovery: { leftBytes: 600 * 2 ** 20, bytesPerSecond: 2 ** 20 } });
+  t.match((await run("task show t2")).out, /600 MiB left to copy \(10m.* left\)/);
+});

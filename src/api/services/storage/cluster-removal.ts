@@ -1,13 +1,19 @@
 /** Takes disks out of the cluster storage. */
 import { invalid, notFound, precondition } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
-import type { DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse } from "../../../gen/roost/v1/storage.ts";
+import type {
+  DeleteStorageDisksRequest__Output,
+  DeleteStorageDisksResponse,
+  ReplaceStorageDiskRequest__Output,
+  ReplaceStorageDiskResponse,
+} from "../../../gen/roost/v1/storage.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { isDiskStaying } from "../../../model/storage/ceph-safety.ts";
 import { type CephDisk, listNodeDisks } from "../../../model/storage/ceph.ts";
 import type { View } from "../../../model/view.ts";
-import { type CallContext, propose, readState } from "../../context.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
+import { resolveNewDisks } from "./cluster-init.ts";
 
 export async function deleteStorageDisks(
   request: DeleteStorageDisksRequest__Output,
@@ -16,6 +22,8 @@ export async function deleteStorageDisks(
   const { all, force, requestId } = request;
   if (all === request.disks.length > 0) throw invalid("disks", "expected either disks or `--all`");
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const earlier = findCachedResult(context, view, requestId);
+  if (earlier !== null) return { taskId: earlier.taskIds?.[0] ?? "" };
   const node = findNode(view, request.node, "destroy");
   const own = listNodeDisks(view, node.id);
   if (own.length === 0) throw precondition(`node ${node.name} has no disks in the cluster storage`);
@@ -25,6 +33,29 @@ export async function deleteStorageDisks(
   const { taskIds: [taskId = ""] = [] } = await propose(
     context,
     { type: "ceph.remove-disks", diskIds: [...new Set(diskIds)], replacement: null, force },
+    requestId,
+  );
+  return { taskId };
+}
+
+export async function replaceStorageDisk(
+  request: ReplaceStorageDiskRequest__Output,
+  context: CallContext,
+): Promise<ReplaceStorageDiskResponse> {
+  const { device, wipe, force, requestId } = request;
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const earlier = findCachedResult(context, view, requestId);
+  if (earlier !== null) return { taskId: earlier.taskIds?.[0] ?? "" };
+  const node = findNode(view, request.node, "destroy");
+  const old = findDisk(view, node, request.disk);
+  if (device === "" && old.device !== null)
+    throw invalid("device", "expected the path of the new disk", "list the disks with `roost storage disk list --all`");
+  const wanted = device === "" ? { disks: [], fileSizeBytes: old.sizeBytes } : { disks: [{ node: node.id, device }], fileSizeBytes: 0 };
+  const [replacement] = await resolveNewDisks(context, view, { ...wanted, nodes: [node.id], wipe });
+  if (replacement === undefined) throw precondition(`cannot inspect the disks of node ${node.name}`, "try again when it is ready");
+  const { taskIds: [taskId = ""] = [] } = await propose(
+    context,
+    { type: "ceph.remove-disks", diskIds: [old.id], replacement, force },
     requestId,
   );
   return { taskId };

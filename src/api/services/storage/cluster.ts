@@ -3,7 +3,7 @@ import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { CallContext } from "../../context.ts";
 import { hostMethods } from "./cluster-hosts.ts";
 import { initMethods } from "./cluster-init.ts";
-import { deleteStorageDisks } from "./cluster-removal.ts";
+import { deleteStorageDisks, replaceStorageDisk } from "./cluster-removal.ts";
 import { getStorage } from "./cluster-status.ts";
 
 export const storageService: ServiceMethods<"StorageService", CallContext> = {
@@ -11,4 +11,5 @@ export const storageService: ServiceMethods<"StorageService", CallContext> = {
   ...initMethods,
   ...hostMethods,
   DeleteStorageDisks: deleteStorageDisks,
+  ReplaceStorageDisk: replaceStorageDisk,
 };

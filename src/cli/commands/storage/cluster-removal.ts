@@ -7,6 +7,7 @@ import { confirm, YES } from "../../input/confirm.ts";
 
 interface RemovalOptions {
   all?: boolean;
+  wipe?: boolean;
   force?: boolean;
   yes?: boolean;
   wait?: boolean;
@@ -37,6 +38,37 @@ export function addDiskRemovalCommands(disk: RoostCommand): void {
         await report(session, node, response, wait, wait ? "removed" : "removing");
       },
     );
+
+  disk
+    .command("replace <node> <disk> [device]")
+    .summary("Replace a storage disk with another")
+    .description(
+      "Replace a disk with another one in the same node. A working disk stays in service until its data has been copied. Name the old disk by its path or its OSD, such as osd.2. Without a device, a file is replaced with a new file.",
+    )
+    .option("--wipe", "Erase the new disk even if it contains data")
+    .option(...FORCE)
+    .option(...YES)
+    .option(...WAIT)
+    .addHelpText("after", "\nExample:\n  roost storage disk replace n2 osd.1 /dev/sdd --wait\n")
+    .sessionAction(async (session, node: string, old: string, given: string | undefined, options: RemovalOptions) => {
+      const { io } = session;
+      const { wipe = false, force = false, yes = false, wait = false } = options;
+      const device = given ?? "";
+      const effects = [
+        `${old} of node ${node} will be removed from the cluster storage.`,
+        ...(device === "" ? [] : [`${device} will be formatted${wipe ? ", and any data on it will be lost" : ""}.`]),
+        ...(force ? [FORCE_WARNING] : []),
+      ];
+      await confirm(io, effects, "Replace the disk?", yes);
+      const request = { node, disk: old, device, wipe, force, requestId: io.newId() };
+      await report(
+        session,
+        node,
+        await session.call("StorageService", "ReplaceStorageDisk", request),
+        wait,
+        wait ? "replaced" : "replacing",
+      );
+    });
 }
 
 async function report(session: Session, node: string, { taskId }: { taskId: string }, wait: boolean, outcome: string): Promise<void> {

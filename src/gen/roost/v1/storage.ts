@@ -19,6 +19,8 @@ export interface StorageService {
   GetStorageKey: Rpc<GetStorageKeyRequest__Output, GetStorageKeyResponse__Output>;
   /** Removes disks from the cluster storage, after moving the data off those that work. Refused if it could cost the last copy of some data. */
   DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
+  /** Adds a disk and removes another of the same node, in one task. Unlike a removal alone, this also works on three nodes with one disk each. */
+  ReplaceStorageDisk: Rpc<ReplaceStorageDiskRequest__Output, ReplaceStorageDiskResponse__Output>;
 }
 
 export interface GetStorageRequest__Output {
@@ -52,6 +54,26 @@ export interface DeleteStorageDisksResponse__Output {
   taskId: string;
 }
 export type DeleteStorageDisksResponse = Sent<DeleteStorageDisksResponse__Output>;
+
+export interface ReplaceStorageDiskRequest__Output {
+  /** Required. */
+  node: string;
+  /** Required. The old disk's id, its path, or its OSD, such as `osd.2`. */
+  disk: string;
+  /** The path of the new disk. If it is empty and the old disk is a file, the new one is a file of the same size. */
+  device: string;
+  /** Erases the new disk even if it contains data. */
+  wipe: boolean;
+  /** Gives up a failed disk even if it holds the last copy of some data. */
+  force: boolean;
+  requestId: string;
+}
+export type ReplaceStorageDiskRequest = Sent<ReplaceStorageDiskRequest__Output>;
+
+export interface ReplaceStorageDiskResponse__Output {
+  taskId: string;
+}
+export type ReplaceStorageDiskResponse = Sent<ReplaceStorageDiskResponse__Output>;
 
 export interface Storage__Output {
   /** `unknown`: there is no current report, so the other fields may be out of date. One of: forming, ok, warning, error, unknown. */
