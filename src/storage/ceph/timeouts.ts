@@ -1,0 +1,29 @@
+/**
+ * Ceph's timeouts (docs/design/042-storage-failover.md). With its defaults, a failed node stalls I/O for 30 s. They are in the central
+ * configuration, which also reaches QEMU.
+ */
+import { CLIENT_OPTIONS } from "./client.ts";
+
+export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
+  // Every change of a map waits for these.
+  paxos_propose_interval: "0.05",
+  paxos_min_wait: "0.02",
+  // A needless election only delays changes of the maps, never I/O, so these can be short.
+  mon_lease: "0.8",
+  mon_lease_ack_timeout_factor: "1.5",
+  mon_election_timeout: "0.5",
+  mon_tick_interval: "1",
+  // An OSD that is wrongly marked down does stall I/O. The agents report failed nodes sooner, so this is only the fallback.
+  osd_heartbeat_interval: "1",
+  osd_heartbeat_grace: "5",
+  osd_mon_report_interval: "1",
+  osd_mon_heartbeat_interval: "2",
+  mon_osd_adjust_heartbeat_grace: "false",
+  // By default, an OSD exits once it has been marked down six times in ten minutes.
+  osd_max_markdown_count: "100",
+  mon_mgr_beacon_grace: "10",
+  // These reconnect promptly after a long outage.
+  ms_max_backoff: "1",
+  mon_client_hunt_interval_max_multiple: "2",
+  ...CLIENT_OPTIONS,
+};
