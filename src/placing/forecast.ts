@@ -5,6 +5,7 @@ import { needsDeadline } from "../model/ha/claim.ts";
 import { isResponsive, type Node } from "../model/node/node.ts";
 import { findLocalPool, parsePoolName, getSettings } from "../model/placement/constraints.ts";
 import { listDisplacedVms, isAtRisk } from "../model/placement/tolerance.ts";
+import { assessStorageFailure, listVmDataPools, type StorageImpact } from "../model/storage/ceph-failures.ts";
 import { groupImageCopies } from "../model/storage/image.ts";
 import { findStaleLock } from "../model/storage/mount.ts";
 import { needsSource, volumeReference, type Volume } from "../model/storage/volume.ts";
@@ -34,6 +35,8 @@ export interface Forecast {
   leader: boolean;
   /** Enough voters are left. */
   quorum: boolean;
+  /** Null if the cluster storage would keep serving I/O, or there is none. */
+  storage: StorageImpact | null;
   /** In HA order. */
   fates: VmOutcome[];
   /** Median ms of recorded failovers, or null: `startMs` from proof to start, `bootMs` from start to running. */
@@ -87,6 +90,7 @@ export function forecastFailure(
     zone: about.zone,
     leader: about.leaderId !== null && gone.has(about.leaderId),
     quorum,
+    storage: assessStorageFailure(view, lost)(),
     fates,
     startMs: median(starts),
     bootMs: median(boots),
@@ -105,7 +109,7 @@ function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolea
 
 /** Why a VM would not fail over automatically, regardless of capacity. */
 export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
-  code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "no-proof" | "locked";
+  code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "storage" | "no-proof" | "locked";
 }
 
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
@@ -129,6 +133,7 @@ export function failoverObstacles(
   return (lost) => {
     const gone = new Set(lost);
     const quorum = keepsQuorum(voters, gone);
+    const assessStorage = assessStorageFailure(view, lost);
     const survives = ({ state, nodeId }: Volume): boolean => {
       const node = view.nodes.get(nodeId ?? "");
       return state === "ready" && (nodeId === null || (node !== undefined && !gone.has(nodeId) && isResponsive(node)));
@@ -148,6 +153,8 @@ export function failoverObstacles(
       if (obstacle !== null) return obstacle;
       if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is being stopped" };
       if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum and be unable to restart any VMs" };
+      const impact = assessStorage(listVmDataPools(view, vm));
+      if (impact !== null) return { code: "storage", fate: "waits", why: impact.why };
       const { nodeId } = vm.claim!;
       const node = view.nodes.get(nodeId);
       const noProof = checkProvable(vm, node === undefined ? null : whyNoExpiry(node));

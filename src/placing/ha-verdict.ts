@@ -16,6 +16,7 @@ export const VERDICT_CODES = [
   "local-disk",
   "image",
   "quorum",
+  "storage",
   "no-proof",
   "locked",
   "unreachable",

@@ -29,6 +29,7 @@ import { PendingQueue } from "./pending-vms.ts";
 import { shouldStayPaused } from "../model/vm/lifecycle.ts";
 import type { Statement } from "./what-if-script.ts";
 import { sumLocalDiskBytes } from "../model/storage/disk-transfer.ts";
+import { assessStorageFailure, listVmDataPools } from "../model/storage/ceph-failures.ts";
 import { formatCopyEstimate } from "../model/storage/pool.ts";
 
 export interface WhatIfMigration {
@@ -145,12 +146,13 @@ function isRecovered(vm: Vm | undefined): boolean {
   return vm === undefined || vm.desired.power === "off" || (vm.claim !== null && vm.state !== "unknown");
 }
 
-/** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. */
-const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases"] as const;
+/** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. Failures read those of the cluster storage. */
+const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases", "ceph", "cephDisks"] as const;
 
 class Simulation {
   readonly state: State;
   readonly failedHa = new Set<string>();
+  readonly #failedNodeIds = new Set<string>();
   readonly #definitions: ReadonlyMap<string, VmDefinition>;
   readonly #voterId: string;
   readonly #requester: Requester;
@@ -197,6 +199,8 @@ class Simulation {
           this.#fail(node);
           yield;
         }
+        const impact = assessStorageFailure(this.state, [...this.#failedNodeIds])();
+        if (impact !== null) this.#notes.push(impact.why);
         return;
       }
       case "disable":
@@ -241,6 +245,7 @@ class Simulation {
   /** Simulates failure detection: unreachable first, then expiry if the node has a guardian. */
   #fail(node: Node): void {
     const { state } = this;
+    this.#failedNodeIds.add(node.id);
     for (const id of state.claimsByNode.get(node.id) ?? []) if (state.vms.get(id)?.underHa === true) this.failedHa.add(id);
     const silentMs = getSettings(state)["ha.suspectMs"];
     this.#apply({ type: "node.suspect", nodeId: node.id, silentMs });
@@ -355,8 +360,11 @@ class Simulation {
     }
   }
 
-  *#place(kind: PlanKind, vms: readonly string[]): Steps<void> {
+  *#place(kind: PlanKind, due: readonly string[]): Steps<void> {
     const { state } = this;
+    const assess = assessStorageFailure(state, [...this.#failedNodeIds]);
+    const vms = due.filter((id) => this.#failedNodeIds.size === 0 || assess(listVmDataPools(state, state.vms.get(id)!)) === null);
+    if (vms.length === 0) return;
     const request = { vms, mode: "batch", kind, scoring: null, avoid: nodesToAvoid(state, vms) } as const;
     const { plan: made } = planWithReserve(state, request, "what-if");
     yield;

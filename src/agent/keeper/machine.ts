@@ -398,6 +398,9 @@ function register(state: KeeperState, request: Registration, nowMs: number): Han
   if (here === undefined && state.vms.size >= MAX_REGISTERED)
     return reject(state, "limit", `the limit of ${MAX_REGISTERED} registered VMs has been reached`);
   const { revision, deadline, recipe } = request;
+  // A VM must be thawed in the same way as it was frozen.
+  if (here !== undefined && here.phase !== "live" && here.recipe.isFenced !== recipe.isFenced)
+    return reject(state, "frozen", "the VM's disks cannot change while it is frozen");
   const fresh: TrackedVm = {
     vmId,
     generation,

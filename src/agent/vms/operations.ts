@@ -8,6 +8,7 @@ import { findNetworkByName, tapName } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
+import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
 import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
 import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import { checkCommandLevel } from "../../state/feature-levels.ts";
@@ -191,7 +192,8 @@ export class Operations {
         const node = this.#deps.view().nodes.get(this.#deps.nodeId);
         // At least 1. A keeper without a claim set (revision 0) trusts the agent until it receives one.
         const revision = Math.max(1, node?.claimRevision ?? 0);
-        const recipe = { ...killRecipe(ref), disks: this.#sharedDisks() };
+        const isFenced = vm !== undefined && checkSignalFreeze(this.#deps.view(), vm) === null;
+        const recipe = { ...killRecipe(ref), disks: this.#sharedDisks(), ...(isFenced && { isFenced }) };
         await this.#callKeeper(keeper.register({ ...ref, revision, deadline, recipe }));
         return this.#step(STEPS.registered, "");
       }

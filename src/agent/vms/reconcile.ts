@@ -317,7 +317,8 @@ function planWithDomain(
   const plan = (goal: Goal, actions: Action[]): Plan => ({ vmId: vm.id, generation: claim.generation, goal, job, actions });
   // Register a running domain before anything else. This happens after an agent or keeper restart.
   if (kept === null || kept.generation !== claim.generation) {
-    if (domain !== "paused" || stoppedBy !== "freeze") return { ...plan("adopt", [{ op: "register" }]), job: null };
+    const isFrozen = (domain === "paused" && stoppedBy === "freeze") || (stoppedBy === "signal" && claim.deadline);
+    if (!isFrozen) return { ...plan("adopt", [{ op: "register" }]), job: null };
     // An earlier keeper froze it at an unknown time.
     const observed: VmObservation = { kind: "gone", cause: "fenced", detail: "the keeper exited while the VM was frozen" };
     return input.fresh ? { ...plan("end", [...TEARDOWN, { op: "report", observed }]), job: null } : null;

@@ -1,6 +1,7 @@
 /** The coordinator of the cluster storage. It is not a leader service, because the leader may be a witness without Ceph. */
 import { CephAdmin } from "../../agent/ceph/admin.ts";
 import { CephCoordinator } from "../../agent/ceph/coordinator.ts";
+import { OsdWatcher } from "../../agent/ceph/failed-osds.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { LoopMonitor } from "../../cluster/components.ts";
 import type { Store } from "../../cluster/store.ts";
@@ -15,6 +16,7 @@ export function startCephCoordinator({ identity, vault, stopping, components, cl
   const log = parent.child("ceph");
   const admin = new CephAdmin(store, vault);
   const coordinator = new CephCoordinator({ nodeId: identity.nodeId, store, admin, clock, log });
+  const watcher = new OsdWatcher({ nodeId: identity.nodeId, store, admin: new CephAdmin(store, vault), clock, log });
   const monitor = new LoopMonitor(clock);
   /** Null while the loop sleeps, which it does on all but the coordinator. */
   let cancel: (() => void) | null = null;
@@ -45,6 +47,7 @@ export function startCephCoordinator({ identity, vault, stopping, components, cl
   stopping.onStop(() => {
     unsubscribe();
     cancel?.();
+    watcher.stop();
     admin.close();
   });
   return admin;

@@ -1,11 +1,13 @@
 /**
  * Freezes a domain instead of killing it: pauses its CPUs, completes its writes, releases its disks, and stops its process with a signal.
  * Until `thaw`, it cannot run or write, and no other program can resume it. The keeper does this with only a KillRecipe.
+ * If a storage fence covers its disks, the signal alone is enough, which also works while the storage is unreachable.
  */
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { KillRecipe } from "../driver.ts";
-import { findProcesses, signalProcess } from "./kill.ts";
+import { findProcesses, isFullyStopped, signalProcess } from "./kill.ts";
+import type { DomainMark, Process } from "./processes.ts";
 import { Connection } from "../libvirt/rpc/connection.ts";
 import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
 import { nameHasMark, uuidBytes } from "../libvirt/domain-mark.ts";
@@ -29,9 +31,14 @@ const POLL_MS = 10;
 export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): Promise<FreezeResult> {
   let reached: FreezeResult = { outcome: "untouched", ran: false };
   try {
+    if (recipe.kind === "libvirt" && recipe.isFenced === true) {
+      const process = await findProcess(recipe);
+      reached = { outcome: "halted", ran: true };
+      await stopProcess(process, timeoutMs);
+      return { outcome: "frozen", ran: true };
+    }
     await withDomain(recipe, timeoutMs, async (domain, marked) => {
-      const [process, ...others] = await findProcesses(marked);
-      if (process === undefined || others.length > 0) throw freezeError("cannot identify its process");
+      const process = await findProcess(marked);
       await domain.endBackup();
       const status = await domain.status();
       // Any other state (starting, migrating, I/O error) could not be restored by a thaw.
@@ -54,20 +61,42 @@ export async function freeze(recipe: KillRecipe, { timeoutMs, log }: Options): P
 
 /** Thaws a frozen or halted domain; `run` also resumes its CPUs. Throws if that is uncertain, and it may then hold some of its disks. */
 export async function thaw(recipe: KillRecipe, run: boolean, { timeoutMs, log }: Options): Promise<void> {
+  const announce = (domain: Domain): Promise<unknown> => domain.qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 });
+  const warn = (error: unknown): void =>
+    log.warn("failed to announce a VM's MAC address", { vm: recipeName(recipe), reason: asRoostError(error).message });
+  if (recipe.kind === "libvirt" && recipe.isFenced === true) {
+    await continueProcess(recipe);
+    // QEMU's monitor may be waiting for the storage, which takes longer to recover than the network.
+    return void withDomain(recipe, timeoutMs, async (domain) => void (await announce(domain))).catch(warn);
+  }
   await withDomain(recipe, timeoutMs, async (domain, marked) => {
-    const found = await findProcesses(marked);
-    if (found.length === 0) throw freezeError("its process has exited");
-    for (const process of found) signalProcess(process, "SIGCONT");
+    await continueProcess(marked);
     if (!run) return domain.acquireDisks();
     await domain.resume();
     if ((await domain.status()) !== "running") throw freezeError("it is not running");
     // Switches may have aged out its MAC address.
-    await domain
-      .qemu("announce-self", { initial: 50, max: 550, rounds: 5, step: 100 })
-      .catch((error: unknown) =>
-        log.warn("failed to announce a VM's MAC address", { vm: marked.uuid, reason: asRoostError(error).message }),
-      );
+    await announce(domain).catch(warn);
   });
+}
+
+async function findProcess(mark: DomainMark): Promise<Process> {
+  const [process, ...others] = await findProcesses(mark);
+  if (process === undefined || others.length > 0) throw freezeError("cannot identify its process");
+  return process;
+}
+
+async function stopProcess(process: Process, timeoutMs: number): Promise<void> {
+  signalProcess(process, "SIGSTOP");
+  for (const deadlineMs = performance.now() + timeoutMs; !isFullyStopped(process); ) {
+    if (performance.now() > deadlineMs) throw freezeError("its process did not stop");
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+  }
+}
+
+async function continueProcess(mark: DomainMark): Promise<void> {
+  const found = await findProcesses(mark);
+  if (found.length === 0) throw freezeError("its process has exited");
+  for (const process of found) signalProcess(process, "SIGCONT");
 }
 
 type LibvirtRecipe = KillRecipe & { kind: "libvirt" };

@@ -117,6 +117,11 @@ export async function isStopped(mark: DomainMark): Promise<boolean> {
   return found.some((process) => processes.isStopped(process));
 }
 
+/** True once SIGSTOP has taken effect on every thread. */
+export function isFullyStopped(process: Process): boolean {
+  return processes.isStopped(process) && !processes.hasRunningThread(process);
+}
+
 /** A process stopped by a signal does not respond to the daemon, which would wait for it for seconds. */
 export async function killStopped(mark: DomainMark): Promise<void> {
   for (const process of await findProcesses(mark)) if (processes.isStopped(process)) trySignal(process.pid, "SIGKILL");

@@ -95,6 +95,12 @@ export class ProcessTable {
     return stat?.startTicks === process.startTicks && stat.state === "T";
   }
 
+  /** The kernel stops the threads one by one. One that is sleeping then cannot return to its program. */
+  hasRunningThread({ pid }: Process): boolean {
+    const threads = nullIfGone(() => readdirSync(`${this.#procPath}/${pid}/task`)) ?? [];
+    return threads.some((thread) => this.#stat(`${pid}/task/${thread}`)?.state === "R");
+  }
+
   #begin(): Promise<ProcessScan> {
     this.#present = this.#next;
     this.#next = null;
@@ -162,7 +168,7 @@ export class ProcessTable {
     }
   }
 
-  #stat(pid: number): Stat | null {
+  #stat(pid: number | string): Stat | null {
     const path = `${this.#procPath}/${pid}/stat`;
     const text = nullIfGone(() => readFileSync(path, "latin1"));
     if (text === null) return null;

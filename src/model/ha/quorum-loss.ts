@@ -2,6 +2,11 @@
 import { splitReference } from "../vm/validate.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { getCacheMode } from "../storage/disk.ts";
+import { findCeph } from "../storage/ceph.ts";
+import { resolveTransfers } from "../storage/disk-transfer.ts";
+import { getBackingPool } from "../storage/iscsi.ts";
+import { listNvramDisks } from "../storage/nvram.ts";
+import { findPoolByName, type Pool } from "../storage/pool.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 
@@ -35,13 +40,52 @@ export function checkFreezable(view: View, vm: Vm, nodeId: string): string | nul
   const node = view.nodes.get(nodeId);
   const name = node?.name ?? nodeId;
   if (node?.info?.actions?.includes("freeze") !== true) return `${name} cannot freeze VMs`;
+  if (checkSignalFreeze(view, vm) === null) return null;
   // The host would have to flush its cache before the VM is frozen, which may not finish by the deadline.
   const cached = vm.definition.disks.find((disk) => !disk.readonly && isCached(view, disk));
   return cached === undefined ? null : `its disk ${cached.target} uses the host's cache; set \`cache: none\` to allow freezing`;
 }
 
-function isCached(view: View, disk: DiskDefinition): boolean {
+/**
+ * Why SIGSTOP alone cannot freeze the VM, or null if it can. That needs no response from the storage, but leaves writes in flight, which only
+ * Ceph's blocklist keeps from the next generation (docs/explanation/never-twice.md, rule 29).
+ */
+export function checkSignalFreeze(view: View, vm: Vm): string | null {
+  const { definition, plugging, diskMove } = vm;
+  const disks = listWritableDisks(vm).concat(plugging?.disks.filter(({ readonly }) => !readonly) ?? []);
+  const copies = resolveTransfers(view, vm, diskMove?.copies ?? []).map(({ copy }) => findPoolByName(view, copy.pool));
+  const pools = [...disks.map((disk) => findDiskPool(view, disk)), ...copies];
+  if (pools.length === 0) return "it has no writable disks";
+  const unfenced = pools.findIndex((pool) => pool === undefined || getBackingPool(view, pool).kind !== "rbd");
+  if (unfenced !== -1) return `writes to pool ${pools[unfenced]?.name ?? "unknown"} must complete before a VM is frozen`;
+  // Such a disk has no lock that names its writers.
+  if (disks.some(({ shareable }) => shareable === true)) return "writes to a shareable disk must complete before a VM is frozen";
+  // The guest's clock keeps running, so its watchdog would fire when it is thawed.
+  return definition.watchdog === true ? "a VM with a watchdog must complete its writes before it is frozen" : null;
+}
+
+/** What an outage of the cluster network that is shorter than `ha.freezeMs` does to the VM. */
+export function forecastOutage(view: View, vm: Vm, nodeId: string): { outcome: "resumes" | "depends" | "restarts"; reason: string } {
+  const unfreezable = checkFreezable(view, vm, nodeId);
+  if (unfreezable !== null) return { outcome: "restarts", reason: unfreezable };
+  const reason = checkSignalFreeze(view, vm);
+  const pools = listWritableDisks(vm).flatMap((disk) => findDiskPool(view, disk) ?? []);
+  const isManaged = (pool: Pool): boolean => getBackingPool(view, pool).managed === true;
+  const isSeparate = findCeph(view)?.network !== null;
+  if (reason === null || pools.every((pool) => isManaged(pool) && isSeparate)) return { outcome: "resumes", reason: "" };
+  if (pools.some(isManaged) && !isSeparate) return { outcome: "restarts", reason: `${reason}, and the cluster storage has no network of its own` };
+  return { outcome: "depends", reason };
+}
+
+function listWritableDisks({ definition }: Vm): DiskDefinition[] {
+  return [...definition.disks, ...listNvramDisks(definition)].filter(({ readonly }) => !readonly);
+}
+
+function findDiskPool(view: View, disk: DiskDefinition): Pool | undefined {
   const inPlace = disk.source !== null && !disk.clone ? splitReference(disk.source) : null;
-  const pool = view.pools.get(view.poolIdByName.get(inPlace?.pool ?? disk.pool) ?? "");
-  return getCacheMode(disk, { shared: pool?.shared === true }) !== "none";
+  return findPoolByName(view, inPlace?.pool ?? disk.pool);
+}
+
+function isCached(view: View, disk: DiskDefinition): boolean {
+  return getCacheMode(disk, { shared: findDiskPool(view, disk)?.shared === true }) !== "none";
 }

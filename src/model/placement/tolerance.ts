@@ -53,8 +53,9 @@ export interface Shortfall {
    * - `sum`: the VMs need more than the total free capacity of their eligible nodes.
    * - `slots`: more VMs of at least `size` exist than fit on these nodes, counted per node.
    * - `search`: an exhaustive search failed.
+   * - `storage`: the cluster storage could not serve the VMs' disks.
    */
-  readonly kind: "node" | "vm" | "sum" | "slots" | "search";
+  readonly kind: "node" | "vm" | "sum" | "slots" | "search" | "storage";
   readonly vmIds: readonly string[];
   readonly resource: "memory" | "cpus" | null;
   /** In MiB or vCPUs; for `slots`, a number of VMs. `available` is that of the largest node for `vm`, and of all nodes for `sum`. */
@@ -141,6 +142,8 @@ export function describeShortfall(view: Pick<View, "nodes" | "vms">, impossible:
       return `${loss}, ${who} would each need at least ${format(size)}, and only ${available} of them would fit`;
     case "search":
       return `${loss}, no combination of the remaining nodes could run ${who}`;
+    case "storage":
+      return `${loss}, the cluster storage would have too few replicas or monitors to serve ${who}`;
   }
 }
 

@@ -52,7 +52,7 @@ export function assessStorageFailure(
 function assessPool(view: StorageView, ceph: Ceph, pool: DataPool, lost: readonly string[], condition: StorageCondition): StorageImpact | null {
   const status = condition === "now" ? ceph.status : null;
   if (status?.problem !== undefined) return { effect: "blocked", why: "the cluster storage is not responding" };
-  if (status !== null && status.groups.inactive > 0) return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
+  if (status !== null && status.groups.inactive > 0 && status.unsettled !== true) return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
   const hosts = listHosts(view);
   const failed = new Set([...lost, ...(status === null ? [] : listDegradedHosts(view, ceph))]);
   let left = countReplicas(hosts, pool, failed);

@@ -18,6 +18,7 @@ import { explainShortfall } from "../batch/infeasibility.ts";
 import { viewAfterFailure } from "./after-failure.ts";
 import { solve } from "../plan.ts";
 import { type Headroom, RiskModel, type WorkBudget } from "./risk.ts";
+import { checkStorageFailure, findStorageShortfall } from "./storage.ts";
 import type { PlanRequest } from "../types.ts";
 
 export interface ToleranceOptions {
@@ -88,6 +89,8 @@ class ToleranceChecker {
 
   check(goal: ToleranceGoal): Tolerance {
     const found: Tolerance = { goal, verdict: "protected", evidence: [], impossible: [], open: [], openCount: 0, planned: 0 };
+    const blocked = findStorageShortfall(this.#view, goal, this.#options.blame);
+    if (blocked !== null) found.impossible.push(blocked);
     const mortal = listLiveNodes(this.#view);
     // The heaviest nodes come first. Arithmetic then soon covers all losses among the others.
     const order = mortal.toSorted((a, b) => this.#headroom.weight(b) - this.#headroom.weight(a) || (a < b ? -1 : 1));
@@ -109,6 +112,8 @@ class ToleranceChecker {
   }
 
   checkFailure(lost: readonly string[], zone: string | null): Evidence | Shortfall | null {
+    const blocked = checkStorageFailure(this.#view, lost, zone, this.#options.blame);
+    if (blocked !== null) return blocked;
     const short = this.#headroom.checkTotals(lost, zone, this.#options.blame);
     // Report the simplest reason.
     return short === null ? this.#evaluate(lost, zone) : (this.#headroom.findShortfall(lost, zone, this.#options.blame) ?? short);

@@ -10,6 +10,7 @@ import type { CephCommand } from "./client.ts";
 import { formatCrushMap, planCrushMap } from "./crush.ts";
 import type { CephMaps, CephStats, Manager, Osd, Summary } from "./maps.ts";
 import { isAllDataAvailable } from "./status.ts";
+import { CEPH_TIMEOUTS } from "./timeouts.ts";
 
 export interface Observation {
   summary: Summary;
@@ -29,8 +30,9 @@ export type CephStep =
   | { kind: "set-crush-map"; source: string; version: number }
   | { kind: "purge-osd"; osd: Osd; acceptsLoss: boolean };
 
-/** Options that every daemon takes from the monitors, unless its configuration file sets them. Values are written as `ceph config dump` prints them. */
+/** Options that every daemon takes from the monitors, unless its configuration file sets them. */
 export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
+  ...CEPH_TIMEOUTS,
   auth_allow_insecure_global_id_reclaim: "false",
   mgr_stats_period: "2",
   mon_allow_pool_delete: "true",
@@ -56,7 +58,7 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
       .filter(({ id, phase }) => phase === "adding" && !maps.osdMap.osds.some(({ uuid }) => uuid === id))
       .map(({ id }): CephStep => ({ kind: "register-osd", diskId: id })),
     ...Object.entries(CENTRAL_CONFIG)
-      .filter(([name, value]) => maps.config[name] !== value)
+      .filter(([name, value]) => maps.config[name] !== value && Number(maps.config[name]) !== Number(value))
       .map(([name, value]) => command("config set", { who: "global", name, value })),
     ...(isCrushCurrent
       ? [...listDataPools(view).flatMap((pool) => planPool(view, ceph, maps, pool)), ...planPurges(view, seen)]

@@ -11,7 +11,7 @@ export type HaStatus = GetHaResponse__Output;
 export const MAX_FORECASTS = 48;
 
 /** Kinds of events that can change the HA verdict. */
-export const HA_EVENTS = ["node", "zone", "vm", "cluster.setting", "policy", "cluster.level", "image", "volume", "pool", "fenc"];
+export const HA_EVENTS = ["node", "zone", "vm", "cluster.setting", "policy", "cluster.level", "image", "volume", "pool", "fenc", "storage"];
 
 /** @param losses `nodes=n1&nodes=n2`, `zone=a`, or empty for every node and zone. Null fetches nothing. */
 export function useForecasts(losses: string | null): QueryResult<Forecast[]> {
@@ -40,7 +40,7 @@ function unrecoveredVms({ vms }: Forecast): Forecast["vms"] {
 }
 
 export function isSurvived(forecast: Forecast): boolean {
-  return forecast.quorum && unrecoveredVms(forecast).length === 0;
+  return forecast.quorum && forecast.storageReason === "" && unrecoveredVms(forecast).length === 0;
 }
 
 /** A heading and its explanation. */
@@ -65,6 +65,7 @@ export function describeUnprotected(vms: HaStatus["unrecoverable"]): string[] {
 export function describeOutcomes(forecast: Forecast): string {
   const failed = scenarioName(forecast);
   if (!forecast.quorum) return `If ${failed} failed, the cluster would lose quorum and no VMs would restart.`;
+  if (forecast.storageReason !== "") return `If ${failed} failed, ${forecast.storageReason}.`;
   if (forecast.vms.length === 0) return `No VMs are running on ${failed}.`;
   const restarts = forecast.vms.filter(({ to }) => to !== "").map(({ vm, to }) => `${vm} on ${to}`);
   const down = formatNames(unrecoveredVms(forecast).map(({ vm, reason }) => (reason === "" ? vm : `${vm} (${reason})`)));

@@ -7,7 +7,8 @@ import type { TaskError } from "../../../src/model/task/task.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { push } from "./migration.ts";
 import { type Domain, newDomain } from "./domains.ts";
-import type { Shared, SimHost } from "./node.ts";
+import type { SimHost } from "./node.ts";
+import type { Shared } from "./shared.ts";
 import type { Action, Plan } from "../../../src/agent/vms/plan.ts";
 
 export type Failure = null | "claim lost" | "dead" | "refused" | "passing" | "failed";
@@ -122,7 +123,12 @@ export function act(tools: Tools, action: Action, plan: Plan, done: (failure: Fa
       const outcome = action.error === null ? { ok: true as const } : { ok: false as const, error: action.error };
       return tell({ type: "task.answer", ...job.key, nodeId, generation, outcome, steps: [] });
     }
-    case "prepare-disks":
+    case "prepare-disks": {
+      if (!claimed || shared.pool === null) return done(claimed ? null : "claim lost");
+      const { process } = host.peer;
+      const { incarnation } = process;
+      return shared.pool.fence(vmId, generation, () => process.deliver(incarnation, () => done(null)));
+    }
     case "prepare-devices":
     case "plug":
     case "define":

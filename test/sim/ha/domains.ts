@@ -2,7 +2,8 @@
 import type { KeeperEffect, KeeperInput } from "../../../src/agent/keeper/machine.ts";
 import type { FreezeResult } from "../../../src/hypervisor/process/freeze.ts";
 import type { DomainStatus } from "../../../src/hypervisor/driver.ts";
-import type { Shared, SimHost } from "./node.ts";
+import type { SimHost } from "./node.ts";
+import type { Shared } from "./shared.ts";
 import { cutOff } from "./faults.ts";
 
 export interface Domain {
@@ -21,6 +22,8 @@ export interface Domain {
   halted: boolean;
   /** Its process got SIGSTOP. */
   stopped: boolean;
+  /** It got SIGSTOP without being paused first. */
+  signalled: boolean;
   /** Somebody asked it to go on while its process was stopped: it hears that when the process goes on. */
   asked: boolean;
   /** One of its disks cannot be opened again, and the others then are. */
@@ -37,6 +40,7 @@ export function newDomain(vmId: string, generation: number, incoming: boolean): 
     open: false,
     halted: false,
     stopped: false,
+    signalled: false,
     asked: false,
     broken: false,
     startsSeen: 0,
@@ -44,7 +48,8 @@ export function newDomain(vmId: string, generation: number, incoming: boolean): 
   return { vmId, generation, incoming, ...nothing };
 }
 
-export function domainState({ running, halted }: Domain, adoptsFrozen: boolean): Pick<DomainStatus, "state" | "stoppedBy"> {
+export function domainState({ running, halted, signalled, asked }: Domain, adoptsFrozen: boolean): Pick<DomainStatus, "state" | "stoppedBy"> {
+  if (signalled) return asked ? { state: "running", stoppedBy: "signal" } : { state: "paused", stoppedBy: "freeze" };
   if (running) return { state: "running" };
   return { state: "paused", ...(halted && !adoptsFrozen ? { stoppedBy: "freeze" } : {}) };
 }
@@ -54,8 +59,33 @@ type Tell = (input: KeeperInput) => void;
 /** `tell` gives the keeper its answer, if the same keeper still is there. */
 export function actOnDomain(host: SimHost, shared: Shared, effect: KeeperEffect & { kind: "kill" | "freeze" | "thaw" }, tell: Tell): void {
   if (effect.kind === "kill") end(host, shared, effect, tell);
+  else if (shared.pool !== null) signal(host, shared, effect, tell);
   else if (effect.kind === "freeze") freeze(host, shared, effect, tell);
   else thaw(host, shared, effect, tell);
+}
+
+/** SIGSTOP or SIGCONT, whatever the domain is doing. `asked` remembers that its CPUs were running. */
+function signal(host: SimHost, { world, pool, mutation, thawed }: Shared, effect: KeeperEffect & { kind: "freeze" | "thaw" }, tell: Tell): void {
+  const { vmId, generation } = effect;
+  world.afterIn(host.keeperProcess, world.chance(0.1) ? world.between(100, 3_000) : world.between(1, 20), () => {
+    const domain = host.domains.get(vmId);
+    const isThere = domain?.generation === generation;
+    if (effect.kind === "freeze") {
+      if (isThere && mutation !== "fence-is-proof") {
+        if (domain.running) pool?.abandonWrites(domain);
+        Object.assign(domain, { signalled: true, asked: domain.running, running: false, open: false });
+      }
+      tell({ kind: "froze", vmId, generation, outcome: isThere ? "frozen" : "untouched", ran: true });
+      if (world.chance(0.15)) world.afterIn(host.hostProcess, world.between(0, 500), () => host.killKeeper());
+      return;
+    }
+    if (isThere) {
+      domain.signalled = false;
+      if (domain.asked) host.run(domain);
+      thawed();
+    }
+    tell({ kind: "thawed", vmId, generation, outcome: isThere ? "runs" : "failed" });
+  });
 }
 
 function end(host: SimHost, { world }: Shared, { vmId, generation }: KeeperEffect & { kind: "kill" }, tell: Tell): void {

@@ -10,7 +10,8 @@ import type { Command } from "../../../src/state/commands.ts";
 import { clusterLevel, PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
-import { CLAIM_MS, type Shared, type SimHost } from "./node.ts";
+import { CLAIM_MS, type SimHost } from "./node.ts";
+import type { Shared } from "./shared.ts";
 import { heldClaims } from "./ack-invariants.ts";
 import { FAULT_PHASE_MS } from "./faults.ts";
 

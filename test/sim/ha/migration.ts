@@ -2,7 +2,8 @@
  * Live migration between two simulated hosts: what src/agent/migration and the driver do, with messages for the stream. Which words go to
  * the cluster, and when, is the real reconciler's.
  */
-import type { Shared, SimHost } from "./node.ts";
+import type { SimHost } from "./node.ts";
+import type { Shared } from "./shared.ts";
 import { cutOff } from "./faults.ts";
 import type { World } from "./world.ts";
 

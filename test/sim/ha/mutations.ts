@@ -50,4 +50,11 @@ export const FREEZE_MUTATIONS = [
   { name: "freeze-migrating", takes: "that a VM which is migrating is not frozen", seed: 18 },
 ] as const;
 
-export type Mutation = (typeof HA_MUTATIONS | typeof FREEZE_MUTATIONS)[number]["name"] | null;
+/** The same for disks in a pool with a fence. */
+export const POOL_MUTATIONS = [
+  { name: "skip-the-fence", takes: "the storage fence before a start", seed: 1 },
+  { name: "fence-unconfirmed", takes: "waiting until the storage enforces its fence", seed: 1 },
+  { name: "fence-is-proof", takes: "stopping a guest whose disks can be fenced", seed: 1 },
+] as const;
+
+export type Mutation = (typeof HA_MUTATIONS | typeof FREEZE_MUTATIONS | typeof POOL_MUTATIONS)[number]["name"] | null;

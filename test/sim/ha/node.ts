@@ -9,7 +9,7 @@ import {
   wakeAtMs,
 } from "../../../src/agent/keeper/machine.ts";
 import type { Acknowledgement } from "../../../src/model/ha/heartbeat.ts";
-import type { Beat, KeeperRequest, KeeperResponse, RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
+import type { KeeperRequest, KeeperResponse, RegisteredVm } from "../../../src/agent/keeper/protocol.ts";
 import { ReconcileCache } from "../../../src/agent/vms/reconcile-cache.ts";
 import { isStillWanted, isUnguarded, jobId, planCancel, reconcile } from "../../../src/agent/vms/reconcile.ts";
 import { listDispatchedJobs } from "../../../src/agent/vms/pending-jobs.ts";
@@ -22,10 +22,10 @@ import { actOnDomain, type Domain, domainState, newDomain } from "./domains.ts";
 import { hostHello } from "./node-info.ts";
 import { watchSource } from "./migration.ts";
 import { PendingWrites } from "./pending-writes.ts";
-import type { Mutation } from "./mutations.ts";
 import { checkNotRevived, checkUnknownClaims, type HeldClaims } from "./ack-invariants.ts";
 import { loseAgent } from "./faults.ts";
 import { weakenKeeper } from "./keeper-mutations.ts";
+import type { Shared } from "./shared.ts";
 import { Process, type World } from "./world.ts";
 import type { Action, Plan } from "../../../src/agent/vms/plan.ts";
 
@@ -36,38 +36,6 @@ export const KILL_LEAD_MS = 500;
 const UNLOCK_MS = 3_000;
 /** ± of each clock's rate; two of them may differ by twice that: 5 % of 4 s, and the guardian's 20 ms, stay below 250 ms. */
 export const RATE_ERROR = 0.024;
-
-export interface Shared {
-  world: World;
-  mutation: Mutation;
-  /** VMs migrate all the time; only in every third history, so that the others keep to what a plain failover can do wrong. */
-  moving: boolean;
-  /** VMs are frozen at their deadline, as far as they can be; else all are killed. */
-  freezes: boolean;
-  /** Writes of a killed guest may still be under way. */
-  lingers: boolean;
-  /** Its agent runs, anew. */
-  agentStarted(host: SimHost): void;
-  /** No VM is placed before, so that all nodes get some. */
-  placesFromMs: number;
-  /** The checker: told of every resume and end of a guest. `again`: it has run here in this generation, and stood still since. */
-  started(vmId: string, generation: number, host: SimHost, again: boolean): void;
-  /** How often a VM was started, on any host. */
-  startsOf(vmId: string): number;
-  /** A guest goes on where it has arrived. */
-  migrated(): void;
-  /** A guest goes on that was frozen. */
-  thawed(): void;
-  host(nodeId: string): SimHost | null;
-  /** What must not be repeated was done for a job. */
-  acted(job: string): void;
-  /** A promise was not kept, though nothing runs twice yet. */
-  broken(what: string): void;
-  /** An acknowledgement on its way back is given to the node's agent. */
-  sendBeat(host: SimHost, beat: Beat): void;
-  /** Another host stands still, or just went on, with a guest of this VM: its disks are locked. */
-  isLockedElsewhere(vmId: string, host: SimHost): boolean;
-}
 
 interface Work {
   plan: Plan;
@@ -516,6 +484,7 @@ export class SimHost {
     if (domain?.generation !== generation) return;
     this.domains.delete(vmId);
     if (domain.running && this.#shared.lingers) this.lastWrites.begin(vmId);
+    if (domain.running) this.#shared.pool?.abandonWrites(domain);
   }
 
   get #agentRun(): string {
@@ -541,6 +510,9 @@ export class SimHost {
   }
 
   run(domain: Domain): void {
+    // A stopped process hears the request when it continues.
+    if (domain.signalled) return void (domain.asked = true);
+    this.#shared.pool?.onRun(domain);
     if (!domain.running) this.#shared.started(domain.vmId, domain.generation, this, domain.ran);
     Object.assign(domain, { running: true, ran: true, open: true, pushed: false, halted: false, asked: false });
   }

@@ -2,7 +2,7 @@
 import t from "tap";
 import { runFencingSeed } from "./fencing.ts";
 import { LINK_FAULTS, runHearingSeed } from "./one-way-links.ts";
-import { FREEZE_MUTATIONS, HA_MUTATIONS } from "./mutations.ts";
+import { FREEZE_MUTATIONS, HA_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
 import { detectMutation } from "./mutation-seeds.ts";
 import { runRecoverSeed } from "./recover.ts";
 import { runHaSeed } from "./simulation.ts";
@@ -21,6 +21,7 @@ t.test("no history runs a VM twice, and all of them heal", async (t) => {
   let migrations = 0;
   let thaws = 0;
   let resets = 0;
+  let rejected = 0;
   for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
     const result = runHaSeed(seed);
     if (!result.ok) t.fail(`seed ${seed}: ${result.detail}`);
@@ -29,6 +30,7 @@ t.test("no history runs a VM twice, and all of them heal", async (t) => {
     migrations += result.migrations;
     thaws += result.thaws;
     resets += result.resets;
+    rejected += result.rejected;
   }
   // Histories in which nothing failed over would prove nothing.
   t.ok(expiries > SEEDS, `${expiries} expiries`);
@@ -36,6 +38,7 @@ t.test("no history runs a VM twice, and all of them heal", async (t) => {
   t.ok(migrations > 2 * SEEDS, `${migrations} migrations`);
   t.ok(thaws > SEEDS / 2, `${thaws} thaws`);
   t.ok(resets > SEEDS / 10, `${resets} guardian resets`);
+  t.ok(rejected > SEEDS / 10, `${rejected} late writes rejected by a storage fence`);
 });
 
 t.test("the same seed is the same history", async (t) => {
@@ -77,7 +80,7 @@ t.test("no history in which somebody goes on without a quorum runs a VM twice, a
 /** The seed that found it last is tried first; a change of the product may have moved it. */
 const PATIENCE = 400;
 
-for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS]) {
+for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS, ...POOL_MUTATIONS]) {
   t.test(`some seed notices that it lacks ${takes}`, async (t) => {
     let seed: number = first;
     let found = await detectMutation(name, seed);

@@ -9,8 +9,10 @@ import { nodeRequestId } from "../../../src/state/requests/deduplication.ts";
 import { Consensus, Peer } from "./consensus.ts";
 import { Leader } from "./leader.ts";
 import type { Domain } from "./domains.ts";
-import { FREEZE_MUTATIONS, type Mutation } from "./mutations.ts";
-import { type Shared, SimHost } from "./node.ts";
+import { FencedPool } from "./fenced-pool.ts";
+import { FREEZE_MUTATIONS, type Mutation, POOL_MUTATIONS } from "./mutations.ts";
+import { SimHost } from "./node.ts";
+import type { Shared } from "./shared.ts";
 import { heal, FAULT_PHASE_MS, injectFaults } from "./faults.ts";
 import { World } from "./world.ts";
 
@@ -25,6 +27,8 @@ export interface HaResult {
   /** Guests that went on after they had been frozen. */
   thaws: number;
   resets: number;
+  /** Late writes that a storage fence rejected. */
+  rejected: number;
 }
 
 const HEAL_MS = 40_000;
@@ -41,6 +45,7 @@ export interface History {
   starts: number;
   migrations: number;
   thaws: number;
+  pool: FencedPool | null;
   /** From its next start on the host's agent is of that consensus, and has nothing of the one before. */
   move: (host: SimHost, consensus: Consensus) => Peer;
 }
@@ -50,6 +55,7 @@ interface Wish {
   moving: boolean;
   freezes?: boolean;
   lingers?: boolean;
+  fenced?: boolean;
   witnesses: boolean;
   placesFromMs: number;
   /** Every other VM runs on without a quorum: no time ends its claim. */
@@ -72,13 +78,15 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     leaders[history.hosts.indexOf(host)] = new Leader(host, shared);
     return host.peer;
   };
-  const history: History = { world, consensus, leaders, hosts: [], violation: null, starts: 0, migrations: 0, thaws: 0, move };
+  const pool = wish.fenced === true ? new FencedPool(world, mutation, (what) => shared.broken(what)) : null;
+  const history: History = { world, consensus, leaders, hosts: [], violation: null, starts: 0, migrations: 0, thaws: 0, pool, move };
   const shared: Shared = {
     world,
     mutation,
     moving: wish.moving,
     freezes: wish.freezes === true,
     lingers: wish.lingers === true,
+    pool,
     placesFromMs: wish.placesFromMs,
     agentStarted: (host) => wish.agentStarted?.(history, host),
     migrated: () => void history.migrations++,
@@ -148,10 +156,11 @@ function mayWrite(domain: Domain | undefined): boolean {
 }
 
 export function runHaSeed(seed: number, mutation: Mutation = null): HaResult {
-  const freezes = mutation === null ? seed % 2 === 0 : FREEZE_MUTATIONS.some(({ name }) => name === mutation);
+  const fenced = mutation === null ? seed % 7 === 5 : POOL_MUTATIONS.some(({ name }) => name === mutation);
+  const freezes = fenced || (mutation === null ? seed % 2 === 0 : FREEZE_MUTATIONS.some(({ name }) => name === mutation));
   // Not in all, because a host that such writes reset has no time for other trouble.
-  const lingers = mutation === null ? seed % 5 === 4 : mutation === "forget-last-writes" || mutation === "settle-while-writing";
-  const history = beginHistory(seed, mutation, { moving: seed % 3 === 0, freezes, lingers, witnesses: true, placesFromMs: 0 });
+  const lingers = mutation === null ? seed % 5 === 4 && !fenced : mutation === "forget-last-writes" || mutation === "settle-while-writing";
+  const history = beginHistory(seed, mutation, { moving: seed % 3 === 0, freezes, lingers, fenced, witnesses: true, placesFromMs: 0 });
   const { world, leaders, hosts } = history;
   world.after(6_000, () => injectFaults(world, hosts, mutation));
   world.runUntil(FAULT_PHASE_MS, () => history.violation !== null);
@@ -170,6 +179,7 @@ export function runHaSeed(seed: number, mutation: Mutation = null): HaResult {
     migrations,
     thaws,
     resets,
+    rejected: history.pool?.rejected ?? 0,
   };
 }
 

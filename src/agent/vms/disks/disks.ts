@@ -12,7 +12,7 @@ import { getCacheMode, type NbdAddress } from "../../../model/storage/disk.ts";
 import { NETWORK_TPM_BYTES, listPossibleNvramDisks, isNvram, isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
 import { getSpaceLevel, formatVolumeLocation, isNetworkPool } from "../../../model/storage/pool.ts";
 import { diskFileName, findAttachedVolume, mayHoldData, type Volume } from "../../../model/storage/volume.ts";
-import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import { isOwnDisk, isWritten } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
 import { STEPS } from "../../../model/task/definitions.ts";
@@ -28,7 +28,7 @@ import type {
   VolumeHolder,
   VolumeLocation,
 } from "../../../storage/pool.ts";
-import { DiskLockedError, fenceEarlierGenerations } from "./pool-access.ts";
+import { DiskLockedError, fenceEarlierGenerations, rethrowAsWait } from "./pool-access.ts";
 import { findTemplateNvram, groupImageCopies } from "../../../model/storage/image.ts";
 
 /** Opened pools by name. */
@@ -84,6 +84,11 @@ interface DiskPlan {
  * a disk is still open elsewhere (retry later); DiskLostError if a volume that once existed is missing
  */
 export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
+  const inUse = vm.definition.disks.filter((disk) => !isOwnDisk(disk) || isWritten(vm, disk.target)).map((disk) => pools.get(diskPoolName(disk)));
+  return await prepareVolumes(view, vm, pools, options).catch((error: unknown) => rethrowAsWait(error, inUse));
+}
+
+async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: PrepareOptions | undefined): Promise<Attachments> {
   const generation = claimGeneration(vm);
   if (vm.claim === null) throw precondition(`cannot prepare the disks of VM ${vm.definition.name}: it has no claim on this node`);
   const { definition } = vm;

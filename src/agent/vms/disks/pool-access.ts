@@ -3,12 +3,13 @@ import type { Clock } from "../../../base/clock.ts";
 import { asRoostError, RoostError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import { withTimeout } from "../../../base/async/timeout.ts";
+import { isNetworkPool } from "../../../model/storage/pool.ts";
 import type { CallOptions, StoragePool, VolumeHolder } from "../../../storage/pool.ts";
 
 const FENCE_TIMEOUT_MS = 10_000;
 const DETACH_TIMEOUT_MS = 5_000;
 
-/** Someone else has, or may have, the disk open. The VM waits and tries again. A lock is never broken by force. */
+/** Someone else has, or may have, the disk open, or its storage is down. The VM waits and tries again. A lock is never broken by force. */
 export class DiskLockedError extends RoostError {}
 
 /** Applies the pool's fence, if it has one. Throws DiskLockedError unless the pool confirms in time that no earlier generation can write. */
@@ -39,6 +40,13 @@ export function recordClients(pools: Iterable<StoragePool>, holder: VolumeHolder
     pool.recordClients?.(holder).catch((thrown: unknown) => {
       log.warn("failed to record a VM's storage clients", { pool: pool.pool.name, ...holder, reason: asRoostError(thrown).message });
     });
+}
+
+/** After a power cut, a network pool takes longer to return than the nodes do. That must not use up a VM's restart attempts. */
+export function rethrowAsWait(error: unknown, pools: Iterable<StoragePool | undefined>): never {
+  const isOutage = error instanceof RoostError && (error.fault.kind === "unavailable" || error.fault.kind === "timeout");
+  if (!isOutage || ![...pools].some((pool) => isNetworkPool(pool?.pool))) throw error;
+  throw new DiskLockedError(error.fault, error.hint ?? "check the VM's pools with `roost pool list`", { cause: error });
 }
 
 /** Never throws: a leftover attachment must not delay a failover, and the next generation's fence revokes it. */

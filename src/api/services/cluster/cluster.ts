@@ -135,7 +135,9 @@ function requireTolerable(view: View, settings: Settings, key: SettingKey): void
   if (impossible === undefined) return;
   throw precondition(
     `cannot set ${key} to ${settings[key]}: ${describeShortfall(view, impossible)}`,
-    "add or free up capacity first; run `roost ha show --tolerate N` to see the shortfall",
+    impossible.kind === "storage"
+      ? "add storage nodes and voters, or use more replicas; see `roost docs cluster-storage-failures`"
+      : "add or free up capacity first; run `roost ha show --tolerate N` to see the shortfall",
   );
 }
 

@@ -4,7 +4,7 @@ import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../../ha/failover-budget.ts";
 import { checkExpirable } from "../../../model/ha/proof.ts";
 import { checkGuarded } from "../../../ha/unguarded-nodes.ts";
-import { checkFreezable } from "../../../model/ha/quorum-loss.ts";
+import { checkFreezable, forecastOutage } from "../../../model/ha/quorum-loss.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { getSettings } from "../../../model/placement/constraints.ts";
 import { validateToleranceProof } from "../../../model/placement/tolerance-check.ts";
@@ -22,7 +22,7 @@ import type { Vm } from "../../../model/vm/vm.ts";
 import { type Forecast, forecastFailure } from "../../../placing/forecast.ts";
 import { evaluateClusterHa } from "../../../placing/ha-verdict.ts";
 import { checkTolerance } from "../../../scheduler/tolerance/tolerance.ts";
-import type { HaForecast, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../../gen/roost/v1/ha.ts";
+import type { HaForecast, HaOutageOutcome, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../../gen/roost/v1/ha.ts";
 import { type CallContext, readState } from "../../context.ts";
 import { nodeName, toFailover } from "../../messages/convert.ts";
 import { findNode } from "../../lookup.ts";
@@ -119,7 +119,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     for (const { lost, zone } of listScenarios(view, request.zone, named, request.together)) {
       forecasts.push(await runPacedOnce(context, () => answer(lost, zone)));
     }
-    return { forecasts, read: info };
+    return { forecasts, networkOutage: await runPacedOnce(context, () => listOutageOutcomes(view)), read: info };
   },
 };
 
@@ -166,6 +166,16 @@ function listUnfreezableVms(view: View, vms: readonly Vm[]): HaVm[] {
   });
 }
 
+function listOutageOutcomes(view: View): HaOutageOutcome[] {
+  const vms = [...view.vms.values()].filter(({ claim }) => claim?.deadline === true).toSorted((a, b) => a.number - b.number);
+  const outcomes = vms.map((vm) => ({ name: vm.definition.name, ...forecastOutage(view, vm, vm.claim!.nodeId) }));
+  return [...Map.groupBy(outcomes, ({ reason }) => reason)].map(([reason, group]) => ({
+    outcome: group[0]!.outcome,
+    reason,
+    vms: group.map(({ name }) => name),
+  }));
+}
+
 /** Pools whose locks outlast the time needed to prove that a node has failed. */
 function listLockedPools(view: View, vms: readonly Vm[]): HaPool[] {
   const locks = vms.flatMap((vm) => findStaleLock(view, vm.definition, vm.claim!.nodeId) ?? []);
@@ -206,7 +216,7 @@ function toShortfall(view: View, one: Shortfall): HaUnsurvivableFailure {
   };
 }
 
-function toForecast(view: View, { lost, zone, leader, quorum, fates, startMs, bootMs, measured }: Forecast): HaForecast {
+function toForecast(view: View, { lost, zone, leader, quorum, storage, fates, startMs, bootMs, measured }: Forecast): HaForecast {
   const settings = getSettings(view);
   const proved = proofMs(settings, leader);
   const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
@@ -216,6 +226,8 @@ function toForecast(view: View, { lost, zone, leader, quorum, fates, startMs, bo
     zone: zone ?? "",
     leader,
     quorum,
+    storageEffect: storage?.effect ?? "",
+    storageReason: storage?.why ?? "",
     vms: fates.map(({ vmId, from, fate, to, why, reasons }) => ({
       vm: view.vms.get(vmId)?.definition.name ?? vmId,
       from: nodeName(view, from),

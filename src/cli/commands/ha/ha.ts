@@ -4,7 +4,7 @@ import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import type { Failover__Output } from "../../../gen/roost/v1/cluster.ts";
-import type { GetHaResponse__Output, HaForecast__Output } from "../../../gen/roost/v1/ha.ts";
+import type { GetHaResponse__Output, HaForecast__Output, HaOutageOutcome__Output } from "../../../gen/roost/v1/ha.ts";
 import type { RoostCommand } from "../../command.ts";
 import { FieldOption } from "../../flag-names.ts";
 import { type Color, colorize, type Io } from "../../io.ts";
@@ -15,6 +15,9 @@ const COLORS: Record<string, Color> = { protected: "green", idle: "green", parti
 const MAX_LISTED = 10;
 
 const OUTCOME_NAMES = { recovers: "fails over", waits: "pending", "stays-down": "stays down" } as const;
+
+const STORAGE_NOTES: Record<string, string[]> = { blocked: ["storage blocked"], lost: ["data unavailable"] };
+const OUTAGE_NAMES = { resumes: "frozen, then resumed", depends: "resumed only if the storage stays reachable", restarts: "restarted" };
 
 export function addHaCommands(program: RoostCommand, io: Io): void {
   const ha = program.command("ha").description("Check high availability and past failovers");
@@ -64,7 +67,7 @@ function addForecast(ha: RoostCommand, io: Io): void {
     .sessionAction(async (session, names: string[], options: { kill?: string; zone?: string }) => {
       const kill = splitList(options.kill);
       if (kill.length > 0 && names.length > 0) throw invalid("--kill", "cannot be combined with node arguments");
-      const { forecasts } = await session.call("HaService", "ForecastHa", {
+      const { forecasts, networkOutage } = await session.call("HaService", "ForecastHa", {
         nodes: kill.length > 0 ? kill : names,
         together: kill.length > 0,
         zone: options.zone ?? "",
@@ -72,7 +75,7 @@ function addForecast(ha: RoostCommand, io: Io): void {
       });
       if (session.isStructured) return session.print(forecasts.map(session.json("HaForecast")));
       const isOverview = names.length === 0 && kill.length === 0 && options.zone === undefined && session.format !== "wide";
-      io.out(isOverview ? formatOverview(forecasts) : forecasts.map((one) => formatForecast(io, one)).join("\n"));
+      io.out(isOverview ? formatOverview(forecasts) + formatOutage(networkOutage) : forecasts.map((one) => formatForecast(io, one)).join("\n"));
     });
 }
 
@@ -177,7 +180,7 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
     String(one.downCount),
     one.quorum ? (one.recoveredCount === 0 ? "" : formatSeconds(one.budgetMs)) : "never",
     one.expectedMs === 0 || one.recoveredCount === 0 ? "" : formatSeconds(one.expectedMs),
-    [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["quorum lost"])].join(", "),
+    [...(one.leader ? ["leader"] : []), ...(one.quorum ? [] : ["quorum lost"]), ...(STORAGE_NOTES[one.storageEffect] ?? [])].join(", "),
   ]);
   return formatTable(["IF THIS FAILS", "FAIL OVER", "PENDING", "STAY DOWN", "WITHIN", "EXPECTED", "NOTE"], rows, [
     "FAIL OVER",
@@ -186,6 +189,11 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
     "WITHIN",
     "EXPECTED",
   ]);
+}
+
+function formatOutage(outcomes: readonly HaOutageOutcome__Output[]): string {
+  const lines = outcomes.map(({ outcome, reason, vms }) => `  ${formatList(vms)}: ${OUTAGE_NAMES[outcome]}${reason === "" ? "" : ` (${reason})`}\n`);
+  return lines.length === 0 ? "" : `\nIf the cluster network failed for less than ha.freezeMs:\n${lines.join("")}`;
 }
 
 function formatForecast(io: Io, one: HaForecast__Output): string {
@@ -205,5 +213,6 @@ function formatForecast(io: Io, one: HaForecast__Output): string {
     OUTCOME_NAMES[fate.outcome],
     fate.reasons.length === 0 ? fate.reason : `${fate.reason}: ${fate.reasons.map(({ detail }) => detail).join("; ")}`,
   ]);
-  return head + quorum + (rows.length === 0 ? "" : formatTable(["VM", "FROM", "TO", "OUTCOME", "REASON"], rows));
+  const storage = one.storageReason === "" ? "" : `Storage: ${one.storageReason}. That affects the VMs on all nodes.\n`;
+  return head + quorum + storage + (rows.length === 0 ? "" : formatTable(["VM", "FROM", "TO", "OUTCOME", "REASON"], rows));
 }
