@@ -2,10 +2,11 @@
  * Runs failure drills in a lab with real guests. Needs root, libvirt and network namespaces.
  *
  *   npm run drill -- --kind KIND[,KIND…] --trials N [--nodes 3|5] [--vms N] [--seed S] [--profile aggressive]
- *                    [--set SETTING=VALUE]… [--qemu PATH|RELEASE] [-o json|table]
+ *                    [--set SETTING=VALUE]… [--qemu PATH|RELEASE] [--pool shared|cluster] [-o json|table]
  *
  * The kinds are those in test/support/drill/faults.ts, plus blip, deadline, storage, zone, migrate and soak (which takes --minutes M).
  * Several kinds run in sequence on one cluster, and are reported separately. --qemu selects an emulator by path or Debian release.
+ * --pool cluster puts the VMs on the cluster storage, and also reports the longest I/O stall on the healthy nodes.
  * Exits with 1 if a VM ran twice, failed over without cause, or the result is inconclusive. SIGTERM or SIGINT stops after the current
  * trial and prints the results so far. A second signal aborts.
  */
@@ -36,6 +37,7 @@ const { values } = parseArgs({
     profile: { type: "string", default: "" },
     set: { type: "string", multiple: true, default: [] },
     qemu: { type: "string", default: "" },
+    pool: { type: "string", default: "shared" },
     output: { type: "string", short: "o", default: "table" },
   },
 });
@@ -69,6 +71,10 @@ async function main(): Promise<number> {
   if (trials * kinds.length > MAX_TRIALS) throw new Error(`--trials is limited to ${MAX_TRIALS} per cluster, across all kinds`);
   const minutes = whole("minutes", 1, 10_000);
   const seed = whole("seed", 0, 2 ** 31);
+  const { pool } = values;
+  if (pool !== "shared" && pool !== "cluster") throw new Error(`--pool must be shared or cluster, got ${pool}`);
+  if (pool === "cluster" && kinds.some((kind) => kind === "storage" || kind === "disk-full"))
+    throw new Error("the kinds storage and disk-full need --pool shared");
   const refused = await checkNamespaces();
   if (refused !== null) throw new Error(refused);
   say(`seed ${seed}; ${availableParallelism()} × ${cpus()[0]?.model ?? "?"}, Linux ${release()}, load ${loadavg()[0]!.toFixed(1)}`);
@@ -92,7 +98,7 @@ async function main(): Promise<number> {
   const { profile, set: settings } = values;
   const qemu = values.qemu === "" || values.qemu.includes("/") ? values.qemu : await ensureQemu(values.qemu, say);
   const [smallDisks, ownStorage] = [kinds.includes("disk-full"), kinds.includes("storage")];
-  cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, settings, profile, qemu, log: say });
+  cluster = await DrillCluster.up({ base, nodes, vmsPerNode, smallDisks, ownStorage, pool, settings, profile, qemu, log: say });
   try {
     const results: [string, DrillResult][] = [];
     for (const [i, kind] of kinds.entries()) {
@@ -135,10 +141,11 @@ async function busy<T>(work: Promise<T>): Promise<T> {
 }
 
 function report(kind: string, result: DrillResult, isOneOfSeveral: boolean): void {
-  const { trials, timesMs, overlaps, falseFailovers, unclear } = result;
+  const { trials, timesMs, stallsMs, overlaps, falseFailovers, unclear } = result;
   for (const text of overlaps) say(`OVERLAP ${text}`);
   for (const text of falseFailovers) say(`FALSE FAILOVER ${text}`);
   for (const text of unclear) say(`UNCLEAR ${text}`);
+  if (stallsMs.length > 0) say(`${kind}: I/O on healthy nodes stalled for ${percentile(stallsMs, 0.5)} ms (median), at most ${percentile(stallsMs, 1)} ms`);
   if (values.output !== "json") return;
   const summary = {
     ...(isOneOfSeveral ? { kind } : {}),
@@ -146,6 +153,7 @@ function report(kind: string, result: DrillResult, isOneOfSeveral: boolean): voi
     p50Ms: percentile(timesMs, 0.5),
     p99Ms: percentile(timesMs, 0.99),
     maxMs: percentile(timesMs, 1),
+    ...(stallsMs.length > 0 && { maxStallMs: percentile(stallsMs, 1) }),
     overlaps: overlaps.length,
     falseFailovers: falseFailovers.length,
   };

@@ -27,6 +27,7 @@ import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryIma
 import { waitForPendingWrites } from "../../agent/vms/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vms/operations.ts";
 import { detachVolumes, recordClients } from "../../agent/vms/disks/pool-access.ts";
+import { fenceUnplacedVms } from "../../agent/vms/disks/fence-unplaced.ts";
 import { SeedStore } from "../../agent/vms/cloud-init/seed.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
 import { listEndpointProblems } from "../../agent/transfer/endpoint.ts";
@@ -108,6 +109,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const runDir = join(process.getuid?.() === 0 ? "/run" : tmpdir(), "roost-pools", nodeId);
   const iscsi = await openIscsi(context, replica, runDir, (name) => pools.byName.get(name));
   const pools: PoolManager = new PoolManager(nodeId, replica, { iscsi, known, folders, runDir, readSecrets, clock, log });
+  context.stopping.onStop(fenceUnplacedVms({ nodeId, store: replica, pools: () => pools.byName, clock, log }));
   const backupStores = openBackupStores(context, replica, folders);
   const storeMonitor = new StoreMonitor({
     store: replica,

@@ -54,10 +54,10 @@ function assessPool(view: StorageView, ceph: Ceph, pool: DataPool, lost: readonl
   if (status?.problem !== undefined) return { effect: "blocked", why: "the cluster storage is not responding" };
   if (status !== null && status.groups.inactive > 0 && status.unsettled !== true) return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
   const hosts = listHosts(view);
-  const failed = new Set([...lost, ...(status === null ? [] : listDegradedHosts(view, ceph))]);
-  let left = countReplicas(hosts, pool, failed);
+  const down = status === null ? [] : listDegradedHosts(view, ceph);
+  let left = countReplicas(hosts, pool, new Set([...lost, ...down]));
   // A disk that has just returned is up but lacks recent writes, and the report does not say which one that is.
-  const isCatchingUp = status !== null && status.groups.degraded > 0 && failed.size === lost.length && countReplicas(hosts, pool, new Set()) === pool.replicas;
+  const isCatchingUp = status !== null && status.groups.degraded > 0 && down.length === 0 && countReplicas(hosts, pool, new Set()) === pool.replicas;
   if (isCatchingUp && left < pool.replicas && !(lost.length === 1 && status.spareNodes.includes(lost[0]!))) left--;
   const data = pool.name === CEPH_POOL ? "some data in the cluster storage" : `some data with the policy "${formatStoragePolicy(pool)}"`;
   if (left <= 0) return { effect: "lost", why: `${data} would have no replica left, and would be lost unless a node returns` };

@@ -520,7 +520,7 @@ t.test("a process that somebody stopped by a signal is no running VM", async (t)
   t.equal(plan({ vm: claimed("running"), domain: stopped, kept: kept() }), "settle: report paused");
   t.equal(plan({ vm: claimed("paused"), domain: stopped, kept: kept() }), "nothing");
   t.equal(plan({ vm: claimed("paused"), domain: domain("running"), kept: kept() }), "settle: report running", "when it goes on");
-  t.equal(plan({ vm: claimed("running"), domain: stopped, kept: undefined }), "adopt: register");
+  t.match(plan({ vm: claimed("running"), domain: stopped, kept: undefined }), /^end: destroy/, "an earlier keeper may have frozen it");
 });
 
 t.test("a capture that was cut short does not hold up a suspend", async (t) => {

@@ -86,7 +86,16 @@ t.test("a guest that is frozen and thawed", { timeout: 120_000 }, async (t) => {
   t.notMatch(marks(), /!/, "and each of its writes succeeded");
   t.ok(isLocked());
 
+  const fenced = { ...recipe, isFenced: true } as const;
+  t.strictSame(await freeze(fenced, LIMITS), { outcome: "frozen", ran: true }, "with a storage fence, the signal is enough");
+  t.match(await session.state(spec), { stoppedBy: "signal" });
+  await thaw(fenced, true, LIMITS);
+  await moreMarks();
+
   await session.pause(spec);
+  await freeze(fenced, LIMITS);
+  await thaw(fenced, true, LIMITS);
+  t.match(await session.state(spec), { state: "paused" }, "the signal does not resume a paused guest");
   for (const time of ["once", "twice"]) {
     t.strictSame(await freeze(recipe, LIMITS), { outcome: "frozen", ran: false });
     await thaw(recipe, false, LIMITS);

@@ -26,7 +26,7 @@ import { checkNotRevived, checkUnknownClaims, type HeldClaims } from "./ack-inva
 import { loseAgent } from "./faults.ts";
 import { weakenKeeper } from "./keeper-mutations.ts";
 import type { Shared } from "./shared.ts";
-import { Process, type World } from "./world.ts";
+import { Process } from "./world.ts";
 import type { Action, Plan } from "../../../src/agent/vms/plan.ts";
 
 export const CLAIM_MS = 4_000;

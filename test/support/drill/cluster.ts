@@ -9,6 +9,7 @@ import { run, tryRun } from "../../../scripts/lab/run.ts";
 import { createClient, type RpcClient } from "../../../src/base/rpc/client.ts";
 import { Sampler } from "../checkers/qemu-sampler.ts";
 import type { VmRow } from "../real/e2e.ts";
+import { LabStorage } from "../real/lab-storage.ts";
 import { judgeRuns, readMarkerDisk, readSerialRuns, type Verdict } from "../checkers/run-overlap.ts";
 
 export interface DrillVm {
@@ -45,6 +46,10 @@ export interface DrillLabOptions {
   smallDisks: boolean;
   /** The shared folder is a file system of its own, so that it can stop answering. */
   ownStorage?: boolean;
+  /** `cluster`: the VMs are on the cluster storage. Defaults to a shared directory. */
+  pool?: "shared" | "cluster";
+  /** The cluster storage has a network of its own, which `cut` does not affect. */
+  storageNetwork?: boolean;
   /** `KEY=VALUE`, set one after the other before there is any VM. */
   settings: readonly string[];
   /** Of settings, with the agents started as it wants them; empty for the default. */
@@ -65,12 +70,15 @@ const STORAGE_MIB = 2_048;
 export class DrillCluster {
   readonly lab: Lab;
   readonly sampler: Sampler;
+  /** Null if the VMs are in a shared directory. */
+  readonly storage: LabStorage | null;
   readonly #client: RpcClient;
   readonly #vmNames: string[];
   readonly #mounts: string[];
 
-  private constructor(lab: Lab, vmNames: string[], mounts: string[]) {
+  private constructor(lab: Lab, vmNames: string[], mounts: string[], storage: LabStorage | null) {
     this.lab = lab;
+    this.storage = storage;
     this.#vmNames = vmNames;
     this.#mounts = mounts;
     // By the nodes' sockets, which no cut reaches; one that cannot serve says so and the next is asked.
@@ -85,7 +93,7 @@ export class DrillCluster {
     const lab = await Lab.up({ base, nodes, ground: "namespaces", agentArgs, progress: log });
     const mounts: string[] = [];
     const names = Array.from({ length: options.nodes * options.vmsPerNode }, (_, i) => `d${String(i + 1).padStart(2, "0")}`);
-    const cluster = new DrillCluster(lab, names, mounts);
+    const cluster = new DrillCluster(lab, names, mounts, options.pool === "cluster" ? new LabStorage(lab) : null);
     try {
       if (options.smallDisks) await cluster.#separateDisks();
       if (options.ownStorage === true) await cluster.#separateStorage();
@@ -96,6 +104,7 @@ export class DrillCluster {
       for (const setting of settings) await roostOn(lab.node(1), ["settings", "set", ...setting.split("=", 2)]);
       // Longer claims than now are over, and forgotten, only then: twice the default, and a little.
       if (profile !== "" || settings.length > 0) await sleep(10_000);
+      await cluster.storage?.init();
       await cluster.#createVms();
       await cluster.waitForHealthy();
       cluster.sampler.start();
@@ -176,6 +185,7 @@ export class DrillCluster {
     for (;;) {
       // A node that was struck is called ready until it is missed, and its VMs may end meanwhile.
       await Promise.all([...this.lab.nodes.map((node) => this.#answers(node)), ...this.#vmNames.map((name) => this.#marksGoOn(name))]);
+      await this.storage?.waitForClean();
       const again = await this.#allRun();
       if ([...sights].every(([name, { pid }]) => again.get(name)?.pid === pid)) return again;
       sights = again;
@@ -243,7 +253,7 @@ export class DrillCluster {
       for (const node of this.lab.nodes) {
         serial.push(...readSerialRuns(node.name, await node.serialLog(name)));
       }
-      verdicts.set(name, judgeRuns(await readFile(this.markerPath(name)), serial));
+      verdicts.set(name, judgeRuns(await (this.storage?.readDisk(name, "vdb") ?? readFile(this.markerPath(name))), serial));
     }
     return verdicts;
   }
@@ -283,6 +293,8 @@ export class DrillCluster {
   }
 
   async #marks(name: string): Promise<number> {
+    // A guest prints each mark after it has written it, and the logs are cheaper to read than Ceph.
+    if (this.storage !== null) return (await Promise.all(this.lab.nodes.map((node) => node.serialLog(name)))).join("").length;
     return readMarkerDisk(await readFile(this.markerPath(name))).runs.reduce((sum, run) => sum + run.lastN, 0);
   }
 
@@ -301,11 +313,13 @@ export class DrillCluster {
       await writeFile(join(this.lab.sharedDir, `${name}.img`), markerGuestDisk(name));
       await writeFile(this.markerPath(name), emptyMarkerDisk());
     }
+    // A shareable disk would rule out freezing by a signal. The firmware gives up on an IDE disk that stalls for 32 s.
+    const inCluster = (source: string) => ({ pool: "cluster", source, format: "raw", bus: "virtio" });
     const definitions = this.#vmNames.map((name) => ({
       name,
       cpus: 1,
       memoryMib: 16,
-      disks: [
+      disks: this.storage !== null ? [inCluster(`shared/${name}.img`), inCluster(`shared/${name}-marks.img`)] : [
         { pool: "shared", source: `shared/${name}.img`, format: "raw", bus: "ide" },
         { pool: "shared", source: `shared/${name}-marks.img`, format: "raw", bus: "ide", clone: false, shareable: true },
       ],

@@ -6,6 +6,7 @@ import { loadavg } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { LabNode } from "../../../scripts/lab/node.ts";
 import { type Random, seededRandom } from "../../../src/base/random.ts";
+import { measureStall } from "../real/lab-storage.ts";
 import type { DrillCluster, VmLocation } from "./cluster.ts";
 import { type Fault, createFault, heal, type Kind, wasReset } from "./faults.ts";
 import { type DrillResult, Judge } from "./judge.ts";
@@ -45,11 +46,12 @@ export async function runDrill(cluster: DrillCluster, options: DrillOptions): Pr
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
     result.timesMs.push(...took.timesMs);
+    if (took.stallMs !== null) result.stallsMs.push(took.stallMs);
     await judge.check();
     const times = took.timesMs.length === 0 ? "" : `: ${took.timesMs.map((ms) => `${(ms / 1_000).toFixed(2)}`).join(" ")} s`;
     const who = `${victim.name}${victim.name === leader.name ? ", the leader," : ""} ${fault.what}${took.reset ? ", reset by its guardian" : ""}`;
     options.log(
-      `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  ${who}${times}` +
+      `${String(result.trials).padStart(4)}  load ${loadavg()[0]!.toFixed(1)}  ${who}${times}${took.stallMs === null ? "" : `, I/O stalled for ${(took.stallMs / 1_000).toFixed(2)} s`}` +
         `  (overlaps ${result.overlaps.length}, false failovers ${result.falseFailovers.length}; took ${((performance.now() - beganMs) / 1_000).toFixed(1)} s)`,
     );
     for (const text of took.waiting) options.log(`      meanwhile ${text}`);
@@ -68,6 +70,8 @@ export async function runSoak(
   const judge = await Judge.create(cluster);
   const { result } = judge;
   const endMs = performance.now() + options.minutes * 60_000;
+  const boots = await cluster.storage?.listBoots();
+  const stopLoad = await cluster.storage?.startLoad();
   while (performance.now() < endMs && options.signal?.aborted !== true) {
     const node = pick(cluster.lab.nodes, random);
     const target = random.below(3) === 0 ? "keeper" : "agent";
@@ -84,6 +88,9 @@ export async function runSoak(
     if (result.trials % 10 === 0 || result.falseFailovers.length > moved)
       options.log(`${result.trials} stalls, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
   }
+  await stopLoad?.();
+  for (const [osd, epoch] of (await cluster.storage?.listBoots())?.entries() ?? [])
+    if (epoch !== boots?.[osd]) result.falseFailovers.push(`osd.${osd} was marked down or restarted`);
   await judge.end();
   return result;
 }
@@ -97,6 +104,7 @@ function pick<T>(among: readonly T[], random: Random): T {
 
 interface Took {
   timesMs: number[];
+  stallMs: number | null;
   reset: boolean;
   waiting: string[];
   /** Where all VMs run when all is whole again. */
@@ -105,6 +113,9 @@ interface Took {
 
 async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, before: ReadonlyMap<string, VmLocation>): Promise<Took> {
   const hit = vmsOn(before, victim);
+  const others = [...before].flatMap(([name, { node }]) => (node === victim.name ? [] : (cluster.lab.node(node).serialLogPath(name) ?? [])));
+  const isMeasured = cluster.storage !== null && fault.expect === "failover" && others.length > 0;
+  const stopMeasuring = isMeasured ? measureStall(others) : () => null;
   const struckMs = Date.now();
   await fault.inject(victim);
   let timesMs: number[] = [];
@@ -124,7 +135,8 @@ async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, be
   }
   const reset = wasReset(victim);
   await heal(victim, fault.stops);
-  return { timesMs, reset, waiting, after: await cluster.waitForHealthy() };
+  const after = await cluster.waitForHealthy();
+  return { timesMs, stallMs: stopMeasuring(), reset, waiting, after };
 }
 
 /** What the cluster says of the VMs that run nowhere just before the fault ends. */

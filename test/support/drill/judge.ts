@@ -7,6 +7,8 @@ export interface DrillResult {
   loads: number[];
   /** From the fault to each VM observed running elsewhere. */
   timesMs: number[];
+  /** For each failover on the cluster storage, the longest time that a guest on another node could not write. */
+  stallsMs: number[];
   /** In words. */
   overlaps: string[];
   /** VMs that were moved or started again without a reason, in words. */
@@ -16,7 +18,7 @@ export interface DrillResult {
 }
 
 export class Judge {
-  readonly result: DrillResult = { trials: 0, loads: [], timesMs: [], overlaps: [], falseFailovers: [], unclear: [] };
+  readonly result: DrillResult = { trials: 0, loads: [], timesMs: [], stallsMs: [], overlaps: [], falseFailovers: [], unclear: [] };
   readonly #cluster: DrillCluster;
   /** What was said before the first trial: that of another kind on the same cluster. */
   readonly #old = new Set<string>();

@@ -89,8 +89,8 @@ export interface HaUnsurvivableFailure__Output {
   /** The nodes that fail together, and their zone if they make up a whole one. */
   failedNodes: string[];
   zone: string;
-  /** One of: node, vm, sum, slots, search. */
-  kind: "node" | "vm" | "sum" | "slots" | "search";
+  /** One of: node, vm, sum, slots, search, storage. */
+  kind: "node" | "vm" | "sum" | "slots" | "search" | "storage";
   vms: string[];
   /** Memory is in MiB. One of: memory, cpus, or empty. */
   resource: "memory" | "cpus" | "";
@@ -141,8 +141,19 @@ export type ForecastHaRequest = Sent<ForecastHaRequest__Output>;
 export interface ForecastHaResponse__Output {
   forecasts: HaForecast__Output[];
   read: ReadInfo__Output | null;
+  /** What a short outage of the whole cluster network would do to the running HA VMs. */
+  networkOutage: HaOutageOutcome__Output[];
 }
 export type ForecastHaResponse = Sent<ForecastHaResponse__Output>;
+
+export interface HaOutageOutcome__Output {
+  /** One of: resumes, depends, restarts. `resumes`: they are frozen, and resume when the network returns. `depends`: they resume if their storage stays reachable, and restart otherwise. */
+  outcome: "resumes" | "depends" | "restarts";
+  /** Empty for `resumes`. */
+  reason: string;
+  vms: string[];
+}
+export type HaOutageOutcome = Sent<HaOutageOutcome__Output>;
 
 export interface HaForecast__Output {
   failedNodes: string[];
@@ -165,6 +176,9 @@ export interface HaForecast__Output {
   measured: number;
   /** The measured time from start to running. 0 if there are no measurements. */
   bootMs: number;
+  /** What the failure would do to the cluster storage. One of: blocked, lost, or empty. `blocked`: I/O waits until a node returns, on all nodes. `lost`: in addition, some data has no replica on any other node. */
+  storageEffect: "blocked" | "lost" | "";
+  storageReason: string;
 }
 export type HaForecast = Sent<HaForecast__Output>;
 

@@ -303,8 +303,8 @@ export type BackupDisk = Sent<BackupDisk__Output>;
 
 /** Whether a VM would restart on another node, without an operator, if its node failed now. */
 export interface HaVerdict__Output {
-  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, image, quorum, no-proof, locked, unreachable, placement, unproven, not-running. */
-  code: "protected" | "ha-off" | "local-disk" | "image" | "quorum" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
+  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, image, quorum, storage, no-proof, locked, unreachable, placement, unproven, not-running. */
+  code: "protected" | "ha-off" | "local-disk" | "image" | "quorum" | "storage" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
   /** Empty if the VM is HA-protected. */
   reason: string;
 }

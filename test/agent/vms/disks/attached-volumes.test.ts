@@ -3,6 +3,8 @@ import { rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { cleanDisks, DiskLostError, type Pools, prepareDisks, rollbackPrepare } from "../../../../src/agent/vms/disks/disks.ts";
+import { DiskLockedError } from "../../../../src/agent/vms/disks/pool-access.ts";
+import { unavailable } from "../../../../src/base/errors.ts";
 import { type Volume, buildVmVolumes } from "../../../../src/model/storage/volume.ts";
 import type { Vm } from "../../../../src/model/vm/vm.ts";
 import { openPool } from "../../../../src/storage/drivers.ts";
@@ -37,4 +39,16 @@ t.test("a volume that moved to another VM keeps its file, and a node with the ol
   t.equal((await stat(path)).size, 4_096, "it outlives both VMs");
   await rm(path);
   t.type(await errorOf(prepareDisks(current, vm("second", 3), b)), DiskLostError, "a missing file is not replaced with an empty one");
+});
+
+t.test("a VM waits for a network pool that is down, instead of failing to start", async (t) => {
+  const dir = await openPool(poolRow(t.testdir()), { nodeId: "a", mayInitialise: true });
+  const marks = { add: () => Promise.reject(unavailable("no quorum")) };
+  const prepare = (kind: string, written: Record<string, number>): Promise<unknown> => {
+    const pools = new Map([["p", Object.create(dir, { pool: { value: { ...dir.pool, kind } }, marks: { value: marks } }) as typeof dir]]);
+    const row = testVm("web", { disks: [{ ...diskIn("p"), sizeBytes: 4_096 }] }, {});
+    return errorOf(prepareDisks({ volumes: new Map() }, { ...vm("web", 2), definition: row.definition, written }, pools));
+  };
+  t.ok((await prepare("rbd", { vda: 1 })) instanceof DiskLockedError);
+  t.notOk((await prepare("rbd", {})) instanceof DiskLockedError, "a first start fails as usual");
 });

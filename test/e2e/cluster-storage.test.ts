@@ -1,0 +1,68 @@
+/** Three hosts with only their own disks: the leader loses power under a writing guest, and no acknowledged write is lost. */
+// @lane exclusive: measures failover times
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import t from "tap";
+import { waitFor } from "../../scripts/lab/lab.ts";
+import { blockWriterDisk, countBlocks } from "../support/real/block-writer.ts";
+import { cephMissing } from "../support/real/ceph.ts";
+import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
+import { LabStorage, measureStall } from "../support/real/lab-storage.ts";
+
+const DISK_MIB = 64;
+/** Far above the targets, which the drill checks on a quiet machine, but below what any of Ceph's default timeouts would take. */
+const LOOSE_BUDGET_MS = 20_000;
+
+t.setTimeout(600_000);
+t.test("a node of the cluster storage fails", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
+  const cluster = await clusterForTest(t, "cluster-storage");
+  const { sharedDir, nodes } = cluster.lab;
+  const storage = new LabStorage(cluster.lab);
+  await storage.init();
+  const victim = await cluster.leader();
+  const healthy = nodes.find((node) => node !== victim)!;
+
+  // A guest writes each block to its second disk once Ceph has acknowledged it. That disk is a plain file, and so an independent record.
+  const recordPath = (name: string): string => join(sharedDir, `${name}-acknowledged.img`);
+  const countAcknowledged = (name: string): number => countBlocks(readFileSync(recordPath(name)));
+  const waitForWrites = async (name: string): Promise<void> => {
+    const before = countAcknowledged(name);
+    await waitFor(`more blocks of ${name}`, () => countAcknowledged(name) > before + 5, SOON_MS, { everyMs: 250 });
+  };
+  writeFileSync(join(sharedDir, "writer.img"), blockWriterDisk());
+  const create = async (name: string, node: string): Promise<void> => {
+    writeFileSync(recordPath(name), Buffer.alloc(DISK_MIB * 2 ** 20));
+    const record = `{pool: shared, source: shared/${name}-acknowledged.img, clone: false, format: raw}`;
+    const disks = `[{pool: cluster, source: shared/writer.img, size: ${DISK_MIB}MiB}, ${record}]`;
+    await cluster.must(["vm", "create", "-f", "-", "--node", node, "--wait"], { input: `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}` });
+    await waitForWrites(name);
+  };
+  await Promise.all([create("hit", victim.name), create("spared", healthy.name)]);
+  await cluster.until("HA-protected", ["hit", "spared"], ({ ha }) => ha?.code === "protected");
+  const spared = cluster.pids([await cluster.vm("spared")]);
+
+  const stopMeasuring = measureStall([recordPath("spared")]);
+  const failedMs = Date.now();
+  // The cable goes first, so that no peer gets a TCP reset.
+  await victim.cut();
+  await victim.kill("all");
+  await cluster.until("running elsewhere", ["hit"], ({ state, node }) => state === "running" && node !== victim.name);
+  await Promise.all(["hit", "spared"].map(waitForWrites));
+  const [stallMs, [failover]] = [stopMeasuring(), await cluster.failovers()];
+  const tookMs = (failover?.runningMs ?? NaN) - failedMs;
+  t.ok(tookMs < LOOSE_BUDGET_MS, `the VM was running ${tookMs} ms after the failure`);
+  t.ok(stallMs < LOOSE_BUDGET_MS, `I/O on a healthy node stalled for ${stallMs} ms`);
+  t.match(await storage.query("osd", "blocklist", "ls"), [{ addr: new RegExp(`^${victim.ip}:`) }], "the old QEMU is blocklisted");
+
+  await victim.heal();
+  await cluster.powerOn(victim);
+  await storage.waitForClean();
+  t.same(cluster.pids([await cluster.vm("spared")]), spared, "the other VM was not restarted");
+  await cluster.must(["vm", "stop", "hit", "spared", "--force", "--wait"]);
+  for (const name of ["hit", "spared"]) {
+    const [stored, acknowledged] = [countBlocks(await storage.readDisk(name, "vda")), countAcknowledged(name)];
+    t.ok(stored >= acknowledged, `${name}: Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
+  }
+  t.same(cluster.sampler.violations, [], cluster.sampler.summary());
+});
