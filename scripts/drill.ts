@@ -145,7 +145,8 @@ function report(kind: string, result: DrillResult, isOneOfSeveral: boolean): voi
   for (const text of overlaps) say(`OVERLAP ${text}`);
   for (const text of falseFailovers) say(`FALSE FAILOVER ${text}`);
   for (const text of unclear) say(`UNCLEAR ${text}`);
-  if (stallsMs.length > 0) say(`${kind}: I/O on healthy nodes stalled for ${percentile(stallsMs, 0.5)} ms (median), at most ${percentile(stallsMs, 1)} ms`);
+  if (stallsMs.length > 0)
+    say(`${kind}: I/O on healthy nodes stalled for ${percentile(stallsMs, 0.5)} ms (median), at most ${percentile(stallsMs, 1)} ms`);
   if (values.output !== "json") return;
   const summary = {
     ...(isOneOfSeveral ? { kind } : {}),

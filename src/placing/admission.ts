@@ -223,7 +223,8 @@ function readyNodes(view: View): string[] {
 function describeReserve(view: View, reason: Shortfall, waiting: readonly PlannedPlacement[]): string {
   const vdcOfId = (id: string): string => getVdcName(view.vms.get(id)?.definition ?? {});
   const mayName = (id: string): boolean => waiting.every(({ vmId }) => vdcOfId(vmId) === vdcOfId(id));
-  const rule = reason.kind === "storage" ? "its storage would not survive a failure that must be tolerated" : "capacity is reserved for failover";
+  const rule =
+    reason.kind === "storage" ? "its storage would not survive a failure that must be tolerated" : "capacity is reserved for failover";
   return `${rule}: ${describeShortfall(view, reason, mayName)}`;
 }
 

@@ -95,7 +95,7 @@ const SHARED_NETWORK: Record<string, Scenario> = {
     const readLogs = async (): Promise<string> =>
       (await Promise.all((await cluster.vms()).map(({ name, node }) => lab.node(node).serialLog(name)))).join("");
     await waitFor("the guests to stall", async () => (await readLogs()) === (await sleep(3_000).then(readLogs)), 60_000);
-    await roost("volume delete filler --permanent --yes --wait");
+    await roost("volume delete filler --now --yes --wait");
     t.pass("a volume can be deleted from the full storage");
     await cluster.waitForHealthy();
     await setLimit(0.95);
@@ -106,21 +106,30 @@ const SHARED_NETWORK: Record<string, Scenario> = {
 const SEPARATE_NETWORK: Record<string, Scenario> = { "separate-outage": outage, "separate-partition": drill("partition", 1) };
 
 t.setTimeout(3_600_000);
-for (const [storageNetwork, all] of [[false, SHARED_NETWORK], [true, SEPARATE_NETWORK]] as const) {
+for (const [storageNetwork, all] of [
+  [false, SHARED_NETWORK],
+  [true, SEPARATE_NETWORK],
+] as const) {
   const scenarios = Object.entries(all).filter(([name]) => process.env["ROOST_SCENARIOS"]?.split(",").includes(name) ?? true);
   const skip = (scenarios.length === 0 && "not selected") || cephMissing || (await labSkipReason());
-  t.test(`storage on ${storageNetwork ? "its own" : "the cluster"} network, ROOST_SEED=${SEED}`, { skip, timeout: 1_800_000 }, async (t) => {
-    const base = `/tmp/roost-e2e-storage-faults-${process.pid}`;
-    const options = { base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], pool: "cluster", storageNetwork } as const;
-    const cluster = await DrillCluster.up({ ...options, log: (line) => t.comment(line) });
-    t.teardown(async () => {
-      if (!t.passing()) for (const node of cluster.lab.nodes) t.comment(`${node.name}:\n${readFileSync(node.agentLogPath, "utf8").split("\n").slice(-60).join("\n")}`);
-      await cluster.down();
-    });
-    for (const [name, scenario] of scenarios)
-      await t.test(name, { timeout: 600_000 }, async (t) => {
-        const { overlaps, falseFailovers, unclear } = await scenario(t, cluster, seededRandom(SEED));
-        t.same({ overlaps, falseFailovers, unclear }, { overlaps: [], falseFailovers: [], unclear: [] });
+  t.test(
+    `storage on ${storageNetwork ? "its own" : "the cluster"} network, ROOST_SEED=${SEED}`,
+    { skip, timeout: 1_800_000 },
+    async (t) => {
+      const base = `/tmp/roost-e2e-storage-faults-${process.pid}`;
+      const options = { base, nodes: 3, vmsPerNode: 1, smallDisks: false, settings: [], pool: "cluster", storageNetwork } as const;
+      const cluster = await DrillCluster.up({ ...options, log: (line) => t.comment(line) });
+      t.teardown(async () => {
+        if (!t.passing())
+          for (const node of cluster.lab.nodes)
+            t.comment(`${node.name}:\n${readFileSync(node.agentLogPath, "utf8").split("\n").slice(-60).join("\n")}`);
+        await cluster.down();
       });
-  });
+      for (const [name, scenario] of scenarios)
+        await t.test(name, { timeout: 600_000 }, async (t) => {
+          const { overlaps, falseFailovers, unclear } = await scenario(t, cluster, seededRandom(SEED));
+          t.same({ overlaps, falseFailovers, unclear }, { overlaps: [], falseFailovers: [], unclear: [] });
+        });
+    },
+  );
 }

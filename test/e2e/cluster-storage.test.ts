@@ -6,7 +6,8 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { blockWriterDisk, countBlocks } from "../support/real/block-writer.ts";
 import { cephMissing } from "../support/real/ceph.ts";
-import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { storageClusterForTest } from "../support/real/cluster-storage.ts";
+import { SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { LabStorage, measureStall } from "../support/real/lab-storage.ts";
 
@@ -16,10 +17,9 @@ const LOOSE_BUDGET_MS = 20_000;
 
 t.setTimeout(600_000);
 t.test("a node of the cluster storage fails", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
-  const cluster = await clusterForTest(t, "cluster-storage");
+  const cluster = await storageClusterForTest(t, "cluster-storage");
   const { sharedDir, nodes } = cluster.lab;
   const storage = new LabStorage(cluster.lab);
-  await storage.init();
   const victim = await cluster.leader();
   const healthy = nodes.find((node) => node !== victim)!;
 
@@ -35,7 +35,9 @@ t.test("a node of the cluster storage fails", { skip: cephMissing || (await labS
     writeFileSync(recordPath(name), Buffer.alloc(DISK_MIB * 2 ** 20));
     const record = `{pool: shared, source: shared/${name}-acknowledged.img, clone: false, format: raw}`;
     const disks = `[{pool: cluster, source: shared/writer.img, size: ${DISK_MIB}MiB}, ${record}]`;
-    await cluster.must(["vm", "create", "-f", "-", "--node", node, "--wait"], { input: `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}` });
+    await cluster.must(["vm", "create", "-f", "-", "--node", node, "--wait"], {
+      input: `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}`,
+    });
     await waitForWrites(name);
   };
   await Promise.all([create("hit", victim.name), create("spared", healthy.name)]);

@@ -29,18 +29,36 @@ function cluster(zones: string[] = ["", "", ""]) {
   for (const [index, id] of nodeIds.entries())
     state.write({ table: "nodes", key: id, row: { ...state.nodes.get(id)!, role: "voter", zone: zones[index] ?? "" } });
   for (const osdId of zones.keys()) {
-    const row = { id: `d${osdId + 1}`, nodeId: `n${osdId + 1}`, device: null, sizeBytes: 2 ** 40, osdId, phase: "active", revision: 1 } as const;
+    const row = {
+      id: `d${osdId + 1}`,
+      nodeId: `n${osdId + 1}`,
+      device: null,
+      sizeBytes: 2 ** 40,
+      osdId,
+      phase: "active",
+      revision: 1,
+    } as const;
     state.write({ table: "cephDisks", key: row.id, row });
   }
   const report = (changes: Partial<CephStatus> = {}, down = ""): void => {
     const disks = [...state.cephDisks.keys()].map((id) => ({ id, isUp: id !== down, isIn: true, usedBytes: 0 }));
     const monitors = nodeIds.map((nodeId) => ({ nodeId, address: nodeId }));
     const status = { ...EMPTY_STATUS, quorum: nodeIds, disks, ...changes };
-    const rest = { fsid: "", seed: "", network: null, profile: "trial", isFormed: true, poolId: "cluster", createdAtMs: 0, revision: 1 } as const;
+    const rest = {
+      fsid: "",
+      seed: "",
+      network: null,
+      profile: "trial",
+      isFormed: true,
+      poolId: "cluster",
+      createdAtMs: 0,
+      revision: 1,
+    } as const;
     state.write({ table: "ceph", key: "self", row: { ...rest, monitors, status } });
   };
   report();
-  const effect = (lost: string, policy?: StoragePolicy) => assessStorageFailure(state, lost.split(" "))([getDataPool(policy)])?.effect ?? "none";
+  const effect = (lost: string, policy?: StoragePolicy) =>
+    assessStorageFailure(state, lost.split(" "))([getDataPool(policy)])?.effect ?? "none";
   return { log, state, report, effect };
 }
 
@@ -48,7 +66,10 @@ const inCluster = (disk: Partial<DiskDefinition> = {}): Partial<VmDefinition> =>
 
 t.test("which failures block I/O or lose data", async (t) => {
   const { effect, report } = cluster();
-  t.same(["n1", "n4 n5", "n1 n2", "n1 n2 n3", "n1 n4 n5"].map((lost) => effect(lost)), ["none", "none", "blocked", "lost", "blocked"]);
+  t.same(
+    ["n1", "n4 n5", "n1 n2", "n1 n2 n3", "n1 n4 n5"].map((lost) => effect(lost)),
+    ["none", "none", "blocked", "lost", "blocked"],
+  );
   t.same([effect("n1", { replicas: 2 }), effect("n1 n2", { replicas: 2 })], ["none", "lost"]);
   report(DEGRADED, "d2");
   t.same([effect("n1"), effect("n2"), effect("n4"), effect("n1 n3")], ["blocked", "none", "none", "lost"], "a disk is down");
@@ -73,11 +94,17 @@ t.test("the verdict and what-if", async (t) => {
   const { steps, stranded } = whatIf(state, parseWhatIf("fail n2; fail n1"), []);
   t.same(steps[0]?.notes, []);
   t.match(steps[1]?.notes, [/only 1 of its 3 replicas/]);
-  t.same(stranded.map(({ vmName }) => vmName), ["web"]);
+  t.same(
+    stranded.map(({ vmName }) => vmName),
+    ["web"],
+  );
   report(DEGRADED, "d2");
   t.match(judge("web"), { code: "storage", reason: /blocks I\/O/ });
   t.equal(judge("old").code, "protected");
-  t.match(checkTolerance(state, { nodes: 1, zones: false }), { verdict: "overcommitted", impossible: [{ kind: "storage", vmIds: ["web"] }] });
+  t.match(checkTolerance(state, { nodes: 1, zones: false }), {
+    verdict: "overcommitted",
+    impossible: [{ kind: "storage", vmIds: ["web"] }],
+  });
 });
 
 t.test("admission looks at the layout, not at a temporary degradation", async (t) => {
@@ -108,7 +135,10 @@ t.test("an outage of the cluster network", async (t) => {
     return { ...log.vm(name), definition: { ...log.vm(name).definition, ...definition } };
   });
   const outcomes = () => rows.map((vm) => forecastOutage(state, vm, "n1").outcome);
-  t.same(rows.filter((vm) => checkSignalFreeze(state, vm) === null).map(({ id }) => id), ["plain"]);
+  t.same(
+    rows.filter((vm) => checkSignalFreeze(state, vm) === null).map(({ id }) => id),
+    ["plain"],
+  );
   t.same(outcomes(), ["resumes", "restarts", "restarts", "restarts", "depends"]);
   state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, network: "10.1.0.0/24" } });
   t.same(outcomes(), ["resumes", "depends", "resumes", "resumes", "depends"]);

@@ -1,25 +1,8 @@
 /** The configuration file of a node's Ceph daemons, and the memory that they need. Pure. */
 import { type Ceph, DAEMON_PORTS, formatMonitorHosts } from "../../model/storage/ceph.ts";
-import { CLIENT_OPTIONS } from "../../storage/ceph/client.ts";
+import { STARTUP_TIMEOUTS } from "../../storage/ceph/timeouts.ts";
 
 type Options = Readonly<Record<string, string | number | boolean>>;
-
-/** With Ceph's defaults, a node failure stalls I/O for 30 s. A daemon reads these when it starts, and they override the central configuration. */
-const TIMEOUTS: Options = {
-  // Daemons are clients of the monitors, too.
-  ...CLIENT_OPTIONS,
-  mon_lease: 0.8,
-  mon_lease_ack_timeout_factor: 1.5,
-  mon_election_timeout: 0.5,
-  mon_tick_interval: 1,
-  mon_osd_adjust_heartbeat_grace: false,
-  mon_osd_adjust_down_out_interval: false,
-  osd_heartbeat_interval: 1,
-  osd_heartbeat_grace: 2,
-  osd_mon_heartbeat_interval: 2,
-  paxos_min_wait: 0.02,
-  paxos_propose_interval: 0.05,
-};
 
 const MIB = 2 ** 20;
 
@@ -77,7 +60,7 @@ export function formatConfig(
       // A monitor exits below this percentage. The default of 5 is 50 GB on a system disk of 1 TB.
       mon_data_avail_crit: 1,
       mgr_initial_modules: "",
-      ...TIMEOUTS,
+      ...STARTUP_TIMEOUTS,
       ...PROFILES[profile].options,
     },
     mon: { mon_data: `${dir}/mon` },

@@ -115,7 +115,9 @@ export class OsdWatcher {
     const silent = probed.filter((_, index) => !responses[index]);
     if (silent.length === 0) return;
     // A response from the monitors shows that it was not this node that was cut off.
-    const failed = (await listUp(FRESH_MS)).filter(({ uuid, up_from }) => silent.some((osd) => osd.uuid === uuid && osd.up_from === up_from));
+    const failed = (await listUp(FRESH_MS)).filter(({ uuid, up_from }) =>
+      silent.some((osd) => osd.uuid === uuid && osd.up_from === up_from),
+    );
     if (failed.length === 0) return;
     const ids = failed.map(({ osd }) => String(osd));
     // Without `definitely_dead`, the other OSDs would wait for its read leases to expire.

@@ -87,7 +87,7 @@ async function findProcess(mark: DomainMark): Promise<Process> {
 
 async function stopProcess(process: Process, timeoutMs: number): Promise<void> {
   signalProcess(process, "SIGSTOP");
-  for (const deadlineMs = performance.now() + timeoutMs; !isFullyStopped(process); ) {
+  for (const deadlineMs = performance.now() + timeoutMs; !isFullyStopped(process);) {
     if (performance.now() > deadlineMs) throw freezeError("its process did not stop");
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }

@@ -73,7 +73,8 @@ export function forecastOutage(view: View, vm: Vm, nodeId: string): { outcome: "
   const isManaged = (pool: Pool): boolean => getBackingPool(view, pool).managed === true;
   const isSeparate = findCeph(view)?.network !== null;
   if (reason === null || pools.every((pool) => isManaged(pool) && isSeparate)) return { outcome: "resumes", reason: "" };
-  if (pools.some(isManaged) && !isSeparate) return { outcome: "restarts", reason: `${reason}, and the cluster storage has no network of its own` };
+  if (pools.some(isManaged) && !isSeparate)
+    return { outcome: "restarts", reason: `${reason}, and the cluster storage has no network of its own` };
   return { outcome: "depends", reason };
 }
 

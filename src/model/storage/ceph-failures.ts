@@ -27,7 +27,9 @@ export type StorageCondition = "now" | "healthy";
 export function listVmDataPools(view: StorageView, vm: Vm): DataPool[] {
   if (findCeph(view) === null) return [];
   const definitions = listDefinitions(vm);
-  const pools = definitions.flatMap((one) => listPersistentPools(one, clusterLevel(view))).flatMap((name) => findPoolByName(view, name) ?? []);
+  const pools = definitions
+    .flatMap((one) => listPersistentPools(one, clusterLevel(view)))
+    .flatMap((name) => findPoolByName(view, name) ?? []);
   if (!pools.some((pool) => getBackingPool(view, pool).managed === true)) return [];
   const disks = definitions.flatMap(({ disks }) => disks).filter(({ pool }) => findPoolByName(view, pool)?.managed === true);
   return [getDataPool(), ...disks.map((disk) => getDataPool(findAttachedVolume(view, vm.id, disk)?.policy ?? disk.policy))];
@@ -49,15 +51,23 @@ export function assessStorageFailure(
   };
 }
 
-function assessPool(view: StorageView, ceph: Ceph, pool: DataPool, lost: readonly string[], condition: StorageCondition): StorageImpact | null {
+function assessPool(
+  view: StorageView,
+  ceph: Ceph,
+  pool: DataPool,
+  lost: readonly string[],
+  condition: StorageCondition,
+): StorageImpact | null {
   const status = condition === "now" ? ceph.status : null;
   if (status?.problem !== undefined) return { effect: "blocked", why: "the cluster storage is not responding" };
-  if (status !== null && status.groups.inactive > 0 && status.unsettled !== true) return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
+  if (status !== null && status.groups.inactive > 0 && status.unsettled !== true)
+    return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
   const hosts = listHosts(view);
   const down = status === null ? [] : listDegradedHosts(view, ceph);
   let left = countReplicas(hosts, pool, new Set([...lost, ...down]));
   // A disk that has just returned is up but lacks recent writes, and the report does not say which one that is.
-  const isCatchingUp = status !== null && status.groups.degraded > 0 && down.length === 0 && countReplicas(hosts, pool, new Set()) === pool.replicas;
+  const isCatchingUp =
+    status !== null && status.groups.degraded > 0 && down.length === 0 && countReplicas(hosts, pool, new Set()) === pool.replicas;
   if (isCatchingUp && left < pool.replicas && !(lost.length === 1 && status.spareNodes.includes(lost[0]!))) left--;
   const data = pool.name === CEPH_POOL ? "some data in the cluster storage" : `some data with the policy "${formatStoragePolicy(pool)}"`;
   if (left <= 0) return { effect: "lost", why: `${data} would have no replica left, and would be lost unless a node returns` };
@@ -100,7 +110,9 @@ export function listWorstFailures(view: StorageView, pools: readonly DataPool[],
   const ceph = findCeph(view);
   if (ceph === null || count === 0) return [];
   const down = new Set(condition === "now" ? listDegradedHosts(view, ceph) : []);
-  const monitors = ceph.monitors.map(({ nodeId }) => nodeId).filter((id) => condition === "healthy" || ceph.status?.quorum.includes(id) !== false);
+  const monitors = ceph.monitors
+    .map(({ nodeId }) => nodeId)
+    .filter((id) => condition === "healthy" || ceph.status?.quorum.includes(id) !== false);
   const holders = pools.map((pool) =>
     listDomains(listHosts(view), pool).flatMap(({ replicas, domains }) => {
       const intact = domains.filter((nodeIds) => !nodeIds.some((id) => down.has(id)));

@@ -42,6 +42,8 @@ function getCondition(blame: ReadonlySet<string> | undefined): "now" | "healthy"
 
 function listUsers(view: View, blame: ReadonlySet<string> | undefined) {
   if (findCeph(view) === null) return [];
-  const vms = [...(blame ?? view.vms.keys())].flatMap((id) => view.vms.get(id) ?? []).filter((vm) => vm.claim !== null && isAtRisk(view, vm));
+  const vms = [...(blame ?? view.vms.keys())]
+    .flatMap((id) => view.vms.get(id) ?? [])
+    .filter((vm) => vm.claim !== null && isAtRisk(view, vm));
   return vms.map((vm) => ({ id: vm.id, pools: listVmDataPools(view, vm) })).filter(({ pools }) => pools.length > 0);
 }

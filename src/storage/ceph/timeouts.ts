@@ -4,10 +4,16 @@
  */
 import { CLIENT_OPTIONS } from "./client.ts";
 
-export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
+/** These are also in each daemon's file, because they apply before it can read the central configuration. */
+export const STARTUP_TIMEOUTS: Readonly<Record<string, string>> = {
   // Every change of a map waits for these.
   paxos_propose_interval: "0.05",
   paxos_min_wait: "0.02",
+  ...CLIENT_OPTIONS,
+};
+
+export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
+  ...STARTUP_TIMEOUTS,
   // A needless election only delays changes of the maps, never I/O, so these can be short.
   mon_lease: "0.8",
   mon_lease_ack_timeout_factor: "1.5",
@@ -25,5 +31,4 @@ export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
   // These reconnect promptly after a long outage.
   ms_max_backoff: "1",
   mon_client_hunt_interval_max_multiple: "2",
-  ...CLIENT_OPTIONS,
 };

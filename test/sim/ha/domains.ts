@@ -48,7 +48,10 @@ export function newDomain(vmId: string, generation: number, incoming: boolean): 
   return { vmId, generation, incoming, ...nothing };
 }
 
-export function domainState({ running, halted, signalled, asked }: Domain, adoptsFrozen: boolean): Pick<DomainStatus, "state" | "stoppedBy"> {
+export function domainState(
+  { running, halted, signalled, asked }: Domain,
+  adoptsFrozen: boolean,
+): Pick<DomainStatus, "state" | "stoppedBy"> {
   if (signalled) return asked ? { state: "running", stoppedBy: "signal" } : { state: "paused", stoppedBy: "freeze" };
   if (running) return { state: "running" };
   return { state: "paused", ...(halted && !adoptsFrozen ? { stoppedBy: "freeze" } : {}) };
@@ -65,7 +68,12 @@ export function actOnDomain(host: SimHost, shared: Shared, effect: KeeperEffect 
 }
 
 /** SIGSTOP or SIGCONT, whatever the domain is doing. `asked` remembers that its CPUs were running. */
-function signal(host: SimHost, { world, pool, mutation, thawed }: Shared, effect: KeeperEffect & { kind: "freeze" | "thaw" }, tell: Tell): void {
+function signal(
+  host: SimHost,
+  { world, pool, mutation, thawed }: Shared,
+  effect: KeeperEffect & { kind: "freeze" | "thaw" },
+  tell: Tell,
+): void {
   const { vmId, generation } = effect;
   world.afterIn(host.keeperProcess, world.chance(0.1) ? world.between(100, 3_000) : world.between(1, 20), () => {
     const domain = host.domains.get(vmId);

@@ -42,7 +42,8 @@ export class FencedPool {
     this.#world.after(this.#world.between(50, 12_000), () => {
       if (this.#inFlight.get(domain) !== write) return;
       if (generation < (this.#fences.get(vmId) ?? 0)) this.rejected++;
-      else if (generation < (this.#newest.get(vmId) ?? 0)) this.#onViolation(`a late write of ${vmId} overwrote its next generation's data`);
+      else if (generation < (this.#newest.get(vmId) ?? 0))
+        this.#onViolation(`a late write of ${vmId} overwrote its next generation's data`);
     });
   }
 

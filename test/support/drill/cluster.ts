@@ -104,7 +104,7 @@ export class DrillCluster {
       for (const setting of settings) await roostOn(lab.node(1), ["settings", "set", ...setting.split("=", 2)]);
       // Longer claims than now are over, and forgotten, only then: twice the default, and a little.
       if (profile !== "" || settings.length > 0) await sleep(10_000);
-      await cluster.storage?.init();
+      await cluster.storage?.init({ storageNetwork: options.storageNetwork === true });
       await cluster.#createVms();
       await cluster.waitForHealthy();
       cluster.sampler.start();
@@ -319,10 +319,13 @@ export class DrillCluster {
       name,
       cpus: 1,
       memoryMib: 16,
-      disks: this.storage !== null ? [inCluster(`shared/${name}.img`), inCluster(`shared/${name}-marks.img`)] : [
-        { pool: "shared", source: `shared/${name}.img`, format: "raw", bus: "ide" },
-        { pool: "shared", source: `shared/${name}-marks.img`, format: "raw", bus: "ide", clone: false, shareable: true },
-      ],
+      disks:
+        this.storage !== null
+          ? [inCluster(`shared/${name}.img`), inCluster(`shared/${name}-marks.img`)]
+          : [
+              { pool: "shared", source: `shared/${name}.img`, format: "raw", bus: "ide" },
+              { pool: "shared", source: `shared/${name}-marks.img`, format: "raw", bus: "ide", clone: false, shareable: true },
+            ],
     }));
     await this.#client.call("VmService", "CreateVm", { definitions }, { timeoutMs: 30_000 });
   }

@@ -113,7 +113,9 @@ interface Took {
 
 async function oneTrial(cluster: DrillCluster, fault: Fault, victim: LabNode, before: ReadonlyMap<string, VmLocation>): Promise<Took> {
   const hit = vmsOn(before, victim);
-  const others = [...before].flatMap(([name, { node }]) => (node === victim.name ? [] : (cluster.lab.node(node).serialLogPath(name) ?? [])));
+  const others = [...before].flatMap(([name, { node }]) =>
+    node === victim.name ? [] : (cluster.lab.node(node).serialLogPath(name) ?? []),
+  );
   const isMeasured = cluster.storage !== null && fault.expect === "failover" && others.length > 0;
   const stopMeasuring = isMeasured ? measureStall(others) : () => null;
   const struckMs = Date.now();

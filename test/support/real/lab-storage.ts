@@ -1,11 +1,12 @@
 /** The cluster storage of a lab, inspected with Ceph's own tools instead of through roost. */
-import { existsSync, readdirSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { roostOn } from "../../../scripts/lab/cluster.ts";
 import { type Lab, type LabNode, waitFor } from "../../../scripts/lab/lab.ts";
 import type { Volume__Output } from "../../../src/gen/roost/v1/volume.ts";
 import { CEPH_POOL } from "../../../src/model/storage/ceph.ts";
+import { getCephDir } from "./cluster-storage.ts";
 
 const TIMEOUT_MS = 180_000;
 
@@ -25,14 +26,15 @@ export class LabStorage {
     this.#lab = lab;
   }
 
-  async init(args: readonly string[] = []): Promise<void> {
-    await roostOn(this.#lab.node(1), ["storage", "init", "--file-size", "2GiB", "--yes", "--wait", ...args], TIMEOUT_MS);
+  async init({ storageNetwork = false } = {}): Promise<void> {
+    const network = storageNetwork ? ["--network", await this.#lab.addStorageNetwork()] : [];
+    await roostOn(this.#lab.node(1), ["storage", "init", "--file-size", "2GiB", "--timeout", `${TIMEOUT_MS}ms`, ...network], TIMEOUT_MS);
   }
 
   /** Runs `ceph` or `rbd` as the administrator, on a node that is on. */
   async run(program: "ceph" | "rbd", args: readonly string[], timeoutMs = 30_000): Promise<string> {
     const node = this.#findNode();
-    return await node.must([program, "-c", join(findCephDir(node), "ceph.conf"), ...args], { timeoutMs });
+    return await node.must([program, "-c", join(getCephDir(node), "ceph.conf"), ...args], { timeoutMs });
   }
 
   async query<T>(...args: string[]): Promise<T> {
@@ -96,15 +98,10 @@ export class LabStorage {
   }
 
   #findNode(): LabNode {
-    const node = this.#lab.nodes.find((one) => one.isOn() && existsSync(join(findCephDir(one), "admin.keyring")));
+    const node = this.#lab.nodes.find((one) => one.isOn() && existsSync(join(getCephDir(one), "admin.keyring")));
     if (node === undefined) throw new Error("no node with a monitor is on");
     return node;
   }
-}
-
-function findCephDir({ dataDir }: LabNode): string {
-  const dir = join(dataDir, "ceph");
-  return join(dir, (existsSync(dir) ? readdirSync(dir) : []).find((name) => existsSync(join(dir, name, "ceph.conf"))) ?? "");
 }
 
 /** Watches files that guests change after each write. The returned function stops, and returns the longest time without a change. */

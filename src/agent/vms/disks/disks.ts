@@ -84,7 +84,9 @@ interface DiskPlan {
  * a disk is still open elsewhere (retry later); DiskLostError if a volume that once existed is missing
  */
 export async function prepareDisks(view: Rows, vm: Vm, pools: Pools, options?: PrepareOptions): Promise<Attachments> {
-  const inUse = vm.definition.disks.filter((disk) => !isOwnDisk(disk) || isWritten(vm, disk.target)).map((disk) => pools.get(diskPoolName(disk)));
+  const inUse = vm.definition.disks
+    .filter((disk) => !isOwnDisk(disk) || isWritten(vm, disk.target))
+    .map((disk) => pools.get(diskPoolName(disk)));
   return await prepareVolumes(view, vm, pools, options).catch((error: unknown) => rethrowAsWait(error, inUse));
 }
 

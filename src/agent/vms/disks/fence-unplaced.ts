@@ -61,6 +61,8 @@ export function fenceUnplacedVms({ nodeId, store, pools, clock, log }: Effects):
 
 /** One node is enough, although more would do no harm. */
 function findFencer({ nodes }: View, poolId: string): string | undefined {
-  const able = [...nodes.values()].filter((node) => isResponsive(node) && node.info?.pools.some((pool) => pool.poolId === poolId && pool.available));
+  const able = [...nodes.values()].filter(
+    (node) => isResponsive(node) && node.info?.pools.some((pool) => pool.poolId === poolId && pool.available),
+  );
   return able.map(({ id }) => id).toSorted()[0];
 }

@@ -75,7 +75,9 @@ function addForecast(ha: RoostCommand, io: Io): void {
       });
       if (session.isStructured) return session.print(forecasts.map(session.json("HaForecast")));
       const isOverview = names.length === 0 && kill.length === 0 && options.zone === undefined && session.format !== "wide";
-      io.out(isOverview ? formatOverview(forecasts) + formatOutage(networkOutage) : forecasts.map((one) => formatForecast(io, one)).join("\n"));
+      io.out(
+        isOverview ? formatOverview(forecasts) + formatOutage(networkOutage) : forecasts.map((one) => formatForecast(io, one)).join("\n"),
+      );
     });
 }
 
@@ -192,7 +194,9 @@ function formatOverview(forecasts: readonly HaForecast__Output[]): string {
 }
 
 function formatOutage(outcomes: readonly HaOutageOutcome__Output[]): string {
-  const lines = outcomes.map(({ outcome, reason, vms }) => `  ${formatList(vms)}: ${OUTAGE_NAMES[outcome]}${reason === "" ? "" : ` (${reason})`}\n`);
+  const lines = outcomes.map(
+    ({ outcome, reason, vms }) => `  ${formatList(vms)}: ${OUTAGE_NAMES[outcome]}${reason === "" ? "" : ` (${reason})`}\n`,
+  );
   return lines.length === 0 ? "" : `\nIf the cluster network failed for less than ha.freezeMs:\n${lines.join("")}`;
 }
 

@@ -6,7 +6,9 @@ import type { StoragePool, VolumeHolder } from "../../../../src/storage/pool.ts"
 import { CommandLog, diskIn, expiry, pool } from "../../../state/log.ts";
 
 t.test("a VM without a node is fenced once, and only after the proof", async (t) => {
-  const log = CommandLog.withNodes(2, { pools: [{ poolId: "p-ceph", available: true, problem: "", freeBytes: 2 ** 40, totalBytes: 2 ** 40 }] });
+  const log = CommandLog.withNodes(2, {
+    pools: [{ poolId: "p-ceph", available: true, problem: "", freeBytes: 2 ** 40, totalBytes: 2 ** 40 }],
+  });
   log.ok(pool("ceph", true));
   log.running("web", "n1", { disks: [diskIn("ceph")] });
   const fences: VolumeHolder[] = [];
