@@ -4,8 +4,9 @@ import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
+import { findCeph } from "../storage/ceph.ts";
 import type { View } from "../view.ts";
-import { rangesOverlap } from "./ipv4.ts";
+import { parseCidr, rangesOverlap } from "./ipv4.ts";
 import { checkLeasable, formatSubnet, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
@@ -19,6 +20,10 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
 }
 
 function checkOverlap(network: NewNetwork, view: View): void {
+  const storage = findCeph(view)?.network ?? "";
+  const storageRange = parseCidr(storage);
+  if (storageRange !== null && rangesOverlap(storageRange, subnetRange(network)))
+    throw precondition(`${formatSubnet(network)} overlaps the storage network (${storage}), which guests must not reach`, "choose another subnet");
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");

@@ -39,12 +39,15 @@ export function listInfrastructureHosts(view: View): Record<InfrastructureGroup,
       nodes.flatMap((node) => [
         node.apiAddress,
         node.peerAddress,
+        // Listed by itself, so that a host with many addresses cannot crowd it out.
+        ...listReported(node, [node.info?.ceph?.address ?? ""]),
         ...listReported(node, (node.info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES)),
       ]),
     ),
     poolServers: extractHosts([
       ...nodes.flatMap((node) => listReported(node, node.info?.pools.flatMap(({ mount }) => mount ?? []).flatMap(listMountServers) ?? [])),
-      ...[...view.pools.values()].flatMap(({ settings = {} }) => listServerOptions(Object.entries(settings))),
+      // The monitors of the cluster storage are nodes, and must not get the exceptions of this group.
+      ...[...view.pools.values()].flatMap(({ settings = {}, managed }) => (managed ? [] : listServerOptions(Object.entries(settings)))),
     ]),
     powerDevices,
   };
@@ -61,10 +64,10 @@ function listServerOptions(options: readonly (readonly string[])[]): string[] {
   return options.flatMap(([key = "", value = ""]) => (SERVER_OPTION.test(key) ? value.split(key === "mon_addr" ? "/" : /[\s,]+/) : []));
 }
 
-/** Accepts `host`, `host:port` and URLs. Guests cannot send IPv6, so IPv6 addresses are dropped. */
+/** Accepts `host`, `host:port`, URLs and Ceph's `[v2:host:port/nonce]`. Guests cannot send IPv6, so IPv6 addresses are dropped. */
 function extractHosts(endpoints: readonly string[]): string[] {
   const hosts = endpoints.flatMap(
-    (endpoint) => /^(?:\w+:\/\/(?:[^/@]*@)?)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*)?$/.exec(endpoint)?.[1]?.toLowerCase() ?? [],
+    (endpoint) => /^(?:\w+:\/\/(?:[^/@]*@)?|\[?v[12]:)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*|\])?$/.exec(endpoint)?.[1]?.toLowerCase() ?? [],
   );
   return [...new Set(hosts)].toSorted();
 }

@@ -1,6 +1,8 @@
 /** Appliers for the cluster storage. They record what should exist; the coordinator (src/storage/ceph/) carries it out and reports. */
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { parseCidr, rangesOverlap } from "../../model/network/ipv4.ts";
+import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { formatDisk } from "../../model/storage/ceph-progress.ts";
 import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp, requireCapacity } from "../../model/storage/ceph-safety.ts";
@@ -34,6 +36,10 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
     throw precondition(`the cluster storage needs disks on at least ${DEFAULT_REPLICAS} nodes`);
   if (monitors.length === 0 || monitors.some(({ nodeId }) => tx.requireNode(nodeId).role !== "voter"))
     throw invalid("monitors", "expected one or more voters");
+  const range = parseCidr(network ?? "");
+  const [shared] = tx.rows("networks", (other) => range !== null && rangesOverlap(range, subnetRange(other)));
+  if (shared !== undefined)
+    throw precondition(`${network} overlaps network ${shared.name}, so guests could reach the storage`, "choose another subnet for `--network`");
   for (const secret of [seed, clientKey]) requireSealedText(tx, secret);
   const created = { createdAtMs: tx.atMs, revision: tx.index };
   tx.put("ceph", "self", { fsid, seed, network, profile, monitors, isFormed: false, poolId, status: null, ...created });

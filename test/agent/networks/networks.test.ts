@@ -8,6 +8,9 @@ import { type Fabric, type NodeNetworks, outboundOnlyFabric } from "../../../src
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, definition, joining } from "../../state/log.ts";
+import { checkNetworkConflicts } from "../../../src/model/network/conflicts.ts";
+import { testPool } from "../../support/cluster/builders.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
 import { MemoryStore } from "../../support/cluster/memory-store.ts";
 
 const lan = { id: "lan-id", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 };
@@ -77,6 +80,18 @@ t.test("pool servers are found in mounts, and text that is not a host never reac
   Object.assign(log.state.nodes.get("n1")!.info!, { pools });
   const addresses = [1, 2, 3, 4, 5].map((last) => `192.0.2.${last}`);
   t.same(listInfrastructureHosts(log.state).poolServers, [...addresses, "nas.example.org", "smb.example.org"]);
+});
+
+t.test("guests reach neither the storage network nor the monitors of an external Ceph cluster", async (t) => {
+  const { state, node, editNode } = await storageCluster(4);
+  editNode("n4", { info: { ...node("n4").info!, ceph: { version: "", address: "10.79.0.4", problems: [] } } });
+  const settings = { monitors: "[v2:192.0.2.1:3300/0,v1:192.0.2.2:6789],v2:192.0.2.3:3300" };
+  state.write({ table: "pools", key: "p-ceph", row: { ...testPool("ceph", true), settings } });
+  const { nodes, poolServers } = listInfrastructureHosts(state);
+  t.ok(nodes.includes("10.79.0.4"));
+  t.same(poolServers, ["192.0.2.1", "192.0.2.2", "192.0.2.3"]);
+  state.write({ table: "ceph", key: "self", row: { ...state.ceph.get("self")!, network: "10.79.0.0/24" } });
+  t.throws(() => checkNetworkConflicts({ ...lan, base: "10.79.0.0", prefix: 24 }, state, undefined), /overlaps the storage network/);
 });
 
 t.test("a follower can have only a few addresses blocked, and no names", async (t) => {
