@@ -8,7 +8,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { findStorageWait } from "../../model/storage/ceph-progress.ts";
 import { findCeph } from "../../model/storage/ceph.ts";
-import { getTaskDisks, type StorageJob } from "../../model/task/storage-tasks.ts";
+import { getTaskDisks, STORAGE_TASKS, type StorageJob } from "../../model/task/storage-tasks.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
@@ -307,7 +307,7 @@ function describeRetry(task: Task): string {
 
 /** The command that retries the task, or null if no single command does. */
 export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
-  if (kind === "storage" || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
+  if (Object.hasOwn(STORAGE_TASKS, action) || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
   if (action === "finish-restore") return `roost restore ${name} --resume`;
   if (action === "detach-backup") return `roost backup detach ${name}`;
   if (action === "test-backup" || action === "attach-backup") return null;

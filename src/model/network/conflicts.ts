@@ -23,7 +23,10 @@ function checkOverlap(network: NewNetwork, view: View): void {
   const storage = findCeph(view)?.network ?? "";
   const storageRange = parseCidr(storage);
   if (storageRange !== null && rangesOverlap(storageRange, subnetRange(network)))
-    throw precondition(`${formatSubnet(network)} overlaps the storage network (${storage}), which guests must not reach`, "choose another subnet");
+    throw precondition(
+      `${formatSubnet(network)} overlaps the storage network (${storage}), which guests must not reach`,
+      "choose another subnet",
+    );
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");

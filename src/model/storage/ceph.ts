@@ -8,7 +8,7 @@ import { isResponsive, type Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
 
-/** The roost pool that `roost storage init` creates. */
+/** The pool that `roost storage init` creates. */
 export const CLUSTER_POOL = "cluster";
 export { CEPH_POOL } from "./storage-policy.ts";
 /** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */

@@ -39,7 +39,10 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
   const range = parseCidr(network ?? "");
   const [shared] = tx.rows("networks", (other) => range !== null && rangesOverlap(range, subnetRange(other)));
   if (shared !== undefined)
-    throw precondition(`${network} overlaps network ${shared.name}, so guests could reach the storage`, "choose another subnet for `--network`");
+    throw precondition(
+      `${network} overlaps network ${shared.name}, so guests could reach the storage`,
+      "choose another subnet for `--network`",
+    );
   for (const secret of [seed, clientKey]) requireSealedText(tx, secret);
   const created = { createdAtMs: tx.atMs, revision: tx.index };
   tx.put("ceph", "self", { fsid, seed, network, profile, monitors, isFormed: false, poolId, status: null, ...created });
