@@ -5,10 +5,12 @@ import t, { type Test } from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import type { LabNode } from "../../scripts/lab/node.ts";
 import { cephMissing } from "../support/real/ceph.ts";
-import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { clusterForTest, readSerial, SOON_MS } from "../support/real/e2e.ts";
 import { bootableIso, tgtMissing } from "../support/real/iscsi.ts";
 import { labSkipReason } from "../support/real/lab.ts";
-import { bootSector, BOOT_SECTOR_DISK_BYTES } from "../../scripts/guest/boot-sector.ts";
+import { bootSector, BOOT_SECTOR_DISK_BYTES, diskCounter } from "../../scripts/guest/boot-sector.ts";
+
+const SAN_TARGET = "iqn.2001-05.com.example:erp";
 
 t.setTimeout(900_000);
 t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 900_000 }, async (t) => {
@@ -18,13 +20,16 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
   const { sharedDir } = cluster.lab;
   const findTgtd = async (node: LabNode): Promise<string> => (await node.exec(["pgrep", "-x", "tgtd"])).stdout.trim();
 
+  const createWriter = async (name: string, pool: string, disk = `{pool: ${pool}, source: shared/${name}.img}`): Promise<void> => {
+    writeFileSync(join(sharedDir, `${name}.img`), Buffer.concat([bootSector(name)], BOOT_SECTOR_DISK_BYTES));
+    await roost("vm create -f - --node n2 --wait", `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: [${disk}]`);
+    await cluster.waitForMarks(n2, name);
+  };
+
   /** @param findServer the node whose tgtd serves a VM on this node */
   const exercise = async (t: Test, pool: string, findServer: (node: LabNode) => LabNode): Promise<void> => {
     const name = `on-${pool}`;
-    writeFileSync(join(sharedDir, `${name}.img`), Buffer.concat([bootSector(name)], BOOT_SECTOR_DISK_BYTES));
-    const disks = `[{pool: ${pool}, source: shared/${name}.img, bus: virtio}]`;
-    await roost("vm create -f - --node n2 --wait", `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}`);
-    await cluster.waitForMarks(n2, name);
+    await createWriter(name, pool);
 
     cluster.sampler.migrating.add((await cluster.vm(name)).id);
     await roost(`vm migrate ${name} --node n3 --wait`);
@@ -70,7 +75,47 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
     await roost("vm delete installer --now --yes --wait");
 
     await exercise(t, "luns", () => n1);
+
+    await createWriter("survivor", "luns");
+    await n1.kill("all");
+    await cluster.untilNodes("down", ["n1"], ({ state }) => state !== "ready");
+    await cluster.powerOn(n1);
+    await cluster.waitForOutput(n2, "survivor");
+    t.match(await readSerial(n2, "survivor"), { boots: 1 }, "a guest waits for its storage node");
+    t.notMatch(await n2.serialLog("survivor"), /disk-error/);
+    await cluster.untilNodes("ready", ["n1"], ({ state }) => state === "ready");
+    await roost("vm move-disks survivor --pool shared --wait");
+    await roost("vm move-disks survivor --pool luns --wait");
+    await roost("vm clone survivor twin --start --wait");
+    await roost("vm suspend survivor --wait");
+    await roost("vm start survivor --wait");
+    await roost("vm delete survivor twin --now --yes --wait");
     t.notMatch((await cluster.roost(["doctor"])).stdout, /volume/);
+  });
+
+  await t.test("an existing LUN", { timeout: 120_000 }, async (t) => {
+    const path = join(sharedDir, "erp.lun");
+    writeFileSync(path, Buffer.concat([bootSector("erp")], BOOT_SECTOR_DISK_BYTES));
+    const commands = [
+      `target -o new -t 1 -T ${SAN_TARGET}`,
+      `logicalunit -o new -t 1 -l 1 -b ${path}`,
+      "account -o new --user erp --password twelve-chars",
+      "account -o bind -t 1 --user erp",
+      "target -o bind -t 1 -Q iqn.2026-01.local.roost:erp",
+    ].map((words) => `tgtadm --lld iscsi -m ${words}`);
+    const start = "tgtd -p /run/san.pid; until tgtadm -m sys -o show; do sleep 0.1; done";
+    await n1.must(`export TGT_IPC_SOCKET=/run/san; ${start}; ${commands.join(" && ")}`);
+    const settings = `--set portal=${n1.ip} --set target=${SAN_TARGET} --set lun=1 --set user=erp`;
+    await roost(`pool create erp --driver iscsi-san ${settings} --secrets-file -`, "password=twelve-chars\n");
+    await createWriter("erp", "erp", "{source: erp/lun, clone: false}");
+    const { id } = await cluster.vm("erp");
+    cluster.sampler.migrating.add(id);
+    await roost("vm migrate erp --node n3 --wait");
+    await cluster.waitForOutput(n3, "erp");
+    await roost("vm delete erp --now --yes --wait");
+    await roost("pool delete erp --yes");
+    t.ok(diskCounter(readFileSync(path))! > 0, "its data outlives the VM and the pool");
+    await n1.must("kill -9 $(cat /run/san.pid)");
   });
 
   await t.test("on Ceph", { skip: cephMissing, timeout: 480_000 }, async (t) => {

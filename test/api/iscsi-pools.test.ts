@@ -1,0 +1,32 @@
+/** The rules for iSCSI pools and SAN LUNs in the API. */
+import t from "tap";
+import { catchError, LIMITS, openTestApi } from "../support/api/users.ts";
+
+await t.test("iSCSI pools", async (t) => {
+  const { root, cluster, client, certified } = await openTestApi(t, 2);
+  const { store, nodeIds } = cluster;
+  const node = store.view().nodes.get(nodeIds[0]!)!.name;
+  const create = (name: string, driver: string, settings: Record<string, string>, path = "") =>
+    root.call("ResourceService", "CreatePool", { name, driver, settings, path }, LIMITS);
+  await create("data", "dir", {}, "/srv/data");
+
+  t.match(await catchError(create("luns", "iscsi", { backing: "none", node })), { violations: [{ field: "backing" }] });
+  t.match(await catchError(create("luns", "iscsi", { backing: "data" })), { violations: [{ field: "node", message: /required/ }] });
+  t.match(await catchError(create("luns", "iscsi", { backing: "data", node: "none" })), { violations: [{ field: "node" }] });
+  const { pool } = await create("luns", "iscsi", { backing: "data", node });
+  t.match(pool, { shared: true, findings: [{ nodes: [node], message: /single point of failure/ }] });
+  t.match(await catchError(root.call("ResourceService", "DeletePool", { name: "data" }, LIMITS)), { reason: /pool luns/ });
+
+  const request = { poolId: pool!.id, operation: "delete", params: JSON.stringify({ name: "x.raw", stamp: null }) };
+  const follower = client(await cluster.identity({ kind: "node", nodeId: nodeIds[1]! }));
+  for (const caller of [root, follower])
+    t.match(await catchError(caller.call("PoolService", "CallStorageNode", request, LIMITS)), { kind: "denied" });
+
+  await create("erp", "iscsi-san", { portal: "10.0.5.10", target: "iqn.2001-05.com.example:erp", lun: "1" });
+  await root.call("UserService", "CreateUser", { name: "olga", grants: { role: "operator" } }, LIMITS);
+  const createVm = (by: typeof root, name: string) =>
+    by.call("VmService", "CreateVm", { definitions: [{ name, cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }], stopped: true }, LIMITS);
+  t.match(await catchError(createVm(await certified("olga"), "db1")), { kind: "denied", reason: /SAN LUN erp\/lun/ });
+  await createVm(root, "db1");
+  t.match(await catchError(createVm(root, "db2")), { reason: /already used by VM db1/ });
+});
