@@ -23,7 +23,8 @@ await t.test("iSCSI pools", async (t) => {
     t.match(await catchError(caller.call("PoolService", "CallStorageNode", request, LIMITS)), { kind: "denied" });
 
   await create("erp", "iscsi-san", { portal: "10.0.5.10", target: "iqn.2001-05.com.example:erp", lun: "1" });
-  await root.call("UserService", "CreateUser", { name: "olga", grants: { role: "operator" } }, LIMITS);
+  for (const [name, role] of Object.entries({ ada: "admin", olga: "operator" }))
+    await root.call("UserService", "CreateUser", { name, grants: { role } }, LIMITS);
   const createVm = (by: typeof root, name: string) =>
     by.call("VmService", "CreateVm", { definitions: [{ name, cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }], stopped: true }, LIMITS);
   t.match(await catchError(createVm(await certified("olga"), "db1")), { kind: "denied", reason: /SAN LUN erp\/lun/ });
