@@ -21,7 +21,7 @@ import type { Event } from "../../state/outcome.ts";
 import { State } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
-import { isSanSource, SAN_KIND } from "../../model/storage/iscsi.ts";
+import { hasSanPool, isSanSource } from "../../model/storage/iscsi.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -35,7 +35,7 @@ export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
  * @param what describes the action in error messages
  */
 export function scopeStore(store: Store, identity: Identity, what: string): Store {
-  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return store;
+  if (identity.kind !== "user" || hasRole(identity.grants, hasSanPool(store.view()) ? "admin" : "operator", null)) return store;
   const vdcs = visibleVdcs(identity);
   const seen = (view: View): View => (vdcs === null ? view : scopeView(view, identity, vdcs));
   return {
@@ -295,7 +295,7 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
 
 /** The cluster does not know whose data is on a SAN's LUN. */
 function requireSanAccess(identity: UserIdentity, view: View, command: Command): void {
-  if (![...view.pools.values()].some(({ kind }) => kind === SAN_KIND)) return;
+  if (!hasSanPool(view)) return;
   for (const { boot, disks } of requestedDefinitions(view, command))
     for (const source of [boot?.kernel, boot?.initrd, ...disks.map((disk) => disk.source)])
       if (isSanSource(view, source)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${source}` });

@@ -67,6 +67,7 @@ import { attachCopy } from "../../agent/vms/disks/empty-copy.ts";
 import { formatDiskAddress } from "../../model/storage/disk.ts";
 import type { IscsiHost } from "../../storage/iscsi/host.ts";
 import { maintainIscsi, openIscsi } from "./iscsi.ts";
+import { findStorageNode } from "../../model/storage/iscsi.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -355,9 +356,12 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
   const unwatch = replica.subscribe(({ events }) => {
     if (events.some((event) => event.kind.startsWith("pool."))) look();
   });
+  const readStorageNodes = (): string => [...replica.view().pools.values()].flatMap((pool) => findStorageNode(replica.view(), pool)?.state ?? []).join();
+  const unwatchNodes = reportOnChange(replica, readStorageNodes, readStorageNodes(), look);
   void ready.then(look);
   return () => {
     unwatch();
+    unwatchNodes();
     stopLook();
   };
 }

@@ -49,6 +49,14 @@ export class Backing {
     return this.run(name, (pool, file) => pool.attach(file, { ...want, ...(holder && { holder: this.toHolder(holder) }) }, options));
   }
 
+  async recordClients(holder: VolumeHolder): Promise<void> {
+    await this.open().recordClients?.(this.toHolder(holder));
+  }
+
+  detach(holder: VolumeHolder): Promise<void> {
+    return this.open().detach(this.toHolder(holder));
+  }
+
   createMarks(getMarks: (pool: StoragePool) => GenerationMarks): GenerationMarks {
     const run = async <T>(owner: string, work: (marks: GenerationMarks, stored: string) => Promise<T>): Promise<T> => {
       checkVolumeName(owner);

@@ -47,6 +47,9 @@ export class CephLunPool implements StoragePool {
   clone: StoragePool["clone"] = (source, name, ...rest) => this.#backing.describe(name, (rbd, image) => rbd.clone(source, image, ...rest));
   file: StoragePool["file"] = (name) => refuseFile(this, name);
 
+  prepareSnapshot: NonNullable<StoragePool["prepareSnapshot"]> = (name, want) =>
+    this.#backing.run(name, (rbd, image) => rbd.prepareSnapshot!(image, want));
+
   resize: StoragePool["resize"] = async (name, sizeBytes, options) => {
     await this.#gateway.requireUnused(this.#toLun(name), () => true);
     return await this.growInUse(name, sizeBytes, options);
@@ -61,12 +64,12 @@ export class CephLunPool implements StoragePool {
   };
 
   attach: StoragePool["attach"] = async (name, want, options) => {
-    const { holder, exclusive, format, readonly } = want;
+    const { holder, exclusive, format, readonly, shareable = false } = want;
     requireRaw(this.pool, format);
     const locate = () => this.#backing.attach(name, want, options);
     if (holder === undefined) return await locate();
     const portal = this.#host.getPortal(this.pool);
-    const client = { nodeId: this.#options.nodeId, holder, isWritable: readonly !== true, portal: joinHostPort(portal.name, portal.port) };
+    const client = { nodeId: this.#options.nodeId, holder, isWritable: readonly !== true, shareable, portal: joinHostPort(portal.name, portal.port) };
     const lun = await this.#gateway.export({ ...this.#toLun(name), ...client }, exclusive, locate);
     return await toLunLocation(this.#options, this.pool.id, { ...lun, portal, holder });
   };
@@ -76,7 +79,7 @@ export class CephLunPool implements StoragePool {
 
   detach: StoragePool["detach"] = async (holder) => {
     await this.#gateway.detach(this.pool.id, this.#options.nodeId, holder);
-    await this.#backing.open().detach(this.#backing.toHolder(holder));
+    await this.#backing.detach(holder);
   };
 
   fence: NonNullable<StoragePool["fence"]> = async (holder, signal) => {

@@ -28,6 +28,8 @@ export interface ExportRequest extends LunRef {
   /** Null for a copy. */
   holder: VolumeHolder | null;
   isWritable: boolean;
+  /** Other VMs may write to it too. */
+  shareable?: boolean;
   /** `host:port`. */
   portal: string;
 }
@@ -56,6 +58,10 @@ export interface GatewayDeps {
   now(): Added;
   /** Returns the volume's location in the backing pool. Throws if that pool has fenced the holder. */
   locate(lun: ExportRequest): Promise<VolumeLocation>;
+  /** tgtd has opened the volume. Tells the backing pool how to fence it, and throws if it has fenced the holder in the meantime. */
+  confirm(lun: ExportRequest): Promise<void>;
+  /** tgtd has none of the holder's volumes open. If it crashed, the backing pool must drop its locks and its writes in flight. */
+  release(lun: ExportRequest): Promise<void>;
 }
 
 export interface Retention {
@@ -184,6 +190,10 @@ export class Gateway {
       if (before === null && exports.length === 0) return errors;
       await this.#closeRevoked(null).catch((error: unknown) => errors.push(error));
       const targets = await this.#start();
+      const byInitiator = Map.groupBy(exports, ({ poolId, nodeId, holder }) => poolId + formatInitiator(nodeId, holder));
+      for (const entries of byInitiator.values())
+        if (!entries.some(({ target }) => targets.some(({ name }) => name === target)))
+          await this.#deps.release(entries[0]!).catch((error: unknown) => errors.push(error));
       for (const entry of exports) await this.#open(entry, targets).catch((error: unknown) => errors.push(error));
       if (exports.length + targets.length > 0) return errors;
       // tgtd ignores SIGTERM.
@@ -257,8 +267,7 @@ export class Gateway {
       user: nodeId,
       password: this.#config.passwords[nodeId]!,
     });
-    // Ceph's fence blocklists the clients that have the image open. If it ran just before this one opened it, only a second check notices.
-    await this.#deps.locate(entry);
+    await this.#deps.confirm(entry);
     await this.#tgtd.admit(id, formatInitiator(nodeId, holder), portal);
   }
 

@@ -8,9 +8,9 @@ import { findStorageNode, getBackingName, getStorageNodeName } from "../../model
 import { findClaimedVm, findOwnerVm, getNodeAccess, getVmAccess } from "../../model/storage/lun-access.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import type { View } from "../../model/view.ts";
-import type { CallOptions, StoragePool } from "../pool.ts";
+import type { CallOptions, StoragePool, VolumeLocation } from "../pool.ts";
 import { Backing } from "./backing.ts";
-import { type Export, Gateway } from "./gateway.ts";
+import { type Export, type ExportRequest, Gateway, type LunRef } from "./gateway.ts";
 import { type Operation, type Params, parseResult, type Result, type StorageRequest } from "./protocol.ts";
 import { HANDLERS, type RequestContext } from "./storage-node.ts";
 
@@ -40,19 +40,29 @@ export class IscsiHost {
   }
 
   static async load(deps: IscsiHostDeps): Promise<IscsiHost> {
+    const open = ({ poolId, volume }: LunRef): Backing => {
+      const pool = deps.view().pools.get(poolId);
+      if (pool === undefined) throw unavailable(`the pool of volume ${volume} is not known to this node`);
+      return host.openBacking(pool);
+    };
+    const locate = async ({ holder, isWritable, shareable = false, ...lun }: ExportRequest): Promise<VolumeLocation> =>
+      await open(lun).attach(lun.volume, { format: "raw", exclusive: false, readonly: !isWritable, shareable, ...(holder && { holder }) });
     const gateway = await Gateway.load({
       serviceName: `roost-tgtd-${deps.nodeId}`,
       services: deps.services,
       configPath: join(deps.dataDir, "iscsi", "exports.json"),
       runDir: deps.runDir,
       now: () => ({ index: deps.view().index, atMs: Date.now() }),
-      async locate({ poolId, volume, holder, isWritable }) {
-        const pool = deps.view().pools.get(poolId);
-        if (pool === undefined) throw unavailable(`the pool of volume ${volume} is not known to this node`);
-        return await host
-          .openBacking(pool)
-          .attach(volume, { format: "raw", exclusive: false, readonly: !isWritable, ...(holder && { holder }) });
+      locate,
+      async confirm(lun) {
+        const { holder } = lun;
+        if (holder === null) return;
+        await open(lun).recordClients(holder);
+        // A fence that ran just before tgtd opened the volume has missed it.
+        await locate(lun);
+        await open(lun).recordClients(holder);
       },
+      release: async (lun) => void (lun.holder && (await open(lun).detach(lun.holder))),
     });
     const host: IscsiHost = new IscsiHost(deps, gateway);
     return host;
