@@ -26,7 +26,12 @@ await t.test("iSCSI pools", async (t) => {
   for (const [name, role] of Object.entries({ ada: "admin", olga: "operator" }))
     await root.call("UserService", "CreateUser", { name, grants: { role } }, LIMITS);
   const createVm = (by: typeof root, name: string) =>
-    by.call("VmService", "CreateVm", { definitions: [{ name, cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }], stopped: true }, LIMITS);
+    by.call(
+      "VmService",
+      "CreateVm",
+      { definitions: [{ name, cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }], stopped: true },
+      LIMITS,
+    );
   t.match(await catchError(createVm(await certified("olga"), "db1")), { kind: "denied", reason: /SAN LUN erp\/lun/ });
   await createVm(root, "db1");
   t.match(await catchError(createVm(root, "db2")), { reason: /already used by VM db1/ });

@@ -9,6 +9,7 @@ import { clusterForTest, readSerial, SOON_MS } from "../support/real/e2e.ts";
 import { bootableIso, tgtMissing } from "../support/real/iscsi.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 import { bootSector, BOOT_SECTOR_DISK_BYTES, diskCounter } from "../../scripts/guest/boot-sector.ts";
+import { initStorage } from "../support/real/cluster-storage.ts";
 
 const SAN_TARGET = "iqn.2001-05.com.example:erp";
 
@@ -84,6 +85,7 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
     t.match(await readSerial(n2, "survivor"), { boots: 1 }, "a guest waits for its storage node");
     t.notMatch(await n2.serialLog("survivor"), /disk-error/);
     await cluster.untilNodes("ready", ["n1"], ({ state }) => state === "ready");
+    await waitFor("the pool on all nodes", async () => /^luns .* 3\/3 /m.test(await roost("pool list")), SOON_MS);
     await roost("vm move-disks survivor --pool shared --wait");
     await roost("vm move-disks survivor --pool luns --wait");
     await roost("vm clone survivor twin --start --wait");
@@ -119,7 +121,7 @@ t.test("iSCSI pools", { skip: tgtMissing || (await labSkipReason()), timeout: 90
   });
 
   await t.test("on Ceph", { skip: cephMissing, timeout: 480_000 }, async (t) => {
-    await roost("storage init --file-size 2GiB --yes --wait");
+    await initStorage(cluster);
     await roost("pool create ha --driver iscsi --set backing=cluster");
     await exercise(t, "ha", (node) => node);
   });

@@ -356,7 +356,8 @@ function reportPools({ clock, log }: PartContext, { replica, pools, ready, repor
   const unwatch = replica.subscribe(({ events }) => {
     if (events.some((event) => event.kind.startsWith("pool."))) look();
   });
-  const readStorageNodes = (): string => [...replica.view().pools.values()].flatMap((pool) => findStorageNode(replica.view(), pool)?.state ?? []).join();
+  const readStorageNodes = (): string =>
+    [...replica.view().pools.values()].flatMap((pool) => findStorageNode(replica.view(), pool)?.state ?? []).join();
   const unwatchNodes = reportOnChange(replica, readStorageNodes, readStorageNodes(), look);
   void ready.then(look);
   return () => {

@@ -69,13 +69,16 @@ export class CephLunPool implements StoragePool {
     const locate = () => this.#backing.attach(name, want, options);
     if (holder === undefined) return await locate();
     const portal = this.#host.getPortal(this.pool);
-    const client = { nodeId: this.#options.nodeId, holder, isWritable: readonly !== true, shareable, portal: joinHostPort(portal.name, portal.port) };
+    const client = {
+      nodeId: this.#options.nodeId,
+      holder,
+      isWritable: readonly !== true,
+      shareable,
+      portal: joinHostPort(portal.name, portal.port),
+    };
     const lun = await this.#gateway.export({ ...this.#toLun(name), ...client }, exclusive, locate);
     return await toLunLocation(this.#options, this.pool.id, { ...lun, portal, holder });
   };
-
-  recordClients: NonNullable<StoragePool["recordClients"]> = async (holder) =>
-    await this.#backing.open().recordClients?.(this.#backing.toHolder(holder));
 
   detach: StoragePool["detach"] = async (holder) => {
     await this.#gateway.detach(this.pool.id, this.#options.nodeId, holder);
