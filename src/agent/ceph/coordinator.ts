@@ -59,7 +59,9 @@ export class CephCoordinator {
     const observer = (this.#observer ??= new CephObserver(clock));
     const seen = await observer.observe(client, store.view()).catch(async (error: unknown) => {
       this.#observer = null;
-      const status = { ...(ceph.status ?? EMPTY_STATUS), spareNodes: [], problem: asRoostError(error).message };
+      const before = ceph.status ?? EMPTY_STATUS;
+      const quorum = before.quorum.filter((id) => id !== this.#effects.nodeId);
+      const status = { ...before, quorum, spareNodes: [], problem: asRoostError(error).message };
       if (ceph.isFormed) await this.#report(ceph, { monitors: [], status, registered: [], drained: [], purged: [] });
       throw error;
     });

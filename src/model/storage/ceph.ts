@@ -72,7 +72,7 @@ export type NewCephDisk = Pick<CephDisk, "id" | "nodeId" | "device" | "sizeBytes
 export interface CephStatus {
   /** Why Ceph did not respond. The other fields are then those of the last good report. */
   problem?: string;
-  /** The node ids of the monitors in quorum. */
+  /** The node ids of the monitors in quorum. A coordinator that reports a `problem` leaves itself out, so that another node tries. */
   quorum: string[];
   /** Raw capacity, before replication. */
   totalBytes: number;
@@ -152,9 +152,14 @@ export function listMonitorNodes(view: Pick<View, "nodes">): Node[] {
     .toSorted((a, b) => a.peerId - b.peerId);
 }
 
-/** The node that administers Ceph: the Raft leader if it can, since it may be a witness without Ceph. Null if no node can. */
-export function findCoordinator(view: Pick<View, "nodes">, leaderNodeId: string | null): Node | null {
-  const able = listMonitorNodes(view).filter(isResponsive);
+/**
+ * The node that administers Ceph: the Raft leader if it can, since it may be a witness without Ceph, or be cut off from the storage network.
+ * Null if no node can.
+ */
+export function findCoordinator(view: Pick<View, "nodes" | "ceph">, leaderNodeId: string | null): Node | null {
+  const responsive = listMonitorNodes(view).filter(isResponsive);
+  const connected = responsive.filter(({ id }) => findCeph(view)?.status?.quorum.includes(id));
+  const able = connected.length > 0 ? connected : responsive;
   return able.find(({ id }) => id === leaderNodeId) ?? able[0] ?? null;
 }
 

@@ -1,0 +1,24 @@
+import t from "tap";
+import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
+import { unavailable } from "../../../src/base/errors.ts";
+import { silentLogger } from "../../../src/base/log.ts";
+import { findCeph, findCoordinator } from "../../../src/model/storage/ceph.ts";
+import type { CephClient } from "../../../src/storage/ceph/client.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
+
+await t.test("a coordinator that cannot reach Ceph hands over to the next voter, and then stays quiet", async (t) => {
+  const { store, state, node, report } = await storageCluster();
+  await report();
+  const client = { query: () => Promise.reject(unavailable("cannot connect")) } as unknown as CephClient;
+  const effects = { store, admin: { client: () => client, deriveKey: () => "" }, clock: new ManualClock(), log: silentLogger };
+  const tried: string[] = [];
+  for (let round = 0; round < 5; round++) {
+    const { id: nodeId, name } = findCoordinator(state, node("n1").id)!;
+    const { index } = state;
+    await t.rejects(new CephCoordinator({ ...effects, nodeId }).runRound());
+    tried.push(state.index === index ? `${name} (no report)` : name);
+  }
+  t.same(tried, ["n1", "n2", "n3", "n1 (no report)", "n1 (no report)"]);
+  t.match(findCeph(state)?.status, { problem: "cannot connect", spareNodes: { length: 0 } });
+});
