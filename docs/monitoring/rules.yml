@@ -42,6 +42,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Pool {{ $labels.pool }} has {{ $value | humanizePercentage }} free space on {{ $labels.instance }}
+      - alert: RoostStorageError
+        expr: roost_storage_health{health=~"error|unknown"} == 1
+        for: 1m
+        labels: { severity: error }
+        annotations:
+          summary: VMs may be unable to use their disks in the cluster storage
+          description: Run `roost storage show` for the cause and the fix.
+      - alert: RoostStorageWarning
+        expr: roost_storage_health{health="warning"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster storage is degraded, nearly full or slow
+          description: Run `roost storage show` for the cause and the fix.
       - alert: RoostFsyncSlow
         expr: histogram_quantile(0.99, rate(roost_raft_fsync_duration_seconds_bucket[5m])) > 0.25
         for: 10m

@@ -86,12 +86,12 @@ t.test(
     await until("roost_cluster_alerts > 0");
     t.comment(`rules that hold now: ${(await series("ALERTS")).map(({ alertname }) => alertname).join(", ")}`);
 
-    // No node of a lab has a place for backups.
+    // This lab has neither a place for backups nor cluster storage.
     const names = await ask<string[]>("label/__name__/values");
     for (const { where, query } of queries()) {
       await series(query);
       t.same(
-        (query.match(/roost_\w+/g) ?? []).filter((name) => !names.includes(name) && !name.includes("backup")),
+        (query.match(/roost_\w+/g) ?? []).filter((name) => !names.includes(name) && !/backup|storage/.test(name)),
         [],
         where,
       );

@@ -2,6 +2,8 @@
 import type { Problem } from "./alert.ts";
 import type { Node } from "../node/node.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
+import { countHosts } from "../storage/ceph-capacity.ts";
+import { DEFAULT_REPLICAS } from "../storage/storage-policy.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 
@@ -10,6 +12,7 @@ export type RemedyCommand =
   | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "move-disks" | "set" | "replace-disk"}`
   | `node ${"fence" | "enable" | "undrain" | "set"}`
   | `pool ${"create" | "delete"}`
+  | `storage ${"init" | "disk add"}`
   | "task cancel"
   | "trash empty"
   | "policy disable"
@@ -58,6 +61,10 @@ export function listRemedies(view: View, { code, where, about }: Problem): Remed
       return about?.kind === "pool" && !isPoolInUse(view, name) ? [remedy("pool delete", [name])] : [];
     case "pool-room":
       return trashRemedies(view, name, node);
+    case "storage-full":
+    case "storage-nearly-full":
+    case "storage-headroom":
+      return [remedy("storage disk add", []), ...trashRemedies(view, name, undefined)];
     case "not-protected":
       return unprotectedRemedies(view);
     case "room":
@@ -94,7 +101,7 @@ function unprotectedRemedies(view: View): Remedy[] {
   const single = names.length > MAX_PER_VM_REMEDIES ? [] : names.toSorted();
   const [pool] = [...view.pools.values()].flatMap(({ name, shared }) => (shared ? [name] : [])).toSorted();
   return [
-    ...(pool === undefined ? [remedy("pool create", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),
+    ...(pool === undefined ? [remedy(countHosts(view) < DEFAULT_REPLICAS ? "pool create" : "storage init", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),
     ...single.map((name) => remedy("vm set", [name], { ha: "off" })),
   ];
 }

@@ -7,6 +7,7 @@ import type { ObjectRef__Output } from "../../gen/roost/v1/common.ts";
 import type { DiagnoseResponse__Output, Finding__Output } from "../../gen/roost/v1/doctor.ts";
 import { read } from "../client/api.ts";
 import { type QueryResult, PERIODIC, useLoader } from "../client/store.ts";
+import { path } from "../router.ts";
 import { Prose, StatusBadge } from "./basics.tsx";
 import { RemedyButton } from "./remedy.tsx";
 
@@ -23,9 +24,11 @@ export function findingKey({ code, location, subject }: Finding__Output): string
 export function FindingLine({ finding, children }: { finding: Finding__Output; children?: ComponentChildren }): JSX.Element {
   const { severity, title, message, hint, object, remedies } = finding;
   const buttons = remedies.map((remedy, i) => <RemedyButton key={i} remedy={remedy} />);
-  const link = object !== null && (
-    <a key="open" class="btn" href={subjectPath(object)}>
-      <span class="clip">Open {object.name}</span>
+  const isStorage = finding.code.startsWith("storage-");
+  const href = isStorage ? "/storage/cluster" : object && subjectPath(object);
+  const link = href !== null && href !== path.value && (
+    <a key="open" class="btn" href={href}>
+      <span class="clip">Open {isStorage ? "cluster storage" : object?.name}</span>
     </a>
   );
   return (

@@ -19,6 +19,8 @@ const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "node set": "Edit the labels of %",
   "pool create": "Create shared pool",
   "pool delete": "Delete pool %",
+  "storage init": "Set up cluster storage",
+  "storage disk add": "Add disk",
   "task cancel": "Cancel task %",
   "trash empty": "Empty trash",
   "policy disable": "Disable policy %",

@@ -21,6 +21,8 @@ export interface FormField {
   isSecret?: true;
   /** Spans the full width of the form. */
   isWide?: true;
+  /** A hidden field is not required. It keeps its value, so `call` and `command` must ignore it. */
+  isShown?: (values: Record<string, string>) => boolean;
   /** Matches the API fields whose validation errors appear here. Defaults to the field's key. */
   faults?: RegExp;
 }
@@ -48,6 +50,10 @@ export interface Form<Key extends string = string> {
   plan?: ((response: never) => string[]) | null;
   /** Extracts warnings from the dry run's response. */
   warnings?(response: never): string[];
+  /** Extracts the reasons why the call would be refused, if its dry run reports them instead of failing. */
+  blockers?(response: never): string[];
+  /** Fields from the dry run's response to add to the call, so that it is refused if the plan has changed since. */
+  pin?(response: never): object;
   /** The fields show current values, so the form cannot be submitted until one changes. */
   edits?: true;
   /** The action is disruptive or cannot be undone, so the form cannot be submitted until the dry run is shown. */

@@ -7,10 +7,12 @@ import type { RemedyCommand } from "../../model/health/remedy.ts";
 import { read, ApiError } from "../client/api.ts";
 import type { Node, Vm } from "../client/store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
+import { addStorageDisk, initStorage } from "./cluster-storage.ts";
 import { type Form, formatPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
-import { createResource, deleteResource } from "./resource.ts";
+import { createPool } from "./pool.ts";
+import { deleteResource } from "./resource.ts";
 import { emptyTrash, migrateVm, startVm, stopVm, unpauseVm } from "./vm-lifecycle.ts";
 import { changeCpus, changeMemory } from "./vm-hardware.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
@@ -51,8 +53,10 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     ...changeNode(node),
     typed: { labels: [...formatPairs(node.labels), options["label"]].join(", ") },
   })),
-  "pool create": () => createResource("pool"),
+  "pool create": createPool,
   "pool delete": (name) => deleteResource("pool", { name }),
+  "storage init": initStorage,
+  "storage disk add": addStorageDisk,
   "task cancel": cancelTask,
   "policy disable": (name) => setPolicyEnabled(name, false),
   "token create": addNode,

@@ -1,7 +1,8 @@
-/** The overview of a cluster without VMs: three steps to the first one. Steps done from the CLI are checked off, too. */
+/** The overview of a cluster without VMs: the steps to the first one. Steps done from the CLI are checked off, too. */
 import type { JSX } from "preact";
 import { formatCount } from "../../base/text/plural.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
+import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { CapacityMap } from "../components/charts/capacity-map.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { Code, DocsLink, StatusBadge } from "../components/basics.tsx";
@@ -31,6 +32,8 @@ function FirstVmPrompt(): JSX.Element {
 
 function Steps(): JSX.Element {
   const images = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value.value?.images ?? [];
+  const shared = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools.filter((pool) => pool.shared) ?? [];
+  const canReplicate = nodes.value.filter(({ witness }) => !witness).length >= 3;
   return (
     <>
       <div>
@@ -53,7 +56,21 @@ function Steps(): JSX.Element {
           </div>
           <Code text="roost token create" />
         </Step>
-        <Step number={2} title="Import an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
+        {canReplicate && (
+          <Step number={2} title="Set up cluster storage" done={shared.length > 0 ? formatNames(shared.map(({ name }) => name)) : null}>
+            <p class="soft">
+              It replicates VM disks across the hosts' own disks, so that VMs can fail over.{" "}
+              <DocsLink page="explanation/storage">Which storage to choose</DocsLink>
+            </p>
+            <div class="acts">
+              <FormButton role="admin" form={(forms) => forms.initStorage()}>
+                Set up cluster storage
+              </FormButton>
+            </div>
+            <Code text="roost storage init" />
+          </Step>
+        )}
+        <Step number={canReplicate ? 3 : 2} title="Import an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
           <p class="soft">
             VMs are created from images. roost copies each image to the nodes that need it.{" "}
             <DocsLink page="how-to/images">How to manage images</DocsLink>
@@ -65,7 +82,7 @@ function Steps(): JSX.Element {
           </div>
           <Code text="roost image import debian-13" />
         </Step>
-        <Step number={3} title="Create a VM" done={null}>
+        <Step number={canReplicate ? 4 : 3} title="Create a VM" done={null}>
           <p class="soft">Choose an image, a size, a network and an SSH key.</p>
           <div class="acts">
             <a class="btn main" href="/create">

@@ -4,6 +4,7 @@ export { Alerts } from "./alerts.tsx";
 export { Audit } from "./access/audit-log.tsx";
 export { Backups } from "./backups/list.tsx";
 export { BackupSchedules, BackupStores } from "./backups/stores.tsx";
+export { ClusterStorage } from "./storage/cluster.tsx";
 export { CreateVm } from "./vm/create.tsx";
 export { Failovers } from "./ha/failovers.tsx";
 export { Images } from "./storage/images.tsx";

@@ -1,11 +1,13 @@
 /** Measured CPU, memory and storage use of the whole cluster. The capacity map shows allocation, which is usually much higher. */
-import type { JSX } from "preact";
+import type { ComponentChildren, JSX } from "preact";
 import { formatCount } from "../../../base/text/plural.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { Pool__Output, PoolOnNode__Output } from "../../../gen/roost/v1/pool.ts";
 import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type { GetStorageResponse__Output, Storage__Output } from "../../../gen/roost/v1/storage.ts";
 import type { ListUsageResponse__Output, NodeUsage__Output } from "../../../gen/roost/v1/usage.ts";
-import { nodes, PERIODIC, useQuery } from "../../client/store.ts";
+import { nodes, PERIODIC, type QueryResult, useQuery } from "../../client/store.ts";
+import { StatusBadge } from "../basics.tsx";
 import { isNodeDown } from "../../view-models/node-state.ts";
 
 /** The latest measurements of the nodes that respond. */
@@ -13,11 +15,21 @@ export function useNodeUsage(): NodeUsage__Output[] {
   return useQuery<ListUsageResponse__Output>("/usage?fields=nodes", [PERIODIC]).value.value?.nodes ?? [];
 }
 
+/** Polled, because Ceph's reports cause no events. */
+export function useStorage(): QueryResult<GetStorageResponse__Output> {
+  return useQuery<GetStorageResponse__Output>("/storage", [PERIODIC, "task", "node", "pool"]).value;
+}
+
+export function describeBytes(used: number, total: number): string {
+  return `${formatBytes(used)} of ${formatBytes(total)} in use`;
+}
+
 export function ClusterUsage(): JSX.Element {
   const measured = useNodeUsage().flatMap(({ usage, ...node }) => (usage === null ? [] : [{ ...node, ...usage }]));
   const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool", "node"]).value.value?.pools ?? [];
-  const storage = pools.flatMap(distinctStorage);
-  const ofBytes = (used: number, total: number): string => `${formatBytes(used)} of ${formatBytes(total)} in use`;
+  const cluster = useStorage().value?.storage ?? null;
+  // An iSCSI pool takes its space from another pool.
+  const storage = pools.filter(({ managed, driver }) => !managed && driver !== "iscsi").flatMap(distinctStorage);
   return (
     <section class="usage" aria-label="Resource usage">
       <UsageMeter
@@ -30,15 +42,32 @@ export function ClusterUsage(): JSX.Element {
         title="Memory"
         used={sum(measured, ({ memoryBytes }) => memoryBytes)}
         total={sum(measured, ({ memoryTotalBytes }) => memoryTotalBytes)}
-        describe={ofBytes}
+        describe={describeBytes}
       />
+      {cluster !== null && <ClusterStorageMeter storage={cluster} />}
       <UsageMeter
-        title="Storage"
+        title={cluster === null ? "Storage" : "Other pools"}
         used={sum(storage, ({ totalBytes, freeBytes }) => totalBytes - freeBytes)}
         total={sum(storage, ({ totalBytes }) => totalBytes)}
-        describe={ofBytes}
+        describe={describeBytes}
       />
     </section>
+  );
+}
+
+const HEALTH_BADGES = {
+  forming: ["go", "starting"],
+  warning: ["wait", "needs attention"],
+  error: ["bad", "needs attention"],
+  unknown: ["wait", "state unknown"],
+} as const;
+
+function ClusterStorageMeter({ storage: { health, usedBytes, usableBytes } }: { storage: Storage__Output }): JSX.Element {
+  const badge = health === "ok" ? null : HEALTH_BADGES[health];
+  return (
+    <UsageMeter title="Cluster storage" href="/storage/cluster" used={usedBytes} total={usableBytes} describe={describeBytes}>
+      {badge !== null && <StatusBadge shape={badge[0]}>{badge[1]}</StatusBadge>}
+    </UsageMeter>
   );
 }
 
@@ -55,21 +84,24 @@ function distinctStorage(pool: Pool__Output): PoolOnNode__Output[] {
 
 interface UsageMeterProps {
   title: string;
+  href?: string;
+  children?: ComponentChildren;
   used: number;
   /** 0: nothing has been measured. */
   total: number;
   describe: (used: number, total: number) => string;
 }
 
-function UsageMeter({ title, used, total, describe }: UsageMeterProps): JSX.Element {
+export function UsageMeter({ title, href, used, total, describe, children }: UsageMeterProps): JSX.Element {
   return (
     <div>
       <div class="head">
-        <span>{title}</span>
+        {href === undefined ? <span>{title}</span> : <a href={href}>{title}</a>}
         <b>{total === 0 ? "–" : `${Math.round((used / total) * 100)}%`}</b>
       </div>
       <meter aria-label={`${title} usage`} max={total || 1} value={used} />
       <span class="small">{total === 0 ? "No data" : describe(used, total)}</span>
+      {children}
     </div>
   );
 }

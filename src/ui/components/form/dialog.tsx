@@ -23,10 +23,10 @@ function mapFields({ fields }: Form, valueOf: (field: FormField, key: string) =>
 }
 
 /** Returns the response or the error. Client-side validation errors are converted to API errors. */
-async function attempt(form: Form, values: Values, plan: boolean): Promise<unknown> {
+async function attempt(form: Form, values: Values, plan: boolean, pinned?: object): Promise<unknown> {
   try {
     const { method, path, body } = form.call(values);
-    return await send(method, plan ? `/dry-run${path}` : path, body);
+    return await send(method, plan ? `/dry-run${path}` : path, pinned === undefined ? body : { ...body, ...pinned });
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "invalid") return new ApiError(400, error.message, error.fault);
     if (error instanceof ApiError) return error;
@@ -78,6 +78,8 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
 interface DryRunReport {
   lines: string[];
   warnings: string[];
+  blockers: string[];
+  pinned: object | undefined;
 }
 
 /** Falls back to the raw events if neither the form nor the effects describe the change. */
@@ -88,21 +90,30 @@ function describeDryRun(form: Form, { response, effects, events }: DryRunResult)
     ...(form.plan?.(response as never) ?? []),
     ...truncate(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
   ];
-  const warnings = form.warnings?.(response as never) ?? [];
-  if (summary.length > 0) return { lines: summary, warnings };
-  if (events.length === 0) return { lines: ["Nothing would change."], warnings };
+  const notes = {
+    warnings: form.warnings?.(response as never) ?? [],
+    blockers: form.blockers?.(response as never) ?? [],
+    pinned: form.pin?.(response as never),
+  };
+  if (summary.length > 0) return { lines: summary, ...notes };
+  if (events.length === 0) return { lines: ["Nothing would change."], ...notes };
   const eventLines = truncate(
     events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`),
   );
   const affectsVms = events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind));
-  return { lines: [...eventLines, ...(affectsVms ? [] : ["No VMs would be affected."])], warnings };
+  return { lines: [...eventLines, ...(affectsVms ? [] : ["No VMs would be affected."])], ...notes };
 }
 
-function DryRunLines({ lines, warnings }: DryRunReport): JSX.Element {
+function DryRunLines({ lines, warnings, blockers }: DryRunReport): JSX.Element {
   return (
     <>
       {lines.map((line) => (
         <p key={line}>{line.split(/`([^`]+)`/).map((part, i) => (i % 2 === 1 ? <code key={i}>{part}</code> : part))}</p>
+      ))}
+      {blockers.map((blocker) => (
+        <p key={blocker}>
+          <b class="st bad">Error:</b> <Prose text={blocker} />
+        </p>
       ))}
       {warnings.map((warning) => (
         <p key={warning}>
@@ -122,7 +133,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const isSent = useSignal(false);
   /** Incremented on every edit and submit, so that outdated dry runs are discarded. */
   const turn = useRef(0);
-  const fields = Object.entries(form.fields);
+  const fields = Object.entries(form.fields).filter(([, { isShown }]) => isShown?.(typed.value) !== false);
   const values = mapFields(form, ({ isSecret }, key) => (isSecret ? typed.value[key] : typed.value[key]?.trim()) ?? "");
   const missing = fields.filter(([key, { isNeeded }]) => isNeeded && values[key] === "").map(([, { label }]) => `“${label}”`);
   const isUnchanged = form.edits === true && fields.every(([key]) => values[key] === initial[key]?.trim());
@@ -143,11 +154,13 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     typed.value = { ...typed.value, [key]: value };
   };
   const isFresh = outcome.value?.of === typed.value;
+  const report = isFresh && !(outcome.value?.is instanceof ApiError) ? outcome.value?.is : undefined;
   const obstacles: [is: boolean, why: string][] = [
     [isSent.value, "the request is in progress"],
     [missing.length > 0, `fill in ${formatNames(missing)}`],
     [isUnchanged, "nothing has changed yet"],
     [hasPlan && isFresh && outcome.value?.is instanceof ApiError && !outcome.value.is.isTransient, "the dry run failed"],
+    [(report?.blockers.length ?? 0) > 0, "the dry run found errors"],
     [form.isFinal === true && !isFresh, "the dry run has not finished yet"],
     [confirmation.value.trim() !== (form.confirms ?? ""), `type ${form.confirms} to confirm`],
   ];
@@ -155,7 +168,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const submit = async (): Promise<void> => {
     turn.current++;
     isSent.value = true;
-    const answer = await attempt(form, values, false);
+    const answer = await attempt(form, values, false, report?.pinned);
     isSent.value = false;
     if (answer instanceof ApiError) outcome.value = { of: typed.value, is: answer };
     else done(answer, values);

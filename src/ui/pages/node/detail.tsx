@@ -16,6 +16,7 @@ import { capacityMib, vmMemoryMib } from "../../view-models/sizes.ts";
 import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, vmsByName, vmsByNode } from "../../client/store.ts";
 import { compareNames, formatSeconds, formatTime } from "../../format/text.ts";
 import { formatCopyEstimate } from "../../../model/storage/pool.ts";
+import { NodeStorageDisks } from "../storage/cluster.tsx";
 
 const DAY_MS = 86_400_000;
 
@@ -41,6 +42,7 @@ export function NodePage({ name }: { name: string }): JSX.Element {
         </div>
       )}
       <UsageCharts of={{ node: node.name }} memoryMib={node.memoryMib} />
+      {!node.witness && <NodeStorageDisks node={node.name} />}
       <UnmanagedVms node={node} />
       <HostDetails node={node} />
     </>

@@ -7,7 +7,7 @@ import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.t
 import { isNodeDown } from "../../view-models/node-state.ts";
 import { FormButton, DeleteButton } from "../../components/form/button.tsx";
 import { Skeleton, ErrorMessage, Prose, StatusBadge } from "../../components/basics.tsx";
-import { nodes, useQuery } from "../../client/store.ts";
+import { canViewCluster, nodes, useQuery } from "../../client/store.ts";
 import { formatNames } from "../../format/text.ts";
 
 /** An unreachable node's last report is stale, and a shared pool does not depend on that node. */
@@ -35,12 +35,18 @@ export function Pools(): JSX.Element {
                 ? `${formatNames(broken.map(({ name }) => name))} ${broken.length === 1 ? "is" : "are"} unavailable on some nodes.`
                 : `${formatCount(value.pools.length, "pool")} ${value.pools.length === 1 ? "is" : "are"} available on all nodes.`}
         </h1>
-        <FormButton kind="main" role="admin" form={(forms) => forms.createResource("pool")}>
+        <FormButton kind="main" role="admin" form={(forms) => forms.createPool()}>
           Create pool
         </FormButton>
       </div>
       <ErrorMessage what="Could not load the pools." error={error} />
       {value === null && error === null && <Skeleton />}
+      {canViewCluster() && nodes.value.length > 1 && pools?.some(({ shared }) => shared) === false && (
+        <p class="soft">
+          No pool survives a node failure, so VMs cannot fail over. <a href="/storage/cluster">Set up the cluster storage</a> to replicate
+          their disks.
+        </p>
+      )}
       {pools?.map((pool) => (
         <PoolCard key={pool.id} pool={pool} />
       ))}
@@ -69,10 +75,15 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         <div>
           <h2>{pool.name}</h2>
           <p class="soft">
-            {pool.shared ? "Shared by all nodes" : "Local to each node"} · {pool.path || `${pool.driver} driver`}
+            {pool.shared ? "Shared by all nodes" : "Local to each node"} · {pool.managed ? "replicated on the hosts' own disks" : pool.path || `${pool.driver} driver`}
           </p>
         </div>
-        <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />
+        {!pool.managed && <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />}
+        {pool.managed && canViewCluster() && (
+          <a class="btn" href="/storage/cluster">
+            View cluster storage
+          </a>
+        )}
       </div>
       {pool.findings.map((finding) => (
         <p key={finding.message} class="note">
@@ -82,7 +93,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
       <table>
         <tbody>
           {rows.map((node) => (
-            <SpaceBar key={node.node} pool={pool.name} node={node} />
+            <SpaceBar key={node.node} pool={pool} node={node} />
           ))}
         </tbody>
       </table>
@@ -100,7 +111,7 @@ function formatUsage({ promisedBytes, snapshotBytes, scratchBytes }: PoolOnNode_
     .join(" · ");
 }
 
-function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): JSX.Element {
+function SpaceBar({ pool, node }: { pool: Pool__Output; node: PoolOnNode__Output }): JSX.Element {
   return (
     <tr>
       <td class="clip">{node.node}</td>
@@ -119,8 +130,8 @@ function SpaceBar({ pool, node }: { pool: string; node: PoolOnNode__Output }): J
       <td class="n">
         {node.available ? (
           `${formatBytes(node.freeBytes)} free of ${formatBytes(node.totalBytes)}`
-        ) : nodes.value.some((one) => one.name === node.node && !isNodeDown(one)) ? (
-          <FormButton role="admin" form={(forms) => forms.takeOverPool(pool, node.node)}>
+        ) : !pool.managed && nodes.value.some((one) => one.name === node.node && !isNodeDown(one)) ? (
+          <FormButton role="admin" form={(forms) => forms.takeOverPool(pool.name, node.node)}>
             Take over
           </FormButton>
         ) : (

@@ -1,0 +1,30 @@
+/** roost storage ceph: Ceph's own CLI, pointed at the cluster storage. It needs no agent, so it also works while roost is down. */
+import { join, resolve } from "node:path";
+import { precondition } from "../../../base/errors.ts";
+import { CONFIG_RULES } from "../../../model/node/config.ts";
+import type { GlobalOptions } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { Exit } from "../../exit.ts";
+import type { Io } from "../../io.ts";
+
+export function addCephCommand(group: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
+  group
+    .command("ceph <argument...>")
+    .summary("Run Ceph's own CLI against the cluster storage")
+    .description(
+      "Run Ceph's own CLI against the cluster storage, as root on a voter. It bypasses roost's safety checks and audit log. roost reverts changes to the CRUSH map and to the settings of its pools.",
+    )
+    .addHelpText("after", "\nExamples:\n  roost storage ceph -- health detail\n  roost storage ceph -- osd df tree\n")
+    .action(async (words: string[], _options: object, command: RoostCommand) => {
+      const data = command.optsWithGlobals<GlobalOptions>().data ?? (io.env["ROOST_DATA"] || CONFIG_RULES.data.initial);
+      const root = resolve(data, "ceph");
+      for (const fsid of await listDir(root).catch(() => [])) {
+        const files = await listDir(join(root, fsid)).catch((): string[] => []);
+        if (files.includes("admin.keyring")) throw new Exit(await io.run(["ceph", "--conf", join(root, fsid, "ceph.conf"), ...words]));
+      }
+      throw precondition(
+        `there is no Ceph admin key in ${root}`,
+        "run this command as root on a node that has a monitor; `roost storage show` lists them",
+      );
+    });
+}

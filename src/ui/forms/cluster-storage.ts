@@ -1,0 +1,210 @@
+/** Forms that set up the cluster storage and change its disks. */
+import { invalid } from "../../base/errors.ts";
+import { formatBytes, parseBytes } from "../../base/units.ts";
+import type {
+  GetStorageResponse__Output,
+  HostDisk__Output,
+  InitStorageResponse__Output,
+  ListHostDisksResponse__Output,
+  StorageDisk__Output,
+  StorageProblem__Output,
+} from "../../gen/roost/v1/storage.ts";
+import { read, send } from "../client/api.ts";
+import { nodes } from "../client/store.ts";
+import { formatCommand } from "../format/shell-commands.ts";
+import { formatNames } from "../format/text.ts";
+import { choices, type Form, type FormField } from "./form.ts";
+
+type Texts = Record<string, string>;
+
+const ERASE = "erase";
+const FORCE: FormField = {
+  label: "Give up this disk even if it holds the last copy of some data",
+  help: "that data would be lost permanently",
+  value: "false",
+  isCheckbox: true,
+};
+
+async function listCandidates(node = ""): Promise<HostDisk__Output[]> {
+  const { disks } = await send<ListHostDisksResponse__Output>("GET", `/storage/host-disks?node=${encodeURIComponent(node)}`);
+  return disks.filter(({ state }) => state === "available" || state === "has-data");
+}
+
+function describeCandidate({ device, sizeBytes, model }: HostDisk__Output): string {
+  return [device, formatBytes(sizeBytes), model].filter(Boolean).join(", ");
+}
+
+/** Asks for a typed confirmation if, and only if, a selected disk has data. */
+function askToErase(listSelected: (texts: Texts) => HostDisk__Output[]) {
+  const isShown = (texts: Texts): boolean => listSelected(texts).some(({ state }) => state === "has-data");
+  const field: FormField = { label: `Type ${ERASE} to confirm`, help: "the data on the selected disks will be lost", isNeeded: true, isShown };
+  const wipes = (texts: Texts): boolean => {
+    if (isShown(texts) && texts[ERASE] !== ERASE) throw invalid(ERASE, `expected the word ${ERASE}`);
+    return isShown(texts);
+  };
+  return { field, wipes };
+}
+
+/** A checkbox for each disk, or the size of a file. */
+function chooseDisks(candidates: readonly HostDisk__Output[], { preselects }: { preselects: boolean }) {
+  const usesFiles = (texts: Texts): boolean => texts["source"] === "files";
+  const getKey = ({ node, device }: HostDisk__Output): string => `${node}${device.replaceAll(/\W/g, "-")}`;
+  const listSelected = (texts: Texts) => (usesFiles(texts) ? [] : candidates.filter((disk) => texts[getKey(disk)] === "true"));
+  const erase = askToErase(listSelected);
+  const toCheckbox = (disk: HostDisk__Output): FormField => ({
+    label: `${disk.node}: ${describeCandidate(disk)}`,
+    value: String(preselects && disk.state === "available" && disk.reason === ""),
+    isCheckbox: true,
+    ...(disk.reason !== "" && { help: disk.reason }),
+    isShown: (texts) => !usesFiles(texts),
+  });
+  const fields: Record<string, FormField> = {
+    source: {
+      label: "Store data on",
+      options: { disks: "Disks", files: "Files, for a trial" },
+      ...(candidates.length === 0 && { help: "no unused disk was found" }),
+    },
+    size: { label: "File size", value: "4GiB", isNeeded: true, faults: /size/i, isShown: usesFiles },
+    ...Object.fromEntries(candidates.map((disk) => [getKey(disk), toCheckbox(disk)])),
+    [ERASE]: erase.field,
+  };
+  const toBody = (texts: Texts): object => {
+    if (usesFiles(texts)) {
+      const size = parseBytes(texts["size"] ?? "");
+      if (!size.ok) throw invalid("size", `expected ${size.expected}`);
+      return { fileSizeBytes: size.value };
+    }
+    // The API takes an empty list to mean all disks.
+    if (listSelected(texts).length === 0) throw invalid("source", "select the disks to use");
+    return { disks: listSelected(texts).map(({ node, stablePath }) => ({ node, device: stablePath })), wipe: erase.wipes(texts) };
+  };
+  return { fields, usesFiles, listSelected, wipes: erase.wipes, toBody };
+}
+
+/** Problems that only differ in their node share a line. */
+function describeProblems(problems: readonly StorageProblem__Output[]): string[] {
+  const groups = Map.groupBy(problems, ({ message, hint }) => [message, hint].filter(Boolean).join("; "));
+  return [...groups].map(([text, group]) => (group[0]?.node ? `on ${formatNames(group.map(({ node }) => node))}: ${text}` : text));
+}
+
+const PLAN: Pick<Form, "isFinal" | "plan" | "warnings" | "blockers" | "pin"> = {
+  isFinal: true,
+  plan: ({ plan }: InitStorageResponse__Output) =>
+    [...Map.groupBy(plan?.disks ?? [], ({ node }) => node)].map(([node, disks]) => {
+      const names = disks.map(({ device, state }) => `${device || "a file"}${state === "has-data" ? " (erasing its data)" : ""}`);
+      return `${node} would use ${formatNames(names, 6)}: ${formatBytes(disks.reduce((total, { sizeBytes }) => total + sizeBytes, 0))}.`;
+    }),
+  warnings: ({ plan }: InitStorageResponse__Output) => describeProblems(plan?.problems.filter(({ blocking }) => !blocking) ?? []),
+  blockers: ({ plan }: InitStorageResponse__Output) => describeProblems(plan?.problems.filter(({ blocking }) => blocking) ?? []),
+  pin: ({ plan }: InitStorageResponse__Output) => ({ planId: plan?.id }),
+};
+
+export async function initStorage(): Promise<Form> {
+  const { fields, usesFiles, listSelected, wipes, toBody } = chooseDisks(await listCandidates(), { preselects: true });
+  return {
+    ...PLAN,
+    title: "Set up cluster storage",
+    about: "Formats the selected disks and creates the pool `cluster`, which becomes the default for new VMs.",
+    verb: "Set up cluster storage",
+    fields: {
+      ...fields,
+      network: {
+        label: "Storage network (optional)",
+        placeholder: "10.1.0.0/24",
+        help: "a separate subnet for storage traffic; every host needs an address in it",
+        isWide: true,
+      },
+    },
+    call: (texts) => ({ method: "POST", path: "/storage/init", body: { ...toBody(texts), network: texts["network"] } }),
+    command: (texts) =>
+      formatCommand(["storage", "init"], {
+        disk: listSelected(texts).map(({ node, stablePath }) => `${node}:${stablePath}`),
+        wipe: wipes(texts),
+        fileSize: usesFiles(texts) && texts["size"],
+        network: texts["network"] || false,
+      }),
+    redirectTo: () => "/storage/cluster",
+  };
+}
+
+export async function addStorageDisk(node = ""): Promise<Form> {
+  const [candidates, { storage }] = await Promise.all([listCandidates(node), read<GetStorageResponse__Output>("/storage")]);
+  const { fields, usesFiles, listSelected, wipes, toBody } = chooseDisks(candidates, { preselects: false });
+  const hosts = node === "" ? nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) : [node];
+  const isTrial = storage?.disks.every(({ device }) => device === "") === true;
+  return {
+    ...PLAN,
+    title: node === "" ? "Add disks" : `Add disks on ${node}`,
+    about: "Formats the selected disks and rebalances the data onto them. VMs keep running.",
+    verb: "Add disks",
+    typed: isTrial ? { source: "files" } : {},
+    fields: { ...fields, node: { label: "Node", options: choices(hosts), isShown: usesFiles } },
+    call: (texts) => ({ method: "POST", path: "/storage/disks", body: { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] } }),
+    command: (texts) =>
+      usesFiles(texts)
+        ? formatCommand(["storage", "disk", "add", texts["node"] ?? ""], { fileSize: texts["size"] })
+        : [...Map.groupBy(listSelected(texts), (disk) => disk.node)]
+            .map(([name, disks]) => formatCommand(["storage", "disk", "add", name, ...disks.map(({ stablePath }) => stablePath)], { wipe: wipes(texts) }))
+            .join(" &&\n"),
+  };
+}
+
+function hasFailed({ state }: StorageDisk__Output): boolean {
+  return state === "down" || state === "unknown" || state === "removing";
+}
+
+function describeMove(disk: StorageDisk__Output): string {
+  return hasFailed(disk)
+    ? "Its replicas would be rebuilt from the other nodes."
+    : `It would stay in service until its ${formatBytes(disk.usedBytes)} of data have been copied.`;
+}
+
+export async function replaceStorageDisk(disk: StorageDisk__Output): Promise<Form> {
+  const { id, node, osd, device: oldDevice } = disk;
+  const candidates = await listCandidates(node);
+  const erase = askToErase(({ device }) => candidates.filter(({ stablePath }) => stablePath === device));
+  const options = {
+    "": oldDevice === "" ? "A new file of the same size" : candidates.length === 0 ? `No unused disk was found on ${node}` : "Select a disk",
+    ...Object.fromEntries(candidates.map((one) => [one.stablePath, [describeCandidate(one), one.reason].filter(Boolean).join(": ")])),
+  };
+  const name = `${osd || oldDevice} on ${node}`;
+  return {
+    title: `Replace ${name}`,
+    about: "Install the new disk in the same node first. VMs keep running. You can pull the old disk once the task is done.",
+    verb: "Replace disk",
+    isFinal: true,
+    fields: {
+      device: { label: "New disk", options, isWide: true, ...(oldDevice !== "" && { isNeeded: true }) },
+      [ERASE]: erase.field,
+      ...(hasFailed(disk) && { force: FORCE }),
+    },
+    advanced: ["force"],
+    call: (texts) => ({
+      method: "POST",
+      path: "/storage/disks/replace",
+      body: { node, disk: id, device: texts["device"], wipe: erase.wipes(texts), force: texts["force"] === "true" },
+    }),
+    command: (texts) =>
+      formatCommand(["storage", "disk", "replace", node, osd || id, ...(texts["device"] ? [texts["device"]] : [])], {
+        wipe: erase.wipes(texts),
+        force: texts["force"] === "true",
+      }),
+    plan: () => [`${name} would be replaced. ${describeMove(disk)}`],
+  };
+}
+
+export function removeStorageDisk(disk: StorageDisk__Output): Form {
+  const { id, node, osd, device } = disk;
+  const name = `${osd || device} on ${node}`;
+  return {
+    title: `Remove ${name}`,
+    about: `Removes ${device || "the file"} from the cluster storage. VMs keep running. You can pull the disk once the task is done.`,
+    verb: "Remove disk",
+    isFinal: true,
+    fields: hasFailed(disk) ? { force: FORCE } : {},
+    advanced: ["force"],
+    call: ({ force }) => ({ method: "POST", path: "/storage/disks/delete", body: { node, disks: [id], force: force === "true" } }),
+    command: ({ force }) => formatCommand(["storage", "disk", "delete", node, osd || id], { force: force === "true" }),
+    plan: () => [`${name} would be removed. ${describeMove(disk)}`],
+  };
+}
