@@ -4,6 +4,7 @@ import t from "tap";
 import { userService } from "../../src/api/services/access/user.ts";
 import { definition } from "../state/log.ts";
 import { codeBlocks, findA11yProblems, waitForRender, serveSite, type Tab } from "../support/web/browser.ts";
+import { addStorage } from "../support/web/sample-storage.ts";
 import { seedCluster } from "../support/web/sample-resources.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { SCENES } from "../support/web/scenarios.ts";
@@ -30,6 +31,7 @@ const PATHS = [
   "/what-if?do=fail n2; add 3 web1",
   "/images",
   "/storage",
+  "/storage/cluster",
   "/volumes",
   "/backups",
   "/backup-stores",
@@ -76,6 +78,7 @@ cluster.store.state.write({
 await seedCluster(cluster, HOSTILE.slice(0, 200));
 const firewall = { name: "web", vms: ["web1"], labels: {}, allow: ["tcp/80", `udp/53@note=${"long".repeat(15)}`] };
 await cluster.store.propose({ type: "resource.create", kind: "firewall", spec: firewall }, { actor: "test" });
+await addStorage(cluster, HOSTILE);
 const web = await serveSite(t, cluster);
 
 t.afterEach(web.closeAll);

@@ -1,6 +1,7 @@
 /** Clusters in memory to look at: on a usual day, on the first one, with many nodes and long names, and on bad ones. */
 import type { Node } from "../../../src/model/node/node.ts";
 import { definition, diskIn } from "../../state/log.ts";
+import { addStorage } from "./sample-storage.ts";
 import { seedCluster } from "./sample-resources.ts";
 import { type AutoCluster, autoCluster } from "../cluster/live-cluster.ts";
 
@@ -95,10 +96,16 @@ async function broken(): Promise<AutoCluster> {
   return cluster;
 }
 
+async function ceph(): Promise<AutoCluster> {
+  const cluster = await usual();
+  await addStorage(cluster, "Input/output error");
+  return cluster;
+}
+
 async function alone(): Promise<AutoCluster> {
   const cluster = await usual();
   cluster.store.leads = { leading: false, leaderNodeId: null, term: 1, silentMs: 40_000, ageMs: 40_000 };
   return cluster;
 }
 
-export const SCENES = { usual, empty: () => autoCluster(1, 16 * GIB), large, roomy, broken, alone };
+export const SCENES = { usual, empty: () => autoCluster(1, 16 * GIB), large, roomy, broken, alone, ceph };
