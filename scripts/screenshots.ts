@@ -26,7 +26,7 @@ const PAGES = [
   "/what-if?do=drain n4; add 2 web1",
   "/images",
   "/storage",
-  "/storage/cluster",
+  "/cluster-storage",
   "/volumes",
   "/networks",
   "/alerts",

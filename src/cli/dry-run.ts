@@ -55,6 +55,7 @@ export const NO_DRY_RUN: ReadonlySet<string> = new Set([
   "login",
   "ui",
   "cluster bench",
+  "storage ceph",
   "vm console",
   "vm ssh",
   "vm tunnel",

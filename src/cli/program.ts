@@ -110,7 +110,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     const group = addResourceCommands(program, io, kind);
     EXTRA_VERBS[kind.name]?.(group, io, kind);
   }
-  addStorageCommands(program);
+  addStorageCommands(program, io, listDir);
   addVolumeCommands(program, io);
   addImageCommands(program, io, handlers);
   addSnapshotCommands(program);

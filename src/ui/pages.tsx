@@ -68,7 +68,7 @@ const PAGES: readonly Page[] = [
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
   { path: "/storage", entry: "Storage", name: "Pools", key: "s", docs: "how-to/pools", view: lazyView("Pools") },
-  { path: "/storage/cluster", entry: "Storage", name: "Cluster storage", keywords: "ceph osd disks hyperconverged", isVisible: canViewCluster, docs: "how-to/storage-disks", view: lazyView("ClusterStorage") },
+  { path: "/cluster-storage", entry: "Storage", name: "Cluster storage", keywords: "ceph osd disks hyperconverged", isVisible: canViewCluster, docs: "how-to/cluster-storage", view: lazyView("ClusterStorage") },
   { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", docs: "how-to/volumes", view: lazyView("Volumes") },
   { path: "/images", entry: "Storage", name: "Images", key: "i", keywords: "iso", docs: "how-to/images", view: lazyView("Images") },
   { path: "/templates", entry: "Storage", name: "Templates", keywords: "golden clones", docs: "how-to/templates", view: lazyView("Templates") },

@@ -17,6 +17,7 @@ import { createShell } from "../support/web/shell.ts";
 import type { Case } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
 import { VOLUME_CASES } from "./volume-form-cases.ts";
+import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
 
@@ -95,7 +96,7 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
   asked.holds = false;
   return JSON.parse(
     JSON.stringify(asked.all, (key, value: unknown) =>
-      /^(id|backupId|markerId|revision|actor|user|createdBy)$|secret|hash|(At|until)Ms$/i.test(key) ? undefined : value,
+      /^(id|backupId|markerId|fsid|poolId|seed|clientKey|revision|actor|user|createdBy)$|secret|hash|(At|until)Ms$/i.test(key) ? undefined : value,
     ),
   );
 }
@@ -230,14 +231,7 @@ const CASES: Record<string, Case> = {
     shows: "legacy",
   },
 
-  "createResource pool": {
-    at: "/storage",
-    press: ["Create pool"],
-    wrong: ["name", "default"],
-    fill: { name: "fast", path: "/srv/fast", shared: "false" },
-    would: /No VMs would be affected/,
-    shows: "/srv/fast",
-  },
+  ...listStorageCases(cluster),
   takeOverPool: {
     before() {
       const missing = {
@@ -554,7 +548,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
   t.equal(state.index, index, "the plan changes nothing");
   if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
-  if (["changeVm", "createResource firewall", "fenceNode"].includes(name)) t.same(await findA11yProblems(page), []);
+  if (["changeVm", "createResource firewall", "fenceNode", "initStorage"].includes(name)) t.same(await findA11yProblems(page), []);
   const texts = await codeBlocks(page, "dialog");
   t.notMatch(texts.join(), SECRET);
   const byLines = [];
@@ -571,6 +565,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   for (const { line, asked } of byLines) t.same(asked, byClick, line);
   if (one.isLeft !== true) await cluster.settle();
   if (one.shows !== undefined) await page.locator("body", { hasText: one.shows }).waitFor();
+  await one.after?.();
 }
 
 for (const [name, one] of Object.entries(CASES))

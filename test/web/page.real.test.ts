@@ -31,7 +31,7 @@ const PATHS = [
   "/what-if?do=fail n2; add 3 web1",
   "/images",
   "/storage",
-  "/storage/cluster",
+  "/cluster-storage",
   "/volumes",
   "/backups",
   "/backup-stores",

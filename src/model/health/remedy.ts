@@ -3,6 +3,8 @@ import type { Problem } from "./alert.ts";
 import type { Node } from "../node/node.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
 import { countHosts } from "../storage/ceph-capacity.ts";
+import { checkLastCopy } from "../storage/ceph-safety.ts";
+import { findCeph } from "../storage/ceph.ts";
 import { DEFAULT_REPLICAS } from "../storage/storage-policy.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
@@ -12,7 +14,7 @@ export type RemedyCommand =
   | `vm ${"start" | "shutdown" | "unpause" | "migrate" | "move-disks" | "set" | "replace-disk"}`
   | `node ${"fence" | "enable" | "undrain" | "set"}`
   | `pool ${"create" | "delete"}`
-  | `storage ${"init" | "disk add"}`
+  | `storage ${"init" | "disk add" | "disk replace"}`
   | "task cancel"
   | "trash empty"
   | "policy disable"
@@ -34,7 +36,7 @@ export function remedy(command: RemedyCommand, words: string[], options: Record<
 const MAX_PER_VM_REMEDIES = 3;
 
 /** The least disruptive remedy comes first. */
-export function listRemedies(view: View, { code, where, about }: Problem): Remedy[] {
+export function listRemedies(view: View, { code, where, subject, about }: Problem): Remedy[] {
   const name = about?.name ?? "";
   const vm = about?.kind === "vm" ? view.vms.get(view.vmIdByName.get(name) ?? "") : undefined;
   const node = view.nodes.get(view.nodeIdByName.get(where) ?? "");
@@ -61,6 +63,9 @@ export function listRemedies(view: View, { code, where, about }: Problem): Remed
       return about?.kind === "pool" && !isPoolInUse(view, name) ? [remedy("pool delete", [name])] : [];
     case "pool-room":
       return trashRemedies(view, name, node);
+    case "storage-disk-down":
+    case "storage-disk-slow":
+      return checkLastCopy(findCeph(view)?.status ?? null) === null ? [remedy("storage disk replace", [where, subject.replace("disk ", "")])] : [];
     case "storage-full":
     case "storage-nearly-full":
     case "storage-headroom":

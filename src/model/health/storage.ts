@@ -251,11 +251,12 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
   }
   const found: Finding[] = [];
   for (const disk of disks.filter(({ phase }) => phase === "active" || phase === "adding")) {
-    const subject = `disk ${formatDisk(view, disk)}`;
+    const osd = disk.osdId === null ? disk.id : `osd.${disk.osdId}`;
+    const subject = `disk ${osd}`;
     const problem = findDaemonProblem(node, disk.id);
     const { slowMs } = status.disks.find((one) => one.id === disk.id) ?? {};
-    const check = `check the disk with \`dmesg\` and \`smartctl\` on ${name}`;
-    const replace = `if it is failing, run \`roost storage disk replace ${name} ${disk.osdId === null ? disk.id : `osd.${disk.osdId}`}${disk.device === null ? "" : " NEW_DEVICE"}\``;
+    const check = `check ${disk.device ?? "the system disk"} with \`dmesg\` and \`smartctl\` on ${name}`;
+    const replace = `if it is failing, run \`roost storage disk replace ${name} ${osd}${disk.device === null ? "" : " NEW_DEVICE"}\``;
     const isLastCopy = status.groups.inactive > 0 && status.unsettled !== true;
     if (down.includes(disk)) {
       const what = `${problem ?? "its daemon is not responding"}; ${describeHealing(facts)}`;

@@ -66,9 +66,10 @@ export function measureRecovery({ recovery, groups, usedBytes }: CephStatus): Re
   return { ...recovery, leftMs, percent: Math.min(99, Math.floor(100 * (1 - leftBytes / totalBytes))), degraded: groups.degraded > 0 };
 }
 
-/** `12 GiB left at 80 MiB/s, about 2m34s`. */
+/** `12 GiB left at 80 MiB/s, about 3m`. */
 export function formatRecovery({ leftBytes, bytesPerSecond, leftMs }: Recovery): string {
-  return `${formatBytes(leftBytes)} left${leftMs === 0 ? "" : ` at ${formatBytes(bytesPerSecond)}/s, about ${formatDuration(leftMs)}`}`;
+  const roundedMs = leftMs < 60_000 ? leftMs : Math.round(leftMs / 60_000) * 60_000;
+  return `${formatBytes(leftBytes)} left${leftMs === 0 ? "" : ` at ${formatBytes(bytesPerSecond)}/s, about ${formatDuration(roundedMs)}`}`;
 }
 
 /** The nodes that can run VMs. */

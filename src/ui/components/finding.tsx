@@ -25,7 +25,7 @@ export function FindingLine({ finding, children }: { finding: Finding__Output; c
   const { severity, title, message, hint, object, remedies } = finding;
   const buttons = remedies.map((remedy, i) => <RemedyButton key={i} remedy={remedy} />);
   const isStorage = finding.code.startsWith("storage-");
-  const href = isStorage ? "/storage/cluster" : object && subjectPath(object);
+  const href = isStorage ? "/cluster-storage" : object && subjectPath(object);
   const link = href !== null && href !== path.value && (
     <a key="open" class="btn" href={href}>
       <span class="clip">Open {isStorage ? "cluster storage" : object?.name}</span>

@@ -21,6 +21,7 @@ const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "pool delete": "Delete pool %",
   "storage init": "Set up cluster storage",
   "storage disk add": "Add disk",
+  "storage disk replace": "Replace disk",
   "task cancel": "Cancel task %",
   "trash empty": "Empty trash",
   "policy disable": "Disable policy %",

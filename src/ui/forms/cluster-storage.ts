@@ -78,7 +78,12 @@ function chooseDisks(candidates: readonly HostDisk__Output[], { preselects }: { 
     if (listSelected(texts).length === 0) throw invalid("source", "select the disks to use");
     return { disks: listSelected(texts).map(({ node, stablePath }) => ({ node, device: stablePath })), wipe: erase.wipes(texts) };
   };
-  return { fields, usesFiles, listSelected, wipes: erase.wipes, toBody };
+  const toFlags = (texts: Texts) => ({
+    disk: listSelected(texts).map(({ node, stablePath }) => `${node}:${stablePath}`),
+    wipe: erase.wipes(texts),
+    fileSize: usesFiles(texts) && texts["size"],
+  });
+  return { fields, usesFiles, toBody, toFlags };
 }
 
 /** Problems that only differ in their node share a line. */
@@ -100,7 +105,7 @@ const PLAN: Pick<Form, "isFinal" | "plan" | "warnings" | "blockers" | "pin"> = {
 };
 
 export async function initStorage(): Promise<Form> {
-  const { fields, usesFiles, listSelected, wipes, toBody } = chooseDisks(await listCandidates(), { preselects: true });
+  const { fields, toBody, toFlags } = chooseDisks(await listCandidates(), { preselects: true });
   return {
     ...PLAN,
     title: "Set up cluster storage",
@@ -115,21 +120,15 @@ export async function initStorage(): Promise<Form> {
         isWide: true,
       },
     },
-    call: (texts) => ({ method: "POST", path: "/storage/init", body: { ...toBody(texts), network: texts["network"] } }),
-    command: (texts) =>
-      formatCommand(["storage", "init"], {
-        disk: listSelected(texts).map(({ node, stablePath }) => `${node}:${stablePath}`),
-        wipe: wipes(texts),
-        fileSize: usesFiles(texts) && texts["size"],
-        network: texts["network"] || false,
-      }),
-    redirectTo: () => "/storage/cluster",
+    call: (texts) => ({ method: "POST", path: "/storage", body: { ...toBody(texts), network: texts["network"] } }),
+    command: (texts) => formatCommand(["storage", "init"], { ...toFlags(texts), network: texts["network"] || false }),
+    redirectTo: () => "/cluster-storage",
   };
 }
 
 export async function addStorageDisk(node = ""): Promise<Form> {
   const [candidates, { storage }] = await Promise.all([listCandidates(node), read<GetStorageResponse__Output>("/storage")]);
-  const { fields, usesFiles, listSelected, wipes, toBody } = chooseDisks(candidates, { preselects: false });
+  const { fields, usesFiles, toBody, toFlags } = chooseDisks(candidates, { preselects: false });
   const hosts = node === "" ? nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) : [node];
   const isTrial = storage?.disks.every(({ device }) => device === "") === true;
   return {
@@ -140,12 +139,7 @@ export async function addStorageDisk(node = ""): Promise<Form> {
     typed: isTrial ? { source: "files" } : {},
     fields: { ...fields, node: { label: "Node", options: choices(hosts), isShown: usesFiles } },
     call: (texts) => ({ method: "POST", path: "/storage/disks", body: { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] } }),
-    command: (texts) =>
-      usesFiles(texts)
-        ? formatCommand(["storage", "disk", "add", texts["node"] ?? ""], { fileSize: texts["size"] })
-        : [...Map.groupBy(listSelected(texts), (disk) => disk.node)]
-            .map(([name, disks]) => formatCommand(["storage", "disk", "add", name, ...disks.map(({ stablePath }) => stablePath)], { wipe: wipes(texts) }))
-            .join(" &&\n"),
+    command: (texts) => formatCommand(["storage", "disk", "add", ...(usesFiles(texts) ? [texts["node"] ?? ""] : [])], toFlags(texts)),
   };
 }
 

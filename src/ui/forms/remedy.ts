@@ -2,12 +2,13 @@
 import type { ListSettingsResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { Remedy__Output } from "../../gen/roost/v1/common.ts";
 import type { GetNodeResponse__Output } from "../../gen/roost/v1/node.ts";
+import type { GetStorageResponse__Output } from "../../gen/roost/v1/storage.ts";
 import type { GetVmResponse__Output, ListTrashResponse__Output } from "../../gen/roost/v1/vm.ts";
 import type { RemedyCommand } from "../../model/health/remedy.ts";
 import { read, ApiError } from "../client/api.ts";
 import type { Node, Vm } from "../client/store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
-import { addStorageDisk, initStorage } from "./cluster-storage.ts";
+import { addStorageDisk, initStorage, replaceStorageDisk } from "./cluster-storage.ts";
 import { type Form, formatPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
@@ -57,6 +58,10 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "pool delete": (name) => deleteResource("pool", { name }),
   "storage init": initStorage,
   "storage disk add": addStorageDisk,
+  async "storage disk replace"(_node, { arguments: [, name] }) {
+    const { storage } = await read<GetStorageResponse__Output>("/storage");
+    return await replaceStorageDisk(required(storage?.disks.find(({ id, osd }) => name === osd || name === id)));
+  },
   "task cancel": cancelTask,
   "policy disable": (name) => setPolicyEnabled(name, false),
   "token create": addNode,

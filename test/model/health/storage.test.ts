@@ -5,6 +5,7 @@ import { startApi } from "../../../src/api/server.ts";
 import { alertService } from "../../../src/api/services/cluster/alert.ts";
 import { statusService } from "../../../src/api/services/cluster/status.ts";
 import { usageService } from "../../../src/api/services/cluster/usage.ts";
+import { runProgram } from "../../../src/cli/program.ts";
 import { diagnose } from "../../../src/model/health/doctor.ts";
 import { assessStorage } from "../../../src/model/health/storage.ts";
 import type { NodeCeph } from "../../../src/model/node/ceph-info.ts";
@@ -85,7 +86,7 @@ t.test("a failed node is one finding, which says how the data heals", async (t) 
   t.match(assess().findings[0]!.what, /after 10 minutes/);
   const disks = findCeph(state)!.status!.disks.map((disk) => ({ ...disk, isIn: disk.isUp }));
   await lose("n3", { disks, recovery: RECOVERY });
-  t.match(assess().findings[0]!.what, /6 GiB left at 50 MiB\/s, about 2m3s/);
+  t.match(assess().findings[0]!.what, /6 GiB left at 50 MiB\/s, about 2m\)/);
   await lose("n3", { disks, groups: { ...DEGRADED, clean: 8, degraded: 0 } });
   t.same(found(), [], "only the alert about the node remains");
 });
@@ -205,4 +206,18 @@ t.test("the CLI, alerts and metrics show it, but not to tenants", async (t) => {
     t.ok(metrics.includes(line), line);
   const tenant = { ...cluster.as().identity, grants: { role: null, vdcs: { shop: "admin" } } } as never;
   t.match(await statusService.GetStatus({ consistency }, cluster.as(tenant)), { storageHealth: /^$/, alertCount: 0, health: "ok" });
+});
+
+t.test("`roost storage ceph` runs Ceph's CLI with the directory that has the admin key", async (t) => {
+  const ran: (readonly string[])[] = [];
+  const io = { out() {}, err() {}, env: { ROOST_DATA: "/data" }, signal: new AbortController().signal };
+  const run = (directories: Record<string, string[]>): Promise<number> =>
+    runProgram(["storage", "ceph", "--", "osd", "df", "-f", "json"], {
+      io: { ...io, run: async (command: readonly string[]) => (ran.push(command), 22) } as never,
+      handlers: {} as never,
+      listDir: async (path) => directories[path] ?? [],
+    });
+  t.not(await run({}), 0);
+  t.equal(await run({ "/data/ceph": ["old", "new"], "/data/ceph/new": ["admin.keyring"] }), 22);
+  t.same(ran, [["ceph", "--conf", "/data/ceph/new/ceph.conf", "osd", "df", "-f", "json"]]);
 });

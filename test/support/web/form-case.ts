@@ -1,6 +1,7 @@
 /** One form in test/web/page-forms.real.test.ts. */
 export interface Case {
   before?: () => Promise<unknown>;
+  after?: () => unknown;
   at: string;
   /** Buttons to press, in order. A trailing `*` matches the start of a name. */
   press: string[];

@@ -5,6 +5,27 @@ import type { TestCluster } from "../api/cluster.ts";
 
 const TIB = 2 ** 40;
 
+/** Gives every host two empty disks and one with a file system. */
+export function addHostDisks({ server }: TestCluster): void {
+  const blank = { partitions: [], sizeBytes: TIB, model: "PM9A3", wwn: "", isPlain: true, signatures: [], osdUuids: [], obstacle: "" };
+  const devices = ["sdb", "sdc", "sdd"].map((name) => ({
+    ...blank,
+    path: `/dev/${name}`,
+    aliases: [`/dev/disk/by-id/ata-${name}`],
+    ...(name === "sdd" && { signatures: ["ext4"] }),
+  }));
+  const host = { missingPackages: [], address: "10.1.0.1", freeBytes: TIB, devices };
+  const { nodeClient } = server.hooks;
+  server.hooks.inspectStorageHost = async () => host;
+  const inspect = async () => ({ ...(await server.hooks.inspectStorageHost(null)), startedAtMs: Date.now(), endedAtMs: Date.now() });
+  server.hooks.nodeClient = (...target) =>
+    ({
+      close() {},
+      call: (...words: Parameters<ReturnType<typeof nodeClient>["call"]>) =>
+        words[1] === "InspectStorageHost" ? inspect() : nodeClient(...target).call(...words),
+    }) as never;
+}
+
 /** Installs Ceph on every node and opens the pool. With a `problem`, the last disk has failed and its replicas are being restored. */
 export async function reportStorage({ store }: TestCluster, problem?: string): Promise<void> {
   const { state } = store;

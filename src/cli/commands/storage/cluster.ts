@@ -1,10 +1,12 @@
 /** roost storage: the cluster storage on the hosts' own disks. */
 import type { RoostCommand } from "../../command.ts";
+import type { Io } from "../../io.ts";
+import { addCephCommand } from "./cluster-ceph.ts";
 import { addDiskCommands, addStorageInitCommand } from "./cluster-init.ts";
 import { addDiskRemovalCommands } from "./cluster-removal.ts";
 import { addStorageShowCommand } from "./cluster-show.ts";
 
-export function addStorageCommands(program: RoostCommand): void {
+export function addStorageCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
   const group = program
     .command("storage")
     .description("Set up and manage the cluster storage, which replicates VM disks across the hosts' own disks");
@@ -13,4 +15,5 @@ export function addStorageCommands(program: RoostCommand): void {
   const disk = group.command("disk").description("Manage the disks of the cluster storage");
   addDiskCommands(disk);
   addDiskRemovalCommands(disk);
+  addCephCommand(group, io, listDir);
 }

@@ -65,7 +65,7 @@ const HEALTH_BADGES = {
 function ClusterStorageMeter({ storage: { health, usedBytes, usableBytes } }: { storage: Storage__Output }): JSX.Element {
   const badge = health === "ok" ? null : HEALTH_BADGES[health];
   return (
-    <UsageMeter title="Cluster storage" href="/storage/cluster" used={usedBytes} total={usableBytes} describe={describeBytes}>
+    <UsageMeter title="Cluster storage" href="/cluster-storage" used={usedBytes} total={usableBytes} describe={describeBytes}>
       {badge !== null && <StatusBadge shape={badge[0]}>{badge[1]}</StatusBadge>}
     </UsageMeter>
   );

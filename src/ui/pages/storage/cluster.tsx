@@ -110,7 +110,7 @@ function Introduction({ hostCount }: { hostCount: number }): JSX.Element {
 }
 
 function Capacity({ storage: { usedBytes, usableBytes, rawUsedBytes, rawBytes, recovery } }: { storage: Storage__Output }): JSX.Element {
-  const title = recovery?.degraded === true ? "Restoring replicas" : "Rebalancing";
+  const title = recovery?.degraded === true ? "Recovery" : "Rebalancing";
   return (
     <section class="usage" aria-label="Capacity">
       <UsageMeter title="Usable capacity" used={usedBytes} total={usableBytes} describe={describeBytes} />
@@ -227,7 +227,7 @@ export function NodeStorageDisks({ node }: { node: string }): JSX.Element | null
           <h2>Storage disks</h2>
           <p class="soft">
             This node contributes {disks.length === 0 ? "no disks" : formatCount(disks.length, "disk")} to the{" "}
-            <a href="/storage/cluster">cluster storage</a>.
+            <a href="/cluster-storage">cluster storage</a>.
           </p>
         </div>
         <FormButton role="admin" form={(forms) => forms.addStorageDisk(node)}>

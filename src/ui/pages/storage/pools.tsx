@@ -43,7 +43,7 @@ export function Pools(): JSX.Element {
       {value === null && error === null && <Skeleton />}
       {canViewCluster() && nodes.value.length > 1 && pools?.some(({ shared }) => shared) === false && (
         <p class="soft">
-          No pool survives a node failure, so VMs cannot fail over. <a href="/storage/cluster">Set up the cluster storage</a> to replicate
+          No pool survives a node failure, so VMs cannot fail over. <a href="/cluster-storage">Set up the cluster storage</a> to replicate
           their disks.
         </p>
       )}
@@ -80,7 +80,7 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         </div>
         {!pool.managed && <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />}
         {pool.managed && canViewCluster() && (
-          <a class="btn" href="/storage/cluster">
+          <a class="btn" href="/cluster-storage">
             View cluster storage
           </a>
         )}

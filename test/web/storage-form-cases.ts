@@ -1,0 +1,83 @@
+/** Cases of page-forms.real.test.ts. They leave only the pool `fast` behind. */
+import type { AutoCluster } from "../support/cluster/live-cluster.ts";
+import type { Case } from "../support/web/form-case.ts";
+import { addHostDisks, reportStorage } from "../support/web/sample-storage.ts";
+
+export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
+  const { state } = cluster.store;
+  const nodes = new Map<string, unknown>();
+  const createPool = { at: "/storage", press: ["Create pool"], would: /No VMs would be affected/ };
+  const setUp = { at: "/cluster-storage", isLeft: true } as const;
+  return {
+    initStorage: {
+      ...setUp,
+      async before() {
+        addHostDisks(cluster);
+        for (const [key, node] of state.nodes) {
+          nodes.set(key, node);
+          state.write({ table: "nodes", key, row: { ...node, info: { ...node.info!, memoryMib: 65_536 } } });
+        }
+      },
+      press: ["Set up cluster storage"],
+      wrong: ["erase", "yes"],
+      fill: { "n1-dev-sdc": "false", "n2-dev-sdc": "false", "n3-dev-sdc": "false", "n1-dev-sdd": "true", erase: "erase" },
+      would: /n1 would use \/dev\/sdb and \/dev\/sdd \(erasing its data\): 2 TiB\.n2 would use \/dev\/sdb: 1 TiB/,
+      shows: "The cluster storage is being set up.",
+    },
+    addStorageDisk: {
+      ...setUp,
+      before: () => reportStorage(cluster),
+      at: "/nodes/n2",
+      press: ["Add disk"],
+      fill: { "n2-dev-sdc": "true" },
+      would: /n2 would use \/dev\/sdc/,
+      shows: /ata-sdc.*adding/,
+    },
+    "addStorageDisk file": {
+      ...setUp,
+      press: ["Add disk"],
+      wrong: ["size", "1MiB"],
+      fill: { source: "files", size: "4GiB", node: "n3" },
+      would: /n3 would use a file: 4 GiB/,
+    },
+    removeStorageDisk: {
+      ...setUp,
+      before: () => reportStorage(cluster),
+      press: ["Actions for*", "Remove"],
+      row: "ata-sdd",
+      would: /would stay in service/,
+      shows: "draining",
+    },
+    replaceStorageDisk: {
+      ...setUp,
+      before: () => reportStorage(cluster, "Input/output error"),
+      press: ["Replace disk"],
+      fill: { device: "/dev/disk/by-id/ata-sdd", erase: "erase" },
+      would: /on n3 would be replaced. Its replicas would be rebuilt/,
+      shows: "removing",
+    },
+    "createPool iscsi": { ...createPool, fill: { name: "luns", driver: "iscsi", "iscsi-backing": "cluster" }, shows: "luns" },
+    "createPool with a secret": {
+      ...createPool,
+      wrong: ["iscsi-san-lun", "first"],
+      fill: {
+        name: "erp",
+        driver: "iscsi-san",
+        "iscsi-san-portal": "san1",
+        "iscsi-san-target": "iqn.2001-05.com.example:erp",
+        "iscsi-san-lun": "1",
+        "iscsi-san-user": "roost",
+        "iscsi-san-password": "https://localhost/a-long-secret",
+      },
+      after() {
+        // There is no command that removes the cluster storage.
+        state.write({ table: "ceph", key: "self", row: null });
+        for (const key of [...state.cephDisks.keys()]) state.write({ table: "cephDisks", key, row: null });
+        for (const { id, object } of [...state.tasks.values()]) if (object.kind === "storage") state.write({ table: "tasks", key: id, row: null });
+        for (const { id, kind } of [...state.pools.values()]) if (kind !== "dir") state.write({ table: "pools", key: id, row: null });
+        for (const [key, row] of nodes) state.write({ table: "nodes", key, row: row as never });
+      },
+    },
+    createPool: { ...createPool, wrong: ["name", "default"], fill: { name: "fast", path: "/srv/fast", shared: "false" }, shows: "/srv/fast" },
+  };
+}
