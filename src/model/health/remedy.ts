@@ -65,7 +65,9 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
       return trashRemedies(view, name, node);
     case "storage-disk-down":
     case "storage-disk-slow":
-      return checkLastCopy(findCeph(view)?.status ?? null) === null ? [remedy("storage disk replace", [where, subject.replace("disk ", "")])] : [];
+      return checkLastCopy(findCeph(view)?.status ?? null) === null
+        ? [remedy("storage disk replace", [where, subject.replace("disk ", "")])]
+        : [];
     case "storage-full":
     case "storage-nearly-full":
     case "storage-headroom":
@@ -106,7 +108,9 @@ function unprotectedRemedies(view: View): Remedy[] {
   const single = names.length > MAX_PER_VM_REMEDIES ? [] : names.toSorted();
   const [pool] = [...view.pools.values()].flatMap(({ name, shared }) => (shared ? [name] : [])).toSorted();
   return [
-    ...(pool === undefined ? [remedy(countHosts(view) < DEFAULT_REPLICAS ? "pool create" : "storage init", [])] : single.map((name) => remedy("vm move-disks", [name], { pool }))),
+    ...(pool === undefined
+      ? [remedy(countHosts(view) < DEFAULT_REPLICAS ? "pool create" : "storage init", [])]
+      : single.map((name) => remedy("vm move-disks", [name], { pool }))),
     ...single.map((name) => remedy("vm set", [name], { ha: "off" })),
   ];
 }

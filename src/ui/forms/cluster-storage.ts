@@ -37,7 +37,12 @@ function describeCandidate({ device, sizeBytes, model }: HostDisk__Output): stri
 /** Asks for a typed confirmation if, and only if, a selected disk has data. */
 function askToErase(listSelected: (texts: Texts) => HostDisk__Output[]) {
   const isShown = (texts: Texts): boolean => listSelected(texts).some(({ state }) => state === "has-data");
-  const field: FormField = { label: `Type ${ERASE} to confirm`, help: "the data on the selected disks will be lost", isNeeded: true, isShown };
+  const field: FormField = {
+    label: `Type ${ERASE} to confirm`,
+    help: "the data on the selected disks will be lost",
+    isNeeded: true,
+    isShown,
+  };
   const wipes = (texts: Texts): boolean => {
     if (isShown(texts) && texts[ERASE] !== ERASE) throw invalid(ERASE, `expected the word ${ERASE}`);
     return isShown(texts);
@@ -138,7 +143,11 @@ export async function addStorageDisk(node = ""): Promise<Form> {
     verb: "Add disks",
     typed: isTrial ? { source: "files" } : {},
     fields: { ...fields, node: { label: "Node", options: choices(hosts), isShown: usesFiles } },
-    call: (texts) => ({ method: "POST", path: "/storage/disks", body: { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] } }),
+    call: (texts) => ({
+      method: "POST",
+      path: "/storage/disks",
+      body: { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] },
+    }),
     command: (texts) => formatCommand(["storage", "disk", "add", ...(usesFiles(texts) ? [texts["node"] ?? ""] : [])], toFlags(texts)),
   };
 }
@@ -158,7 +167,8 @@ export async function replaceStorageDisk(disk: StorageDisk__Output): Promise<For
   const candidates = await listCandidates(node);
   const erase = askToErase(({ device }) => candidates.filter(({ stablePath }) => stablePath === device));
   const options = {
-    "": oldDevice === "" ? "A new file of the same size" : candidates.length === 0 ? `No unused disk was found on ${node}` : "Select a disk",
+    "":
+      oldDevice === "" ? "A new file of the same size" : candidates.length === 0 ? `No unused disk was found on ${node}` : "Select a disk",
     ...Object.fromEntries(candidates.map((one) => [one.stablePath, [describeCandidate(one), one.reason].filter(Boolean).join(": ")])),
   };
   const name = `${osd || oldDevice} on ${node}`;

@@ -51,7 +51,9 @@ export async function createPool(): Promise<Form> {
     );
   const getPlace = (texts: Texts) => {
     const { path = "", nfs = "", shared, driver } = texts;
-    return isDir(texts) ? { ...(path !== "" && { path }), ...(nfs !== "" && { nfs }), shared: nfs === "" && shared === "true" } : { driver };
+    return isDir(texts)
+      ? { ...(path !== "" && { path }), ...(nfs !== "" && { nfs }), shared: nfs === "" && shared === "true" }
+      : { driver };
   };
   return {
     title: "Create pool",
@@ -73,7 +75,11 @@ export async function createPool(): Promise<Form> {
     call: (texts) => ({
       method: "POST",
       path: "/pools",
-      body: { name: texts["name"], ...getPlace(texts), ...(!isDir(texts) && { settings: collect(texts, false), secrets: collect(texts, true) }) },
+      body: {
+        name: texts["name"],
+        ...getPlace(texts),
+        ...(!isDir(texts) && { settings: collect(texts, false), secrets: collect(texts, true) }),
+      },
     }),
     command(texts) {
       const secrets = formatPairs(collect(texts, true));

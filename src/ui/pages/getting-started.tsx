@@ -70,7 +70,11 @@ function Steps(): JSX.Element {
             <Code text="roost storage init" />
           </Step>
         )}
-        <Step number={canReplicate ? 3 : 2} title="Import an image" done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}>
+        <Step
+          number={canReplicate ? 3 : 2}
+          title="Import an image"
+          done={images.length > 0 ? formatNames(images.map((image) => image.name)) : null}
+        >
           <p class="soft">
             VMs are created from images. roost copies each image to the nodes that need it.{" "}
             <DocsLink page="how-to/images">How to manage images</DocsLink>

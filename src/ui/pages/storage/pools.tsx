@@ -75,7 +75,8 @@ function PoolCard({ pool }: { pool: Pool__Output }): JSX.Element {
         <div>
           <h2>{pool.name}</h2>
           <p class="soft">
-            {pool.shared ? "Shared by all nodes" : "Local to each node"} · {pool.managed ? "replicated on the hosts' own disks" : pool.path || `${pool.driver} driver`}
+            {pool.shared ? "Shared by all nodes" : "Local to each node"} ·{" "}
+            {pool.managed ? "replicated on the hosts' own disks" : pool.path || `${pool.driver} driver`}
           </p>
         </div>
         {!pool.managed && <DeleteButton what={`pool ${pool.name}`} role="admin" form={(forms) => forms.deleteResource("pool", pool)} />}
