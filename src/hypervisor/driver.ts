@@ -401,6 +401,8 @@ export interface DiskAttachment {
   readonly: boolean;
   /** Other VMs also write to it, so no image lock is taken. */
   shareable?: true;
+  /** Its space stays allocated, so the guest's discards are ignored. */
+  thick?: true;
   cache: "none" | "writeback" | "writethrough" | "default";
 }
 

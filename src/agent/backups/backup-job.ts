@@ -84,13 +84,14 @@ async function findBase({ view, task }: JobContext, store: BackupStore, storeId:
 
 function toDiskToStore(
   vmId: string,
-  { disk, location, sizeBytes, changedContext }: CapturedDisk,
+  { disk, location, sizeBytes, changedContext, changedRanges }: CapturedDisk,
   base: BackupManifest | null,
 ): DiskToStore {
   const { target } = disk;
   if (location.kind !== "nbd") throw new TypeError(`disk ${target} was not captured as an NBD export`);
   const volumeId = diskVolumeId(vmId, disk);
   const isSameVolume = base?.disks.some((one) => one.target === target && one.volumeId === volumeId) === true;
-  const isIncremental = base !== null && isSameVolume && changedContext !== null;
-  return { target, volumeId, sizeBytes, address: location, base: isIncremental ? { backupId: base.id, changedContext } : null };
+  const changes = changedRanges === undefined ? (changedContext === null ? null : { changedContext }) : { changedRanges };
+  const isIncremental = base !== null && isSameVolume && changes !== null;
+  return { target, volumeId, sizeBytes, address: location, base: isIncremental ? { backupId: base.id, ...changes } : null };
 }

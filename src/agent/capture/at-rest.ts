@@ -1,10 +1,10 @@
-/** Captures volumes that no guest is writing to. They are read in place and without a lock, so that the VM can start at any time. */
+/** Captures volumes that no guest is writing to. They are read from a snapshot, or in place and without a lock, so that the VM can start at any time. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Bitmap, BitmapChange } from "../../model/storage/bitmaps.ts";
 import { requireUnlocked } from "../../storage/dir/image-locks.ts";
 import { changeBitmaps, readBitmaps } from "../../storage/images/bitmaps.ts";
 import { planBitmaps } from "./checkpoints.ts";
-import { type CaptureContext, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
+import { type CaptureContext, type InstantDisk, interruptedError, planSnapshot, reserveScratch } from "./context.ts";
 import type { PlannedSource, Source } from "./sources.ts";
 import { type Pools, requirePool } from "../vms/disks/disks.ts";
 
@@ -13,6 +13,8 @@ const LOCK_CHECK_TIMEOUT_MS = 30_000;
 export async function captureAtRest(context: CaptureContext, source: Source): Promise<InstantDisk> {
   const { disk, location } = source;
   context.signal.throwIfAborted();
+  const snapshot = await planSnapshot(context, source);
+  if (snapshot !== null) return await snapshot.take().then(() => snapshot.open());
   if (location.kind !== "file") return await readInPlace(context, source, null);
   // The state may say that the VM is stopped while a process still has its disks.
   await requireUnlocked(location.path, "writers", { work: `reading disk ${disk.target}`, timeoutMs: LOCK_CHECK_TIMEOUT_MS });

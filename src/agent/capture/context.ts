@@ -13,6 +13,7 @@ import { InterruptedError } from "../jobs/handler.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { VmHold } from "../vms/executor.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "./contract.ts";
+import type { Source } from "./sources.ts";
 
 export interface CaptureDeps {
   nodeId: string;
@@ -60,6 +61,26 @@ export async function reserveScratch({ cleanup }: CaptureContext, pool: StorageP
   const { files } = pool.staging ?? pool;
   if (files === undefined) throw unsupportedError(pool.pool, "creating scratch files");
   return cleanup.adopt(await files.reserveScratch(), (file) => file.remove());
+}
+
+/** A copy of a disk that can be taken within a short pause. */
+export interface InstantCopy {
+  take(): Promise<void>;
+  open(): Promise<InstantDisk>;
+}
+
+/** Null if the pool has no snapshots. The snapshot is deleted when the capture ends. */
+export async function planSnapshot({ cleanup, request, vm }: CaptureContext, { disk, pool, name }: Source): Promise<InstantCopy | null> {
+  const snapshot = await pool.prepareSnapshot?.(name, { isInUse: vm.claim !== null, checkpoint: request.checkpoint });
+  if (snapshot === undefined) return null;
+  cleanup.defer(() => snapshot.remove());
+  return {
+    take: () => snapshot.take(),
+    async open() {
+      const { changes, ...readable } = await snapshot.open();
+      return { disk, ...readable, bitmap: null, ...(changes !== null && { changedRanges: changes }) };
+    },
+  };
 }
 
 /** Ends early if the signal aborts. */

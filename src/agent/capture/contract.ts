@@ -2,6 +2,7 @@
 import type { CopyConsistency, VmConfig } from "../../model/storage/snapshot.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
+import type { ByteRange, Checkpoint } from "../../storage/pool.ts";
 
 export interface CaptureRequest {
   vmId: string;
@@ -12,7 +13,7 @@ export interface CaptureRequest {
    * different series (one per backup store) are independent. Every disk is then an NBD export. Once a backup is stored under a `name`, never
    * capture under that name again.
    */
-  checkpoint?: { series: string; name: string; since: string | null };
+  checkpoint?: Checkpoint;
   signal: AbortSignal;
   /** For the job's step log. */
   step: (name: string, detail: string) => void;
@@ -22,6 +23,8 @@ export interface CapturedDisk extends ReadableDisk {
   disk: DiskDefinition;
   /** The NBD metadata context that lists the blocks written since `checkpoint.since`. Null if that is unknown: read the whole disk. */
   changedContext: string | null;
+  /** The same as a list, if the pool tracks the changes. It takes precedence. */
+  changedRanges?: ByteRange[];
 }
 
 export interface Capture {

@@ -1,4 +1,4 @@
-/** Captures a running or paused VM: by reflink during a short pause, or through the hypervisor's backup job without one. */
+/** Captures a running or paused VM: by reflink or the pool's snapshots during a short pause, or through the hypervisor's backup job without one. */
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { BackupDisk, StartedBackup } from "../../hypervisor/backups.ts";
@@ -14,7 +14,7 @@ import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
 import { InterruptedError } from "../jobs/handler.ts";
 import type { VmHold } from "../vms/executor.ts";
 import { readInPlace, trackChanges } from "./at-rest.ts";
-import { type CaptureContext, delay, type Instant, type InstantDisk, interruptedError, reserveScratch } from "./context.ts";
+import { type CaptureContext, delay, type Instant, type InstantCopy, type InstantDisk, interruptedError, planSnapshot, reserveScratch } from "./context.ts";
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
 
@@ -85,7 +85,7 @@ export class RunningCapture {
     const writable = sources.filter(({ disk }) => !isNvram(disk) && !disk.readonly);
     const live = await this.#persist(() => this.#inspect(writable));
     const idle = sources.filter((source) => !nvram.includes(source) && !live.some(({ disk }) => disk === source.disk));
-    const instant = (await this.#canReflink(live)) ? await this.#reflink(live, nvram) : await this.#pull(live, nvram);
+    const instant = (await this.#canCopyInstantly(live)) ? await this.#copyInstantly(live, nvram) : await this.#pull(live, nvram);
     for (const source of idle) instant.disks.push(await readInPlace(this.#context, source, null));
     return instant;
   }
@@ -100,39 +100,50 @@ export class RunningCapture {
     });
   }
 
-  async #canReflink(live: readonly LiveDisk[]): Promise<boolean> {
+  async #canCopyInstantly(live: readonly LiveDisk[]): Promise<boolean> {
     const { request, vm } = this.#context;
     // After an I/O error, QEMU may have been unable to flush the image.
-    if (request.checkpoint !== undefined || vm.diskTrouble !== undefined) return false;
-    for (const { pool, isInSource } of live) if (!isInSource || (await pool.files?.hasReflink()) !== true) return false;
+    if (vm.diskTrouble !== undefined) return false;
+    // Only a pool's snapshots can track changes without a backup job.
+    if (request.checkpoint !== undefined) return live.length > 0 && live.every((disk) => disk.isInSource && hasSnapshots(disk));
+    for (const disk of live) if (!disk.isInSource || !(hasSnapshots(disk) || (await disk.pool.files?.hasReflink()) === true)) return false;
     return true;
   }
 
-  async #reflink(live: readonly LiveDisk[], nvram: readonly Source[]): Promise<Instant> {
+  async #copyInstantly(live: readonly LiveDisk[], nvram: readonly Source[]): Promise<Instant> {
     const { clock, request, vm } = this.#context;
-    const copies = await this.#planCopies([...live, ...nvram]);
+    const copies: InstantCopy[] = [];
+    for (const source of [...live, ...nvram]) copies.push((await planSnapshot(this.#context, source)) ?? (await this.#planReflink(source)));
+    const method = live.some(hasSnapshots) ? "by storage snapshot" : "by reflink";
+    // One snapshot is atomic by itself.
+    const needsPause = copies.length !== 1 || !live.some(hasSnapshots);
     // Otherwise the page cache would be written back during the pause. If this is slow, the pause is merely longer.
     await Promise.allSettled(live.map(async ({ pool, name }) => await pool.files?.flush(name)));
     const instant = await this.#atOneInstant(async (hold, status) => {
       if (hasIoError(status)) throw interruptedError(vm, "an I/O error paused its guest");
       const startMs = clock.monotonicMs();
-      const mustPause = status.state !== "paused";
+      const mustPause = needsPause && status.state !== "paused";
       try {
         if (mustPause) await this.#call("pausing the guest", (session) => session.pauseForCapture(this.#ref));
-        for (const copy of copies) await copy.take(isNvram(copy.source.disk) ? "copy" : "reflink");
+        // All must have ended before the cleanup begins.
+        for (const result of await Promise.allSettled(copies.map((copy) => copy.take()))) if (result.status === "rejected") throw result.reason;
         // The keeper resumes a guest when it thaws it, and an operator can too.
-        if ((await this.#status())?.state !== "paused") throw interruptedError(vm, "its guest was resumed too early");
+        if (needsPause && (await this.#status())?.state !== "paused") throw interruptedError(vm, "its guest was resumed too early");
       } finally {
         // If this fails, the reconciler resumes the guest once that is safe.
         if (mustPause) await hold.resume();
       }
-      request.step(
-        "disks captured",
-        mustPause ? `by reflink, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : "by reflink",
-      );
+      request.step("disks captured", mustPause ? `${method}, in a pause of ${formatDuration(clock.monotonicMs() - startMs)}` : method);
     });
     if (!(await this.#inspect(live)).every(({ isInSource }) => isInSource)) throw interruptedError(vm, "a disk was moved");
-    return { ...instant, disks: copies.map(toInstantDisk) };
+    const disks: InstantDisk[] = [];
+    for (const copy of copies) disks.push(await copy.open());
+    return { ...instant, disks };
+  }
+
+  async #planReflink(source: Source): Promise<InstantCopy> {
+    const copy = await planCopy(source, await reserveScratch(this.#context, source.pool));
+    return { take: () => copy.take(isNvram(source.disk) ? "copy" : "reflink"), open: async () => toInstantDisk(copy) };
   }
 
   async #pull(sources: readonly Source[], nvram: readonly Source[]): Promise<Instant> {
@@ -305,6 +316,10 @@ async function planCopy(source: Source, file: ScratchFile): Promise<FileCopy> {
 
 function toInstantDisk({ source: { disk, sizeBytes, location }, file }: FileCopy): InstantDisk {
   return { disk, sizeBytes, location: { kind: "file", path: file.path, format: location.format }, bitmap: null };
+}
+
+function hasSnapshots({ pool }: Source): boolean {
+  return pool.prepareSnapshot !== undefined;
 }
 
 function hasIoError(status: DomainStatus | null): boolean {

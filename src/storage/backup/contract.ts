@@ -3,6 +3,7 @@ import type { CopyConsistency, VmConfig } from "../../model/storage/snapshot.ts"
 import type { NbdAddress } from "../../model/storage/disk.ts";
 import type { OpenDisk } from "../copy/disk-reader.ts";
 import type { CallOptions } from "../pool.ts";
+import type { ByteRange } from "../pool.ts";
 
 export type StoreLocation =
   | { kind: "dir"; path: string }
@@ -42,8 +43,8 @@ export interface BackupManifest {
 
 export interface DiskToStore extends BackupDisk {
   address: NbdAddress;
-  /** Reuses the chunks of an earlier backup for blocks that `changedContext` does not list. If that backup or a chunk is gone, the blocks are read. */
-  base: { backupId: string; changedContext: string } | null;
+  /** Reuses the chunks of an earlier backup for blocks that are not listed as changed. If that backup or a chunk is gone, the blocks are read. */
+  base: ({ backupId: string } & ({ changedContext: string } | { changedRanges: ByteRange[] })) | null;
 }
 
 export interface StoreCall extends CallOptions {

@@ -144,6 +144,10 @@ class BackupWriter {
     const changed = new ChunkSet(sizeBytes);
     const previous = await this.#findBase(disk);
     if (disk.base !== null && previous?.sizeBytes === sizeBytes && (await this.#readPageIds(previous)) !== null) {
+      if ("changedRanges" in disk.base) {
+        for (const { offset, length } of disk.base.changedRanges) changed.addRange(offset, length);
+        return { disk, client, previous, changed };
+      }
       // On its own connection, so that QEMU does not also work out the allocation of the whole disk.
       using bitmap = await NbdClient.connect(disk.address, disk.base.changedContext, this.#call.signal);
       if (bitmap.hasContext) {

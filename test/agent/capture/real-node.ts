@@ -6,11 +6,12 @@ import type { Test } from "tap";
 import { sleep } from "../../../src/base/async/sleep.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
 import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 import { capturingNode, type TestVm } from "./support.ts";
 
 /** Returns nothing, and skips the test, if libvirtd cannot run here. */
-export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
+export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs", networkPools: readonly StoragePool[] = []) {
   if (process.getuid?.() !== 0) return t.plan(0, "mounting needs root");
   const root = await createGuestDir("capture");
   const path = join(root, "pool");
@@ -23,7 +24,7 @@ export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
     rmSync(root, { recursive: true, force: true });
   });
   // After the mount, which it sees in a namespace of its own.
-  const libvirtd = await startLibvirtd();
+  const libvirtd = await startLibvirtd(1, { sharesNetwork: networkPools.length > 0 });
   if ("skip" in libvirtd) return t.plan(0, libvirtd.skip);
   t.teardown(() => libvirtd.stop());
   const driver = new LibvirtDriver(
@@ -31,7 +32,7 @@ export async function realNode(t: Test, fileSystem: "tmpfs" | "xfs") {
     { log: silentLogger },
   );
   t.teardown(() => driver.close());
-  const node = await capturingNode(t, path, driver);
+  const node = await capturingNode(t, path, driver, networkPools);
   const countWritten = (vm: TestVm): Promise<number> =>
     node.session(async (session) => (await session.stats()).find(({ vmId }) => vmId === vm.vmId)?.diskWriteBytes ?? NaN);
   /** Resolves once the guest has written a few more blocks to both disks. */

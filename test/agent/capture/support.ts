@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { Captures } from "../../../src/agent/capture/captures.ts";
 import type { CaptureDeps } from "../../../src/agent/capture/context.ts";
 import type { Capture, CapturedDisk, CaptureRequest } from "../../../src/agent/capture/contract.ts";
-import { prepareDisks } from "../../../src/agent/vms/disks/disks.ts";
+import { prepareDisks, vmOwner } from "../../../src/agent/vms/disks/disks.ts";
+import { detachVolumes, recordClients } from "../../../src/agent/vms/disks/pool-access.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { runProgram } from "../../../src/base/process/run.ts";
@@ -17,6 +18,7 @@ import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { exportUnlocked } from "../../../src/storage/copy/export.ts";
 import { NbdClient } from "../../../src/storage/copy/nbd-client.ts";
 import { openPool } from "../../../src/storage/drivers.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
 import { oneNode } from "../../support/cluster/one-node.ts";
 import { blockWriterDisk } from "../../support/real/block-writer.ts";
 
@@ -30,11 +32,11 @@ export function testDisk(target: string, fields: Partial<DiskDefinition> = {}): 
   return { ...common, target, source: null, sizeBytes: DISK_BYTES, ...fields };
 }
 
-export async function capturingNode(t: Parameters<typeof oneNode>[0], path: string, driver?: Driver) {
+export async function capturingNode(t: Parameters<typeof oneNode>[0], path: string, driver?: Driver, others: readonly StoragePool[] = []) {
   const node = await oneNode(t, {
     ...(driver && { driver }),
     info: {
-      pools: [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }],
+      pools: ["p", ...others.map(({ pool }) => pool.id)].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 })),
       firmwares: ["uefi"],
       tpm: true,
     },
@@ -43,13 +45,16 @@ export async function capturingNode(t: Parameters<typeof oneNode>[0], path: stri
         await captures.releaseDisks(vm.id);
         return await prepareDisks(node.store.view(), vm, pools, call);
       },
+      recordClients: (ref) => recordClients(others, { ...ref, owner: vmOwner(ref.vmId) }, silentLogger),
+      detach: (ref) => detachVolumes(others, { ...ref, owner: vmOwner(ref.vmId) }, { clock: systemClock, log: silentLogger }),
     },
   });
   const { store, agent } = node;
   const propose = (command: Parameters<typeof store.propose>[0]) => store.propose(command, { actor: "test" });
   await propose({ type: "pool.create", pool: { id: "p", name: "vms", kind: "dir", path, shared: false } });
   const pool = await openPool(store.view().pools.get("p")!, { nodeId: "n1", mayInitialise: true });
-  const pools = new Map([["vms", pool]]);
+  const pools = new Map([pool, ...others].map((one) => [one.pool.name, one]));
+  for (const { id, name, kind, shared } of others.map((one) => one.pool)) await propose({ type: "pool.create", pool: { id, name, kind, shared } });
   writeFileSync(join(path, "writer.raw"), blockWriterDisk());
   const deps: CaptureDeps = {
     nodeId: "n1",
@@ -170,13 +175,14 @@ export class BackupSeries {
     return changed;
   }
 
-  async #compare({ disk, location, changedContext, sizeBytes }: CapturedDisk, whole: Buffer): Promise<number | "full"> {
+  async #compare({ disk, location, changedContext, changedRanges, sizeBytes }: CapturedDisk, whole: Buffer): Promise<number | "full"> {
     if (location.kind !== "nbd") throw new Error(`${disk.target} is not an NBD export`);
-    if (changedContext === null) return "full";
-    using client = await NbdClient.connect(location, changedContext);
+    if (changedContext === null && changedRanges === undefined) return "full";
+    using client = changedContext === null ? null : await NbdClient.connect(location, changedContext);
+    const extents = client?.listExtents(0, sizeBytes) ?? changedRanges!.map((range) => ({ ...range, flags: 1 }));
     const patched = Buffer.from(this.disks.get(disk.target)!);
     let bytes = 0;
-    for await (const { offset, length, flags } of client.listExtents(0, sizeBytes))
+    for await (const { offset, length, flags } of extents)
       if ((flags & 1) === 1) bytes += whole.copy(patched, offset, offset, offset + length);
     if (!patched.equals(whole)) throw new Error(`the bitmap of ${disk.target} hides a change`);
     return bytes;

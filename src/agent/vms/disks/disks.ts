@@ -156,6 +156,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
       device,
       readonly,
       ...(shareable === true ? { shareable } : {}),
+      ...(step.disk.policy?.thick === true && step.pool.pool.managed === true && { thick: true }),
       cache: getCacheMode(step.disk, step.pool.pool),
     });
   }

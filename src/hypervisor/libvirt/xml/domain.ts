@@ -326,7 +326,7 @@ function diskXml(attachment: DiskAttachment, isHandedOver: boolean): Record<stri
   // Return discarded and zeroed blocks to the pool.
   // Zeros would become WRITE SAME commands over iSCSI, which tgt writes to Ceph one sector at a time.
   const detectsZeros = source.kind === "network" && source.protocol === "iscsi" ? {} : { "@_detect_zeroes": "unmap" };
-  const givesBack = readonly ? {} : { "@_discard": "unmap", ...detectsZeros };
+  const givesBack = readonly || attachment.thick === true ? {} : { "@_discard": "unmap", ...detectsZeros };
   return {
     "@_type": sourceType(source),
     "@_device": attachment.device,

@@ -1,0 +1,195 @@
+/** What the `rbd` driver does beyond the contracts. */
+import t from "tap";
+import { sleep } from "../../../src/base/async/sleep.ts";
+import { deriveCephKey } from "../../../src/storage/ceph/keys.ts";
+import type { AttachRequest, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
+import { cephMissing, startCeph } from "../../support/real/ceph.ts";
+import { faultOf } from "../support.ts";
+import { connect, type OpenClient, openOnTwoNodes, openRbd, qemuIo, RBD_BYTES, rbdRow, run } from "./support.ts";
+
+const MIB = 2 ** 20;
+const SMALL = { format: "raw", sizeBytes: 16 * MIB } as const;
+const SAME = { format: "raw", sizeBytes: null } as const;
+
+const locate = (pool: StoragePool, name: string): Promise<VolumeLocation> => pool.attach(name, { format: "raw", exclusive: false });
+const fence = (pool: StoragePool, owner: string, generation: number): Promise<void> => pool.fence!({ owner, generation }, new AbortController().signal);
+
+t.setTimeout(600_000);
+await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
+  const ceph = await startCeph();
+  t.teardown(() => ceph.stop());
+  const rbd = async (...args: string[]): Promise<string> => (await run("rbd", ["-c", ceph.configPath, "-p", "roost", ...args])).stdout;
+  const start = async (pool: StoragePool, owner: string, generation: number, want: Partial<AttachRequest> = {}): Promise<OpenClient> => {
+    const holder = { owner, generation };
+    const client = await connect(t, await pool.attach("disk", { format: "raw", exclusive: true, holder, ...want }));
+    await pool.recordClients!(holder);
+    return client;
+  };
+  const waitUntilEmpty = async ({ pool }: StoragePool, ...command: string[]): Promise<void> => {
+    while ((await rbd(...command)).includes(pool.id)) await sleep(200);
+  };
+
+  await t.test("status explains what is wrong", async (t) => {
+    const explain = async (settings: Record<string, string>, key = ceph.user.key): Promise<string> =>
+      (await (await openRbd(t, rbdRow(ceph, { settings }), "a", key)).status()).problem;
+    const caps = ["mon", "profile rbd", "osd", "profile rbd pool=other"];
+    const { key } = (await ceph.admin.query<[{ key: string }]>({ prefix: "auth get-or-create", entity: "client.other", caps }))[0];
+    await ceph.createPool("other");
+    const unreachable = explain({ monitors: "127.0.0.1:1" });
+    t.match(await explain({}, deriveCephKey("wrong", "client.roost")), /rejected the key of client.roost/);
+    t.match(await explain({ pool: "none" }), /no pool named none/);
+    t.match(await explain({ user: "other" }, key), /does not allow client.other to use pool roost/);
+    t.match(await unreachable, /is not responding/);
+
+    const limited = await openRbd(t, rbdRow(ceph, { settings: { user: "other", pool: "other" } }), "a", key);
+    await limited.create("disk", SMALL);
+    await limited.clone(await locate(limited, "disk"), "copy", SAME);
+    const old = await start(limited, "vm-1", 1);
+    await fence(limited, "vm-1", 2);
+    t.notOk(await old.write(), "the documented capabilities are enough");
+    const missing = await openRbd(t, rbdRow(ceph, { settings: { pool: "none" } }), "a", ceph.user.key);
+    t.match(await faultOf(missing.stat("disk")), { kind: "unavailable" }, "a missing pool does not look empty");
+  });
+
+  await t.test("other images in the Ceph pool are left alone", async (t) => {
+    const [{ a }, { a: other }] = [await openOnTwoNodes(t, ceph), await openOnTwoNodes(t, ceph)];
+    await rbd("create", "--size", "1M", "disk");
+    await other.create("disk", SMALL);
+    await a.create("a@b+c", SMALL);
+    t.equal(await a.delete("disk"), false);
+    t.match(await a.list(), { length: 1, 0: { name: "a@b+c" } });
+    await RBD_BYTES.write(await locate(a, "a@b+c"), 0, "x");
+  });
+
+  await t.test("a client without a watch or a lock is fenced", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    await a.create("disk", SMALL);
+    await ceph.admin.command({ prefix: "config set", who: "osd", name: "osd_client_watch_timeout", value: "2" });
+    const old = await start(a, "vm-1", 1);
+    old.signal("SIGSTOP");
+    while (!(await rbd("status", `roost.${a.pool.id}.disk`)).includes("Watchers: none")) await sleep(200);
+    await ceph.admin.command({ prefix: "config rm", who: "osd", name: "osd_client_watch_timeout" });
+    await fence(b, "vm-1", 2);
+    old.signal("SIGCONT");
+    t.notOk(await old.write());
+  });
+
+  await t.test("a crashed client does not keep its volume", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    await a.create("disk", SMALL);
+    const timeAfterCrash = async (client: OpenClient, what: string, work: () => Promise<unknown>): Promise<void> => {
+      await client.write();
+      await client.crash();
+      const startMs = performance.now();
+      await work();
+      const tookMs = Math.round(performance.now() - startMs);
+      t.ok(tookMs < 15_000, `${what} after ${tookMs} ms`);
+    };
+    await timeAfterCrash(await start(a, "vm-1", 1), "written", async () => {
+      await a.detach({ owner: "vm-1", generation: 1 });
+      await fence(a, "vm-1", 2);
+      await qemuIo(await a.attach("disk", { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 2 } }), "write 0 512");
+    });
+    await timeAfterCrash(await start(a, "vm-1", 3), "cloned", async () => await b.clone(await locate(b, "disk"), "copy", SAME));
+    await timeAfterCrash(await start(a, "vm-1", 4), "resized", () => b.resize("disk", 32 * MIB));
+    await timeAfterCrash(await start(a, "vm-1", 5), "deleted", () => b.delete("disk"));
+  });
+
+  await t.test("live migration", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    await a.create("disk", SMALL);
+    const source = await start(a, "vm-1", 1);
+    const failed = await start(b, "vm-1", 2, { exclusive: false });
+    await fence(a, "vm-1", 1);
+    t.ok(await failed.write(), "the source's fence spares the target");
+    await failed.crash();
+    await b.detach({ owner: "vm-1", generation: 2 });
+    t.ok(await source.write(), "a failed migration spares the source");
+    const target = await start(b, "vm-1", 3, { exclusive: false });
+    await fence(b, "vm-1", 3);
+    t.same([await source.write(), await target.write()], [false, true]);
+  });
+
+  await t.test("a volume that passes to another VM, and a shareable one", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    await a.create("disk", SMALL);
+    const first = await start(a, "vm-1", 1);
+    t.match(await faultOf(start(b, "vm-2", 1)), { kind: "conflict" }, "a running client keeps it");
+    first.signal("SIGSTOP");
+    const second = await start(b, "vm-2", 1);
+    first.signal("SIGCONT");
+    await fence(a, "vm-1", 2);
+    t.same([await first.write(), await second.write()], [false, true]);
+    await second.crash();
+    await b.detach({ owner: "vm-2", generation: 1 });
+
+    const shareable = { exclusive: false, shareable: true };
+    const clients = [await start(a, "vm-3", 1, shareable), await start(a, "vm-4", 1, shareable), await connect(t, await locate(a, "disk"))];
+    await fence(b, "vm-3", 2);
+    t.same(await Promise.all(clients.map((client) => client.write())), [false, true, true]);
+  });
+
+  await t.test("clones share data, stay shallow, and can be deleted in any order", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    await a.create("v0", SMALL);
+    await RBD_BYTES.write(await locate(a, "v0"), 5 * MIB, "root");
+    const source = await locate(a, "v0");
+    const batch = ["p", "q", "r", "s", "t", "u"];
+    await Promise.all(batch.map((name, i) => (i % 2 === 0 ? a : b).clone(source, name, SAME)));
+    for (let i = 1; i <= 9; i++) {
+      await a.clone(await locate(a, `v${i - 1}`), `v${i}`, SAME);
+      await a.delete(`v${i - 1}`);
+      if (i >= 8) t.equal((await rbd("info", `roost.${a.pool.id}.v${i}`)).includes("parent:"), i === 8);
+    }
+    for (const name of ["v9", ...batch]) {
+      t.equal(await RBD_BYTES.read(await locate(a, name), 5 * MIB, 4), "root");
+      await a.delete(name);
+    }
+    await waitUntilEmpty(a, "trash", "ls");
+    t.pass("the trash is emptied");
+  });
+
+  await t.test("changes include discards of inherited data", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    await a.create("image", SMALL);
+    await qemuIo(await locate(a, "image"), "write -P 7 0 16M");
+    await a.clone(await locate(a, "image"), "disk", SAME);
+    const backUp = async (name: string, since: string | null): Promise<number[] | undefined> => {
+      const snapshot = await a.prepareSnapshot!("disk", { isInUse: false, checkpoint: { series: "store", name, since } });
+      await snapshot.take();
+      const { changes } = await snapshot.open().finally(() => snapshot.remove());
+      return changes?.map(({ offset }) => offset / MIB);
+    };
+    t.equal(await backUp("1", null), undefined);
+    await qemuIo(await locate(a, "disk"), "discard 4M 4M", "write 12M 512");
+    t.same(await backUp("2", "1"), [4, 12]);
+    await qemuIo(await locate(a, "disk"), "discard 12M 4M", "write -z -u 1M 3M");
+    t.same(await backUp("3", "2"), [0, 12]);
+    t.same(await backUp("4", "3"), []);
+    t.equal((await rbd("snap", "ls", `roost.${a.pool.id}.disk`)).match(/roost\.backup/g)?.length, 2);
+  });
+
+  await t.test("a killed agent's leftovers are deleted, but a half-renamed volume is kept", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    const prefix = `roost.${a.pool.id}.`;
+    for (const name of [".tmp.a.1.lost", ".tmp.a.2.kept", ".tmp.b.3.busy"]) await rbd("create", "--size", "1M", prefix + name);
+    await run("rados", ["-c", ceph.configPath, "-p", "roost", "cp", `rbd_id.${prefix}.tmp.a.2.kept`, `rbd_id.${prefix}kept`]);
+    await a.status();
+    while ((await rbd("ls")).includes(`${prefix}.tmp.a.`)) await sleep(200);
+    t.match(await a.list(), { length: 1, 0: { name: "kept" } });
+    t.match(await rbd("ls"), ".tmp.b.3.busy");
+  });
+
+  await t.test("storage policies", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph, { managed: true });
+    const creating = a.create("disk", SMALL, { policy: { replicas: 2, thick: true } });
+    await ceph.createPool("roost.2");
+    t.match(await creating, { allocatedBytes: 16 * MIB });
+    t.match(await a.resize("disk", 24 * MIB), { allocatedBytes: 24 * MIB });
+    t.match(await rbd("info", `roost.${a.pool.id}.disk`), "data_pool: roost.2");
+    await RBD_BYTES.write(await locate(a, "disk"), 0, "x");
+    t.match(await a.clone(await locate(a, "disk"), "thin", SAME), { allocatedBytes: 4 * MIB });
+    t.notMatch(await rbd("info", `roost.${a.pool.id}.thin`), /parent:|data_pool:/, "it shares no data with a volume that has fewer replicas");
+    t.match(await a.clone(await locate(a, "thin"), "thick", SAME, { policy: { thick: true } }), { allocatedBytes: 24 * MIB });
+  });
+});
