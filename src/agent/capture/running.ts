@@ -93,10 +93,13 @@ export class RunningCapture {
   async #inspect(sources: readonly Source[]): Promise<LiveDisk[]> {
     const wanted = sources.map(({ disk, location }) => ({ target: disk.target, source: location }));
     const attached = await this.#call("inspecting disks", (session) => session.inspectDisks(this.#ref, wanted));
+    const isMoving = this.#context.store.view().vms.get(this.#ref.vmId)?.diskMove !== undefined;
     return sources.flatMap((source) => {
       const found = attached.find(({ target }) => target === source.disk.target);
       if (found === undefined) return [];
-      return { ...source, sizeBytes: found.sizeBytes ?? source.sizeBytes, isInSource: found.isInSource, bitmaps: found.bitmaps };
+      // Only a move changes a network disk, and QEMU may reach it through a gateway, under another address.
+      const isInSource = hasSnapshots(source) ? !isMoving : found.isInSource;
+      return { ...source, sizeBytes: found.sizeBytes ?? source.sizeBytes, isInSource, bitmaps: found.bitmaps };
     });
   }
 

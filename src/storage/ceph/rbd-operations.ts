@@ -201,19 +201,16 @@ def list_clients(io, name):
         return {
             "header": "rbd_header." + image.id(),
             "hasLock": bool(image.features() & rbd.RBD_FEATURE_EXCLUSIVE_LOCK),
-            "watchers": [{"id": watcher["id"], "address": watcher["addr"], "cookie": str(watcher["cookie"])} for watcher in image.watchers_list()],
+            "watchers": [{"id": watcher["id"], "address": watcher["addr"]} for watcher in image.watchers_list()],
             "lockers": [{"id": int(client.split(".")[1]), "address": address, "cookie": cookie} for client, cookie, address in (locks["lockers"] if locks else [])],
         }
 
 @pool_operation
 def ping_watchers(io, header, timeout_ms):
     # librbd takes an empty notification to mean that the header has changed, and acknowledges it.
-    replies = []
-    io.aio_notify(header, lambda _, code, acks, timeouts: replies.append((code, acks)), timeout_ms=timeout_ms).wait_for_complete_and_cb()
-    code, acks = replies[0]
-    if code not in (0, -errno.ETIMEDOUT):
-        raise OSError(-code, os.strerror(-code))
-    return [ack[0] for ack in acks]
+    with contextlib.suppress(rados.TimedOut):
+        return io.notify(header, timeout_ms=timeout_ms)
+    return False
 
 @pool_operation
 def break_lock(io, header, client, cookie):

@@ -11,7 +11,6 @@ import { staleError } from "./marks.ts";
 interface Client {
   id: number;
   address: string;
-  cookie: string;
 }
 
 /** Who has an image open, according to Ceph. A silent client loses its watch after 30 s, but keeps its lock. */
@@ -19,7 +18,7 @@ interface ImageClients {
   header: string;
   hasLock: boolean;
   watchers: Client[];
-  lockers: Client[];
+  lockers: (Client & { cookie: string })[];
 }
 
 /** A holder that may write to a volume. It is recorded before its hypervisor learns the volume's address. */
@@ -146,11 +145,12 @@ export class RbdClients {
   async evictFailedWriters(volume: string): Promise<boolean> {
     const [found, writers] = await Promise.all([this.#list(volume), this.#readWriters(volume)]);
     if (found === null) return false;
-    const known = writers.flatMap(({ addresses }) => addresses);
-    const clients = [...found.lockers, ...found.watchers.filter(({ address }) => known.includes(address))];
-    const { running, silent } = await this.#ping(volume, found.header, clients);
+    const known = [...toAddresses(found.lockers), ...writers.flatMap(({ addresses }) => addresses)];
+    const clients = [...found.lockers, ...found.watchers].filter(({ address }) => known.includes(address));
+    if (clients.length === 0) return false;
+    const silent = (await this.#findSilent(volume, found)).filter((address) => known.includes(address));
     await this.#evict(volume, found, silent);
-    return (await this.#withoutAgents(running)).length > 0;
+    return (await this.#withoutAgents(clients)).some(({ address }) => !silent.includes(address));
   }
 
   /** For an image that only this node's tools have opened, once they have exited. */
@@ -173,8 +173,8 @@ export class RbdClients {
 
   async #requireUnused(volume: string, found: ImageClients): Promise<void> {
     const writers = await this.#readWriters(volume);
-    const { running, silent } = await this.#ping(volume, found.header, [...found.watchers, ...found.lockers]);
-    const [user] = await this.#withoutAgents(running);
+    const silent = await this.#findSilent(volume, found);
+    const user = (await this.#withoutAgents(found.watchers)).find(({ address }) => !silent.includes(address));
     if (user !== undefined)
       throw new RoostError(
         { kind: "conflict", reason: `volume ${volume} in pool ${this.#ceph.pool.name} is open on ${user.address.replace(/:0\/\d+$/, "")}` },
@@ -185,15 +185,17 @@ export class RbdClients {
     if (writers.length > 0) await this.#updateWriters(volume, (now) => now.filter((one) => !writers.some((old) => isSame(old, one))));
   }
 
-  /** A client that closes the image meanwhile is in neither list. */
-  async #ping(volume: string, header: string, clients: readonly Client[]): Promise<{ running: Client[]; silent: string[] }> {
-    if (clients.length === 0) return { running: [], silent: [] };
-    const replied = await this.#ceph.call<number[]>("ping_watchers", { header, timeout_ms: PING_TIMEOUT_MS });
-    const others = clients.filter(({ id }) => !replied.includes(id));
-    const { watchers = [], lockers = [] } = (others.length === 0 ? null : await this.#list(volume)) ?? {};
-    // The cookie changes if a client closes the image and opens it again.
-    const remaining = [...watchers, ...lockers].filter(({ id, cookie }) => others.some((one) => one.id === id && one.cookie === cookie));
-    return { running: clients.filter(({ id }) => replied.includes(id)), silent: toAddresses(remaining) };
+  /** Returns the addresses of the clients that have certainly stopped responding. */
+  async #findSilent(volume: string, { header, watchers, lockers }: ImageClients): Promise<string[]> {
+    if (watchers.length + lockers.length === 0) return [];
+    const haveAllReplied = await this.#ceph.call<boolean>("ping_watchers", { header, timeout_ms: PING_TIMEOUT_MS });
+    const now = await this.#list(volume);
+    const watching = new Set(toAddresses([...watchers, ...(now?.watchers ?? [])]));
+    // Ceph's bindings do not say which of several watchers did not reply.
+    if (!haveAllReplied && watching.size === 1) watching.clear();
+    return toAddresses([...(now?.watchers ?? []), ...(now?.lockers ?? [])]).filter(
+      (address) => !watching.has(address) && toAddresses([...watchers, ...lockers]).includes(address),
+    );
   }
 
   /** Resolves once the OSD with the image's header refuses them. Any other OSD does so before it serves a client that connects from now on. */
