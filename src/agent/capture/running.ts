@@ -14,7 +14,16 @@ import type { ScratchFile, StoragePool } from "../../storage/pool.ts";
 import { InterruptedError } from "../jobs/handler.ts";
 import type { VmHold } from "../vms/executor.ts";
 import { readInPlace, trackChanges } from "./at-rest.ts";
-import { type CaptureContext, delay, type Instant, type InstantCopy, type InstantDisk, interruptedError, planSnapshot, reserveScratch } from "./context.ts";
+import {
+  type CaptureContext,
+  delay,
+  type Instant,
+  type InstantCopy,
+  type InstantDisk,
+  interruptedError,
+  planSnapshot,
+  reserveScratch,
+} from "./context.ts";
 import type { Source } from "./sources.ts";
 import { copyVolume, findDifference } from "../../storage/copy/copy-volume.ts";
 
@@ -129,7 +138,8 @@ export class RunningCapture {
       try {
         if (mustPause) await this.#call("pausing the guest", (session) => session.pauseForCapture(this.#ref));
         // All must have ended before the cleanup begins.
-        for (const result of await Promise.allSettled(copies.map((copy) => copy.take()))) if (result.status === "rejected") throw result.reason;
+        for (const result of await Promise.allSettled(copies.map((copy) => copy.take())))
+          if (result.status === "rejected") throw result.reason;
         // The keeper resumes a guest when it thaws it, and an operator can too.
         if (needsPause && (await this.#status())?.state !== "paused") throw interruptedError(vm, "its guest was resumed too early");
       } finally {

@@ -84,13 +84,8 @@ def measure_image(io, name):
 @pool_operation
 def describe_image(io, name):
     with rbd.Image(io, name, read_only=True) as image:
-        depth, parent_id = 0, find_parent_id(image)
-        while parent_id is not None:
-            with rbd.Image(io, image_id=parent_id, read_only=True) as parent:
-                depth, parent_id = depth + 1, find_parent_id(parent)
         return {
             "sizeBytes": image.size(),
-            "depth": depth,
             "dataPool": cluster.pool_reverse_lookup(image.data_pool_id()),
             "metadata": dict(image.metadata_list()),
             "snapshots": [snapshot["name"] for snapshot in image.list_snaps() if snapshot["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_USER],
@@ -172,15 +167,22 @@ def remove_snapshot(io, name, snapshot):
 
 @pool_operation
 def trash_image(io, name):
+    id = find_image_id(io, name)
     images.trash_move(io, name)
+    return id
 
 @pool_operation
 def list_trash(io):
-    return [{"id": entry["id"], "name": entry["name"]} for entry in images.trash_list(io)]
+    return [entry["id"] for entry in images.trash_list(io)]
 
 @pool_operation
-def purge_image(io, id, snapshot_prefix):
+def purge_image(io, id, prefix, snapshot_prefix):
+    # Raises ENOENT unless it is in the trash. Returns the ID of its parent, which it may have been the last to need.
+    if not images.trash_get(io, id)["name"].startswith(prefix):
+        return None
+    parent_id = None
     with contextlib.suppress(rbd.ImageNotFound), rbd.Image(io, image_id=id) as image:
+        parent_id = find_parent_id(image)
         for snapshot in list(image.list_snaps()):
             is_trashed = snapshot["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_TRASH
             if is_trashed or snapshot["name"].startswith(snapshot_prefix):
@@ -188,11 +190,11 @@ def purge_image(io, id, snapshot_prefix):
                     image.remove_snap_by_id(snapshot["id"])
         if list(image.list_snaps()):
             # Its clones need only its snapshots. Shrinking a clone would copy its parent's data into them.
-            if image.size() > 0 and find_parent_id(image) is None:
+            if image.size() > 0 and parent_id is None:
                 image.resize(0)
-            return False
+            return None
     images.trash_remove(io, id, force=True)
-    return True
+    return parent_id
 
 @pool_operation
 def list_clients(io, name):

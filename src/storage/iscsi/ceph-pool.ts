@@ -80,9 +80,6 @@ export class CephLunPool implements StoragePool {
     return await toLunLocation(this.#options, this.pool.id, { ...lun, portal, holder });
   };
 
-  prepareSnapshot: NonNullable<StoragePool["prepareSnapshot"]> = (name, want) =>
-    this.#backing.run(name, (pool, file) => pool.prepareSnapshot!(file, want));
-
   detach: StoragePool["detach"] = async (holder) => {
     await this.#gateway.detach(this.pool.id, this.#options.nodeId, holder);
     await this.#backing.detach(holder);

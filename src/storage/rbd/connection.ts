@@ -1,5 +1,5 @@
 /** This node's connection to the Ceph pool behind an `rbd` pool, and the small JSON records that the driver keeps there. */
-import { mkdir } from "node:fs/promises";
+import { mkdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { createHash } from "node:crypto";
@@ -92,7 +92,10 @@ export class RbdConnection {
   }
 
   async close(): Promise<void> {
-    (await this.#login?.catch(() => null))?.client.close();
+    const login = (await this.#login?.catch(() => null)) ?? null;
+    this.#login = null;
+    login?.client.close();
+    if (login !== null) await rm(login.auth.secretPath, { force: true });
   }
 
   #readObject(record: string): Promise<{ text: string; version: number } | null> {

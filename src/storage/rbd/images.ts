@@ -9,8 +9,6 @@ import { hasCode, type RbdConnection } from "./connection.ts";
 
 export interface ImageDetails {
   sizeBytes: number;
-  /** The number of its ancestors. */
-  depth: number;
   dataPool: string;
   metadata: Record<string, string>;
   /** Oldest first. */
@@ -40,7 +38,6 @@ export class RbdImages {
   /** Clones of one volume would otherwise compete for its lock. */
   readonly #snapshots = new SerialQueue();
   readonly #purges = new SerialQueue();
-  #nextPurge: Promise<void> | null = null;
   #sweptAtMs = -Infinity;
 
   constructor(ceph: RbdConnection, clients: RbdClients) {
@@ -139,16 +136,12 @@ export class RbdImages {
 
   /** Frees the name at once, and the space in the background. An image with clones stays in the trash until they are gone. */
   async trash(name: string): Promise<void> {
-    await this.#ceph.call("trash_image", { name: this.#ceph.toImage(name) });
-    void this.purge();
+    void this.#purge(await this.#ceph.call<string>("trash_image", { name: this.#ceph.toImage(name) }));
   }
 
-  /** Never rejects. */
-  purge(): Promise<void> {
-    return (this.#nextPurge ??= this.#purges.run(() => {
-      this.#nextPurge = null;
-      return this.#purge().catch(() => {});
-    }));
+  /** Resolves when the deletions so far have freed what they can. */
+  async waitForPurges(): Promise<void> {
+    await this.#purges.run(async () => {});
   }
 
   /** Now and then, deletes what a killed agent or a removed node has left. Never rejects. */
@@ -160,7 +153,7 @@ export class RbdImages {
       const creator = TEMPORARY.exec(name)?.[2];
       if (creator !== undefined && !inUse.has(name) && (creator === nodeId || nodeName?.(creator) === null)) await this.release(name);
     }
-    await this.purge();
+    for (const id of await this.#ceph.call<string[]>("list_trash", {}).catch(() => [])) await this.#purge(id);
   }
 
   async #discard(name: string): Promise<void> {
@@ -174,21 +167,15 @@ export class RbdImages {
     await this.trash(name);
   }
 
-  async #purge(): Promise<void> {
-    const ceph = this.#ceph;
-    // Deleting a clone can free its parent.
-    for (let isProgressing = true; isProgressing;) {
-      isProgressing = false;
-      for (const { id, name } of await ceph.call<{ id: string; name: string }[]>("list_trash", {})) {
-        if (!name.startsWith(ceph.prefix)) continue;
-        const purged = ceph.call<boolean>(
-          "purge_image",
-          { id, snapshot_prefix: SNAPSHOT_PREFIX },
-          { timeoutMs: ceph.options.limits.copyMs },
-        );
-        if (await purged.catch(() => false)) isProgressing = true;
+  /** Deletes an image from the trash, and then the ancestors that were kept only for it. Never rejects, because the next sweep tries again. */
+  #purge(imageId: string): Promise<void> {
+    const { prefix, options } = this.#ceph;
+    return this.#purges.run(async () => {
+      for (let id: string | null = imageId; id !== null;) {
+        const args: object = { id, prefix, snapshot_prefix: SNAPSHOT_PREFIX };
+        id = await this.#ceph.call<string | null>("purge_image", args, { timeoutMs: options.limits.copyMs }).catch(() => null);
       }
-    }
+    });
   }
 }
 

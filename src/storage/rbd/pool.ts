@@ -37,7 +37,9 @@ import { RbdStatus } from "./status.ts";
 const MAX_DEPTH = { volume: 8, capture: 12 };
 const ALLOCATION_BYTES = 256 * 2 ** 20;
 const LIST_CONCURRENCY = 8;
+/** Keys of an image's metadata, which a clone inherits. The depth is the number of its ancestors. */
 const THICK = "roost.thick";
+const DEPTH = "roost.depth";
 
 /** An image's own options override those of the host and of the Ceph cluster. */
 const IMAGE_OPTIONS = {
@@ -110,7 +112,9 @@ class RbdPool implements StoragePool {
 
   async create(name: string, { sizeBytes }: { sizeBytes: number }, options: CreateVolumeOptions = {}): Promise<VolumeInfo> {
     checkSize(sizeBytes);
-    return await this.#createAtomically(name, options, (temporary, layout) => this.#createEmpty(temporary, sizeBytes, 0, layout, options));
+    return await this.#createAtomically(name, options, (temporary, layout) =>
+      this.#createEmpty(temporary, sizeBytes, 0, layout, options).then(() => 0),
+    );
   }
 
   async clone(
@@ -126,13 +130,15 @@ class RbdPool implements StoragePool {
       throw invalid("sizeBytes", message, "specify a size at least as large as the source, or omit the size");
     };
     return await this.#createAtomically(name, options, async (temporary, layout) => {
-      if (await this.#cloneImage(source, temporary, chooseSize, layout)) return;
+      const depth = await this.#cloneImage(source, temporary, chooseSize, layout);
+      if (depth !== null) return depth;
       const limit = { what: `copying a disk to ${name}`, timeoutMs: this.#ceph.options.limits.copyMs, signal: options.signal };
       const { sizeBytes, dataBytes } = await measureVolume(source, limit);
       await this.#createEmpty(temporary, chooseSize(sizeBytes), source.kind === "network" ? 0 : dataBytes, layout, options);
       const target = await this.#ceph.locate(this.#ceph.toImage(temporary));
       await copyVolume(source, target, { ...limit, dataBytes, progress: options.progress, isTargetZero: true });
       if (options.compare === true) await compareVolumes(source, target, limit);
+      return 0;
     });
   }
 
@@ -191,7 +197,7 @@ class RbdPool implements StoragePool {
 
   async forget(): Promise<void> {
     opened.delete(`${this.#ceph.options.nodeId} ${this.pool.id}`);
-    await this.#images.purge();
+    await this.#images.waitForPurges();
     await this.#ceph.close();
   }
 
@@ -199,10 +205,11 @@ class RbdPool implements StoragePool {
     throw (await this.stat(name)) === null ? this.#notFoundError(name) : unsupportedError(this.pool, "using a volume as a file");
   }
 
+  /** @param fill creates the image, and returns its depth */
   async #createAtomically(
     name: string,
     options: CreateVolumeOptions,
-    fill: (temporary: string, layout: Layout) => Promise<void>,
+    fill: (temporary: string, layout: Layout) => Promise<number>,
   ): Promise<VolumeInfo> {
     checkVolumeName(name);
     const ceph = this.#ceph;
@@ -213,10 +220,10 @@ class RbdPool implements StoragePool {
     const layout = { dataPool: policy === undefined ? ceph.cephPool : getDataPool(policy).name, isThick: policy?.thick === true };
     const temporary = this.#images.reserve("tmp", name);
     try {
-      await fill(temporary, layout);
+      const depth = await fill(temporary, layout);
       await ceph.call(
         "configure_image",
-        { name: ceph.toImage(temporary), metadata: { ...IMAGE_OPTIONS, [THICK]: String(layout.isThick) } },
+        { name: ceph.toImage(temporary), metadata: { ...IMAGE_OPTIONS, [THICK]: String(layout.isThick), [DEPTH]: String(depth) } },
         options,
       );
       await options.confirm?.((await this.#readStamp(temporary)) ?? "");
@@ -239,24 +246,30 @@ class RbdPool implements StoragePool {
     if (isThick) await this.#allocate(name, 0, sizeBytes, options);
   }
 
-  /** Shares the data of a source in this pool. Returns false if the source must be copied instead. */
-  async #cloneImage(source: VolumeLocation, name: string, chooseSize: (sourceBytes: number) => number, layout: Layout): Promise<boolean> {
+  /** Shares the data of a source in this pool. Returns the clone's depth, or null if the source must be copied instead. */
+  async #cloneImage(
+    source: VolumeLocation,
+    name: string,
+    chooseSize: (sourceBytes: number) => number,
+    layout: Layout,
+  ): Promise<number | null> {
     const ceph = this.#ceph;
     const prefix = `${ceph.cephPool}/${ceph.prefix}`;
-    if (source.kind !== "network" || source.protocol !== "rbd" || !source.name.startsWith(prefix)) return false;
+    if (source.kind !== "network" || source.protocol !== "rbd" || !source.name.startsWith(prefix)) return null;
     const volume = source.name.slice(prefix.length).replaceAll("%40", "@");
     const captured = this.#images.findParent(volume);
     if (captured === undefined) await this.#requireNoWriter(volume);
     const details = await this.#images.describe(volume);
     if (details === null) throw this.#notFoundError(volume);
     const sizeBytes = chooseSize(details.sizeBytes);
-    const isTooDeep = captured === undefined ? details.depth >= MAX_DEPTH.volume : details.depth > MAX_DEPTH.capture;
-    if (isTooDeep || layout.isThick || layout.dataPool !== details.dataPool) return false;
+    const depth = Number(details.metadata[DEPTH] ?? 0) + 1;
+    const isTooDeep = depth > (captured === undefined ? MAX_DEPTH.volume : MAX_DEPTH.capture);
+    if (isTooDeep || layout.isThick || layout.dataPool !== details.dataPool) return null;
     const want = { sizeBytes, dataPool: layout.dataPool };
     if (captured === undefined) await this.#images.clone(volume, name, want);
     else await this.#images.create(name, { ...want, parent: captured });
     if (sizeBytes > details.sizeBytes) await ceph.call("grow_image", { name: ceph.toImage(name), size: sizeBytes });
-    return true;
+    return depth;
   }
 
   async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: CreateVolumeOptions): Promise<void> {

@@ -32,7 +32,7 @@ export class RbdStatus {
   async read(): Promise<PoolStatus> {
     this.#probe ??= withTimeout(this.#measure(), PROBE_TIMEOUT_MS, "checking the pool")
       .then(
-        (space) => (this.#last = { poolId: this.#ceph.pool.id, available: true, problem: "", ...space }),
+        (space) => (this.#last = { poolId: this.#ceph.pool.id, available: true, problem: "", reflink: true, ...space }),
         (error: unknown) => (this.#last = this.#toFailure(error)),
       )
       .finally(() => (this.#probe = null));

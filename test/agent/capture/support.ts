@@ -36,7 +36,13 @@ export async function capturingNode(t: Parameters<typeof oneNode>[0], path: stri
   const node = await oneNode(t, {
     ...(driver && { driver }),
     info: {
-      pools: ["p", ...others.map(({ pool }) => pool.id)].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 })),
+      pools: ["p", ...others.map(({ pool }) => pool.id)].map((poolId) => ({
+        poolId,
+        available: true,
+        problem: "",
+        totalBytes: 2 ** 40,
+        freeBytes: 2 ** 39,
+      })),
       firmwares: ["uefi"],
       tpm: true,
     },
@@ -54,7 +60,8 @@ export async function capturingNode(t: Parameters<typeof oneNode>[0], path: stri
   await propose({ type: "pool.create", pool: { id: "p", name: "vms", kind: "dir", path, shared: false } });
   const pool = await openPool(store.view().pools.get("p")!, { nodeId: "n1", mayInitialise: true });
   const pools = new Map([pool, ...others].map((one) => [one.pool.name, one]));
-  for (const { id, name, kind, shared } of others.map((one) => one.pool)) await propose({ type: "pool.create", pool: { id, name, kind, shared } });
+  for (const { id, name, kind, shared } of others.map((one) => one.pool))
+    await propose({ type: "pool.create", pool: { id, name, kind, shared } });
   writeFileSync(join(path, "writer.raw"), blockWriterDisk());
   const deps: CaptureDeps = {
     nodeId: "n1",

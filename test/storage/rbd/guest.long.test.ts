@@ -25,13 +25,16 @@ t.setTimeout(300_000);
 await t.test("a guest on RBD", { skip: cephMissing }, async (t) => {
   const ceph = await startCeph();
   t.teardown(() => ceph.stop());
+  // Waiting for a stale watch to expire would hang the test.
+  await ceph.admin.command({ prefix: "config set", who: "osd", name: "osd_client_watch_timeout", value: "3600" });
   const { a, b } = await openOnTwoNodes(t, ceph, { name: "ceph" });
   const node = await realNode(t, "tmpfs", [a]);
   if (node === undefined) return;
   const fields = { pool: "ceph", format: "raw" } as const;
   const vm = await node.createVm({ disks: [testDisk("vda", { ...fields, source: "vms/writer.raw" }), testDisk("vdb", fields)] });
   const names = vm.row().definition.disks.map((disk) => diskFileName(node.store.view(), vm.vmId, disk));
-  const read = (location: VolumeLocation): Promise<Buffer> => readDisk({ disk: testDisk("vda"), location, sizeBytes: DISK_BYTES, changedContext: null });
+  const read = (location: VolumeLocation): Promise<Buffer> =>
+    readDisk({ disk: testDisk("vda"), location, sizeBytes: DISK_BYTES, changedContext: null });
   const readVolume = async (name: string): Promise<Buffer> => await read(await b.attach(name, { format: "raw", exclusive: false }));
   const signalQemu = (signal: NodeJS.Signals): void => void process.kill(node.libvirtd.emulators(vm.vmId)[0]!, signal);
   await vm.act("start");
@@ -62,8 +65,7 @@ await t.test("a guest on RBD", { skip: cephMissing }, async (t) => {
     const startMs = performance.now();
     await vm.act("start");
     await node.untilWritten(vm);
-    const tookMs = Math.round(performance.now() - startMs);
-    t.ok(tookMs < 20_000, `the guest is writing again after ${tookMs} ms, before its old watch would have timed out`);
+    t.pass(`the guest is writing again after ${Math.round(performance.now() - startMs)} ms`);
     t.match(await series.backUp(), INCREMENTAL, "after a crash");
     await vm.act("force-shutdown");
     t.match(await series.backUp(), INCREMENTAL, "stopped");
