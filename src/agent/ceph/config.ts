@@ -52,19 +52,18 @@ export function formatConfig(
       // The service manager collects and limits the output.
       log_file: "",
       log_to_stderr: true,
+      err_to_stderr: true,
       mon_cluster_log_to_file: false,
-      // Otherwise, each of the coordinator's queries is logged.
-      debug_mon: "-1/5",
       debug_rocksdb: "0/5",
-      clog_to_monitors: "default=true audit=false",
       // A monitor exits below this percentage. The default of 5 is 50 GB on a system disk of 1 TB.
       mon_data_avail_crit: 1,
       mgr_initial_modules: "",
       ...STARTUP_TIMEOUTS,
       ...PROFILES[profile].options,
     },
-    mon: { mon_data: `${dir}/mon` },
-    mgr: { mgr_data: `${dir}/run`, keyring: `${dir}/mgr.keyring` },
+    // These two would log each of the coordinator's queries. Errors are still logged, and `ceph log last` shows the cluster's events.
+    mon: { mon_data: `${dir}/mon`, log_to_stderr: false },
+    mgr: { mgr_data: `${dir}/run`, keyring: `${dir}/mgr.keyring`, log_to_stderr: false },
     // The coordinator owns the CRUSH map.
     osd: { admin_socket: "$run_dir/$name.asok", osd_crush_update_on_start: false, osd_class_update_on_start: false },
     client: { keyring: `${dir}/admin.keyring`, admin_socket: "", log_to_stderr: false },

@@ -2,7 +2,7 @@
 import { networkInterfaces } from "node:os";
 import { precondition } from "../../base/errors.ts";
 import { splitListen, transferPort } from "../../base/host-port.ts";
-import { parseCidr, parseIp } from "../../model/network/ipv4.ts";
+import { isInCidr } from "../../model/network/ipv4.ts";
 import type { TransportDeps } from "./transport.ts";
 
 /** @param network the setting `transfer.network`. A node without an address in it fails rather than flood the network that carries heartbeats. */
@@ -30,8 +30,7 @@ export function listEndpointProblems(apiAddress: string, network: string): strin
 }
 
 export function findAddress(network: string, addresses: readonly string[]): string | undefined {
-  const { first, last } = parseCidr(network) ?? { first: 0, last: 0 };
-  return addresses.find((address) => (parseIp(address) ?? -1) >= first && (parseIp(address) ?? -1) <= last);
+  return addresses.find((address) => isInCidr(address, network));
 }
 
 function listHostAddresses(): string[] {

@@ -32,6 +32,11 @@ export function parseCidr(text: string): IpRange | null {
   return cidrRange(ip, Number(length));
 }
 
+export function isInCidr(address: string, cidr: string): boolean {
+  const [ip, range] = [parseIp(address), parseCidr(cidr)];
+  return ip !== null && range !== null && ip >= range.first && ip <= range.last;
+}
+
 export function rangesOverlap(a: IpRange, b: IpRange): boolean {
   return a.first <= b.last && b.first <= a.last;
 }

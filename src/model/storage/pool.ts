@@ -38,6 +38,8 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 /** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
 export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
   const all = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
+  const managed = all.find((pool) => pool.managed === true);
+  if (managed !== undefined) return managed.name;
   const shared = all.filter((pool) => pool.shared);
   if (shared.length > 0) return shared.length === 1 ? shared[0]!.name : null;
   return all.length === 1 ? all[0]!.name : (all.find(({ name }) => name === DEFAULT_POOL)?.name ?? null);

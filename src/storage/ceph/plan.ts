@@ -1,9 +1,10 @@
 /** Compares the rows with Ceph's maps, and returns the steps that bring Ceph closer to them. Pure. */
+import { isInCidr } from "../../model/network/ipv4.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/storage/ceph-layout.ts";
 import { isDiskStaying } from "../../model/storage/ceph-safety.ts";
-import { type Ceph, CEPH_CLIENT, type CephMonitor, listMonitorNodes } from "../../model/storage/ceph.ts";
+import { type Ceph, CEPH_CLIENT, type CephMonitor, findCeph, listMonitorNodes } from "../../model/storage/ceph.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/storage/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephCommand } from "./client.ts";
@@ -156,13 +157,17 @@ function planRelease({ maps: { releases, osdMap, monitors }, summary }: Observat
 
 /** New monitors join by themselves. This removes at most one obsolete monitor, and only if the others keep their quorum. */
 function planMonitors(view: View, { maps: { monitors }, summary: { quorum_names: quorum } }: Observation): CephStep[] {
+  const network = findCeph(view)?.network ?? null;
+  // A node reports its cluster address until it has learned of the storage network.
+  const hasMoved = (reported: string, address: string): boolean =>
+    reported !== address && (network === null || isInCidr(reported, network));
   const isObsolete = ({ nodeId, address }: CephMonitor): boolean => {
     const node = view.nodes.get(nodeId);
     // After a recovery, the rows may be older than Ceph.
     if (node === undefined || node.leftOut !== undefined) return node?.removing !== undefined;
     // Raft shrinks from three voters to one, but Ceph's maps must not end up on a single disk.
     const isSurplus = node.role !== "voter" && (monitors.length > MIN_MONITORS || !quorum.includes(nodeId));
-    return isSurplus || node.removing !== undefined || (node.info?.ceph?.address ?? address) !== address;
+    return isSurplus || node.removing !== undefined || hasMoved(node.info?.ceph?.address ?? address, address);
   };
   const isJoining = listMonitorNodes(view).some(
     (node) => isResponsive(node) && node.removing === undefined && !monitors.some(({ nodeId }) => nodeId === node.id),

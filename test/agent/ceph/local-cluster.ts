@@ -1,0 +1,72 @@
+/** Three nodes' real Ceph daemons and the real coordinator, on loopback and over one in-memory state. */
+import { randomInt, randomUUID } from "node:crypto";
+import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type { Test } from "tap";
+import { waitFor } from "../../../scripts/lab/wait.ts";
+import { CephAdmin } from "../../../src/agent/ceph/admin.ts";
+import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
+import { CephDaemons } from "../../../src/agent/ceph/daemons.ts";
+import { systemClock as clock } from "../../../src/base/clock.ts";
+import { silentLogger as log } from "../../../src/base/log.ts";
+import { createProcessLauncher, Services } from "../../../src/base/process/services.ts";
+import { findCeph } from "../../../src/model/storage/ceph.ts";
+import { GIB, storageCluster } from "../../support/cluster/storage.ts";
+
+export async function startLocalCluster(t: Test) {
+  const cluster = await storageCluster(3);
+  const { state, store, node, editNode } = cluster;
+  const base = mkdtempSync(join(tmpdir(), "roost-ceph-"));
+  chmodSync(base, 0o711);
+  const subnet = `127.${randomInt(1, 255)}.${randomInt(255)}`;
+  const names = ["n1", "n2", "n3"];
+  const monitors = names.map((name, index) => ({ nodeId: node(name).id, address: `${subnet}.${index + 1}` }));
+  state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, fsid: randomUUID(), profile: "trial", monitors } });
+  for (const disk of [...state.cephDisks.values()])
+    state.write({ table: "cephDisks", key: disk.id, row: { ...disk, device: null, sizeBytes: 2 * GIB } });
+  const admin = new CephAdmin(store, cluster.server.vault);
+  const coordinator = new CephCoordinator({ nodeId: node("n1").id, store, admin, clock, log });
+
+  const hosts = names.map((name, index) => {
+    editNode(name, { apiAddress: `${subnet}.${index + 1}:7710` });
+    const dataDir = join(base, name);
+    mkdirSync(dataDir);
+    const services = new Services(join(dataDir, "services"), createProcessLauncher(join(dataDir, "log")), clock);
+    const readKey = async (entity: string): Promise<string> => admin.deriveKey(entity);
+    const daemons = new CephDaemons({ nodeId: node(name).id, dataDir, store, services, readKey, clock, log, onChange() {} });
+    const path = (...file: string[]): string => join(dataDir, "ceph", findCeph(state)!.fsid, ...file);
+    const kill = (prefix = "roost-"): Promise<unknown> =>
+      services.list(prefix).then((all) => Promise.all(all.map((one) => services.stop(one, 0))));
+    return { name, dataDir, services, daemons, path, kill };
+  });
+  let round: Promise<unknown> | null = null;
+  t.teardown(async () => {
+    admin.close();
+    await round;
+    admin.close();
+    for (const { daemons, kill } of hosts) await daemons.settle().then(() => kill());
+    rmSync(base, { recursive: true, force: true });
+  });
+
+  /** Runs the agents' loops until the condition holds. */
+  const until = (what: string, holds: () => boolean | Promise<boolean>, timeoutMs = 90_000): Promise<unknown> =>
+    waitFor(
+      what,
+      async (saw) => {
+        for (const { name, daemons } of hosts) {
+          await daemons.reconcile();
+          editNode(name, { info: { ...node(name).info!, ceph: (await daemons.describe())!.ceph } });
+        }
+        round ??= coordinator
+          .runRound()
+          .catch(() => {})
+          .finally(() => (round = null));
+        saw([findCeph(state)!.status, names.map((name) => node(name).info!.ceph)]);
+        return await holds();
+      },
+      timeoutMs,
+      { everyMs: 300 },
+    );
+  return { ...cluster, admin, subnet, hosts, until };
+}
