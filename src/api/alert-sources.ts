@@ -19,6 +19,7 @@ import { getQuorumStatus } from "./services/ha/ha.ts";
 import { listAlarms } from "./services/cluster/state.ts";
 import { nodeName } from "./messages/convert.ts";
 import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
+import { replicaFindings } from "../model/health/disk-replicas.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -40,6 +41,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...secretsFindings(view),
     ...stateBackupProblems(view, nowMs),
     ...backupFindings(view, nowMs),
+    ...replicaFindings(view),
   ];
 }
 
@@ -123,7 +125,8 @@ export function recoveryProblems(view: View, nowMs: number): Problem[] {
         },
       ];
     }
-    if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < RECOVERY_OVERDUE_MS) return [];
+    const overdueMs = RECOVERY_OVERDUE_MS + (view.diskReplicas.has(vm.id) ? getSettings(view)["ha.replicaAfterMs"] : 0);
+    if ((vm.state !== "recovering" && vm.state !== "unknown") || nowMs - vm.stateSinceMs < overdueMs) return [];
     const what = `it is waiting for ${describeVmWait(view, vm, nowMs)}`;
     return [
       {

@@ -37,6 +37,7 @@ import { asState } from "./lookup.ts";
 import type { LocalAuditLog } from "./auth/audit-notes.ts";
 import { actorName, type Identity } from "./auth/authenticate.ts";
 import type { IscsiHost } from "../storage/iscsi/host.ts";
+import type { ReplicaReceiver } from "../agent/replication/receiver.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -114,6 +115,8 @@ export interface Hooks {
   exportVolume: VolumeTransfers["export"];
   /** Runs another node's authorized request for an iSCSI pool that this node serves. */
   serveStorage: IscsiHost["serve"];
+  /** Fetches a sync of a disk replica that this node holds. */
+  syncReplica: ReplicaReceiver["receive"];
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */

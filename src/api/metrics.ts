@@ -17,6 +17,7 @@ import { evaluateClusterHa, VERDICT_CODES } from "../placing/ha-verdict.ts";
 import { State } from "../state/state.ts";
 import type { UsageSource } from "../agent/usage/meter.ts";
 import { latencyRegistry } from "./latency.ts";
+import { getMaxLossMs } from "../model/vm/max-loss.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -108,6 +109,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
           ...haMetrics(view),
           ...storageMetrics(view, measured.nowMs),
           ...backupMetrics(view),
+          ...replicaMetrics(view),
           ...schedulerMetrics(view),
         ]
       : []),
@@ -324,6 +326,31 @@ function backupMetrics(view: View): Metric[] {
     gauge("roost_backup_store_backups{store}", "Number of backups in the store.", byStore("count")),
     gauge("roost_backup_store_damaged_backups{store}", "Number of backups that a verification found damaged.", byStore("damaged")),
     gauge("roost_backup_store_used_bytes{store}", "Space that the store's backups take.", byStore("usedBytes")),
+  ];
+}
+
+function replicaMetrics(view: View): Metric[] {
+  const replicas = [...view.diskReplicas.values()].flatMap(({ vmId, point, isBehind }) => {
+    const definition = view.vms.get(vmId)?.definition;
+    if (definition === undefined) return [];
+    return { labels: { vm: definition.name, vdc: getVdcName(definition) }, point, isBehind, maxLossMs: getMaxLossMs(definition) };
+  });
+  return [
+    gauge(
+      "roost_vm_replica_timestamp_seconds{vm,vdc}",
+      "Time of the instant that the VM's disk replica holds.",
+      replicas.flatMap(({ labels, point }) => (point === null ? [] : { labels, value: point.atMs / 1_000 })),
+    ),
+    gauge(
+      "roost_vm_replica_max_loss_seconds{vm,vdc}",
+      "Span of writes that the VM may lose in an automatic failover.",
+      replicas.flatMap(({ labels, maxLossMs }) => (maxLossMs === null ? [] : { labels, value: maxLossMs / 1_000 })),
+    ),
+    gauge(
+      "roost_vm_replica_behind{vm,vdc}",
+      "1 if the VM's disk replica lacks more writes than that, or has not completed its first sync.",
+      replicas.map(({ labels, point, isBehind }) => ({ labels, value: Number(point === null || isBehind === true) })),
+    ),
   ];
 }
 

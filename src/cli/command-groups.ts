@@ -182,6 +182,7 @@ const VM: Overview = {
       rare: {
         quiesce: "Freeze the file systems of a VM for a snapshot",
         unquiesce: "Thaw the file systems of a VM",
+        failover: "Switch a VM on a failed node to its disk replica",
         "replace-disk": "Replace a lost disk with a new one",
       },
     },

@@ -57,6 +57,8 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
     enabled: true              # default: true if all the VM's pools are shared
     priority: 10               # restart priority; higher numbers restart first
     on-quorum-loss: freeze     # freeze, kill or keep the VM when its node loses quorum (roost docs ha)
+    max-loss: 5m               # replicate local disks, and lose at most this much (roost docs replicas)
+    replica-node: n2           # the node that holds the replica; default: chosen automatically
   protected: true              # deletion protection; turn it off with \`roost vm unprotect\`
 
 To define several VMs, separate the documents with --- or write a list:

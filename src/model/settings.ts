@@ -11,6 +11,7 @@ export interface Settings {
   "ha.suspectMs": number;
   "ha.onQuorumLoss": "freeze" | "kill";
   "ha.freezeMs": number;
+  "ha.replicaAfterMs": number;
   "ha.restartsInPlace": number;
   "ha.maxFailures": number;
   "ha.fence": "never" | "needed" | "first";
@@ -160,6 +161,14 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     max: 3_600_000,
     storedOnlyIfSet: true,
     about: "How long a VM may stay frozen. After that it is killed, and it restarts once quorum returns.",
+  },
+  "ha.replicaAfterMs": {
+    kind: "number",
+    initial: 120_000,
+    min: 0,
+    max: 86_400_000,
+    level: LEVEL_5,
+    about: "How long a node must be down before its VMs fail over to their disk replicas. If it returns earlier, they lose no data.",
   },
   "ha.suspectMs": {
     kind: "number",

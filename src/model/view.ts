@@ -21,6 +21,7 @@ import type { Volume } from "./storage/volume.ts";
 import type { Task } from "./task/task.ts";
 import { ZERO_USAGE, type VdcUsage } from "./access/vdc.ts";
 import type { Vm } from "./vm/vm.ts";
+import type { DiskReplica } from "./storage/disk-replica.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -40,6 +41,8 @@ export interface View extends ResourceTables {
   readonly ceph: ReadonlyMap<string, Ceph>;
   /** By id. */
   readonly cephDisks: ReadonlyMap<string, CephDisk>;
+  /** By VM id. */
+  readonly diskReplicas: ReadonlyMap<string, DiskReplica>;
   /** Deleted VMs whose disks are kept, by their ids. */
   readonly trash: ReadonlyMap<string, TrashedVm>;
   readonly networkIdByName: ReadonlyMap<string, string>;
@@ -110,6 +113,7 @@ export const EMPTY_TABLES = {
   snapshots: new Map<string, never>(),
   ceph: new Map<string, never>(),
   cephDisks: new Map<string, never>(),
+  diskReplicas: new Map<string, never>(),
   trash: new Map<string, never>(),
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),

@@ -16,6 +16,13 @@ import { viewAfterFailure } from "../scheduler/tolerance/after-failure.ts";
 import { planPlacements } from "../scheduler/plan.ts";
 import { PlacementOverlay } from "./tentative-view.ts";
 import { listSingleNodePools } from "../model/storage/iscsi.ts";
+import {
+  checkLossAllowed,
+  checkReplicaAvailable,
+  checkReplicable,
+  describeReplicaFailover,
+  withReplicaHome,
+} from "../model/storage/disk-replica.ts";
 
 export interface VmOutcome {
   vmId: string;
@@ -68,7 +75,7 @@ export function forecastFailure(
   );
   // VMs that are already waiting compete for the same capacity.
   const waiting = [...listDisplacedVms(view).filter((vm) => !gone.has(vm.claim?.nodeId ?? "")), ...held.filter((vm) => !stays.has(vm.id))]
-    .map((vm) => ({ ...vm, definition: vm.nextDefinition ?? vm.definition }))
+    .map((vm) => ({ ...withReplicaHome(view, vm), definition: vm.nextDefinition ?? vm.definition }))
     .toSorted(compareHaOrder);
   const planned = quorum ? planRecovery(view, lost, waiting) : new Map<string, PlannedRecovery>();
   const fates = held.toSorted(compareHaOrder).map((vm): VmOutcome => {
@@ -79,7 +86,8 @@ export function forecastFailure(
     const place = planned.get(vm.id);
     if (place?.nodeId === undefined) return { ...fate, fate: "waits", why: "not enough capacity", reasons: place?.reasons ?? [] };
     const lock = findStaleLock(view, vm.definition, from);
-    const why = lock === null ? "" : `its disk in pool ${lock.pool} may stay locked for ${formatDuration(lock.ms)}`;
+    const why =
+      lock === null ? describeReplicaFailover(view, vm) : `its disk in pool ${lock.pool} may stay locked for ${formatDuration(lock.ms)}`;
     return { ...fate, fate: "recovers", to: place.nodeId, why, lockedMs: lock?.ms ?? 0 };
   });
   const failovers = [...view.vms.values()].flatMap(({ failover }) => failover ?? []);
@@ -109,7 +117,7 @@ function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolea
 
 /** Why a VM would not fail over automatically, regardless of capacity. */
 export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
-  code: "ha-off" | "local-disk" | "not-running" | "image" | "quorum" | "storage" | "no-proof" | "locked";
+  code: "ha-off" | "local-disk" | "replica" | "not-running" | "image" | "quorum" | "storage" | "no-proof" | "locked";
 }
 
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
@@ -118,7 +126,11 @@ export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
   if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for this VM" };
   for (const definition of definitions) {
     const pool = findLocalPool(view, definition);
-    if (pool !== null) return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
+    if (pool === null) continue;
+    if (definition.ha.maxLoss === undefined)
+      return { code: "local-disk", fate: "stays-down", why: `it uses pool ${pool}, which is local to its node` };
+    const why = checkReplicable(view, definition);
+    if (why !== null) return { code: "local-disk", fate: "stays-down", why };
   }
   return vm.underHa ? null : { code: "ha-off", fate: "stays-down", why: "HA is inactive until the VM is shut down and started again" };
 }
@@ -151,7 +163,11 @@ export function failoverObstacles(
     return (vm) => {
       const obstacle = definitionObstacle(view, vm);
       if (obstacle !== null) return obstacle;
-      if (!isAtRisk(view, vm)) return { code: "not-running", fate: "stays-down", why: "it is being stopped" };
+      const isLocal = findLocalPool(view, vm.definition) !== null;
+      if (isLocal ? vm.desired.power !== "on" : !isAtRisk(view, vm))
+        return { code: "not-running", fate: "stays-down", why: "it is being stopped" };
+      const unusable = isLocal ? findReplicaObstacle(view, vm, gone) : null;
+      if (unusable !== null) return unusable;
       if (!quorum) return { code: "quorum", fate: "waits", why: "the cluster would lose quorum and be unable to restart any VMs" };
       const impact = assessStorage(listVmDataPools(view, vm));
       if (impact !== null) return { code: "storage", fate: "waits", why: impact.why };
@@ -171,6 +187,15 @@ export function failoverObstacles(
       return { code: "locked", fate: "waits", why };
     };
   };
+}
+
+function findReplicaObstacle(view: View, vm: Vm, gone: ReadonlySet<string>): Obstacle | null {
+  const replica = view.diskReplicas.get(vm.id);
+  if (replica === undefined) return { code: "replica", fate: "stays-down", why: "its replica has not completed its first sync" };
+  const lost = gone.has(replica.point?.nodeId ?? "") ? "its replica would fail too" : checkReplicaAvailable(view, replica);
+  if (lost !== null) return { code: "replica", fate: "stays-down", why: lost };
+  const why = checkLossAllowed(view, vm, replica, null);
+  return why === null ? null : { code: "replica", fate: "waits", why };
 }
 
 function checkProvable(vm: Vm, whyNoExpiry: string | null): string | null {

@@ -14,6 +14,7 @@ export const VERDICT_CODES = [
   "protected",
   "ha-off",
   "local-disk",
+  "replica",
   "image",
   "quorum",
   "storage",
@@ -27,7 +28,7 @@ export const VERDICT_CODES = [
 
 export interface VmVerdict {
   code: (typeof VERDICT_CODES)[number];
-  /** Why the VM is not HA-protected; empty if it is. */
+  /** Why the VM is not HA-protected. If it is: what a failover would lose, if anything. */
   reason: string;
 }
 
@@ -64,7 +65,10 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
     const displaced = [...homeless, ...listVmsAtRisk(view, nodeId)];
     // These shortcuts read the current definitions, but a VM restarts with its next one.
     const isSimple = work.left > 0 && displaced.every(({ nextDefinition }) => nextDefinition === undefined);
-    if (isSimple && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null)) return () => PROTECTED;
+    // They also leave out VMs with local disks.
+    const hasReplicas = [...(view.claimsByNode.get(nodeId) ?? [])].some((id) => view.diskReplicas.has(id));
+    if (isSimple && !hasReplicas && (room.survives([nodeId], [], 0) || room.findPlacements([nodeId], undefined) !== null))
+      return () => PROTECTED;
     if (planWork <= 0) return () => UNPROVEN;
     planWork -= view.nodes.size + displaced.length + view.vms.size / 10;
     const fates = new Map(
@@ -72,7 +76,7 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
     );
     return ({ id }) => {
       const fate = fates.get(id);
-      if (fate?.fate === "recovers") return PROTECTED;
+      if (fate?.fate === "recovers") return view.diskReplicas.has(id) ? { code: "protected", reason: fate.why } : PROTECTED;
       const details = fate?.reasons.map(({ detail }) => detail).join("; ") ?? "";
       return { code: "placement", reason: `no other node can run it${details === "" ? "" : ` (${details})`}` };
     };

@@ -31,6 +31,8 @@ import type { Statement } from "./what-if-script.ts";
 import { sumLocalDiskBytes } from "../model/storage/disk-transfer.ts";
 import { assessStorageFailure, listVmDataPools } from "../model/storage/ceph-failures.ts";
 import { formatCopyEstimate } from "../model/storage/pool.ts";
+import { checkAutomaticFailover, describeReplicaFailover } from "../model/storage/disk-replica.ts";
+import { switchToReplica } from "../state/storage/replica-failover.ts";
 
 export interface WhatIfMigration {
   vmId: string;
@@ -254,6 +256,17 @@ class Simulation {
     const expire = { type: "node.expire", nodeId: node.id, proof, lastHeartbeatMs: 0, leaderChanged: false, suspectMs: 0 } as const;
     const refused = this.#tryApply(expire);
     if (refused !== null) this.#notes.push(`${node.name}: ${refused}; its VMs would wait for \`roost node fence\``);
+    for (const vm of sortedVms(state)) if (vm.homeNodeId === node.id && vm.state === "recovering") this.#failOverToReplica(vm);
+  }
+
+  /** Simulates that the node stays away for `ha.replicaAfterMs`. */
+  #failOverToReplica(vm: Vm): void {
+    const { state } = this;
+    const replica = state.diskReplicas.get(vm.id);
+    if (replica === undefined) return;
+    const obstacle = checkAutomaticFailover(state, vm, replica, null);
+    this.#notes.push(`${vm.definition.name}: ${obstacle ?? describeReplicaFailover(state, vm)}`);
+    if (obstacle === null) this.#completeJobs((tx) => switchToReplica(tx, vm, replica.point!));
   }
 
   /** Simulates the leader's drain, replanning after each round of migrations. */

@@ -60,6 +60,8 @@ import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
 import { settleDiskTransfers } from "./storage/disk-transfer.ts";
+import * as diskReplicas from "./storage/disk-replicas.ts";
+import * as replicaFailover from "./storage/replica-failover.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -120,6 +122,11 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "ceph.add-disks": ceph.addDisks,
   "ceph.remove-disks": ceph.removeDisks,
   "ceph.report": ceph.report,
+  "replica.assign": diskReplicas.assign,
+  "replica.behind": diskReplicas.markBehind,
+  "replica.report": diskReplicas.report,
+  "replica.fail-over": replicaFailover.requestFailover,
+  "replica.promote": replicaFailover.promote,
   "volume.import": volume.importFile,
   "volume.create": volumeManagement.create,
   "volume.clone": volumeManagement.clone,
@@ -268,6 +275,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     snapshot.settleSnapshots(tx);
     vmBackup.settleBackups(tx);
     settleStorage(tx);
+    diskReplicas.settleDiskReplicas(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

@@ -27,6 +27,8 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "task.progress",
   "task.answer",
   "vm-backup.index",
+  "replica.report",
+  "replica.promote",
   "fence.report",
   "digest.report",
 ]);

@@ -14,7 +14,7 @@ import {
 import { FENCING_COMMANDS, NODE_COMMANDS } from "./node/commands.ts";
 import { LEVEL_4_COMMANDS } from "./level-4/commands.ts";
 import { POLICY_COMMANDS, VM_COMMANDS } from "./vm/commands.ts";
-import { CEPH_COMMANDS, POOL_COMMANDS, SNAPSHOT_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
+import { CEPH_COMMANDS, DISK_REPLICA_COMMANDS, POOL_COMMANDS, SNAPSHOT_COMMANDS, VOLUME_COMMANDS } from "./storage/commands.ts";
 import { PROVIDER_COMMANDS, USER_COMMANDS } from "./access/commands.ts";
 import { VM_BACKUP_COMMANDS } from "./backup/commands.ts";
 import { TASK_COMMANDS } from "./tasks/commands.ts";
@@ -28,6 +28,7 @@ export const COMMANDS = {
   ...FENCING_COMMANDS,
   ...POOL_COMMANDS,
   ...CEPH_COMMANDS,
+  ...DISK_REPLICA_COMMANDS,
   ...SNAPSHOT_COMMANDS,
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,

@@ -80,6 +80,7 @@ export type SpecificEventKind =
   | "vm.frozen"
   | "vm.guest"
   | "vm.disk"
+  | "vm.replica"
   | "vm.device-released"
   | "task.started"
   | "task.rolling-back"
@@ -111,6 +112,7 @@ export type SpecificEventKind =
   | "fence.failed"
   | "fence.cancelled"
   | "failover.proof"
+  | "failover.replica"
   | "failover.planned"
   | "failover.started"
   | "failover.running";

@@ -28,6 +28,7 @@ import { Table, type TableRows } from "./table.ts";
 import { TaskRows } from "./tasks/rows.ts";
 import { TrashRows, VmRows } from "./vm/rows.ts";
 import { VolumeRows } from "./storage/rows.ts";
+import type { DiskReplica } from "../model/storage/disk-replica.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -189,6 +190,8 @@ export const TABLES = {
   /** One row, `self`. Has a secret. */
   ceph: table({ prefix: "65", rows: () => new Table<Ceph>(), level: 5, scheduler: "nothing" }),
   cephDisks: table({ prefix: "66", rows: () => new Table<CephDisk>(), level: 5, scheduler: "nothing" }),
+  /** By the VM's id. */
+  diskReplicas: table({ prefix: "68", rows: () => new Table<DiskReplica>(), level: 5, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

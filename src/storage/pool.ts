@@ -34,6 +34,8 @@ export interface StoragePool {
   readonly staging?: StoragePool;
   /** Absent if the pool cannot hold them, which rules out live restores. */
   readonly overlays?: Overlays;
+  /** Absent if the pool cannot hold disk replicas. */
+  readonly increments?: Increments;
   /** The state of the pool as this node sees it. Never rejects; `problem` says what is wrong. */
   status(): Promise<PoolStatus>;
   /** All volumes, by name. Throws `exhausted` if there are more than `MAX_LISTED_VOLUMES`. */
@@ -184,6 +186,19 @@ export interface Overlays {
    * Throws `conflict` while the volume is open.
    */
   fill(name: string, backing: NbdAddress, options: CreateVolumeOptions): Promise<void>;
+}
+
+/** Updates a volume in two steps, so that several volumes can be updated as one. Increments are numbered, and n + 2 takes the place of n. */
+export interface Increments {
+  /**
+   * Durably stores the blocks in which an export differs from the volume, which stays as it is. Throws `exhausted` and `exists`.
+   * @param source `changedContext` lists those blocks. If it is null, the whole disks are compared.
+   */
+  stage(name: string, number: number, source: { address: NbdAddress; changedContext: string | null }, options: CallOptions): Promise<void>;
+  /** Writes the increment, if there is one, into the volume, and deletes it. After an interruption the volume is unusable until this is repeated. */
+  merge(name: string, number: number): Promise<void>;
+  /** Deletes the increment, if there is one. */
+  discard(name: string, number: number): Promise<void>;
 }
 
 /** A chunk of a file in transit. */

@@ -6,6 +6,7 @@ import { getSettings } from "../model/placement/constraints.ts";
 import { listSharedDisks, listVolumeUsers } from "../model/storage/volume.ts";
 import { clusterLevel, LEVEL_5 } from "../state/feature-levels.ts";
 import { listUnusedDeletedTemplates } from "../model/storage/template.ts";
+import { getTrashTime } from "../model/storage/trash.ts";
 
 /** Most VMs in one command, and most disks at once. The others follow with the next run. */
 const MAX_BATCH = 50;
@@ -32,7 +33,7 @@ export function trashService(store: Store, { clock }: { clock: Clock }): LeaderS
       for (const templateId of listUnusedDeletedTemplates(view))
         await store.propose({ type: "template.collect", templateId }, { actor: "trash", term });
       const disks = [...view.volumes.values()].filter(
-        (volume) => volume.removed !== undefined && nowMs - volume.removed.atMs >= keepMs && volume.state === "ready",
+        (volume) => nowMs - (getTrashTime(view, volume) ?? Infinity) >= keepMs && volume.state === "ready",
       );
       const unused = disks.slice(0, MAX_BATCH).filter((volume) => listVolumeUsers(view, volume).length === 0);
       const expired = clusterLevel(view) >= LEVEL_5 ? { expired: true } : {};

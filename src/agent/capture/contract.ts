@@ -14,6 +14,8 @@ export interface CaptureRequest {
    * capture under that name again.
    */
   checkpoint?: Checkpoint;
+  /** False leaves the guest's file systems alone, which makes the capture crash-consistent. Default: true. */
+  quiesce?: boolean;
   signal: AbortSignal;
   /** For the job's step log. */
   step: (name: string, detail: string) => void;

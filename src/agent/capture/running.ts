@@ -224,7 +224,7 @@ export class RunningCapture {
         await work(hold, status);
         return atMs;
       });
-    if (guests === null) return { atMs: await run(), consistency: "crash" };
+    if (guests === null || request.quiesce === false) return { atMs: await run(), consistency: "crash" };
     const { value: atMs, problem } = await guests.get(vm).whileQuiesced(run);
     const consistency: CopyConsistency = problem === null ? "quiesced" : "crash";
     request.step(problem === null ? "file systems quiesced" : "file systems not quiesced", problem ?? "");

@@ -117,6 +117,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
+    diskReplicas: only(view.diskReplicas, ({ vmId }) => vms.has(vmId)),
     snapshots: only(view.snapshots, ({ vdc }) => vdcs.has(vdc)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
     vmBackups: only(view.vmBackups, ({ vdc, foreign }) => foreign !== true && vdcs.has(vdc)),
@@ -170,6 +171,7 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
     case "vm.create":
       return command.vms.map(({ definition }) => getVdcName(definition));
     case "guest.quiesce":
+    case "replica.fail-over":
     case "restore.detach":
     case "restore.resume":
     case "task.start":

@@ -27,6 +27,8 @@ import { getBackupTimes } from "../../model/backup/backup.ts";
 import { describeBackupUse, listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
 import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
 import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { toDiskReplica } from "./disk-replica.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -112,6 +114,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     generation: vm.generation,
     lastBackupAtMs: backupAtMs ?? 0,
     lastRestoreTestAtMs: provenAtMs ?? 0,
+    replica: toDiskReplica(view, vm),
     haEnabled: vm.underHa,
     machineType: vm.layout?.machineType ?? "",
     warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...vm.warnings],
@@ -264,7 +267,10 @@ export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMess
   const locked = failover.proof.kind === "release" ? null : findStaleLock(view, vm.definition, failover.fromNodeId);
   // Infinity means that the disks stay locked until the node returns, which no time estimate can cover.
   const lockedMs = locked === null || locked.ms === Infinity ? 0 : locked.ms;
+  const { lossMs } = failover;
+  const delayMs = lossMs !== undefined || view.diskReplicas.has(vm.id) ? getSettings(view)["ha.replicaAfterMs"] : 0;
   return {
+    ...(lossMs !== undefined && { lossMs }),
     vmId: vm.id,
     vmName: vm.definition.name,
     fromNode: nodeName(view, failover.fromNodeId),
@@ -277,7 +283,7 @@ export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMess
     runningMs: failover.runningMs ?? 0,
     proofKind: failover.proof.kind,
     proof: describeProof(view, failover.proof),
-    budgetMs: failover.proof.kind === "operator" ? 0 : failoverBudgetMs(settings, failover.leaderChanged, lockedMs),
+    budgetMs: failover.proof.kind === "operator" ? 0 : failoverBudgetMs(settings, failover.leaderChanged, lockedMs) + delayMs,
   };
 }
 

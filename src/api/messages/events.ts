@@ -29,6 +29,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "command.failed": ["The cluster could not apply a change sent by %", "error"],
   "failover.planned": "Failover of VM % was scheduled",
   "failover.proof": "VM % is confirmed stopped",
+  "failover.replica": ["VM % failed over to its replica", "warning"],
   "failover.running": "Failover of VM % finished",
   "failover.started": "Failover of VM % is in progress",
   "fence.began": ["Fencing node %", "warning"],
@@ -70,6 +71,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "vm.pending": ["VM % cannot be placed", "warning"],
   "vm.placed": "VM % was placed",
   "vm.rehomed": "VM % was assigned to another node",
+  "vm.replica": "Replication of VM %",
   "vm.state": "VM % changed state",
 };
 

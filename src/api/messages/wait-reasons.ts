@@ -7,6 +7,7 @@ import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
+import { describeReplicaWait } from "./disk-replica.ts";
 
 /** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
@@ -51,6 +52,8 @@ export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
       return node === undefined ? "" : `${node.name}: ${describeNodeWait(view, node, nowMs) || "a report of which VMs are running"}`;
     case "pending":
     case "recovering": {
+      const forReplica = describeReplicaWait(view, vm, nowMs);
+      if (forReplica !== null) return forReplica;
       if (vm.retryAtMs > nowMs) return `the next start attempt in ${formatWait(vm.retryAtMs - nowMs)}`;
       const [first] = vm.pendingReasons;
       if (first === undefined) return "the next scheduler run";

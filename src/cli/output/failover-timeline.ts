@@ -2,6 +2,7 @@
 import type { Failover__Output } from "../../gen/roost/v1/cluster.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime } from "./time.ts";
+import { formatDuration } from "../../base/units.ts";
 
 function formatOffset(ms: number): string {
   return `+${(ms / 1000).toFixed(2)}s`;
@@ -23,7 +24,12 @@ export function formatTimeline(io: Io, failover: Failover__Output): string {
   const rows = known.map(([at, text]) => `  ${formatOffset(at - begin).padStart(9)}  ${text}\n`).join("");
   const verdict = failover.budgetMs === 0 ? formatSinceProof(failover) : formatBudget(io, failover);
   const arrow = failover.toNode === "" ? `${failover.fromNode} → ?` : `${failover.fromNode} → ${failover.toNode}`;
-  return `${colorize(io, "bold", failover.vmName)}  ${formatTime(begin)}  ${arrow}  ${verdict}\n${rows}`;
+  return `${colorize(io, "bold", failover.vmName)}  ${formatTime(begin)}  ${arrow}  ${verdict}\n${rows}${formatLoss(failover)}`;
+}
+
+function formatLoss({ lossMs, fromNode }: Failover__Output): string {
+  if (lossMs === undefined) return "";
+  return `  It restarted from its replica and lost the last ${formatDuration(lossMs)} of writes. Find its old disks on ${fromNode} with \`roost volume list\`.\n`;
 }
 
 function formatBudget(io: Io, { lastHeartbeatMs, startedMs, budgetMs }: Failover__Output): string {

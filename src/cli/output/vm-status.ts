@@ -18,6 +18,6 @@ export function formatPendingReason({ nodes, code, detail }: Vm__Output["pending
 
 /** Returns the VM's warnings, plus one if it would lack HA protection for a reason that the user did not choose. */
 export function listPlannedWarnings({ name, warnings, ha }: Vm__Output): string[] {
-  const isCovered = ha === null || ["protected", "not-running", "ha-off", "local-disk"].includes(ha.code);
+  const isCovered = ha === null || ["protected", "not-running", "ha-off", "local-disk", "replica"].includes(ha.code);
   return [...warnings, ...(isCovered ? [] : [`would not be HA-protected: ${ha.reason}`])].map((text) => `${name}: ${text}`);
 }

@@ -68,6 +68,8 @@ import { formatDiskAddress } from "../../model/storage/disk.ts";
 import type { IscsiHost } from "../../storage/iscsi/host.ts";
 import { maintainIscsi, openIscsi } from "./iscsi.ts";
 import { findStorageNode } from "../../model/storage/iscsi.ts";
+import type { ReplicaReceiver } from "../../agent/replication/receiver.ts";
+import { openReplication } from "./replication.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
@@ -77,6 +79,7 @@ export interface AgentPart {
   iscsi: IscsiHost;
   backupStores: BackupStores;
   transfers: VolumeTransfers;
+  diskReplicas: ReplicaReceiver;
   folders: HostDirs;
   /** Problem messages from other parts of the agent, by part name. They are included in the node's next report. */
   troubles: Map<string, string>;
@@ -146,6 +149,12 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     exportVolume: exportUnlocked,
     clock,
     log: log.child("captures"),
+  });
+  const replication = openReplication(context, {
+    store: replica,
+    pools: () => pools.current(),
+    transport: needs.transport,
+    captureVm: (request, use) => captures.capture(request, use),
   });
   // roost has no drivers for network devices yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
@@ -236,6 +245,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     iscsi,
     backupStores,
     transfers,
+    diskReplicas: replication.receiver,
     folders,
     troubles,
     run,
@@ -256,6 +266,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       stopping.onStop(() => jobs.stop());
       jobs.start();
       if (identity.witness !== true) stopping.onStop(storeMonitor.start());
+      if (identity.witness !== true) stopping.onStop(replication.replicator.start());
       stopping.onStop(() => probes.stop());
       probes.start();
       stopping.onStop(pruneSeeds(replica, seeds, agent.ready));

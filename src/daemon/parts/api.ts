@@ -192,6 +192,7 @@ function createHooks(
       await pools.refresh();
       return await part.iscsi.serve(...request);
     },
+    syncReplica: (...call) => part.diskReplicas.receive(...call),
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
     async stopAgent({ parkMs }) {
       if (parkMs > 0) await agent.park(parkMs);

@@ -18,6 +18,7 @@ import { imagesService } from "../../tasks/image-replication.ts";
 import { tasksService } from "../../tasks/loop.ts";
 import { trashService } from "../../tasks/trash-purge.ts";
 import type { PartContext } from "./context.ts";
+import { replicationService } from "../../placing/disk-replicas.ts";
 
 export function startLeaderServices(
   { identity, vault, stopping, components, clock, log }: PartContext,
@@ -38,6 +39,7 @@ export function startLeaderServices(
     placementService(replica, { clock, newId }),
     drainService(replica, { clock, nodeId }),
     shutdownService(replica, { clock, log, nodeId }),
+    replicationService(replica, { clock }),
     tasksService(replica, { clock }),
     trashService(replica, { clock }),
     backupScheduleService(replica, { clock, newId }),

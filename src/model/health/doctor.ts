@@ -87,6 +87,7 @@ export type FindingCode =
   | "backup-store"
   | "backup-test"
   | "restore-failed"
+  | "replica"
   | "clock"
   | "same-mac"
   | "certificate"

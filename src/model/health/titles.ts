@@ -56,6 +56,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "pool-room": ({ name, where }) => `Pool ${name} is running out of space${where === "cluster" ? "" : ` on ${where}`}`,
   quorum: () => "Quorum is at risk",
   recovery: ({ name }) => `The failover of VM ${name} is stuck`,
+  replica: () => "Disk replicas need attention",
   "retry-fails": ({ subject }) => `Repeated job failures in ${subject}`,
   room: () => "Not enough capacity for failover",
   "same-mac": ({ name }) => `VM ${name} has a duplicate MAC address`,

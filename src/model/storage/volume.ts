@@ -47,6 +47,8 @@ export interface Volume {
   backing?: BackupDiskRef;
   /** The VM whose memory image this is. Such a volume is never attached or listed. */
   memoryOf?: string;
+  /** The VM whose disk replica it belongs to. Such a volume is never attached or listed. */
+  replicaOf?: string;
   /** The image that this volume is a copy of (image.ts). */
   image?: string;
   /** It is copied from another node that has the image, and not from `source`. */
@@ -54,7 +56,12 @@ export interface Volume {
   /** An existing file that VMs use in place. The file is never deleted; the row is deleted with the last of these VMs. */
   inPlace?: true;
   /** Set if it was removed from the named VM, or deleted (no name). It is deleted after `trash.keepMs`. */
-  removed?: { vm: string; atMs: number };
+  removed?: {
+    vm: string;
+    atMs: number;
+    /** It has the writes that a failover to a replica lost. It does not expire while its node is down, and `atMs` is when that returned. */
+    byFailover?: true;
+  };
   /**
    * Set on the new copy during a disk move, until the VM switches to it. The VM's mark for this generation records which files the move created, and
    * only those are deleted.
@@ -95,10 +102,10 @@ export function volumeName(volume: Pick<Volume, "name" | "pool" | "file">): stri
   return volume.name ?? volumeReference(volume);
 }
 
-/** True for volumes that users cannot see or use directly: those of snapshots and templates, memory images, and a VM's UEFI and TPM state. */
-export function isInternalVolume({ id, vmId, snapshotId, memoryOf }: Volume): boolean {
+/** True for volumes that users cannot see or use directly: those of snapshots and templates, memory images, replicas, and a VM's UEFI and TPM state. */
+export function isInternalVolume({ id, vmId, snapshotId, memoryOf, replicaOf }: Volume): boolean {
   const isVmState = vmId !== null && NVRAM_TARGETS.some((target) => id === legacyVolumeId(vmId, target));
-  return snapshotId !== undefined || memoryOf !== undefined || isVmState;
+  return snapshotId !== undefined || memoryOf !== undefined || replicaOf !== undefined || isVmState;
 }
 
 /** False for volumes in the trash, which release their name, and for internal copies. */

@@ -23,6 +23,8 @@ export interface SetOptions {
   removeLabel?: string[];
   ha?: string;
   priority?: string;
+  maxLoss?: string;
+  replicaNode?: string;
   restart?: string;
   rerun?: boolean;
   plan?: boolean;
@@ -69,10 +71,19 @@ export function applySetOptions(
     ...others,
     ...(isOn === undefined ? {} : { enabled: isOn }),
     ...(priority === undefined ? {} : { priority: parseIntOption("--priority", priority, 0, 1_000) }),
+    ...readReplicaOptions(options),
   };
   const { input, violations } = readDefinition(plain);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
   return input;
+}
+
+/** Returns the keys of `ha` that the options set. */
+export function readReplicaOptions({ maxLoss, replicaNode }: Pick<SetOptions, "maxLoss" | "replicaNode">): Record<string, string> {
+  return {
+    ...(maxLoss !== undefined && { "max-loss": maxLoss === "off" ? "" : maxLoss }),
+    ...(replicaNode !== undefined && { "replica-node": replicaNode === "auto" ? "" : replicaNode }),
+  };
 }
 
 /** Requires a unit: a bare number is MiB in a manifest, but users coming from Proxmox VE would mean GiB. */

@@ -56,9 +56,10 @@ export function newVm(
  */
 export function computeHaStatus(definition: VmDefinition, localPools: readonly string[]): Pick<Vm, "underHa" | "warnings"> {
   const { ha } = definition;
+  const canFailOver = localPools.length === 0 || ha.maxLoss !== undefined;
   return {
-    underHa: ha.enabled ?? localPools.length === 0,
-    warnings: localPools.length > 0 && ha.enabled !== false ? [describeUnprotected(definition, localPools)] : [],
+    underHa: ha.enabled ?? canFailOver,
+    warnings: !canFailOver && ha.enabled !== false ? [describeUnprotected(definition, localPools)] : [],
   };
 }
 

@@ -23,6 +23,7 @@ import { listNvramDisks } from "../storage/nvram.ts";
 import type { Volume } from "../storage/volume.ts";
 import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
+import { normalizeMaxLoss } from "./max-loss.ts";
 
 export interface DefinitionContext {
   /** Id of the new VM, from which unspecified MAC addresses are derived. */
@@ -123,7 +124,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   watchdog: { live: false, check: (value) => value || undefined },
   restart: { live: true, check: (value, key, errors) => errors.choice(key, value, VM_CHOICES.restart, "on-failure") },
   // The node's keeper relies on whether the VM has a deadline, so that is fixed until the VM stops there.
-  ha: { live: (running, { priority }) => ({ ...running, priority }), check: validateHa },
+  ha: { live: ({ enabled, onQuorumLoss }, wanted) => ({ ...wanted, enabled, onQuorumLoss }), check: validateHa },
   protected: { live: true, check: (value) => value || undefined },
 };
 
@@ -163,6 +164,7 @@ export function listGatedFields(definition: VmDefinition): { key: string; level:
       level !== undefined && Object.hasOwn(definition, field) ? [{ key: toYamlKey(field), level }] : [],
     ),
     ...(definition.disks.some(({ volumeId }) => volumeId !== undefined) ? [{ key: "disks.volume-id", level: 5 }] : []),
+    ...((definition.ha.maxLoss ?? definition.ha.replicaNode) === undefined ? [] : [{ key: "ha.max-loss", level: 5 }]),
   ];
 }
 
@@ -589,5 +591,7 @@ function validateHa(value: ReceivedDefinition["ha"], key: string, errors: Valida
     enabled: value?.enabled ?? null,
     priority,
     onQuorumLoss: loss === "" ? "stop" : errors.choice(`${key}.on-quorum-loss`, loss, VM_CHOICES.onQuorumLoss, "freeze"),
+    ...(value?.maxLoss && { maxLoss: normalizeMaxLoss(value.maxLoss, (message) => errors.add(`${key}.max-loss`, message)) }),
+    ...(value?.replicaNode && { replicaNode: errors.name(`${key}.replica-node`, value.replicaNode) }),
   };
 }

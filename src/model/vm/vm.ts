@@ -93,7 +93,7 @@ const context = object({
 });
 
 const ha = object({
-  /** Null: HA-protected if all its pools are shared. */
+  /** Null: HA-protected if all its pools are shared, or its disks are replicated. */
   enabled: nullable(flag),
   /** VMs with a higher number are recovered first. */
   priority: number,
@@ -103,6 +103,10 @@ const ha = object({
    * `ha.onQuorumLoss` applies; the name is kept for compatibility with older versions.
    */
   onQuorumLoss: oneOf("stop", ...VM_CHOICES.onQuorumLoss),
+  /** A duration such as `5m`. It turns on the replication of local disks, and limits what an automatic failover may lose. */
+  maxLoss: optional(text),
+  /** The name of the node that holds the replica. Absent: the leader chooses. */
+  replicaNode: optional(text),
 });
 
 const cpu = object({
@@ -413,6 +417,8 @@ export interface Failover {
   plannedMs: number | null;
   startedMs: number | null;
   runningMs: number | null;
+  /** Set if the VM switched to its disk replica: the span of writes that it lost. */
+  lossMs?: number;
 }
 
 /** Limits for what a user can write. Violations name them. */

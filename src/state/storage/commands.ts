@@ -83,6 +83,28 @@ export const SNAPSHOT_COMMANDS = {
   "template.collect": command({ templateId: text }, { level: 5, byLeader: true }),
 };
 
+export const DISK_REPLICA_COMMANDS = {
+  /** Chooses the node that the next sync copies to. */
+  "replica.assign": command({ vmId: text, nodeId: text }, { level: 5, byLeader: true }),
+  /** Whether the sync with this number is older than `ha.maxLoss`. */
+  "replica.behind": command({ vmId: text, number: wholeNumber, isBehind: flag }, { level: 5, byLeader: true }),
+  /** The outcome of a sync. Without one it only raises the revision, so that no earlier sync can be reported any longer. */
+  "replica.report": command(
+    {
+      vmId: text,
+      revision: wholeNumber,
+      /** `targets`: the disks that exist. `stoppedGeneration`: the VM's generation, if it was stopped. */
+      synced: optional(object({ checkpoint: text, atMs: wholeNumber, targets: list(text), stoppedGeneration: optional(wholeNumber) })),
+      failure: optional(text),
+      /** A file of the replica is missing. */
+      isLost: optional(flag),
+    },
+    { level: 5 },
+  ),
+  "replica.fail-over": command({ vmId: text, acceptLoss: flag }, { level: 5 }),
+  "replica.promote": command({ vmId: text, revision: wholeNumber }, { level: 5 }),
+};
+
 export const POOL_COMMANDS = {
   /** Lets a node use the pool's directory although its marker is missing, or belongs to a removed node or deleted pool. */
   "pool.take-over": command({ name: text, nodeId: text }),

@@ -82,8 +82,8 @@ export function requireValidPolicy(tx: Transaction, { pool, policy }: { pool: st
 /** A guest must neither read another guest's memory nor forge an image. */
 function requireNoMemoryImage(tx: Transaction, { boot, disks }: VmDefinition): void {
   for (const reference of [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)])
-    if (tx.state.volumes.findByReference(reference ?? "").some(({ memoryOf }) => memoryOf !== undefined))
-      throw invalid("disks", `${reference ?? ""} holds the memory of a suspended VM`);
+    if (tx.state.volumes.findByReference(reference ?? "").some(({ memoryOf, replicaOf }) => (memoryOf ?? replicaOf) !== undefined))
+      throw invalid("disks", `${reference ?? ""} holds the memory of a suspended VM, or a disk replica`);
 }
 
 /**

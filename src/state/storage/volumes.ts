@@ -30,6 +30,7 @@ import type { Transaction } from "../transaction.ts";
 import { describeSnapshot } from "../../model/storage/snapshot.ts";
 import { useKey } from "../../model/task/conflicts.ts";
 import { findCopyTask } from "../tasks/volumes.ts";
+import { getTrashTime } from "../../model/storage/trash.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {
   const reference = volumeReference(volume);
@@ -165,7 +166,7 @@ export function remove(tx: Transaction, { volumeId, expired = false }: Command<"
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
   // The volume may have been attached and detached again since the leader looked.
-  if (expired && tx.hasLevel(LEVEL_5) && tx.atMs - (volume.removed?.atMs ?? Infinity) < tx.settings["trash.keepMs"])
+  if (expired && tx.hasLevel(LEVEL_5) && tx.atMs - (getTrashTime(tx.state, volume) ?? Infinity) < tx.settings["trash.keepMs"])
     throw new RoostError({ kind: "conflict", reason: `${describeVolume(volume)} has not expired` });
   return removeVolume(tx, volume);
 }
@@ -253,6 +254,9 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
     .rows(
       "volumes",
       (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
+    )
+    .filter(
+      (volume) => volume.replicaOf === undefined || tx.get("nodes", tx.get("vms", volume.replicaOf)?.homeNodeId ?? "")?.state === "removed",
     )
     .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept));
   return [...new Set(only.map(describe))].toSorted();

@@ -12,7 +12,7 @@ interface Files {
   attach(name: string, want: { format: "qcow2"; exclusive: true; hasBacking: true }, options: CreateVolumeOptions): Promise<FileAddress>;
 }
 
-type CreateFile = (
+export type CreateFile = (
   name: string,
   work: string,
   options: CreateVolumeOptions | undefined,
@@ -60,7 +60,7 @@ export function createOverlays(files: Files, dir: PoolDir, createFile: CreateFil
 }
 
 /** QEMU pulls every block that an overlay lacks, even a hole. Without this, a pull would take as long for an empty disk as for a full one. */
-async function copyHoles(source: NbdAddress, overlayPath: string, run: RunOptions & RunLimit): Promise<void> {
+export async function copyHoles(source: NbdAddress, overlayPath: string, run: RunOptions & RunLimit): Promise<void> {
   using client = await NbdClient.connect(source, ALLOCATION_CONTEXT, run.signal);
   let input = "";
   for await (const { offset, length, flags } of client.listExtents(0, client.sizeBytes)) {

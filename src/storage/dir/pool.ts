@@ -36,6 +36,7 @@ import { requireNoOverlay } from "./overlays.ts";
 import {
   type AttachRequest,
   type CallOptions,
+  type Increments,
   type Overlays,
   checkSize,
   type DeleteOptions,
@@ -51,6 +52,7 @@ import {
 } from "../pool.ts";
 import { DirUploads } from "./uploads.ts";
 import { type VolumeFile, toVolumeInfo, inspectVolumeFile, resolveFiles } from "./volume-file.ts";
+import { createIncrements } from "./increments.ts";
 
 const FULL_RULE = "the last 5% is reserved so that running VMs can keep writing";
 const FULL_HINT = "free up space (see `roost trash list` and `roost trash empty`), or use another pool";
@@ -82,6 +84,7 @@ export class DirPool implements StoragePool {
   readonly uploads: DirUploads;
   readonly files: DirFiles;
   readonly overlays: Overlays;
+  readonly increments: Increments;
   readonly #nodeId: string;
   readonly #viewer: MarkerContext;
   readonly #limits: PoolLimits;
@@ -117,6 +120,7 @@ export class DirPool implements StoragePool {
     this.uploads = new DirUploads(dir);
     this.files = new DirFiles(dir, this.#guard, pool);
     this.overlays = createOverlays(this, dir, (...args) => this.#createAtomically(...args), options.limits);
+    this.increments = createIncrements(this, dir, (...args) => this.#createAtomically(...args), options.limits);
   }
 
   static async open(pool: PoolWithPath, options: ResolvedOpenOptions): Promise<DirPool> {

@@ -30,12 +30,14 @@ const ROW = [
   "revision",
 ] as const;
 const ROW_DEFINITION = ["cpus", "memoryMib", "vdc", "labels", "protected"] as const;
-const ROW_FIELDS = [...ROW, "addresses.ip", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map((field) => `vms.${field}`);
+const ROW_FIELDS = [...ROW, "addresses.ip", "definition.ha.maxLoss", ...ROW_DEFINITION.map((field) => `definition.${field}`)].map(
+  (field) => `vms.${field}`,
+);
 
 /** The fields that lists and maps show. They are loaded for every VM; the full VM is five times larger and is fetched on demand. */
 export interface VmRow extends Pick<Vm, (typeof ROW)[number]> {
   addresses: readonly { ip: string }[];
-  definition: Pick<NonNullable<Vm["definition"]>, (typeof ROW_DEFINITION)[number]> | null;
+  definition: (Pick<NonNullable<Vm["definition"]>, (typeof ROW_DEFINITION)[number]> & { ha?: { maxLoss: string } | null }) | null;
 }
 
 /** By id, sorted by name. It is never partial, so totals are always correct. */

@@ -7,6 +7,7 @@ import { listVmLabels } from "../view-models/labels.ts";
 import { getNextDefinition, isCd, isOwnDisk, RESTART_POLICIES } from "../view-models/vm-hardware.ts";
 import { choices, diffPairs, form, type Form, type FormField, formatPairs } from "./form.ts";
 import { updateForm } from "./vm-update.ts";
+import { formatReplicaAge } from "../../model/storage/replica-status.ts";
 
 export function changeVm(vm: Vm): Form {
   const { ha, labels, description, restart } = getNextDefinition(vm);
@@ -16,7 +17,7 @@ export function changeVm(vm: Vm): Form {
     ha: {
       label: "High availability (HA)",
       value: ha?.enabled === true ? "on" : ha?.enabled === false ? "off" : "auto",
-      options: { auto: "On if all disks are in shared pools", on: "On", off: "Off" },
+      options: { auto: "On if all disks are shared or replicated", on: "On", off: "Off" },
       help: "Restarts the VM on another node if its node fails",
     },
     priority: {
@@ -24,6 +25,14 @@ export function changeVm(vm: Vm): Form {
       value: String(ha?.priority ?? 0),
       help: "After a node failure, VMs with a higher number restart first",
     },
+    maxLoss: {
+      label: "Maximum data loss",
+      value: ha?.maxLoss ?? "",
+      placeholder: "Not replicated",
+      help: "A duration such as 5m. Replicates local disks to a second node",
+      faults: /max-loss/,
+    },
+    replicaNode: { label: "Replica node", value: ha?.replicaNode ?? "", placeholder: "Automatic", faults: /replica-node/ },
     labels: {
       label: "Labels",
       value: formatPairs(labels).join(", "),
@@ -35,6 +44,8 @@ export function changeVm(vm: Vm): Form {
   const about = "To change CPUs, memory, disks or NICs, use the Hardware tab.";
   const parts = { title: `Edit ${vm.name}`, about, verb: "Save changes", edits: true, fields } as const;
   return updateForm(vm, parts, (_values, { labels: text, ...plain }) => {
+    if (plain["maxLoss"] === "") plain["maxLoss"] = "off";
+    if (plain["replicaNode"] === "") plain["replicaNode"] = "auto";
     if (text === undefined) return plain;
     const { set, removed } = diffPairs("labels", labels, text);
     return { ...plain, label: formatPairs(set), removeLabel: removed };
@@ -65,6 +76,19 @@ export function replaceDisk(vm: Vm): Form {
     fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
     call: ({ disk }) => ({ method: "POST", path: `/vms/${vm.id}/replace-disks`, body: { disks: [disk] } }),
     command: ({ disk }) => formatCommand(["vm", "replace-disk", vm.name, disk]),
+  });
+}
+
+export function failOverVm(vm: Vm): Form {
+  const age = vm.replica === null ? "" : formatReplicaAge(vm.replica, Date.now());
+  return form({
+    title: `Fail over ${vm.name} to its replica`,
+    about: `The VM loses the last ${age} of writes. Its old disks are kept in the trash. If you wait for its node instead, it loses nothing.`,
+    verb: "Fail over",
+    isFinal: true,
+    fields: { acceptLoss: { label: "Even if it loses more than its maximum data loss", isCheckbox: true, isWide: true } },
+    call: ({ acceptLoss }) => ({ method: "POST", path: `/vms/${vm.id}/failover`, body: { acceptLoss: acceptLoss === "true" } }),
+    command: ({ acceptLoss }) => formatCommand(["vm", "failover", vm.name], { acceptLoss: acceptLoss === "true", yes: true }),
   });
 }
 

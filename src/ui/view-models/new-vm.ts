@@ -34,6 +34,8 @@ export interface Draft {
   sshKeys: string;
   userData: string;
   ha: boolean;
+  /** A duration such as `5m`, which turns on replication. */
+  maxLoss: string;
 }
 
 /** Returns the values that change along with the guest OS. */
@@ -93,6 +95,11 @@ function toContext({ user, sshKeys, userData }: Draft): NonNullable<VmDefinition
   };
 }
 
+function toHa(draft: Draft): Pick<VmDefinition, "ha"> {
+  const maxLoss = draft.maxLoss.trim();
+  return draft.ha && maxLoss === "" ? {} : { ha: { ...(!draft.ha && { enabled: false }), ...(maxLoss !== "" && { maxLoss }) } };
+}
+
 /** The fields that override those of the template. */
 function toOverrides(draft: Draft): VmDefinition {
   const { name, cpus, pool, network, vdc } = draft;
@@ -107,7 +114,7 @@ function toOverrides(draft: Draft): VmDefinition {
     ...(Object.keys(context).length > 0 && { context }),
     ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
     vdc,
-    ...(!draft.ha && { ha: { enabled: false } }),
+    ...toHa(draft),
   };
 }
 
@@ -136,7 +143,7 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.image === "" ? {} : { context: toContext(draft) }),
     ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
-    ...(draft.ha ? {} : { ha: { enabled: false } }),
+    ...toHa(draft),
   };
 }
 
@@ -152,6 +159,7 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^nics\[0\]\.ip/, "ip"],
   [/^nics/, "network"],
   [/^node/, "node"],
+  [/^ha\.max-loss/, "maxLoss"],
   [/^labels/, "labels"],
   [/^(context\.)?password/, "password"],
   [/^context\.user-data/, "userData"],

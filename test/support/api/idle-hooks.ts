@@ -35,6 +35,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   async *readFile() {},
   upload: () => Promise.resolve(0),
   exportVolume: notHere,
+  syncReplica: notHere,
   serveStorage: notHere,
   receiveMigration: () => {},
   stopAgent: async () => {},

@@ -23,6 +23,7 @@ import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts"
 import { auditOutcome } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
+import { replicaFindings } from "../../../model/health/disk-replicas.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -70,7 +71,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
     // These come from the state alone and need no confirmation.
-    findings.push(...unprotectedFindings(look.view), ...backupFindings(look.view, context.nowMs()));
+    findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;

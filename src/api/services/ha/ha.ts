@@ -220,6 +220,7 @@ function toForecast(view: View, { lost, zone, leader, quorum, storage, fates, st
   const settings = getSettings(view);
   const proved = proofMs(settings, leader);
   const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
+  const delayMs = fates.some(({ fate, vmId }) => fate === "recovers" && view.diskReplicas.has(vmId)) ? settings["ha.replicaAfterMs"] : 0;
   const count = (fate: string): number => fates.filter((one) => one.fate === fate).length;
   return {
     failedNodes: lost.map((id) => nodeName(view, id)),
@@ -240,9 +241,9 @@ function toForecast(view: View, { lost, zone, leader, quorum, storage, fates, st
     waitingCount: count("waits"),
     downCount: count("stays-down"),
     proofMs: proved,
-    budgetMs: failoverBudgetMs(settings, leader, lockedMs),
+    budgetMs: failoverBudgetMs(settings, leader, lockedMs) + delayMs,
     // The measured starts may have waited for other locks, or for none.
-    expectedMs: startMs === null || lockedMs > proved ? 0 : proved + startMs,
+    expectedMs: startMs === null || lockedMs > proved || delayMs > 0 ? 0 : proved + startMs,
     measured,
     bootMs: bootMs ?? 0,
   };

@@ -45,6 +45,11 @@ export const poolService: ServiceMethods<"PoolService", CallContext> = {
     return { result: JSON.stringify(await hooks.serveStorage(identity.nodeId, pool, request, signal)) };
   },
 
+  async SyncReplica(request, { identity, hooks, signal }) {
+    if (identity.kind !== "node") throw denied("only nodes can sync a disk replica");
+    return await hooks.syncReplica(identity.nodeId, request, signal);
+  },
+
   async ListPoolDrivers() {
     const drivers = [...POOL_DRIVERS].map(([kind, { about, settings }]) => ({
       name: kind,

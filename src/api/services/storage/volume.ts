@@ -18,6 +18,7 @@ import { nodeName } from "../../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey } from "../../lookup.ts";
 import { requireDisksInPlace } from "../../vm/admission.ts";
 import { parseVolumeSource } from "./volume-source.ts";
+import { getTrashTime } from "../../../model/storage/trash.ts";
 
 function toVolume(view: View, volume: Volume): VolumeMessage {
   const { id, pool, file, sizeBytes, format, vdc, vmId, inPlace = false, removed, state, source, createdAtMs } = volume;
@@ -42,7 +43,10 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     copyOf: volume.copyOf ?? "",
     ...(hasPolicies(view, pool) && { policy: { replicas: DEFAULT_REPLICAS, ...volume.policy } }),
     ...describeAttachment(view, volume),
-    expiresAtMs: deletedAtMs === undefined ? 0 : deletedAtMs + getSettings(view)["trash.keepMs"],
+    expiresAtMs:
+      deletedAtMs === undefined || (removed !== undefined && getTrashTime(view, volume) === null)
+        ? 0
+        : deletedAtMs + getSettings(view)["trash.keepMs"],
   };
 }
 

@@ -492,6 +492,13 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vm: currentVm(context, vm) };
   },
 
+  async FailOverVm({ vm: name, acceptLoss, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const vm = findVm(view, name);
+    await propose(context, { type: "replica.fail-over", vmId: vm.id, acceptLoss }, requestId);
+    return { vm: currentVm(context, vm) };
+  },
+
   async MoveDisks({ vm: name, pool, disks, requestId }, context) {
     if (pool === "") throw invalid("pool", "expected the pool to move the disks to", "list pools with `roost pool list`");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -1,12 +1,13 @@
 /** Builds a VM definition from the flags of `roost vm create`. */
 import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "../storage/policy-options.ts";
-import { parseDiskSize } from "../../../model/vm/definition-options.ts";
+import { parseDiskSize, readReplicaOptions } from "../../../model/vm/definition-options.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytesExact } from "../../../base/units.ts";
 import { WINDOWS_PRESET } from "../../../model/vm/windows.ts";
 import { getImage } from "../storage/image.ts";
 import { parseIntOption, parseKeyValue } from "../../../base/text/option-values.ts";
 import type { Session } from "../../client/session.ts";
+import { REPLICA_OPTIONS } from "./failover.ts";
 
 /** Heading → flags and their help. None of these can be combined with `--file`. */
 export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [flags: string, description: string])[]>> = {
@@ -26,6 +27,7 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
     ["--tpm", "Add a TPM 2.0"],
   ],
   "Storage policy": POLICY_OPTIONS,
+  Replication: REPLICA_OPTIONS,
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
@@ -50,6 +52,8 @@ export interface NewVmOptions extends PolicyOptions {
   user?: string;
   label?: string[];
   vdc?: string;
+  maxLoss?: string;
+  replicaNode?: string;
 }
 
 const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
@@ -105,6 +109,7 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     ...(user === undefined ? {} : { context: { user } }),
     ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => parseKeyValue("--label", text))) }),
     ...(vdc === undefined ? {} : { vdc }),
+    ...((options.maxLoss ?? options.replicaNode) === undefined ? {} : { ha: readReplicaOptions(options) }),
   };
 }
 

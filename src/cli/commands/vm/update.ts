@@ -18,6 +18,7 @@ import { followStarts, locateViolations, readInput, getViolations } from "./crea
 import { formatDisk, isOwnedDisk } from "./lifecycle.ts";
 import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from "./select.ts";
 import { listPlannedWarnings } from "../../output/vm-status.ts";
+import { REPLICA_OPTIONS } from "./failover.ts";
 
 /** How often `vm set` tries when it loses a race with another update. */
 const MAX_ATTEMPTS = 5;
@@ -54,9 +55,10 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--remove-label <key...>", "Remove labels")
     .option(
       "--ha <on|off|auto>",
-      "Restart the VM on another node if its node fails; `auto` enables this if all the VM's disks are in shared pools",
+      "Restart the VM on another node if its node fails; `auto` enables this if all the VM's disks are shared or replicated",
     )
     .option("--priority <n>", "HA restart priority; VMs with higher values restart first")
+    .addOptions(REPLICA_OPTIONS)
     .option("--restart <when>", "Restart policy: never, on-failure or always")
     .option("--description <text>", "Free-form description")
     .option("--name <name>", "Rename the VM")

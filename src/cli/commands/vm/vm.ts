@@ -29,6 +29,8 @@ import { type FetchedVm, getVm, listAllVms, SELECTOR } from "./select.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { addCloneCommand } from "./clone.ts";
+import { formatReplica, formatReplicaAge } from "../../../model/storage/replica-status.ts";
+import { addFailoverCommand } from "./failover.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -43,8 +45,8 @@ function formatState(io: Io, vm: FetchedVm): string {
 
 const STALE_NOTE = "state is out of date: the VM is frozen or stopped while its node has no quorum";
 
-/** The backup columns take up space only once they have something to show. */
-function columns(io: Io, hasBackups: boolean): Column<VmWithUsage>[] {
+/** The backup and replica columns take up space only once they have something to show. */
+function columns(io: Io, hasBackups: boolean, hasReplicas: boolean): Column<VmWithUsage>[] {
   return [
     { header: "NAME", cell: (vm) => vm.name },
     { header: "STATE", cell: (vm) => formatState(io, vm) },
@@ -55,6 +57,7 @@ function columns(io: Io, hasBackups: boolean): Column<VmWithUsage>[] {
     { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
     { header: "MEMORY USED", cell: ({ usage }) => (usage ? formatBytes(usage.memoryBytes) : "-"), right: true, wide: true },
     { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
+    ...(hasReplicas ? [{ header: "REPLICA", cell: (vm: Vm__Output) => formatReplicaCell(io, vm) }] : []),
     { header: "BACKUP", cell: (vm) => formatAge(io, vm.lastBackupAtMs) || "none", right: true, wide: !hasBackups },
     { header: "TESTED", cell: (vm) => formatAge(io, vm.lastRestoreTestAtMs) || "never", right: true, wide: !hasBackups },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
@@ -67,6 +70,12 @@ function columns(io: Io, hasBackups: boolean): Column<VmWithUsage>[] {
 
 function formatAge(io: Io, atMs: number): string {
   return atMs === 0 ? "" : `${formatDuration(Math.max(0, io.nowMs() - atMs))} ago`;
+}
+
+function formatReplicaCell(io: Io, { replica }: Vm__Output): string {
+  if (replica === null || replica.syncedAtMs === 0) return replica?.state ?? "";
+  const text = `${replica.node}, ${formatReplicaAge(replica, io.nowMs())} behind`;
+  return replica.state === "behind" ? colorize(io, "yellow", text) : text;
 }
 
 function primaryAddress({ addresses }: Vm__Output): string {
@@ -117,7 +126,7 @@ function isHaProtected({ ha, haEnabled }: Vm__Output): boolean {
 
 function formatHa(vm: Vm__Output): string {
   const priority = `restart priority ${vm.definition?.ha?.priority ?? 0}`;
-  if (isHaProtected(vm)) return `protected, ${priority}`;
+  if (isHaProtected(vm)) return `protected, ${priority}${vm.ha?.reason ? `; ${vm.ha.reason}` : ""}`;
   if (vm.ha?.code === "not-running") return `enabled, ${priority}`;
   return vm.ha === null ? "no" : `not protected: ${vm.ha.reason}`;
 }
@@ -173,6 +182,7 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
       ["Guest agent", formatGuest(vm)],
       ["Quiesced", formatQuiesced(vm)],
       ["HA", formatHa(vm)],
+      ["Replica", formatReplica(vm.replica, definition?.ha?.maxLoss ?? "", io.nowMs())],
       ["Last backup", formatAge(io, vm.lastBackupAtMs) || "none"],
       ["Restore tested", formatAge(io, vm.lastRestoreTestAtMs) || (vm.lastBackupAtMs === 0 ? "" : "never")],
       ["CPUs", formatCpu(vm)],
@@ -225,7 +235,15 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
       const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
       const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
       const hasBackups = vms.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
-      await session.printList("Vm", shown, columns(io, hasBackups));
+      await session.printList(
+        "Vm",
+        shown,
+        columns(
+          io,
+          hasBackups,
+          vms.some(({ replica }) => replica !== null),
+        ),
+      );
     });
 
   vm.command("show <vm...>")
@@ -245,6 +263,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
 
   addVmChanges(vm);
   addVmVerbs(vm, io);
+  addFailoverCommand(vm);
   addAdopt(vm, io);
   addConsoleCommands(vm);
   addSshCommands(vm);

@@ -512,5 +512,8 @@ export interface Failover__Output {
   proof: string;
   /** The time that the settings allow from the last heartbeat to the VM's start. 0 if an operator confirmed the fence. */
   budgetMs: number;
+  /** Set if the VM restarted from its disk replica: the span of writes that it lost. */
+  lossMs?: number | undefined;
+  _lossMs?: "lossMs" | undefined;
 }
 export type Failover = Sent<Failover__Output>;

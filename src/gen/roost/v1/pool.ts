@@ -6,6 +6,8 @@ export interface PoolService {
   GetPoolSecrets: Rpc<GetPoolSecretsRequest__Output, GetPoolSecretsResponse__Output>;
   /** Used between nodes: offers a volume through the bulk transport to a node whose job copies from it. No user can call it. */
   ExportVolume: Rpc<ExportVolumeRequest__Output, ExportVolumeResponse__Output>;
+  /** Used between nodes: a VM's node has the node with its replica fetch the changed blocks. No user can call it. */
+  SyncReplica: Rpc<SyncReplicaRequest__Output, SyncReplicaResponse__Output>;
   /** Used between nodes: runs an operation on the storage node of an iSCSI pool, for a node whose VMs or jobs need it. No user can call it. */
   CallStorageNode: Rpc<CallStorageNodeRequest__Output, CallStorageNodeResponse__Output>;
   /** The storage drivers, with their settings. */
@@ -119,6 +121,31 @@ export interface GetPoolSecretsResponse__Output {
   secrets: { [key: string]: string };
 }
 export type GetPoolSecretsResponse = Sent<GetPoolSecretsResponse__Output>;
+
+export interface SyncReplicaRequest__Output {
+  /** Required. */
+  vmId: string;
+  /** The revision of the replica that this sync is for. */
+  revision: number;
+  disks: OfferedDisk__Output[];
+}
+export type SyncReplicaRequest = Sent<SyncReplicaRequest__Output>;
+
+export interface OfferedDisk__Output {
+  target: string;
+  /** Opens the tunnel to its NBD export. */
+  ticket: string;
+  exportName: string;
+  /** The NBD metadata context that lists the changed blocks. Empty if they are not known. */
+  changedContext: string;
+}
+export type OfferedDisk = Sent<OfferedDisk__Output>;
+
+export interface SyncReplicaResponse__Output {
+  /** A file of the replica is missing, so nothing was fetched. */
+  isLost: boolean;
+}
+export type SyncReplicaResponse = Sent<SyncReplicaResponse__Output>;
 
 export interface ExportVolumeRequest__Output {
   /** Required. */

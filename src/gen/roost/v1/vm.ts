@@ -42,6 +42,8 @@ export interface VmService {
   RestartVm: Rpc<RestartVmRequest__Output, RestartVmResponse__Output>;
   /** Gives up the data of lost disks, so that the next start recreates their volumes. A volume that has reappeared by then is used as it is. */
   ReplaceDisks: Rpc<ReplaceDisksRequest__Output, ReplaceDisksResponse__Output>;
+  /** Switches a VM whose node is down to its disk replica, without waiting for ha.replicaAfterMs. Its old disks go to the trash. */
+  FailOverVm: Rpc<FailOverVmRequest__Output, FailOverVmResponse__Output>;
   /** Moves a VM's disks to another pool, also while it is running. The originals go to the trash once the VM uses the copies. Firmware and TPM state moves with the first disk, but only while the VM is stopped. The VM cannot be started, changed or migrated in the meantime. */
   MoveDisks: Rpc<MoveDisksRequest__Output, MoveDisksResponse__Output>;
   /** Streams the VM, now and after every change. */
@@ -217,13 +219,17 @@ export interface Nic__Output {
 export type Nic = Sent<Nic__Output>;
 
 export interface Ha__Output {
-  /** Defaults to true if all of the VM's pools are shared. */
+  /** Defaults to true if all of the VM's pools are shared, or if its disks are replicated. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
   /** The restart priority. VMs with a higher number restart first. */
   priority: number;
   /** What happens when its node has no quorum for the duration of a claim. One of: freeze, kill, keep, or empty. `keep`: the VM keeps running, and moves only after a release, a fence or an operator's confirmation. The default is the setting ha.onQuorumLoss. */
   onQuorumLoss: string;
+  /** Replicates the VM's local disks to a second node. The VM fails over to that replica if it loses no more than this span of writes, such as 5m. From 15s to 7d. */
+  maxLoss: string;
+  /** The name of the node that holds the replica. By default, and while the VM itself is on that node, roost chooses one. */
+  replicaNode: string;
 }
 export type Ha = Sent<Ha__Output>;
 
@@ -287,8 +293,25 @@ export interface Vm__Output {
   lastRestoreTestAtMs: number;
   /** Its disks that are read from a backup. */
   backupDisks: BackupDisk__Output[];
+  /** Set if its local disks are replicated. */
+  replica: DiskReplica__Output | null;
 }
 export type Vm = Sent<Vm__Output>;
+
+/** The copy of a VM's local disks on a second node. */
+export interface DiskReplica__Output {
+  /** Empty while no node can hold it. */
+  node: string;
+  /** One of: pending, copying, ok, behind, current, failing-over. `copying`: the first sync is in progress. `behind`: it is older than `ha.max_loss`. `current`: the VM is stopped, and the replica has all of its data. */
+  state: "pending" | "copying" | "ok" | "behind" | "current" | "failing-over";
+  /** The instant that it holds; 0 before the first sync. */
+  syncedAtMs: number;
+  /** When the VM stopped or its node failed; 0 while it may be running. A failover loses the writes from `synced_at_ms` until then. */
+  stoppedAtMs: number;
+  /** Why the last sync failed, or why the VM would not fail over automatically. */
+  problem: string;
+}
+export type DiskReplica = Sent<DiskReplica__Output>;
 
 export interface BackupDisk__Output {
   /** The disk's name in the VM. */
@@ -303,9 +326,9 @@ export type BackupDisk = Sent<BackupDisk__Output>;
 
 /** Whether a VM would restart on another node, without an operator, if its node failed now. */
 export interface HaVerdict__Output {
-  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, image, quorum, storage, no-proof, locked, unreachable, placement, unproven, not-running. */
-  code: "protected" | "ha-off" | "local-disk" | "image" | "quorum" | "storage" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
-  /** Empty if the VM is HA-protected. */
+  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, replica, image, quorum, storage, no-proof, locked, unreachable, placement, unproven, not-running. */
+  code: "protected" | "ha-off" | "local-disk" | "replica" | "image" | "quorum" | "storage" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
+  /** For an HA-protected VM, what a failover would lose, if anything. */
   reason: string;
 }
 export type HaVerdict = Sent<HaVerdict__Output>;
@@ -630,6 +653,19 @@ export interface ReplaceDisksResponse__Output {
   vm: Vm__Output | null;
 }
 export type ReplaceDisksResponse = Sent<ReplaceDisksResponse__Output>;
+
+export interface FailOverVmRequest__Output {
+  vm: string;
+  /** Also if the replica is older than `ha.max_loss`, or lacks a disk. */
+  acceptLoss: boolean;
+  requestId: string;
+}
+export type FailOverVmRequest = Sent<FailOverVmRequest__Output>;
+
+export interface FailOverVmResponse__Output {
+  vm: Vm__Output | null;
+}
+export type FailOverVmResponse = Sent<FailOverVmResponse__Output>;
 
 export interface MoveDisksRequest__Output {
   vm: string;

@@ -59,6 +59,8 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
         {dialog("Create image", null, (forms) => forms.captureImage(vm))}
         {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
+        {vm.replica !== null &&
+          dialog("Fail over", vm.replica.syncedAtMs === 0 ? "its first sync is not complete" : null, (forms) => forms.failOverVm(vm))}
         {hasBackupDisk("restoring") && dialog("Resume restore", null, (forms) => forms.resumeRestore(vm))}
         {hasBackupDisk("attached") && dialog("Detach backups", null, (forms) => forms.detachBackups(vm))}
         <hr />

@@ -136,6 +136,8 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         {(pools.length > 1 || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
         {hosts.length > 0 && input("node", { label: "Node", options: nodeOptions })}
+        {hosts.length > 1 &&
+          input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
       </div>
       <div class="even gapped">
         {input("network", { label: "Network", options: networkOptions })}

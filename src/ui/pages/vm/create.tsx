@@ -50,6 +50,7 @@ export function CreateVm(): JSX.Element {
     ip: "",
     node: "",
     labels: "",
+    maxLoss: "",
     user: "",
     password: "",
     sshKeys: localStorage.getItem(SSH_KEY_STORAGE) ?? "",

@@ -38,6 +38,7 @@ import { isCd, RESTART_POLICIES } from "../../view-models/vm-hardware.ts";
 import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-models/vm-state.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { SnapshotsTab } from "../storage/snapshots.tsx";
+import { formatReplica } from "../../../model/storage/replica-status.ts";
 
 const TABS = {
   summary: "Summary",
@@ -165,6 +166,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
             <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
+            {vm.replica !== null && <ReplicaRow vm={vm} />}
             <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
             <DetailRow name="Automatic restart" value={RESTART_POLICIES[restart || "on-failure"]} />
             {isProtected && <DetailRow name="Deletion protection" value="Enabled" />}
@@ -199,6 +201,12 @@ function CurrentTask({ vm }: { vm: Vm }): JSX.Element | null {
   );
 }
 
+/** A sync raises no event, so this polls. */
+function ReplicaRow({ vm }: { vm: Vm }): JSX.Element {
+  const replica = useQuery<GetVmResponse__Output>(`/vms/${vm.id}`, [PERIODIC]).value.value?.vm?.replica ?? vm.replica;
+  return <DetailRow name="Replica" value={<Prose text={formatReplica(replica, vm.definition?.ha?.maxLoss ?? "", Date.now())} />} />;
+}
+
 function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
   const path = `/vms/${vm.id}?withHa=true`;
   const verdict = useQuery<GetVmResponse__Output>(path, HA_EVENTS).value.value?.vm?.ha ?? null;
@@ -211,6 +219,7 @@ function FailoverForecast({ vm }: { vm: Vm }): JSX.Element | null {
         <Prose text={`${vm.name} is not HA-protected: ${verdict.reason}`} />
       </p>
     );
+  if (verdict.reason !== "") return <p>{`${vm.name} is HA-protected. If ${vm.node} failed, ${verdict.reason}.`}</p>;
   const target = forecast?.vms.find((one) => one.vm === vm.name)?.to ?? "";
   return (
     <p>

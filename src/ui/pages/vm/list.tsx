@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
 import type { ListUsageResponse__Output } from "../../../gen/roost/v1/usage.ts";
-import type { HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import type { DiskReplica__Output, ListVmsResponse__Output, HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { HA_EVENTS } from "../../view-models/forecasts.ts";
 import { Filter, filter } from "../../components/filter.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";
@@ -15,6 +15,7 @@ import { hasRoleAnywhere, nodes, canViewCluster, PERIODIC, readAll, useLoader, u
 import { formatNumber } from "../../format/text.ts";
 import { type Column, parseFilter, sortVms, parseSortOrder } from "../../view-models/vm-list.ts";
 import { vmAddresses, isPending, vmBadge, pendingReason } from "../../view-models/vm-state.ts";
+import { formatReplicaAge } from "../../../model/storage/replica-status.ts";
 
 /** Preset filters, shown if they match any VMs. */
 const CHIPS = { "": "All", "state:running": "Running", "needs:attention": "Needs attention", "state:stopped": "Stopped" } as const;
@@ -72,6 +73,11 @@ export function VmList(): JSX.Element {
   const all = useMemo(() => sortVms([...vms.value.values()], order.value, loads.value), [vms.value, order.value, loads.value]);
   const shown = all.filter(parseFilter(filter.value));
   const verdicts = useHaVerdicts();
+  // A sync raises no event, so the replicas are polled.
+  const hasReplicas = all.some(({ definition }) => Boolean(definition?.ha?.maxLoss));
+  const replicated = useQuery<ListVmsResponse__Output>(hasReplicas ? "/vms?fields=vms.id,vms.replica&pageSize=1000" : "", [PERIODIC]).value
+    .value;
+  const replicas = useMemo(() => new Map(replicated?.vms.map(({ id, replica }) => [id, replica])), [replicated]);
   const hasBackups = all.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
   const isAll = shown.length > 0 && shown.every((vm) => selected.value.has(vm.id));
   return (
@@ -121,6 +127,7 @@ export function VmList(): JSX.Element {
                 <SortHeader column="node" text="Node" order={order.value} />
                 <th class="address lo">IP address</th>
                 <th class="ha lo">HA</th>
+                {hasReplicas && <th class="backup lo">Replica age</th>}
                 {hasBackups && <th class="backup lo">Backup / test</th>}
                 <th class="labels lo">Labels</th>
                 <SortHeader column="cpus" text="CPUs" order={order.value} kind="n lo" />
@@ -138,6 +145,7 @@ export function VmList(): JSX.Element {
                   vm={line.vm}
                   index={i}
                   hasBackups={hasBackups}
+                  replica={hasReplicas ? (replicas.get(line.vm.id) ?? null) : undefined}
                   verdict={verdicts?.get(line.vm.id) ?? null}
                   load={loads.value === null ? null : loads.value.get(line.vm.id)}
                 />
@@ -200,12 +208,14 @@ interface RowProps {
   index: number;
   /** Whether the list has a backup column. */
   hasBackups: boolean;
+  /** undefined if the column is omitted. */
+  replica: DiskReplica__Output | null | undefined;
   verdict: HaVerdict__Output | null;
   /** undefined if unknown for this VM; null if the column is omitted. */
   load: number | undefined | null;
 }
 
-function Row({ vm, index, hasBackups, verdict, load }: RowProps): JSX.Element {
+function Row({ vm, index, hasBackups, replica, verdict, load }: RowProps): JSX.Element {
   const labels = Object.entries(vm.definition?.labels ?? {})
     .map(([key, value]) => `${key}=${value}`)
     .join(", ");
@@ -228,6 +238,11 @@ function Row({ vm, index, hasBackups, verdict, load }: RowProps): JSX.Element {
       <td class="lo" title={verdict?.reason || undefined}>
         {formatHa(vm, verdict)}
       </td>
+      {replica !== undefined && (
+        <td class="clip backup lo" title={replica?.problem || undefined}>
+          {replica === null ? "–" : formatReplicaAge(replica, Date.now()) || replica.state}
+        </td>
+      )}
       {hasBackups && (
         <td class="clip backup lo" title="The age of the last backup, and of the last restore test that passed">
           <Age ms={vm.lastBackupAtMs} /> / <Age ms={vm.lastRestoreTestAtMs} />

@@ -1,0 +1,43 @@
+/** Describes a VM's disk replica in responses. */
+import { formatDuration } from "../../base/units.ts";
+import type { DiskReplica as ReplicaMessage } from "../../gen/roost/v1/vm.ts";
+import { nodeName } from "../../model/placement/constraints.ts";
+import { checkAutomaticFailover, checkLossAllowed, checkReplicable, getFailoverTime } from "../../model/storage/disk-replica.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+
+export function toDiskReplica(view: View, vm: Vm): ReplicaMessage | null {
+  const replica = view.diskReplicas.get(vm.id);
+  if (replica === undefined) return null;
+  const { point, isBehind, failover, failure, stoppedAtMs = 0 } = replica;
+  const nodeId = point?.nodeId ?? replica.nodeId;
+  const { replicaNode = "" } = vm.definition.ha;
+  const node = view.nodes.get(view.nodeIdByName.get(replicaNode) ?? "");
+  const isIgnored = replicaNode !== "" && (node === undefined || node.witness === true || node.state === "removed");
+  const problems = [
+    failure?.message,
+    point === null ? checkReplicable(view, vm.definition) : checkLossAllowed(view, vm, replica, null),
+    isIgnored ? `replica-node is ignored, because there is no node ${replicaNode} that runs VMs` : null,
+  ];
+  const freshness = isBehind === true ? "behind" : point?.isCurrent === true ? "current" : "ok";
+  return {
+    node: nodeId === null ? "" : nodeName(view, nodeId),
+    state: failover !== undefined ? "failing-over" : point !== null ? freshness : nodeId === null ? "pending" : "copying",
+    syncedAtMs: point?.atMs ?? 0,
+    stoppedAtMs,
+    problem: problems.filter((text) => typeof text === "string").join("; "),
+  };
+}
+
+/** Returns a phrase that follows "waiting for", or null unless the VM's node is down and the VM has a replica. */
+export function describeReplicaWait(view: View, vm: Vm, nowMs: number): string | null {
+  const replica = view.diskReplicas.get(vm.id);
+  const atMs = replica === undefined ? null : getFailoverTime(view, vm, replica);
+  if (replica === undefined || atMs === null) return null;
+  const { point, failover, failure } = replica;
+  const [home, target] = [nodeName(view, vm.homeNodeId ?? ""), nodeName(view, point?.nodeId ?? "")];
+  if (failover !== undefined) return `${target} to prepare its replica${failure === undefined ? "" : ` (${failure.message})`}`;
+  const obstacle = checkAutomaticFailover(view, vm, replica, nowMs);
+  if (obstacle === null) return `${home} to return; otherwise it fails over to its replica on ${target} in ${formatDuration(atMs - nowMs)}`;
+  return `${home} to return (${obstacle})${point === null ? "" : `, or for \`roost vm failover ${vm.definition.name}\``}`;
+}

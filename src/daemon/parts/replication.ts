@@ -1,0 +1,34 @@
+/** Both ends of the replication of local disks. */
+import type { CaptureVm } from "../../agent/capture/contract.ts";
+import { ReplicaReceiver, type ReceiverDeps } from "../../agent/replication/receiver.ts";
+import { Replicator } from "../../agent/replication/replicator.ts";
+import type { Tunnels } from "../../agent/transfer/transport.ts";
+import { newId } from "../../base/ids.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import type { PartContext } from "./context.ts";
+
+export function openReplication(
+  { identity: { nodeId }, certificate, clock, log }: PartContext,
+  deps: Pick<ReceiverDeps, "store" | "pools"> & { transport: Tunnels; captureVm: CaptureVm },
+): { receiver: ReplicaReceiver; replicator: Replicator } {
+  const receiver = new ReplicaReceiver({ ...deps, nodeId });
+  const replicator = new Replicator({
+    ...deps,
+    nodeId,
+    receiver,
+    async send(node, request, signal) {
+      const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
+      const timeoutMs = getSettings(deps.store.view())["volume.importTimeoutMs"];
+      try {
+        return await client.call("PoolService", "SyncReplica", request, { timeoutMs, signal });
+      } finally {
+        client.close();
+      }
+    },
+    newId,
+    clock,
+    log: log.child("replication"),
+  });
+  return { receiver, replicator };
+}

@@ -1,0 +1,127 @@
+/** Starts a VM from its disk replica: the decision, and the switch to the replica's files (docs/explanation/never-twice.md, "Disk replicas"). */
+import { denied, precondition } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import { formatDuration } from "../../base/units.ts";
+import { listExcludedNodes } from "../../model/node/node.ts";
+import { checkLossAllowed, checkReplicaAvailable, computeLossMs, type RecoveryPoint } from "../../model/storage/disk-replica.ts";
+import { withMovedDisks } from "../../model/storage/disk-transfer.ts";
+import { isNvram } from "../../model/storage/nvram.ts";
+import { newVolumeFileName } from "../../model/storage/volume-names.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import { markAbandoned } from "../../model/storage/written-disks.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { newVolumeId } from "../tasks/vm-volumes.ts";
+import type { Transaction } from "../transaction.ts";
+import { getDiskVolume } from "./copy-rows.ts";
+import { requireNoDiskMove } from "./disk-move.ts";
+import { isNodeUp, listReplicatedDisks, requireReplica } from "./disk-replicas.ts";
+
+/** Leaves room for the rest of a kept disk's name. */
+const MAX_NAME_PREFIX = 35;
+
+/** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */
+export function requestFailover(tx: Transaction, { vmId, acceptLoss }: Command<"replica.fail-over">): CommandResult {
+  const [vm, replica] = [tx.requireVm(vmId), requireReplica(tx, vmId)];
+  const { name } = vm.definition;
+  requireStranded(tx, vm);
+  if (replica.failover !== undefined) return { ids: [vmId] };
+  const unavailable = checkReplicaAvailable(tx.state, replica);
+  if (unavailable !== null) throw precondition(`cannot fail over VM ${name}: ${unavailable}`, "bring its node back, or restore a backup");
+  const excess = acceptLoss ? null : checkLossAllowed(tx.state, vm, replica, tx.atMs);
+  if (excess !== null) throw precondition(`cannot fail over VM ${name}: ${excess}`, "wait for its node, or pass `--accept-loss`");
+  tx.put("diskReplicas", vmId, { ...replica, failover: { by: tx.envelope.actor }, revision: tx.index });
+  tx.emit(
+    "vm.replica",
+    vmId,
+    name,
+    `failing over to its replica, which lacks ${formatDuration(computeLossMs(replica, tx.atMs) ?? 0)} of writes`,
+  );
+  return { ids: [vmId] };
+}
+
+/** Only a proof ends a claim, so a VM without one is not running. */
+function requireStranded(tx: Transaction, vm: Vm): void {
+  const { name } = vm.definition;
+  const home = tx.requireNode(vm.homeNodeId ?? "").name;
+  if (vm.desired.deleted) throw precondition(`VM ${name} is being deleted`);
+  if (isNodeUp(tx, vm.homeNodeId))
+    throw precondition(
+      `the disks of VM ${name} are on ${home}, which is responding`,
+      `migrate it without loss with \`roost vm migrate ${name}\``,
+    );
+  if (vm.claim !== null || vm.migration !== undefined || listExcludedNodes(tx.state).length > 0)
+    throw precondition(`VM ${name} may still be running`, `make sure that ${home} is powered off, then run \`roost node fence ${home}\``);
+  requireNoDiskMove(tx, vm);
+}
+
+/** The replica's node has merged the last sync into its files. */
+export function promote(tx: Transaction, { vmId, revision }: Command<"replica.promote">): CommandResult {
+  const [vm, { point, failover }] = [tx.requireVm(vmId), requireReplica(tx, vmId, revision)];
+  if (failover === undefined || point?.nodeId !== tx.envelope.origin)
+    throw denied(`VM ${vm.definition.name} is not failing over to node ${tx.envelope.origin}`);
+  requireStranded(tx, vm);
+  switchToReplica(tx, vm, point);
+  return { ids: [vmId] };
+}
+
+/** The volumes keep their ids and get the replica's files. The scheduler then starts the VM on its new home node. */
+export function switchToReplica(tx: Transaction, vm: Vm, point: RecoveryPoint): void {
+  const lossMs = computeLossMs(requireReplica(tx, vm.id), tx.atMs) ?? 0;
+  const copies = new Map<string, Volume>();
+  const missing: string[] = [];
+  for (const disk of listReplicatedDisks(tx, vm)) {
+    const old = getDiskVolume(tx, vm, disk);
+    const copy = tx.get("volumes", point.disks.find(({ sourceId }) => sourceId === old.id)?.volumeId ?? "");
+    if (copy?.state === "ready") {
+      copies.set(disk.target, copy);
+      tx.put("volumes", copy.id, null);
+    } else missing.push(disk.target);
+    // A file that no sync has committed may be from another instant.
+    const { pool, file, format } = copies.get(disk.target) ?? { ...old, file: newVolumeFileName(newVolumeId(tx, old.id), disk.format) };
+    const { backing: _, ...volume } = old;
+    tx.put("volumes", old.id, { ...volume, pool, file, format, nodeId: null });
+    keepOldDisk(tx, vm, disk.target, old);
+  }
+  const moved = withMovedDisks(vm.definition, new Map([...copies].map(([target, { pool }]) => [target, pool])));
+  const disks = moved.disks.map((disk) => ({ ...disk, format: copies.get(disk.target)?.format ?? disk.format }));
+  tx.putVm({
+    ...(missing.length === 0 ? vm : markAbandoned(vm, missing)),
+    definition: { ...moved, disks },
+    homeNodeId: point.nodeId,
+    desired: { ...vm.desired, nodeId: null },
+    pendingReasons: [],
+    failover: vm.state === "recovering" && vm.failover !== null ? { ...vm.failover, lossMs } : vm.failover,
+  });
+  tx.put("diskReplicas", vm.id, null);
+  const [from, to] = [tx.requireNode(vm.homeNodeId ?? ""), tx.requireNode(point.nodeId)];
+  const recreated = missing.filter((target) => !isNvram({ target }));
+  const parts = [
+    `switched to its replica on ${to.name}, and lost ${lossMs === 0 ? "no writes" : `the last ${formatDuration(lossMs)} of writes`}`,
+    ...(recreated.length === 0 ? [] : [`${formatList(recreated)} had no replica and will be recreated`]),
+    ...(from.state === "removed" ? [] : [`its old disks on ${from.name} are in the trash`]),
+  ];
+  tx.emit("failover.replica", vm.id, vm.definition.name, parts.join("; "), to.id);
+}
+
+/** The old file has the only copy of the lost writes. Replication back to its node uses new files. */
+function keepOldDisk(tx: Transaction, vm: Vm, target: string, { pool, file, format, sizeBytes, vdc, backing, ...old }: Volume): void {
+  const nodeId = vm.homeNodeId;
+  if (tx.get("nodes", nodeId ?? "")?.state === "removed") return;
+  const { name } = vm.definition;
+  const id = newVolumeId(tx, `${old.id}/before-failover`);
+  tx.put("volumes", id, {
+    id,
+    name: `${name.slice(0, MAX_NAME_PREFIX)}-${target}-before-failover`,
+    ...{ pool, file, nodeId, format, sizeBytes, vdc, ...(backing !== undefined && { backing }) },
+    vmId: null,
+    lastVmId: vm.id,
+    standalone: true,
+    removed: { vm: name, atMs: tx.atMs, byFailover: true },
+    state: "ready",
+    source: "",
+    createdAtMs: tx.atMs,
+    revision: tx.index,
+  });
+}

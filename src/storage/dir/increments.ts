@@ -1,0 +1,98 @@
+/**
+ * Changes to a volume that are first stored beside it, in a qcow2 file, and merged later (docs/design/044-disk-replicas.md). QEMU's tools move all
+ * of the data, so none passes through the agent.
+ */
+import { runProgram } from "../../base/process/run.ts";
+import { formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
+import { toQemuImage } from "../../model/storage/qemu-image.ts";
+import { measureVolume } from "../copy/copy-volume.ts";
+import { NbdClient } from "../copy/nbd-client.ts";
+import { ALLOCATION_CONTEXT, DIRTY, type Extent } from "../copy/nbd-protocol.ts";
+import type { Increments, PoolLimits, StoragePool } from "../pool.ts";
+import { syncPath } from "./atomic-files.ts";
+import { copyHoles, type CreateFile } from "./backed-volumes.ts";
+import type { PoolDir } from "./downloads.ts";
+
+/** qemu-io allocates a buffer of this size. */
+const MAX_READ_BYTES = 8 * 2 ** 20;
+/** Below this, finding out how many of the changed blocks are holes is not worth a scan of the disk. */
+const MEASURE_ABOVE_BYTES = 2 ** 30;
+
+/** Only two can exist at a time: that of the last sync, and that of the next. */
+function incrementName(name: string, number: number): string {
+  return `${name}.sync${number % 2}`;
+}
+
+export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: CreateFile, limits: PoolLimits): Increments {
+  const discard: Increments["discard"] = async (name, number) => {
+    // Deleting checks the file's lock, which takes a process.
+    if ((await pool.files?.version(incrementName(name, number))) !== null) await pool.delete(incrementName(name, number));
+  };
+  return {
+    discard,
+
+    async stage(name, number, { address, changedContext }, { signal }) {
+      const what = `replicating to ${name}`;
+      const run = { what, timeoutMs: limits.copyMs, signal, package: "qemu-utils" };
+      const { format } = await pool.attach(name, { format: null, exclusive: false });
+      const { sizeBytes, changed } = await listChanges(address, changedContext, signal);
+      if (changed?.length === 0) return;
+      const changedBytes = changed?.reduce((sum, { length }) => sum + length, 0) ?? Infinity;
+      const dataBytes = changedBytes > MEASURE_ABOVE_BYTES ? (await measureVolume({ ...address, format: "raw" }, run)).dataBytes : Infinity;
+      // Merging may need as much again. A comparison usually stores a small part of what it reads.
+      await dir.requireSpace(changed === null ? dataBytes : 2 * Math.min(changedBytes, dataBytes), what);
+      await createFile(incrementName(name, number), what, { signal }, async (temp) => {
+        const backing = ["-u", "-b", formatNbdUri(address), "-F", "raw"];
+        await runProgram("qemu-img", ["create", "-q", "-f", "qcow2", ...backing, temp, String(sizeBytes)], run);
+        if (changed !== null) {
+          // With copy-on-read, reading a block fetches it into the file.
+          const input = [...listReads(changed), "flush\n"].join("");
+          await runProgram("qemu-io", ["-C", "-f", "qcow2", "-t", "unsafe", temp], { ...run, input, maxBytes: Infinity });
+          return;
+        }
+        await copyHoles(address, temp, run);
+        // A rebase stores the blocks in which the old and the new backing file differ.
+        await runProgram(
+          "qemu-img",
+          ["rebase", "-q", "-t", "writeback", "-f", "qcow2", "-b", await pool.file(name), "-F", format, temp],
+          run,
+        );
+      });
+    },
+
+    async merge(name, number) {
+      const what = `updating ${name}`;
+      if ((await pool.files?.version(incrementName(name, number))) === null) return;
+      const volume = toQemuImage(await pool.attach(name, { format: null, exclusive: false }));
+      const file = { driver: "file", filename: await pool.file(incrementName(name, number)) };
+      const image = JSON.stringify({ driver: "qcow2", file, backing: { ...volume.blockdev, discard: "unmap" } });
+      // `-d` leaves the increment as it is, so that a merge that was interrupted can be repeated.
+      await runProgram("qemu-img", ["commit", "-q", "-d", "-t", "writeback", `json:${image}`], {
+        what,
+        timeoutMs: limits.copyMs,
+        package: "qemu-utils",
+      });
+      await syncPath(await pool.file(name));
+      await discard(name, number);
+    },
+  };
+}
+
+/** `changed` is null if the export does not say which blocks have changed. */
+async function listChanges(
+  address: NbdAddress,
+  context: string | null,
+  signal?: AbortSignal,
+): Promise<{ sizeBytes: number; changed: Extent[] | null }> {
+  using client = await NbdClient.connect(address, context ?? ALLOCATION_CONTEXT, signal);
+  const { sizeBytes } = client;
+  if (context === null || !client.hasContext) return { sizeBytes, changed: null };
+  const changed: Extent[] = [];
+  for await (const extent of client.listExtents(0, sizeBytes)) if ((extent.flags & DIRTY) !== 0) changed.push(extent);
+  return { sizeBytes, changed };
+}
+
+function* listReads(extents: readonly Extent[]): Generator<string> {
+  for (const { offset, length } of extents)
+    for (let done = 0; done < length; done += MAX_READ_BYTES) yield `read -q ${offset + done} ${Math.min(MAX_READ_BYTES, length - done)}\n`;
+}
