@@ -34,6 +34,8 @@ import { NO_TUNNELS } from "../support/cluster/transports.ts";
 import type { BackupDiskExport } from "../../src/agent/backups/stores.ts";
 import { BackupExports } from "../../src/agent/restore/exports.ts";
 import { volumeNodeId } from "../../src/model/storage/volume.ts";
+import { replicationService } from "../../src/placing/disk-replicas.ts";
+import { openReplication } from "./replication.ts";
 
 const KILL_LEAD_MS = 500;
 const KILL_MS = 20;
@@ -179,6 +181,7 @@ class AgentProcess {
   alive = true;
   readonly driver: Driver;
   readonly keeper: Keeper;
+  readonly replication: ReturnType<typeof openReplication>;
   readonly #host: Host;
   readonly #world: World;
   readonly #agent: Agent;
@@ -215,6 +218,13 @@ class AgentProcess {
       },
       clock: this.#clock,
       log: world.log,
+    });
+    this.replication = openReplication(world, {
+      nodeId: host.nodeId,
+      store: host.replica,
+      pools: () => Promise.resolve(this.pools()),
+      captureVm: (request, use) => this.#captures.capture(request, use),
+      clock: this.#clock,
     });
     this.#worker = new JobWorker(host.nodeId, host.replica, {
       hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
@@ -288,10 +298,12 @@ class AgentProcess {
       placementService(replica, { clock: this.#clock, newId: () => this.#world.newId() }),
       tasksService(replica, { clock: this.#clock }),
       backupStoreService(replica, { clock: this.#clock }),
+      replicationService(replica, { clock: this.#clock }),
     ];
     this.#stopLeading = runWhileLeading(replica, services, { clock: this.#clock, log: this.#world.log });
     this.#agent.start();
     this.#captures.start();
+    this.replication.replicator.start();
     this.#worker.start();
   }
 

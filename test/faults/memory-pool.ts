@@ -11,6 +11,7 @@ import type { GenerationMarks, Mark } from "../../src/storage/generation-marks.t
 import type {
   AttachRequest,
   CreateVolumeOptions,
+  Increments,
   Overlays,
   StoragePool,
   VolumeHolder,
@@ -67,6 +68,20 @@ export class MemoryPool implements StoragePool {
         () => void this.#shelf.written.set(this.#found(name).name, [...(this.#shelf.written.get(exportName) ?? [])]),
       ),
   };
+  readonly increments: Increments = {
+    stage: (name, number, { address: { socketPath } }) =>
+      this.#gate("stage", name, () => {
+        const [shelf = "", file = ""] = socketPath.split("/");
+        this.#shelf.written.set(`${name} ${number % 2}`, [...(this.#shelfOf(shelf)?.written.get(file) ?? [])]);
+      }),
+    merge: async (name, number) => {
+      const staged = this.#shelf.written.get(`${name} ${number % 2}`);
+      if (staged === undefined) return;
+      await this.#gate("merge", name, () => this.#shelf.written.set(name, staged));
+      await this.increments.discard(name, number);
+    },
+    discard: async (name, number) => void this.#shelf.written.delete(`${name} ${number % 2}`),
+  };
   readonly #shelf: Shelf;
   readonly #nodeId: string;
   readonly #gate: Gate;
@@ -100,6 +115,8 @@ export class MemoryPool implements StoragePool {
   }
 
   async clone(...[source, name, want, options]: Parameters<StoragePool["clone"]>): Promise<VolumeInfo> {
+    if (source.kind === "nbd" && source.exportName === "tunnel")
+      source = { kind: "network", protocol: "rbd", name: source.socketPath, hosts: [], format: "raw" };
     const shelf = (source.kind === "network" ? this.#shelfOf(source.name.split("/")[0] ?? "") : undefined) ?? this.#shelf;
     const from = this.#found(nameAt(source), shelf);
     if (want.sizeBytes !== null && want.sizeBytes < from.sizeBytes)

@@ -390,6 +390,9 @@ export class World {
       case "vm.place":
         for (const { vmId } of command.placements) tell("place", vmId);
         return;
+      case "replica.report":
+      case "replica.promote":
+        return tell(command.type, command.vmId);
       case "vm.report":
         return tell(`report:${command.observed.kind}`, command.vmId);
       default:

@@ -186,6 +186,21 @@ const CASES: Record<string, Case> = {
     fill: { confirmation: "shop1" },
     would: /vda marked as lost/,
   },
+  failOverVm: {
+    async before() {
+      const vm = vmNamed("shop1");
+      const [home, other] = [...state.nodes.values()];
+      const point = { nodeId: other!.id, disks: [], number: 1, checkpoint: "c", atMs: 1_000 };
+      const replica = { vmId: vm.id, nodeId: other!.id, disks: [], point, revision: 1, stoppedAtMs: 61_000 };
+      state.write({ table: "nodes", key: "failed", row: { ...home!, id: "failed", name: "failed", state: "removed", role: "none" } });
+      state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: "failed" } });
+      state.write({ table: "diskReplicas", key: vm.id, row: replica });
+    },
+    at: "/vms/shop1",
+    press: ["More", "Fail over"],
+    fill: { acceptLoss: "true" },
+    would: /failing over to its replica/,
+  },
   startVm: {
     async before() {
       state.write({ table: "vms", key: vmNamed("shop1").id, row: { ...vmNamed("shop1"), state: "failed", homeNodeId: null } });

@@ -132,7 +132,7 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   const isHomeUp = isNodeUp(tx, vm.homeNodeId);
   // While the VM's node is down, the replica may be the only copy that is left.
   const isWanted = vm.definition.ha.maxLoss !== undefined || (!isHomeUp && (before?.point ?? null) !== null);
-  if (sources.length === 0 || !isWanted) return null;
+  if (sources.length === 0 || !isWanted || (vm.desired.deleted && vm.desired.keepDisks !== true)) return null;
   const row: DiskReplica = { vmId: vm.id, nodeId: null, disks: [], point: null, revision: tx.index, ...before };
   const canHold = (nodeId: string | null): boolean => nodeId !== vm.homeNodeId && tx.get("nodes", nodeId ?? "")?.state !== "removed";
   if (!canHold(row.nodeId)) row.nodeId = null;

@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
 import type { ListUsageResponse__Output } from "../../../gen/roost/v1/usage.ts";
-import type { DiskReplica__Output, ListVmsResponse__Output, HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
+import type { DiskReplica__Output, HaVerdict__Output, ListVmsResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { HA_EVENTS } from "../../view-models/forecasts.ts";
 import { Filter, filter } from "../../components/filter.tsx";
 import { VirtualRows } from "../../components/virtual-table.tsx";

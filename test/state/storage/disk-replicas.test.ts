@@ -1,0 +1,254 @@
+/** Disk replicas in the state and the leader's planner: what a sync commits, when a VM fails over, and what is kept. */
+import t from "tap";
+import { toFailover, toVm } from "../../../src/api/messages/convert.ts";
+import { localRootIdentity } from "../../../src/api/auth/authenticate.ts";
+import { replicaFindings } from "../../../src/model/health/disk-replicas.ts";
+import { getSettings } from "../../../src/model/placement/constraints.ts";
+import { computeLossMs, needsSync } from "../../../src/model/storage/disk-replica.ts";
+import { listNvramDisks } from "../../../src/model/storage/nvram.ts";
+import { diskFileName } from "../../../src/model/storage/volume.ts";
+import type { VmDefinition } from "../../../src/model/vm/vm.ts";
+import { planReplication } from "../../../src/placing/disk-replicas.ts";
+import { createHaEvaluator } from "../../../src/placing/ha-verdict.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { CommandLog, diskIn, expiry, fencing, INFO, pool, tables } from "../log.ts";
+
+const POOLS = ["local", "shared"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
+const NODE: Parameters<CommandLog["hello"]>[1] = { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] };
+const [GIB, MINUTE_MS] = [2 ** 30, 60_000];
+const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
+const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
+const failOver = (acceptLoss = false): Command => ({ type: "replica.fail-over", vmId: "v", acceptLoss });
+
+/** The VM `v` is running on n2. Its replica is on n3, and has had one sync. */
+class Cluster {
+  readonly log = CommandLog.withNodes(3, NODE);
+
+  constructor(changes: Partial<VmDefinition> = {}) {
+    const { log } = this;
+    log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+    for (const name of ["local", "shared"]) log.ok(pool(name, name === "shared"));
+    log.ok({ type: "vdc.create", name: "shop", quota: { diskBytes: 3 * GIB } });
+    log.running("v", "n2", { vdc: "shop", disks: [disk("vda"), disk("vdb")], ha: { ...HA, replicaNode: "n3" }, ...changes });
+    this.plan();
+    this.sync();
+  }
+
+  get replica() {
+    return this.log.state.diskReplicas.get("v")!;
+  }
+
+  /** Runs the leader's planner after some time, and returns the types of its commands. */
+  plan(afterMs = 0): string[] {
+    const commands = planReplication(this.log.state, (this.log.nowMs += afterMs));
+    for (const command of commands) this.log.ok(command);
+    return commands.map(({ type }) => type);
+  }
+
+  report(): Command<"replica.report"> {
+    const { claim, generation } = this.log.vm("v");
+    const targets = this.replica.disks.map(({ target }) => target);
+    const synced = { checkpoint: "c", atMs: this.log.nowMs, targets, ...(claim === null && { stoppedGeneration: generation }) };
+    return { type: "replica.report", vmId: "v", revision: this.replica.revision, synced };
+  }
+
+  sync(): void {
+    this.log.ok(this.report(), { origin: this.log.vm("v").homeNodeId! });
+  }
+
+  /** The node's last heartbeat is `afterMs` from now. */
+  fail(nodeId: string, afterMs: number): void {
+    const lastHeartbeatMs = (this.log.nowMs += afterMs);
+    this.log.nowMs += 4_000;
+    this.log.ok({ type: "node.suspect", nodeId, silentMs: 4_000 });
+    this.log.ok({ ...expiry(nodeId, 1), lastHeartbeatMs }, { term: 1 });
+  }
+
+  promotion(): Command {
+    return { type: "replica.promote", vmId: "v", revision: this.replica.revision };
+  }
+
+  change(changes: Partial<VmDefinition>): void {
+    this.log.ok({ type: "vm.change", vmId: "v", definition: { ...this.log.vm("v").definition, ...changes } });
+  }
+
+  stop(): void {
+    this.log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+    this.log.done("v", "power-off");
+  }
+
+  listFiles(): string[] {
+    const { definition } = this.log.vm("v");
+    return [...definition.disks, ...listNvramDisks(definition)].map((one) => diskFileName(this.log.state, "v", one));
+  }
+
+  /** Such as `n3 ready`. */
+  listCopies(): string[] {
+    return [...this.log.state.volumes.values()].flatMap(({ replicaOf, nodeId, state }) => (replicaOf === "v" ? `${nodeId} ${state}` : [])).sort();
+  }
+
+  verdict() {
+    return createHaEvaluator(this.log.state)(this.log.vm("v"));
+  }
+}
+
+t.test("a sync", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  t.same(cluster.listCopies(), ["n3 ready", "n3 ready"]);
+  t.equal(log.state.vdcUsage("shop").diskBytes, 2 * GIB, "the copies do not count toward the quota");
+  t.match(log.vm("v"), { claim: { deadline: true }, warnings: { length: 0 } });
+  t.match(cluster.verdict(), { code: "protected", reason: /replica on n3 after 2m, and lose up to 5m/ });
+  const late = cluster.report();
+  for (const origin of ["n1", "n3"]) t.equal(log.refused(late, { origin }).kind, "denied", "only the VM's node commits one");
+  const [events, tasks] = [log.events.length, log.state.tasks.size];
+  cluster.sync();
+  t.same([log.events.length, log.state.tasks.size], [events, tasks], "it causes no event and no task");
+  t.equal(log.refused(late, { origin: "n2" }).kind, "conflict", "a late report is rejected");
+
+  t.same(cluster.plan(5 * MINUTE_MS), []);
+  t.same(cluster.plan(1), ["replica.behind"]);
+  t.match(cluster.verdict(), { code: "replica" });
+  t.match(replicaFindings(log.state), [{ what: /^v cannot fail over automatically: its replica is older than its max-loss of 5m/ }]);
+  cluster.sync();
+  t.same(replicaFindings(log.state), []);
+
+  log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, isLost: true }, { origin: "n2" });
+  t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting", "n3 making", "n3 making"], "a lost file restarts it with new files");
+});
+
+t.test("a failover, the node's return, and a second failover", async (t) => {
+  const cluster = new Cluster({ firmware: "uefi" });
+  const { log } = cluster;
+  const [before, copies] = [cluster.listFiles(), cluster.replica.disks.map(({ volumeId }) => log.state.volumes.get(volumeId)!.file)];
+  t.match(log.refused(failOver(true)), { reason: /is responding/ });
+  cluster.fail("n2", 4 * MINUTE_MS);
+  t.equal(log.refused(cluster.promotion(), { origin: "n3" }).kind, "denied", "the replica's node cannot decide");
+  t.same(cluster.plan(2 * MINUTE_MS - 4_001), []);
+  t.same(cluster.plan(1), ["replica.fail-over"], "the wait does not count as loss");
+  t.equal(log.refused(cluster.promotion(), { origin: "n1" }).kind, "denied");
+  log.ok(cluster.promotion(), { origin: "n3" });
+  t.same(cluster.listFiles(), copies);
+  t.match(log.events.at(-1), { kind: "failover.replica", message: /lost the last 4m of writes/ });
+  t.equal(toFailover(log.state, log.vm("v"), getSettings(log.state))?.lossMs, 4 * MINUTE_MS);
+  log.place("v", "n3");
+  log.done("v", "power-on");
+
+  const listKept = () => [...log.state.volumes.values()].filter(({ removed }) => removed?.byFailover === true);
+  t.same(new Set(listKept().map(({ nodeId, file }) => `${nodeId} ${file}`)), new Set(before.map((file) => `n2 ${file}`)));
+  const expire: Command = { type: "volume.delete", volumeId: listKept()[0]!.id, expired: true };
+  log.nowMs += 3 * 86_400_000;
+  t.match(log.refused(expire), { reason: /not expired/ }, "the old disks do not expire while their node is down");
+  log.hello("n2", NODE);
+  t.match(log.refused(expire), { reason: /not expired/ }, "their time counts from its return");
+  log.ok({ type: "node.enable", nodeId: "n1", enabled: false });
+  cluster.plan();
+  cluster.sync();
+  t.same(cluster.listCopies(), Array(3).fill("n2 ready"), "replication reverses");
+  cluster.fail("n3", 1_000);
+  log.ok(failOver());
+  log.ok(cluster.promotion(), { origin: "n2" });
+  t.equal(new Set([...listKept().map(({ file }) => file), ...cluster.listFiles()]).size, 9, "no file is used twice");
+  t.equal(tables(log.replayed(7)), tables(log.state));
+});
+
+t.test("a node that returns in time loses nothing", async (t) => {
+  const cluster = new Cluster();
+  const files = cluster.listFiles();
+  cluster.fail("n2", 1_000);
+  cluster.log.ok(failOver());
+  const promotion = cluster.promotion();
+  cluster.log.hello("n2", NODE);
+  t.equal(cluster.log.refused(promotion, { origin: "n3" }).kind, "conflict");
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+  t.same(cluster.listFiles(), files);
+});
+
+t.test("no failover without a proof", async (t) => {
+  const cluster = new Cluster({ ha: { ...HA, onQuorumLoss: "keep" } });
+  cluster.fail("n2", 1_000);
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+  t.match(cluster.log.refused(failOver(true)), { reason: /may still be running/ });
+  cluster.log.ok(fencing("n2"));
+  t.equal(computeLossMs(cluster.replica, Infinity), 3 * MINUTE_MS + 5_000, "it may have run until the fence");
+  t.same(cluster.plan(2 * MINUTE_MS), ["replica.fail-over"]);
+});
+
+t.test("a larger loss needs an operator", async (t) => {
+  const cluster = new Cluster();
+  cluster.fail("n2", 6 * MINUTE_MS);
+  t.same(cluster.plan(10 * MINUTE_MS), ["replica.behind"]);
+  t.match(cluster.log.refused(failOver()), { reason: /lacks 6m of writes/ });
+  cluster.change({ ha: { enabled: null, priority: 0, onQuorumLoss: "stop" } });
+  t.same(cluster.listCopies(), ["n3 ready", "n3 ready"], "turning it off does not delete what may be the only copy");
+  cluster.log.ok(failOver(true));
+  cluster.log.ok(cluster.promotion(), { origin: "n3" });
+  t.match(cluster.log.vm("v"), { homeNodeId: "n3", failover: { lossMs: 6 * MINUTE_MS } });
+});
+
+t.test("no automatic failover to a node without capacity", async (t) => {
+  const cluster = new Cluster();
+  cluster.log.hello("n3", { ...NODE, memoryMib: 16 });
+  t.match(cluster.verdict(), { code: "placement" });
+  cluster.fail("n2", 1_000);
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+});
+
+t.test("added and removed disks", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.stop();
+  cluster.sync();
+  t.notOk(needsSync(cluster.replica), "a stopped VM is synced once");
+  t.same(cluster.plan(60 * MINUTE_MS), []);
+  cluster.change({ disks: [log.vm("v").definition.disks[0]!, disk("vdc")] });
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  t.equal(computeLossMs(cluster.replica, log.nowMs + 1_000), 1_000, "the age counts from the start");
+  t.same(cluster.listCopies(), ["n3 making", "n3 ready", "n3 ready"], "the old point stays complete");
+  const uncommitted = log.state.volumes.get(cluster.replica.disks[1]!.volumeId)!.file;
+  cluster.fail("n2", 1_000);
+  t.match(log.refused(failOver()), { reason: /vdc was added/ });
+  log.ok(failOver(true));
+  log.ok(cluster.promotion(), { origin: "n3" });
+  t.notOk(cluster.listFiles().includes(uncommitted), "a file that no sync has committed is never used");
+  t.ok(log.vm("v").givenUp?.includes("vdc"));
+  t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
+});
+
+t.test("the replica follows its VM", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.change({ ha: { ...HA, replicaNode: "n1" } });
+  cluster.plan();
+  t.same(cluster.listCopies(), ["n1 making", "n1 making", "n3 ready", "n3 ready"], "the old replica stays until the new one is complete");
+  cluster.sync();
+  t.same(cluster.listCopies(), ["n1 ready", "n1 ready", "n3 deleting", "n3 deleting"]);
+
+  log.ok({ type: "vm.migrate", vmId: "v", nodeId: "n1", generation: log.vm("v").claim!.generation, why: "" });
+  log.report("v", { kind: "handed-over", generation: log.vm("v").migration!.claim.generation });
+  t.match(toVm(log.state, log.vm("v"), localRootIdentity(log.state, "n1")).replica, { state: "pending" }, "migrated to the replica's node");
+  cluster.plan();
+  t.equal(cluster.replica.nodeId, "n2");
+  cluster.change({ ha: { enabled: null, priority: 0, onQuorumLoss: "stop" } });
+  t.notMatch(cluster.listCopies().join(), /ready|making/, "turned off");
+  t.equal(log.state.diskReplicas.size, 0);
+});
+
+t.test("a deleted VM", async (t) => {
+  const cluster = new Cluster();
+  cluster.fail("n2", 1_000);
+  cluster.log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
+  t.same([cluster.log.state.trash.size, cluster.plan(3 * MINUTE_MS), cluster.listCopies()], [1, [], ["n3 ready", "n3 ready"]]);
+  cluster.log.ok({ type: "trash.purge", vmIds: ["v"], expired: false });
+  t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
+});
+
+t.test("a shared disk would be newer than the replica", async (t) => {
+  const cluster = new Cluster({ disks: [disk("vda"), { ...disk("vdb"), pool: "shared" }] });
+  t.match(cluster.verdict(), { code: "local-disk", reason: /vdb is in a shared pool/ });
+  cluster.fail("n2", 1_000);
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+});
