@@ -38,10 +38,14 @@ export async function playSyncFault(fault: (typeof SYNC_FAULTS)[number], step: n
     if (!STEP.test(operation) || steps++ !== step) return null;
     const receiver = world.host(getPoint()!.nodeId);
     if (fault === "sender killed" || fault === "receiver killed") world.killAgent(fault === "sender killed" ? sender : receiver);
-    if (fault === "receiver's node fails" || fault === "sender's node fails") world.loseHost(fault === "sender's node fails" ? sender : receiver);
+    if (fault === "receiver's node fails" || fault === "sender's node fails")
+      world.loseHost(fault === "sender's node fails" ? sender : receiver);
     return fault === "call fails" ? new RoostError({ kind: "internal", reason: "injected" }) : null;
   };
-  await during(world, world.request({ type: "vm.change", vmId: VM, definition: { ...definition, ha: { ...definition.ha, maxLoss: "1m" } } }));
+  await during(
+    world,
+    world.request({ type: "vm.change", vmId: VM, definition: { ...definition, ha: { ...definition.ha, maxLoss: "1m" } } }),
+  );
   await until("synced", () => getPoint() !== null);
   steps = 0;
   await until("hit", () => steps > step || getPoint()!.number > 2);
@@ -51,7 +55,10 @@ export async function playSyncFault(fault: (typeof SYNC_FAULTS)[number], step: n
   if (step % 2 === 1 && sender.alive) await until("synced again", () => getPoint()!.number > point.number);
   if (fault === "receiver's node fails") await until("ready", () => world.allReady());
   world.loseHost(sender);
-  await until("failed over", () => ((point = getPoint() ?? point), world.vm(VM)?.state === "running" && world.vm(VM)?.homeNodeId !== sender.nodeId));
+  await until(
+    "failed over",
+    () => ((point = getPoint() ?? point), world.vm(VM)?.state === "running" && world.vm(VM)?.homeNodeId !== sender.nodeId),
+  );
   const [first, second] = listFiles().map((file) => Number(getShelf(point.nodeId).written.get(file)?.[0]?.text));
   if (first !== second || !(Math.abs(first! - point.atMs) < 100) || world.violation !== null)
     throw new Error(`${fault} at step ${step}: the disks are from ${first} and ${second}, not ${point.atMs}; ${world.violation}`);

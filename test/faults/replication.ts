@@ -21,7 +21,10 @@ export function openReplication(world: World, deps: Omit<ReceiverDeps, "transpor
         const disks = capture.disks.map((one) => {
           const { location, disk } = one;
           const file = location.kind === "network" ? location.name.split("/")[1] : (location as NbdAddress).exportName;
-          return { ...one, location: { kind: "nbd", socketPath: `p-${disk.pool} ${nodeId}/${file}`, exportName: "tunnel", format: "raw" } as const };
+          return {
+            ...one,
+            location: { kind: "nbd", socketPath: `p-${disk.pool} ${nodeId}/${file}`, exportName: "tunnel", format: "raw" } as const,
+          };
         });
         return use({ ...capture, disks });
       }),

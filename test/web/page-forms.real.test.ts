@@ -186,21 +186,6 @@ const CASES: Record<string, Case> = {
     fill: { confirmation: "shop1" },
     would: /vda marked as lost/,
   },
-  failOverVm: {
-    async before() {
-      const vm = vmNamed("shop1");
-      const [home, other] = [...state.nodes.values()];
-      const point = { nodeId: other!.id, disks: [], number: 1, checkpoint: "c", atMs: 1_000 };
-      const replica = { vmId: vm.id, nodeId: other!.id, disks: [], point, revision: 1, stoppedAtMs: 61_000 };
-      state.write({ table: "nodes", key: "failed", row: { ...home!, id: "failed", name: "failed", state: "removed", role: "none" } });
-      state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: "failed" } });
-      state.write({ table: "diskReplicas", key: vm.id, row: replica });
-    },
-    at: "/vms/shop1",
-    press: ["More", "Fail over"],
-    fill: { acceptLoss: "true" },
-    would: /failing over to its replica/,
-  },
   startVm: {
     async before() {
       state.write({ table: "vms", key: vmNamed("shop1").id, row: { ...vmNamed("shop1"), state: "failed", homeNodeId: null } });
@@ -523,6 +508,25 @@ const CASES: Record<string, Case> = {
     at: "/vms/boxed",
     press: ["More", "Move disks"],
     would: /disks moved to pool far/,
+  },
+  failOverVm: {
+    async before() {
+      await must(
+        "roost vm create copied --disk 1GiB --memory 128MiB --pool default --max-loss 15s --node n1",
+        "roost vm stop copied --force",
+      );
+      const vm = vmNamed("copied");
+      const replica = state.diskReplicas.get(vm.id)!;
+      const point = { nodeId: nodeNamed("n2").id, disks: [], number: 1, checkpoint: "c", atMs: 1 };
+      // n3 was removed above.
+      state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: nodeNamed("n3").id } });
+      state.write({ table: "diskReplicas", key: vm.id, row: { ...replica, point } });
+    },
+    at: "/vms/copied",
+    press: ["More", "Fail over"],
+    fill: { acceptLoss: "true" },
+    would: /failing over to its replica/,
+    shows: "ailing over to n2",
   },
 };
 

@@ -85,7 +85,9 @@ class Cluster {
 
   /** Such as `n3 ready`. */
   listCopies(): string[] {
-    return [...this.log.state.volumes.values()].flatMap(({ replicaOf, nodeId, state }) => (replicaOf === "v" ? `${nodeId} ${state}` : [])).sort();
+    return [...this.log.state.volumes.values()]
+      .flatMap(({ replicaOf, nodeId, state }) => (replicaOf === "v" ? `${nodeId} ${state}` : []))
+      .sort();
   }
 
   verdict() {
