@@ -1,0 +1,41 @@
+/** The findings about the cluster storage, with what a real Ceph reports. */
+import t from "tap";
+import { waitFor } from "../../scripts/lab/lab.ts";
+import type { GetStorageResponse__Output } from "../../src/gen/roost/v1/storage.ts";
+import { cephMissing } from "../support/real/ceph.ts";
+import { runCeph, storageClusterForTest } from "../support/real/cluster-storage.ts";
+import { SOON_MS } from "../support/real/e2e.ts";
+import { labSkipReason } from "../support/real/lab.ts";
+
+t.setTimeout(600_000);
+t.test("each cause is one finding", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
+  const cluster = await storageClusterForTest(t, "health", { storageNetwork: true });
+  const [n1, n3] = [cluster.node(1), cluster.node(3)];
+  const expect = async (...codes: string[]): Promise<void> => {
+    const matches = async (saw: (what: unknown) => void): Promise<boolean> => {
+      const { stdout } = await cluster.roost(["storage", "show", "-o", "json"]);
+      const { findings = [], health } = (JSON.parse(stdout || "{}") as GetStorageResponse__Output).storage ?? {};
+      saw(findings);
+      return health !== undefined && health !== "unknown" && findings.map(({ code }) => code).join() === codes.join();
+    };
+    await waitFor(`the findings [${codes.join()}]`, matches, SOON_MS, { everyMs: 2_000 });
+    t.pass(codes.join() || "no findings");
+    t.comment((await cluster.roost(["storage", "show"])).stdout);
+  };
+
+  await expect();
+  t.match(await cluster.must(["storage", "ceph", "--", "osd", "stat", "-f", "json"]), /"num_up_osds": ?3/);
+  t.notMatch((await cluster.roost(["doctor"])).stdout, /\[(storage-|pool)/);
+
+  await runCeph(n1, "osd", "set-full-ratio", "0.001");
+  await expect("storage-full");
+  await runCeph(n1, "osd", "set-full-ratio", "0.95");
+  await expect();
+
+  await cluster.lab.setStorageLink(n3, "down");
+  await expect("storage-offline");
+  await n3.kill("all");
+  await expect("storage-degraded");
+  const { stdout } = await cluster.roost(["doctor"]);
+  t.same(stdout.match(/\[(storage-|pool).*\]/g), ["[storage-degraded]"], stdout);
+});
