@@ -71,6 +71,8 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["task list", "/tasks", "tasks"],
   ["task show t1", "/tasks/t1", "task"],
   ["limits", "/limits", "pools"],
+  ["storage show", "/storage"],
+  ["storage disk list", "/storage/host-disks", "disks"],
   ["volume list", "/volumes", "volumes"],
   [`volume show ${volumeId}`, `/volumes/${volumeId}`, "volume"],
   ["image list", "/images", "images"],

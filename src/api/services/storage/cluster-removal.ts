@@ -49,7 +49,7 @@ export async function replaceStorageDisk(
   const node = findNode(view, request.node, "destroy");
   const old = findDisk(view, node, request.disk);
   if (device === "" && old.device !== null)
-    throw invalid("device", "expected the path of the new disk", "list the disks with `roost storage disk list --all`");
+    throw invalid("device", "expected the path of the new disk", "list the disks with `roost storage disk list`");
   const wanted = device === "" ? { disks: [], fileSizeBytes: old.sizeBytes } : { disks: [{ node: node.id, device }], fileSizeBytes: 0 };
   const [replacement] = await resolveNewDisks(context, view, { ...wanted, nodes: [node.id], wipe });
   if (replacement === undefined) throw precondition(`cannot inspect the disks of node ${node.name}`, "try again when it is ready");
