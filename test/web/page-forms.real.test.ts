@@ -20,6 +20,7 @@ import { VOLUME_CASES } from "./volume-form-cases.ts";
 import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
+import { createFailoverCase } from "./failover-case.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -509,25 +510,7 @@ const CASES: Record<string, Case> = {
     press: ["More", "Move disks"],
     would: /disks moved to pool far/,
   },
-  failOverVm: {
-    async before() {
-      await must(
-        "roost vm create copied --disk 1GiB --memory 128MiB --pool default --max-loss 15s --node n1",
-        "roost vm stop copied --force",
-      );
-      const vm = vmNamed("copied");
-      const replica = state.diskReplicas.get(vm.id)!;
-      const point = { nodeId: nodeNamed("n2").id, disks: [], number: 1, checkpoint: "c", atMs: 1 };
-      // n3 was removed above.
-      state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: nodeNamed("n3").id } });
-      state.write({ table: "diskReplicas", key: vm.id, row: { ...replica, point } });
-    },
-    at: "/vms/copied",
-    press: ["More", "Fail over"],
-    fill: { acceptLoss: "true" },
-    would: /failing over to its replica/,
-    shows: "ailing over to n2",
-  },
+  failOverVm: createFailoverCase(state, must),
 };
 
 t.test("no form is without a case", (t) => {

@@ -15,6 +15,8 @@ import type { PoolDir } from "./downloads.ts";
 
 /** qemu-io allocates a buffer of this size. */
 const MAX_READ_BYTES = 8 * 2 ** 20;
+/** Bounds the memory that another node can make this one use. With more changes, the disks are compared. */
+const MAX_READS = 2 ** 19;
 /** Below this, finding out how many of the changed blocks are holes is not worth a scan of the disk. */
 const MEASURE_ABOVE_BYTES = 2 ** 30;
 
@@ -46,7 +48,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
         await runProgram("qemu-img", ["create", "-q", "-f", "qcow2", ...backing, temp, String(sizeBytes)], run);
         if (changed !== null) {
           // With copy-on-read, reading a block fetches it into the file.
-          const input = [...listReads(changed), "flush\n"].join("");
+          const input = `${changed.map(({ offset, length }) => `read -q ${offset} ${length}\n`).join("")}flush\n`;
           await runProgram("qemu-io", ["-C", "-f", "qcow2", "-t", "unsafe", temp], { ...run, input, maxBytes: Infinity });
           return;
         }
@@ -78,7 +80,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
   };
 }
 
-/** `changed` is null if the export does not say which blocks have changed. */
+/** `changed` is null if the export does not say which blocks have changed, or if they are too many. */
 async function listChanges(
   address: NbdAddress,
   context: string | null,
@@ -88,11 +90,11 @@ async function listChanges(
   const { sizeBytes } = client;
   if (context === null || !client.hasContext) return { sizeBytes, changed: null };
   const changed: Extent[] = [];
-  for await (const extent of client.listExtents(0, sizeBytes)) if ((extent.flags & DIRTY) !== 0) changed.push(extent);
+  for await (const { offset, length, flags } of client.listExtents(0, sizeBytes)) {
+    if ((flags & DIRTY) === 0) continue;
+    for (let done = 0; done < length; done += MAX_READ_BYTES)
+      changed.push({ offset: offset + done, length: Math.min(MAX_READ_BYTES, length - done), flags });
+    if (changed.length > MAX_READS) return { sizeBytes, changed: null };
+  }
   return { sizeBytes, changed };
-}
-
-function* listReads(extents: readonly Extent[]): Generator<string> {
-  for (const { offset, length } of extents)
-    for (let done = 0; done < length; done += MAX_READ_BYTES) yield `read -q ${offset + done} ${Math.min(MAX_READ_BYTES, length - done)}\n`;
 }
