@@ -20,7 +20,7 @@ import { VOLUME_CASES } from "./volume-form-cases.ts";
 import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
-import { createFailoverCase } from "./failover-case.ts";
+import { createFailoverCase } from "./failover-form-case.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);

@@ -254,6 +254,7 @@ const FAULTS: [string, Record<string, unknown>, RegExp[]][] = [
   ],
   ["65 labels", { labels: Object.fromEntries(Array.from({ length: 65 }, (_, i) => [`k${i}`, "v"])) }, [/^labels: expected at most 64/]],
   ["a negative priority", { ha: { priority: -1 } }, [/^ha\.priority: expected a whole number from 0/]],
+  ["too small a loss", { ha: { "max-loss": "1s" } }, [/^ha\.max-loss: expected a duration from 15s to 7d/]],
   ["unknown wish on quorum loss", { ha: { "on-quorum-loss": "pray" } }, [/^ha\.on-quorum-loss: expected one of freeze, kill, keep/]],
 ];
 
@@ -357,7 +358,7 @@ t.test("written and read back, nothing changes", async (t) => {
     nics: [{ bridge: "br0" }, { bridge: "br1", model: "e1000" }, { network: "lan", ip: "10.0.0.7" }, { network: "lan" }],
     labels: { tier: "front", "a.b/c": "" },
     restart: "always",
-    ha: { enabled: false, priority: 7, "on-quorum-loss": "keep" },
+    ha: { enabled: false, priority: 7, "on-quorum-loss": "keep", "max-loss": "5m", "replica-node": "n2" },
     description: "Shop front\nask Ann: 555",
     vdc: "web",
     partition: "gold",

@@ -5,7 +5,10 @@ import type { Case } from "../support/web/form-case.ts";
 export function createFailoverCase(state: State, must: (...lines: string[]) => Promise<void>): Case {
   return {
     async before() {
-      await must("roost vm create copied --disk 1GiB --memory 128MiB --pool default --max-loss 15s --node n1", "roost vm stop copied --force");
+      await must(
+        "roost vm create copied --disk 1GiB --memory 128MiB --pool default --max-loss 15s --node n1",
+        "roost vm stop copied --force",
+      );
       const vm = state.vms.get(state.vmIdByName.get("copied")!)!;
       const point = { nodeId: state.nodeIdByName.get("n2")!, disks: [], number: 1, checkpoint: "c", atMs: 1 };
       state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: state.nodeIdByName.get("n3")! } });
