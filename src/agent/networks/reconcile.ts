@@ -70,7 +70,7 @@ export function describeIgnoredForwards(view: View, nodeId: string): Map<string,
 /** Only this node's ports count. Nodes report their own ports, so otherwise any of them could disable a port forward on all the others. */
 function findLocalPortConflict(view: View, nodeId: string, forward: ForwardedPort): string | null {
   const node = view.nodes.get(nodeId);
-  return findPortConflict(forward, node === undefined ? [] : [node]);
+  return findPortConflict(forward, node === undefined ? [] : [node], view.ceph.size > 0);
 }
 
 /** 32 bytes in base64. Keys are written to a config file, so nothing else is accepted. */

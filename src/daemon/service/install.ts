@@ -2,6 +2,7 @@
 import { chmod, copyFile, mkdir, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { SERVICE_PREFIX } from "../../agent/ceph/workspace.ts";
 import { denied, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { IS_BINARY } from "../../base/version.ts";
 import { loadIdentity } from "../../cluster/joining/identity.ts";
@@ -94,6 +95,7 @@ export async function uninstall({ onlyNetworks }: { onlyNetworks: boolean }): Pr
 async function listLeftovers(): Promise<string[]> {
   const known = await loadIdentity(SERVICE_DATA_DIR);
   const keeper = await systemctl("show", "--property=ActiveState", "--value", KEEPER_UNIT);
+  const ceph = await systemctl("list-units", "--no-legend", `${SERVICE_PREFIX}*`);
   const lines: [stays: boolean, why: string][] = [
     [existsSync(SERVICE_DATA_DIR), `Kept ${SERVICE_DATA_DIR}: it holds this node's data, and possibly the only copy of some VM disks`],
     [existsSync(ETC), `Kept ${ETC}: it holds the node's options and its key, which decrypts the secrets in cluster backups`],
@@ -101,6 +103,10 @@ async function listLeftovers(): Promise<string[]> {
     [
       keeper.trim() === "active",
       `${KEEPER_UNIT} is still running for this node's HA VMs. Unless the agent starts again within 10 minutes, those VMs will be stopped and restarted on other nodes`,
+    ],
+    [
+      ceph.trim() !== "",
+      `The daemons of the cluster storage keep running until the next boot, because VMs may depend on them; to stop them now, run \`systemctl stop '${SERVICE_PREFIX}*'\``,
     ],
     [
       known !== null && known.removed !== true,

@@ -3,6 +3,7 @@ import type { Violation } from "../../base/errors.ts";
 import { iscsiPort, splitHostPort, TRANSFER_PORT_COUNT, transferPort, webPort } from "../../base/host-port.ts";
 import { objectSchema, oneOf, wholeNumber } from "../../base/schema.ts";
 import type { Node } from "../node/node.ts";
+import { DAEMON_PORTS, MONITOR_PORT } from "../storage/ceph.ts";
 
 export interface ForwardedPort {
   protocol: "tcp" | "udp";
@@ -35,7 +36,10 @@ export function formatPort({ port, protocol }: { port: number; protocol: string 
 export function findPortConflict(
   forward: ForwardedPort,
   nodes: Iterable<Pick<Node, "apiAddress" | "peerAddress" | "state">>,
+  hasCeph: boolean,
 ): string | null {
+  const isCephPort = forward.port === MONITOR_PORT || (forward.port >= DAEMON_PORTS.first && forward.port <= DAEMON_PORTS.last);
+  if (hasCeph && forward.protocol === "tcp" && isCephPort) return `${formatPort(forward)} is reserved on the nodes for the cluster storage`;
   const port = (address: string): number => splitHostPort(address).port ?? NaN;
   const listPorts = (api: number): number[] => [
     api,

@@ -57,9 +57,9 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
     const network = networks.get(leases.get(ip)?.networkId ?? "")?.name ?? "";
     return { name, protocol, port, vmPort, ip, vm: vms.get(vmId)?.definition.name ?? vmId, network, revision };
   },
-  validate(forward, { nodes }) {
+  validate(forward, { nodes, ceph }) {
     const outOfRange = (["port", "vmPort"] as const).filter((field) => forward[field] < 1 || forward[field] > 65_535);
-    const conflict = findPortConflict(forward, nodes.values());
+    const conflict = findPortConflict(forward, nodes.values(), ceph.size > 0);
     return [
       ...outOfRange.map((field) => ({ field, message: `expected 1 to 65535, not ${forward[field]}` })),
       ...(conflict === null ? [] : [{ field: "port", message: `${conflict}; choose another port` }]),

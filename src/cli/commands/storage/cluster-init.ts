@@ -61,13 +61,14 @@ export function addDiskCommands(disk: RoostCommand): void {
       for (const problem of problems) io.err(`${colorize(io, "yellow", "warning:", "err")} ${problem.node}: ${problem.message}\n`);
     });
 
-  addDiskOptions(disk.command("add [node...]"))
+  addDiskOptions(disk.command("add [node] [device...]"))
     .summary("Add disks to the cluster storage")
-    .description("Add disks to the cluster storage. By default, it formats every empty disk of the named nodes, or of all nodes.")
+    .description("Add disks to the cluster storage. Without devices, it formats every empty disk of the node, or of all nodes.")
     .option(...WAIT)
-    .addHelpText("after", "\nExamples:\n  roost storage disk add n4 --wait\n  roost storage disk add --disk n2:/dev/sdc --wipe\n")
-    .sessionAction(async (session, nodes: string[], options: DiskOptions) => {
-      const request = { ...parseDiskOptions(options), nodes };
+    .addHelpText("after", "\nExamples:\n  roost storage disk add n4 --wait\n  roost storage disk add n2 /dev/sdc --wipe\n")
+    .sessionAction(async (session, node: string | undefined, devices: string[], options: DiskOptions) => {
+      const named = [...(options.disk ?? []), ...devices.map((device) => `${node}:${device}`)];
+      const request = { ...parseDiskOptions({ ...options, disk: named }), nodes: node === undefined ? [] : [node] };
       const outcome = options.wait === true ? "disks added" : "adding disks";
       await formatDisks(session, options, outcome, (step) => session.call("StorageService", "AddStorageDisks", { ...request, ...step }));
     });

@@ -1,0 +1,47 @@
+/** The inventory and the last check before formatting, on loop devices. */
+import { randomUUID } from "node:crypto";
+import { constants } from "node:fs";
+import { open } from "node:fs/promises";
+import t from "tap";
+import { eraseDevice, findOsdDevice, listBlockDevices } from "../../../src/agent/ceph/disks.ts";
+import { checkFormat } from "../../../src/agent/ceph/osd.ts";
+import type { CephDisk } from "../../../src/model/storage/ceph.ts";
+import { createLoopDevice, loopMissing, shell } from "./loop-devices.ts";
+
+await t.test("what keeps a device from being formatted", { skip: loopMissing }, async (t) => {
+  const path = createLoopDevice(t);
+  const disk: CephDisk = { id: randomUUID(), nodeId: "n1", device: path, sizeBytes: 2 ** 31, osdId: 0, phase: "adding", revision: 1 };
+  const other = { ...disk, id: randomUUID() };
+  const view = { cephDisks: new Map([disk, other].map((row) => [row.id, row])) };
+  const inspect = async () => (await listBlockDevices(path))[0]!;
+  const check = async (changes: Partial<CephDisk> = {}) => checkFormat(view, { ...disk, ...changes }, await inspect());
+
+  t.match(await inspect(), { path, isPlain: false, obstacle: /^$/ });
+  t.equal(await check(), null);
+  t.match(await check({ sizeBytes: 2 ** 32 }), /size has changed/);
+
+  shell(`mkfs.ext4 -q ${path}`);
+  const { signatures: wipe } = await inspect();
+  t.match(await check(), /now contains ext4/);
+  t.equal(await check({ wipe }), null);
+  {
+    await using _holder = await open(path, constants.O_RDONLY | constants.O_EXCL);
+    t.equal(await check({ wipe }), "it is in use");
+    await t.rejects(eraseDevice(await inspect()));
+  }
+  const dir = t.testdir();
+  shell(`mount ${path} ${dir}`);
+  const mounted = await check({ wipe }).finally(() => shell(`umount ${dir}`));
+  t.equal(mounted, `it is mounted at ${dir}`);
+  shell(`mkfs.ext4 -qF ${path}`);
+  t.match(await check({ wipe }), /now contains ext4/, "a confirmation does not fit another file system");
+
+  await eraseDevice(await inspect());
+  shell(`printf '\\125\\252' | dd of=${path} bs=1 seek=510 conv=notrunc,fsync`);
+  t.match(await check(), /now contains dos/);
+
+  await eraseDevice(await inspect());
+  shell(`printf 'bluestore block device\\n${other.id}\\n' | dd of=${path} conv=notrunc,fsync`);
+  t.match(await check({ wipe: (await inspect()).signatures }), /another disk of the cluster storage/);
+  t.equal(await findOsdDevice(other.id), path);
+});

@@ -1,0 +1,24 @@
+/** Whose turn it is to restart onto upgraded packages. */
+import t from "tap";
+import { mayRestart } from "../../../src/agent/ceph/daemons.ts";
+import type { NodeCeph } from "../../../src/model/node/ceph-info.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
+
+const { state, node, editNode, report } = await storageCluster(3);
+const upgrade = (name: string, outdated: NonNullable<NodeCeph["outdated"]>): void =>
+  editNode(name, { info: { ...node(name).info!, ceph: { ...node(name).info!.ceph!, version: "19.2.1", outdated } } });
+const listAllowed = (): string[] =>
+  ["n1", "n2", "n3"].filter((name) => mayRestart(state, node(name).id, node(name).info!.ceph!.outdated ?? "mon"));
+
+await report();
+upgrade("n1", "osd");
+t.same(listAllowed(), [], "an OSD waits until every monitor has the new release");
+upgrade("n2", "mon");
+upgrade("n3", "mon");
+t.same(listAllowed(), ["n2"], "monitors go first, one at a time");
+await report({ spareNodes: [] });
+t.same(listAllowed(), []);
+await report();
+upgrade("n2", "osd");
+upgrade("n3", "osd");
+t.same(listAllowed(), ["n1"]);
