@@ -5,7 +5,7 @@ import type { StorageHost } from "../../src/agent/ceph/host.ts";
 import { dryRun } from "../../src/api/dry-run.ts";
 import { storageService } from "../../src/api/services/storage/cluster.ts";
 import type { RpcClient } from "../../src/base/rpc/client.ts";
-import type { InitStorageRequest__Output } from "../../src/gen/roost/v1/storage.ts";
+import type { InitStorageRequest__Output, StoragePlan__Output } from "../../src/gen/roost/v1/storage.ts";
 import { LEVEL_5 } from "../../src/model/cluster/feature-level.ts";
 import { findCeph } from "../../src/model/storage/ceph.ts";
 import { preferredPool } from "../../src/model/storage/pool.ts";
@@ -46,22 +46,29 @@ async function setUp(size = 3) {
   const init = async (request: Partial<InitStorageRequest__Output> = {}, context = cluster.as()) =>
     await storageService.InitStorage({ ...blank, ...request }, context);
   const plan = async (request: Partial<InitStorageRequest__Output> = {}) =>
-    (await dryRun(cluster.as(), "InitStorage", (context) => init(request, context))).response!.plan!;
+    (await dryRun(cluster.as(), "InitStorage", (context) => init(request, context))).response!.plan as StoragePlan__Output;
   const name = (path: string) => ["n1", "n2", "n3"].map((node) => ({ node, device: path }));
   return { ...cluster, state, hosts, init, plan, name, blank };
 }
 
 await t.test("by default, only empty fixed disks are used", async (t) => {
   const { state, hosts, init, plan, blank, as } = await setUp();
-  const { id: planId = "", skipped = [] } = await plan();
+  const { id: planId, skipped } = await plan();
   t.match(skipped.slice(0, 2), [{ reason: "it is mounted at /" }, { reason: /^it contains ext4$/ }]);
   t.equal(findCeph(state), null);
   hosts[1]!.devices[1]!.sizeBytes += GIB;
   await t.rejects(init({ planId }), /changed since you confirmed/);
   await init();
-  t.same([...state.cephDisks.values()].map((disk) => disk.device), Array(3).fill("/dev/disk/by-id/ata-sdb"));
-  t.equal(preferredPool({ pools: new Map([...state.pools, ["x", { ...[...state.pools.values()][0]!, name: "nas", shared: true }]]) }), "cluster");
-  const add = async (path: string) => await storageService.AddStorageDisks({ ...blank, nodes: [], disks: [{ node: "n2", device: path }], wipe: true }, as());
+  t.same(
+    [...state.cephDisks.values()].map((disk) => disk.device),
+    Array(3).fill("/dev/disk/by-id/ata-sdb"),
+  );
+  t.equal(
+    preferredPool({ pools: new Map([...state.pools, ["x", { ...[...state.pools.values()][0]!, name: "nas", shared: true }]]) }),
+    "cluster",
+  );
+  const add = async (path: string) =>
+    await storageService.AddStorageDisks({ ...blank, nodes: [], disks: [{ node: "n2", device: path }], wipe: true }, as());
   await t.rejects(add("/dev/sdb"), /part of the cluster storage/);
   await add("/dev/loop0");
   t.equal(state.cephDisks.size, 4);
@@ -97,7 +104,8 @@ await t.test("a dry run lists all that the hosts lack", async (t) => {
 });
 
 await t.test("two hosts are pointed to replicas", async (t) => {
-  await t.rejects((await setUp(2)).init({ fileSizeBytes: 4 * GIB }), { hint: /roost docs replicas/ });
+  const { init } = await setUp(2);
+  t.match(await init({ fileSizeBytes: 4 * GIB }).catch((error: unknown) => error), { hint: /roost docs replicas/ });
 });
 
 await t.test("a node gets only the keys that it needs", async (t) => {
@@ -105,6 +113,7 @@ await t.test("a node gets only the keys that it needs", async (t) => {
   const read = async (entity: string, context = { ...as(), identity: { kind: "node", nodeId: node("n4").id } } as ReturnType<typeof as>) =>
     await storageService.GetStorageKey({ entity }, context);
   for (const entity of ["client.roost", `osd.${disk("n4")!.id}`]) t.ok((await read(entity)).secrets?.[entity]);
-  for (const entity of ["client.admin", "mon.", `mgr.${node("n4").id}`, `osd.${disk("n1")!.id}`]) await t.rejects(read(entity), /can read only/);
+  for (const entity of ["client.admin", "mon.", `mgr.${node("n4").id}`, `osd.${disk("n1")!.id}`])
+    await t.rejects(read(entity), /can read only/);
   await t.rejects(read("client.roost", as()), /can read only/, "not even an admin");
 });

@@ -124,7 +124,7 @@ export class Workspace {
     const isUnprivileged = await canDropPrivileges(this.effects.dataDir);
     const status = await this.effects.services.ensure({
       name,
-      description: `Ceph ${type}.${id} of the roost cluster storage`,
+      description: `Ceph ${type}.${id} of the cluster storage`,
       command: [...identity, ...(isUnprivileged ? ["--setuser", USER, "--setgroup", USER] : [])],
       // By default, a daemon's address includes its PID. If that repeats after a reboot, its peers miss the restart and never finish peering.
       env: { CEPH_USE_RANDOM_NONCE: "1" },
@@ -132,8 +132,9 @@ export class Workspace {
         const owned = [this.path("run"), ...(await prepare())];
         this.effects.log.info("starting a Ceph daemon", { daemon: `${type}.${id}` });
         if (!isUnprivileged) return;
+        await chmod(this.path("ceph.conf"), 0o644);
         for (const path of [dirname(this.path()), this.path()]) await chmod(path, 0o711);
-        await this.runTool("chown", ["--recursive", "--no-dereference", `${USER}:`, this.path("ceph.conf"), ...owned]);
+        await this.runTool("chown", ["--recursive", "--no-dereference", `${USER}:`, ...owned]);
       },
     });
     if (status.command !== null && !isDeepEqual(status.command.slice(0, identity.length), identity)) await this.stop(name);

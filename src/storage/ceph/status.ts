@@ -90,11 +90,13 @@ function listDisks(view: View, { maps, stats }: Observation, before: CephStatus)
 function listChecks(view: View, { summary, maps }: Observation): CephCheck[] {
   // A trial's managers run without their Python modules.
   const isExpected = (code: string): boolean => findCeph(view)?.profile === "trial" && code.startsWith("MGR_MODULE_");
-  const checks = Object.entries(summary.health.checks).filter(([code]) => !isExpected(code)).map(([code, { severity, summary: text }]): CephCheck => ({
-    code,
-    severity: severity === "HEALTH_ERR" ? "error" : "warning",
-    message: text.message,
-  }));
+  const checks = Object.entries(summary.health.checks)
+    .filter(([code]) => !isExpected(code))
+    .map(([code, { severity, summary: text }]): CephCheck => ({
+      code,
+      severity: severity === "HEALTH_ERR" ? "error" : "warning",
+      message: text.message,
+    }));
   const unknown = maps.osdMap.osds.filter(({ uuid }) => !view.cephDisks.has(uuid)).map(({ osd }) => `osd.${osd}`);
   const message = `the cluster state has no record of ${unknown.join(", ")}; it may have been restored from an older backup`;
   return unknown.length === 0 ? checks : [...checks, { code: "OSD_UNKNOWN", severity: "warning", message }];

@@ -19,7 +19,10 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   const isWhole = async (): Promise<boolean> => {
     const running = await Promise.all(hosts.map(({ services }) => services.list("roost-")));
     if (running.flat().length < 6 + state.cephDisks.size) return false;
-    const status = await admin.client()!.query<{ quorum: number[]; osdmap: { num_up_osds: number } }>({ prefix: "status" }, { timeoutMs: 1_000 }).catch(() => null);
+    const status = await admin
+      .client()!
+      .query<{ quorum: number[]; osdmap: { num_up_osds: number } }>({ prefix: "status" }, { timeoutMs: 1_000 })
+      .catch(() => null);
     return status?.quorum.length === 3 && status.osdmap.num_up_osds === state.cephDisks.size;
   };
   await until("the storage to form", () => [...state.cephDisks.values()].every(({ phase }) => phase === "active"));
@@ -28,7 +31,8 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   const disk = newDisk("n2", device, 2 ** 31);
   await ask({ type: "ceph.add-disks", disks: [disk] });
   await until("the refusal", () => /cannot format .* ext4/.test(getProblem("n2", disk.id) ?? ""));
-  const edit = (changes: object): void => state.write({ table: "cephDisks", key: disk.id, row: { ...state.cephDisks.get(disk.id)!, ...changes } });
+  const edit = (changes: object): void =>
+    state.write({ table: "cephDisks", key: disk.id, row: { ...state.cephDisks.get(disk.id)!, ...changes } });
   edit({ wipe: (await listBlockDevices(device))[0]!.signatures });
   await until("the confirmed disk", () => isDiskUp(getCeph().status, disk));
   t.equal(await readOsdUuid(device), disk.id, "a device is formatted only once its file system is confirmed");
@@ -40,7 +44,10 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   const [file] = [...state.cephDisks.values()].filter((one) => one.nodeId === node("n2").id && one.device === null);
   // The device has another name now, and the row is outdated.
   edit({ device: "/dev/disk/by-id/renamed", phase: "adding" });
-  await until("the lost file", async () => /lost its data/.test(getProblem("n2", file!.id) ?? "") && (await n2.services.list("roost-")).length === 3);
+  await until(
+    "the lost file",
+    async () => /lost its data/.test(getProblem("n2", file!.id) ?? "") && (await n2.services.list("roost-")).length === 3,
+  );
   t.equal(readlinkSync(n2.path(`osd-${disk.id}`, "block")), device);
   t.equal(readLabel(), label, "a node that has lost its directory finds its device and does not format it");
   t.notOk(existsSync(n2.path(`osd-${file!.id}.img`)), "an active disk is never recreated empty");
@@ -54,7 +61,11 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
 
   editNode("n3", { role: "follower", removing: { dead: false } as never });
   await until("the keys to be deleted", () => !existsSync(n3.path("mon")));
-  t.same([existsSync(n3.path("admin.keyring")), (await n3.services.list("roost-ceph-m")).length], [false, 0], "a former voter keeps no keys");
+  t.same(
+    [existsSync(n3.path("admin.keyring")), (await n3.services.list("roost-ceph-m")).length],
+    [false, 0],
+    "a former voter keeps no keys",
+  );
   const { removing: _, ...row } = node("n3");
   state.write({ table: "nodes", key: row.id, row: { ...row, role: "voter" } });
   await until("n3's monitor to rejoin", isWhole);
@@ -64,7 +75,11 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
     rmSync(host.path("mon"), { recursive: true });
   }
   await until("the refusal", () => ["n2", "n3"].every((name) => /not responding/.test(getProblem(name, "mon") ?? "")));
-  t.same(hosts.map((host) => existsSync(host.path("mon"))), [true, false, false], "two empty monitors never found a second cluster");
+  t.same(
+    hosts.map((host) => existsSync(host.path("mon"))),
+    [true, false, false],
+    "two empty monitors never found a second cluster",
+  );
   await n1.daemons.retire();
   t.same([await n1.services.list("roost-"), existsSync(n1.path("mon"))], [[], true], "a removed node stops, but keeps the last copy");
 });

@@ -8,7 +8,8 @@ import { createProcessLauncher, Services, type ServiceSpec } from "../../../src/
 function setUp(t: Test, script: string) {
   const dir = t.testdir();
   const time = { nowMs: 0 };
-  const open = (): Services => new Services(`${dir}/run`, createProcessLauncher(`${dir}/log`), { ...systemClock, monotonicMs: () => time.nowMs });
+  const open = (): Services =>
+    new Services(`${dir}/run`, createProcessLauncher(`${dir}/log`), { ...systemClock, monotonicMs: () => time.nowMs });
   const spec: ServiceSpec = { name: "roost-test", description: "", command: ["sh", "-c", script] };
   const exited = (): Promise<unknown> => waitFor("its exit", async () => (await open().list("roost-")).length === 0, 5_000, { everyMs: 5 });
   return { time, open, spec, exited };
