@@ -41,7 +41,10 @@ export function getNodeAccess(view: View, nodeId: string, pool: string, file: st
   if (rows.some((row) => isWorkedOn(row, work))) return "write";
   const uses = [...work].flatMap((id) => view.vms.get(id) ?? []).map((vm) => getVmAccess(view, vm, pool, file));
   if (uses.includes("write")) return "write";
-  return uses.includes("read") || rows.some(({ image }) => image !== undefined) ? "read" : null;
+  // A voter serves downloads of templates, which have no job.
+  const isVoter = view.nodes.get(nodeId)?.role === "voter";
+  const isReadable = ({ image, snapshotId }: Volume): boolean => image !== undefined || (isVoter && snapshotId !== undefined);
+  return uses.includes("read") || rows.some(isReadable) ? "read" : null;
 }
 
 /** True if the node may change the generation marks of `vm-ID` or `volume-ID`. */
