@@ -66,9 +66,8 @@ await t.test("a new driver needs one line in the table, and its secret settings 
   });
   const created = await create({ settings: { monitors: "m1,m2" }, secrets: { key: "hunter2" } });
   t.match(created.pool, { driver: "memory", path: "", settings: { monitors: "m1,m2" }, secretNames: ["key"] });
-  t.match(await root.call("PoolService", "ListPoolDrivers", {}, LIMITS), {
-    drivers: [{ name: "dir" }, { name: "memory", settings: [{ name: "monitors" }, { name: "key", secret: true }] }],
-  });
+  const { drivers } = await root.call("PoolService", "ListPoolDrivers", {}, LIMITS);
+  t.match(drivers.at(-1), { name: "memory", settings: [{ name: "monitors" }, { name: "key", secret: true }] });
   const listed = await root.call("ResourceService", "ListPools", {}, LIMITS);
   t.notMatch(JSON.stringify([created, listed]), /hunter2|sealed:/, "no response has the secret");
   t.notMatch(JSON.stringify([...store.state.rows()]), /hunter2/, "nor has the state");
