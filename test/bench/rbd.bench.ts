@@ -3,7 +3,6 @@
  *
  * `npm run bench -- rbd [ROUNDS] [MIB]`, as root. The two alternate, and their medians are compared. Without KVM, emulation hides small differences.
  */
-import "../support/real/private-network.ts";
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { copyFile, readFile, rm, writeFile } from "node:fs/promises";
@@ -48,6 +47,10 @@ ${Object.values(WORKLOADS)
 echo finished; $bb poweroff -f
 `;
 
+// Building the guest may need the real network.
+const guest = await ensureGuest(console.log);
+await import("../support/real/private-network.ts");
+
 await using stack = new AsyncDisposableStack();
 const dir = stack.adopt(await createGuestDir("rbd-bench"), (path) => rm(path, { recursive: true, force: true }));
 const libvirtd = await startLibvirtd(1, { sharesNetwork: true });
@@ -67,7 +70,6 @@ const pool = await openPool(rbdRow(ceph), {
   secrets: async () => ({ key: ceph.user.key }),
 });
 
-const guest = await ensureGuest(console.log);
 const boot = { kernelPath: join(dir, "vmlinuz"), initrdPath: join(dir, "initrd"), cmdline: `${guestCmdline("bench")} rdinit=/bench` };
 await copyFile(guest.kernelPath, boot.kernelPath);
 await writeFile(boot.initrdPath, [
@@ -107,7 +109,9 @@ async function runWithRoost(name: string): Promise<number[]> {
   };
   await session.define(spec);
   await session.start(spec, { paused: false });
-  return await readTimes(name).finally(() => session.destroy(spec));
+  const seconds = await readTimes(name);
+  await session.destroy(spec);
+  return seconds;
 }
 
 async function runByHand(name: string): Promise<number[]> {

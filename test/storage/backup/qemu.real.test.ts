@@ -48,6 +48,12 @@ await t.test("full and incremental backups of a qcow2 image restore byte for byt
   await write("write -P 4 1M 4k", "write -z 2M 1M", "write -P 5 2G 64k");
   const second = await backUpImage("second", { backupId: "full", changedContext: "qemu:dirty-bitmap:changes" });
   t.equal(second.readBytes, 3 * MIB, "only changed chunks are read");
+  const changedRanges = [
+    { offset: MIB, length: 2 * MIB },
+    { offset: 2 ** 31, length: 65_536 },
+  ];
+  t.equal((await backUpImage("listed", { backupId: "full", changedRanges })).readBytes, 3 * MIB, "also if a pool lists them");
+  await compare("listed");
   await backUpImage("no-bitmap", { backupId: "full", changedContext: "qemu:dirty-bitmap:lost" });
   await compare("no-bitmap");
 

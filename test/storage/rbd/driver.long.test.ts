@@ -158,7 +158,8 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     const backUp = async (name: string, since: string | null): Promise<number[] | undefined> => {
       const snapshot = await a.prepareSnapshot!("disk", { isInUse: false, checkpoint: { series: "store", name, since } });
       await snapshot.take();
-      const { changes } = await snapshot.open().finally(() => snapshot.remove());
+      const { changes } = await snapshot.open();
+      await snapshot.remove();
       return changes?.map(({ offset }) => offset / MIB);
     };
     t.equal(await backUp("1", null), undefined);

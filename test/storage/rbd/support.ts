@@ -50,7 +50,7 @@ export const RBD_BYTES: VolumeBytes = {
 
 export interface OpenClient {
   /** Returns true if Ceph acknowledged it. */
-  write(): Promise<boolean>;
+  write: () => Promise<boolean>;
   signal(signal: NodeJS.Signals): void;
   crash(): Promise<unknown>;
 }
