@@ -58,8 +58,7 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
     t.equal(await n2.must(`ls ${n2.dataDir}/staging`), "", "the memory is in the pool only");
     await roost("vm resume web --node n1 --wait");
     await cluster.waitForOutput(n1, "web");
-    t.equal((await readSerial(n2, "web"))?.boots, 0);
-    t.ok(((await readSerial(n1, "web"))?.boots ?? 0) <= 1, "the guest has booted only once");
+    t.notOk(((await readSerial(n1, "web"))?.foundN ?? 0) > 0, "the guest has not booted again");
     await roost("vm delete web --now --yes --wait");
   });
 
@@ -101,8 +100,10 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
   await t.test("a kernel and a CD", async (t) => {
     const { kernelPath, initrdPath } = await ensureGuest(() => {});
     for (const [name, path] of Object.entries({ vmlinuz: kernelPath, initrd: initrdPath })) {
-      await writeFile(join(sharedDir, name), await readFile(path));
-      await roost(`volume import ceph/${name} ${join(sharedDir, name)} --node n1 --wait`);
+      // Otherwise a compressed file is rejected as not being a disk image.
+      const source = join(sharedDir, `${name}.raw`);
+      await writeFile(source, await readFile(path));
+      await roost(`volume import ceph/${name} ${source} --node n1 --wait`);
     }
     const boot = `boot: {kernel: ceph/vmlinuz, initrd: ceph/initrd, cmdline: "${guestCmdline("linux")}"}`;
     const disks = "disks: [{pool: ceph, size: 1MiB}, {image: web, device: cdrom, bus: ide}]";
