@@ -9,6 +9,7 @@ import { waitFor } from "../../scripts/lab/lab.ts";
 import { cephMissing, startCeph } from "../support/real/ceph.ts";
 import { clusterForTest, readSerial, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
+import { FIRMWARE_FILES } from "../../src/hypervisor/firmware.ts";
 
 t.setTimeout(1_200_000);
 t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
@@ -106,7 +107,7 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
       await roost(`volume import ceph/${name} ${source} --node n1 --wait`);
     }
     const boot = `boot: {kernel: ceph/vmlinuz, initrd: ceph/initrd, cmdline: "${guestCmdline("linux")}"}`;
-    const disks = "disks: [{pool: ceph, size: 1MiB}, {image: web, device: cdrom, bus: ide}]";
+    const disks = "disks: [{pool: ceph, size: 1MiB}, {image: web, device: cdrom}]";
     await roost("vm create -f - --node n2 --wait", `name: linux\ncpus: 1\nmemory: ${GUEST_MEMORY_MIB}MiB\n${boot}\n${disks}`);
     await waitForLog("linux", /ROOST-GUEST mark/);
     const readXml = async (): Promise<string> => await n2.must(["virsh", "dumpxml", (await cluster.vm("linux")).id]);
@@ -122,18 +123,17 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
       "vm create -f - --node n1 --wait",
       "name: efi\ncpus: 1\nmemory: 128MiB\nfirmware: uefi\ntpm: true\ndisks: [{pool: ceph, size: 1MiB}]",
     );
-    await waitForLog("efi", /Shell>|BdsDxe/);
     await roost("vm migrate efi --node n2 --wait");
     await roost("snapshot create efi booted --wait");
     await roost("template create efi --from efi --wait");
     await roost("vm suspend efi --wait");
     await roost("vm resume efi --node n1 --wait");
-    await roost("vm stop efi --force --wait");
     const { id } = await cluster.vm("efi");
-    t.ok(
-      rbd(`export ${prefix}vm-${id}-nvram.raw -`).includes(Buffer.from("BootOrder", "utf16le")),
-      "the firmware's variables are in the pool",
-    );
+    const [defaults, volume] = [await readFile(FIRMWARE_FILES.uefi.settings), `${prefix}vm-${id}-nvram.raw`];
+    await waitFor("the firmware's variables in the pool", async () => !rbd(`export ${volume} -`).equals(defaults), 3 * SOON_MS, {
+      everyMs: 2_000,
+    });
+    await roost("vm stop efi --force --wait");
     await roost("vm move-disks efi --pool shared --wait");
     await roost("vm start efi --wait");
     await roost("vm delete efi --now --yes --wait");

@@ -73,6 +73,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
     readonly: false,
     cache: "none",
   });
+  const cd: DiskAttachment = { ...disk("sda", createImage("cd", MIB)), bus: "sata", device: "cdrom", readonly: true };
   const spec: DomainSpec = {
     vmId: "6f1c1d8e-9b1a-4a35-8a53-2f8c5f1fd15c",
     generation: 1,
@@ -83,7 +84,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
     boot: null,
     firmware: { kind: "uefi", nvram },
     tpm: { state },
-    disks: [disk("vda", boot), { ...disk("vdb", file("data")), cache: "default" }],
+    disks: [disk("vda", boot), { ...disk("vdb", file("data")), cache: "default" }, cd],
     nics: [],
     serialLogPath: null,
   };
@@ -105,6 +106,11 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
   await session.plug(spec, { disk: disk("vdc", withNewSecret(createImage("plugged", MIB))) });
   await session.grow(spec, { target: "vdc", sizeBytes: 2 * MIB });
   t.match(await session.diskStatus(spec, "vdc"), { address: "rbd:roost/plugged", sizeBytes: 2 * MIB });
+
+  await session.unplug(spec, { disk: "sda" });
+  t.notOk((await session.devices(spec)).disks.includes("sda"), "an ejected drive is empty");
+  await session.plug(spec, { disk: cd });
+  t.ok((await session.devices(spec)).disks.includes("sda"));
 
   t.equal(findCommandLines(join(dir, "tpm-")).length, 2, "swtpm and its export");
   t.notMatch(readFileSync("/proc/self/mounts", "utf8"), dir, "the export is mounted only for them");

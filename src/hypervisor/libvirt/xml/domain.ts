@@ -148,7 +148,8 @@ export function readDevices(xml: string): { devices: ParsedDevice[]; hasScsi: bo
       kind: text(one, "device") === "cdrom" ? "drive" : "disk",
       name: text(target, "dev"),
       bus: text(target, "bus"),
-      isFilled: child(one, "source") !== null,
+      // After an eject, the element remains with only an index.
+      isFilled: ["file", "dev", "protocol", "volume"].some((name) => text(child(one, "source"), name) !== ""),
       bridge: null,
       port: "",
     };
