@@ -78,7 +78,6 @@ cluster.store.state.write({
 await seedCluster(cluster, HOSTILE.slice(0, 200));
 const firewall = { name: "web", vms: ["web1"], labels: {}, allow: ["tcp/80", `udp/53@note=${"long".repeat(15)}`] };
 await cluster.store.propose({ type: "resource.create", kind: "firewall", spec: firewall }, { actor: "test" });
-await addStorage(cluster, HOSTILE);
 const web = await serveSite(t, cluster);
 
 t.afterEach(web.closeAll);
@@ -475,5 +474,25 @@ t.test("with many nodes, zones and the longest names no page scrolls sideways, a
     t.equal(await page.textContent("#ha-verdict"), "All running VMs are HA-protected");
     t.equal(await page.locator(".map .gone").count(), 16);
     t.same([...complaints, ...(await findA11yProblems(page))], []);
+  }
+});
+
+t.test("a failed storage disk shows on the overview, on its node and on the storage page", async (t) => {
+  const own = await autoCluster(3, 16 * GIB);
+  await own.create({ web1: GIB });
+  await addStorage(own, HOSTILE);
+  const site = await serveSite(t, own);
+  const expected = {
+    "/": ".usage :text('needs attention')",
+    "/nodes/n3": "tr:has-text('osd.5') .st:text-is('down')",
+    "/cluster-storage": "h1:text-is('Storage disk osd.5 on n3 is down.')",
+  };
+  for (const look of LOOKS) {
+    const { page, complaints } = await site.open(look);
+    for (const [path, selector] of Object.entries(expected)) {
+      await page.goto(site.origin + path);
+      await page.waitForSelector(selector);
+      t.same([...complaints, ...(await findA11yProblems(page))], [], `${path} ${look.width}`);
+    }
   }
 });
