@@ -28,6 +28,8 @@ const MISSING: Readonly<Record<string, string>> = {
   settings: "create delete",
   zone: "create delete",
   node: "create",
+  // Hardware is added, not created. `roost storage show` has the details.
+  "storage disk": "show create set",
   // Immutable.
   backup: "set",
   context: "set",
@@ -52,7 +54,7 @@ t.test("synonyms of the standard verbs are only aliases", async (t) => {
   const synonyms = listWithVerb("add", "new", "issue", "ls", "get", "info", "describe", "update", "change", "rm", "remove", "unset");
   t.same(
     synonyms.map(([name]) => name),
-    [],
+    ["storage disk add"],
   );
   for (const [old, current] of Object.entries({
     "node remove": "node delete",
