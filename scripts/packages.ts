@@ -28,14 +28,19 @@ export const LAB_PACKAGES: Readonly<Record<string, string>> = {
   "xz-utils": "decompresses kernel modules",
 };
 
-/** What the real tier needs. */
-const PACKAGES: Readonly<Record<string, string>> = {
-  ...LAB_PACKAGES,
+/** What the cluster storage needs. */
+export const CEPH_PACKAGES: Readonly<Record<string, string>> = {
   "ceph-common": "the Ceph client",
   "ceph-mon": "Ceph's monitor",
   "ceph-mgr": "Ceph's manager",
   "ceph-osd": "Ceph's disk daemon",
   "qemu-block-extra": "RBD and iSCSI disks for QEMU",
+};
+
+/** What the real tier needs. */
+const PACKAGES: Readonly<Record<string, string>> = {
+  ...LAB_PACKAGES,
+  ...CEPH_PACKAGES,
   tgt: "the iSCSI target",
   "tgt-rbd": "iSCSI LUNs on Ceph",
   ovmf: "UEFI firmware for VMs",

@@ -1,15 +1,16 @@
 /**
- * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, imports an image, creates a VM,
- * fails it over, and restores it from a backup. Leaves the cluster running.
+ * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, sets up replicated storage,
+ * creates a VM, fails it over, and restores it from a backup. Leaves the cluster running.
  *
  *   ./scripts/quickstart                   run the demo (replaces an existing lab)
  *   ./scripts/quickstart --guest debian    use a Debian guest, even without KVM
+ *   ./scripts/quickstart --storage shared  use a shared directory instead of Ceph
  *   ./scripts/quickstart --down            remove the cluster
  */
 import { spawn } from "node:child_process";
 import { join, relative } from "node:path";
 import { parseArgs, styleText } from "node:util";
-import { asRoostError } from "../src/base/errors.ts";
+import { asRoostError, invalid } from "../src/base/errors.ts";
 import { KNOWN_IMAGES } from "../src/model/storage/image-catalog.ts";
 import { ensureGuest } from "./guest.ts";
 import { writeBootSectorDisk } from "./guest/boot-sector.ts";
@@ -21,9 +22,9 @@ import { BINARY, binaryStatus } from "./lab/binary.ts";
 import { CHECKOUT, NODE } from "./lab/paths.ts";
 import { createSteps, type Steps } from "./lab/progress.ts";
 import { run } from "./lab/run.ts";
-import { ensurePackages, LAB_PACKAGES } from "./packages.ts";
+import { CEPH_PACKAGES, ensurePackages, LAB_PACKAGES } from "./packages.ts";
 
-const HELP = `Usage: ./scripts/quickstart [--guest IMAGE] [--base DIR] [--down]
+const HELP = `Usage: ./scripts/quickstart [--guest IMAGE] [--storage KIND] [--base DIR] [--down]
 
 Build roost, start a three-node cluster on this machine, fail a VM over to another node, and restore it from a backup.
 
@@ -32,6 +33,9 @@ Build roost, start a three-node cluster on this machine, fail a VM over to anoth
                     debian: built locally from Debian packages, with the guest agent
                     ${[...KNOWN_IMAGES.keys()].join(", ")}: the official cloud image
                     or the URL or path of any cloud image
+  --storage KIND  Where to store the VM (default: ceph, or shared if you are not root)
+                    ceph: replicated across the hosts' own disks, for which files stand in
+                    shared: a directory that all hosts share, as with NFS
   --base DIR      Directory for the cluster's files (default: ${DEFAULT_BASE})
   --down          Remove the cluster`;
 
@@ -39,6 +43,7 @@ const { values } = parseArgs({
   options: {
     down: { type: "boolean", default: false },
     guest: { type: "string" },
+    storage: { type: "string", default: process.getuid?.() === 0 ? "ceph" : "shared" },
     base: { type: "string", default: DEFAULT_BASE },
     help: { type: "boolean", short: "h", default: false },
   },
@@ -61,9 +66,16 @@ async function quickstart(steps: Steps): Promise<void> {
   say("The cluster has three nodes. `roost up` created it on the first host, and `roost join` added the other two:");
   await roost("node", "list");
 
-  say("Create a storage pool in a directory that all hosts share, and import an image:");
-  await roost("pool", "create", "shared", "--path", lab.sharedDir, "--shared");
-  await waitForPool(lab);
+  if (values.storage === "ceph" && isReal) {
+    say("Turn the hosts' own disks into replicated storage. Here, a file on each host stands in for a disk:");
+    await roost("storage", "init", "--file-size", image.name === "tiny" ? "4GiB" : "16GiB");
+  } else {
+    say("Create a storage pool in a directory that all hosts share:");
+    await roost("pool", "create", "shared", "--path", lab.sharedDir, "--shared");
+  }
+  await waitForPools(lab);
+
+  say("Import an image:");
   await roost("image", "import", image.name, shortenPath(image.path), "--wait");
 
   say("Create a VM from the image, with an SSH key for logging in:");
@@ -80,7 +92,7 @@ async function quickstart(steps: Steps): Promise<void> {
   say("See the whole cluster at a glance:");
   await roost("status");
 
-  say(`Now simulate a host failure by killing every process on ${home.name}, including the VM.`);
+  say(`Now simulate a host failure by killing every process on ${home.name}, including the VM and any storage daemons.`);
   await home.kill("all");
   const killedMs = performance.now();
   if (isReal) await roost(...login, "cat note; uptime");
@@ -118,7 +130,8 @@ async function quickstart(steps: Steps): Promise<void> {
 /** Prepares everything concurrently: the build is CPU-bound, the image is network-bound, and the lab is neither. */
 async function prepare(steps: Steps): Promise<{ lab: Lab; image: Image }> {
   const isRoot = process.getuid?.() === 0;
-  if (isRoot) await ensurePackages(steps.line, LAB_PACKAGES);
+  if (values.storage !== "ceph" && values.storage !== "shared") throw invalid("--storage", "expected ceph or shared");
+  if (isRoot) await ensurePackages(steps.line, { ...LAB_PACKAGES, ...(values.storage === "ceph" && CEPH_PACKAGES) });
   else steps.line("not running as root: the VM will be simulated, you cannot log in to it, and no packages are installed");
   const [lab, chosen] = await allOrNone([
     steps.step("starting three hosts on this machine", () => Lab.up({ base: values.base, nodes: 3, replace: true, progress: () => {} })),
@@ -179,12 +192,12 @@ async function queryJson<T>(lab: Lab, ...words: string[]): Promise<T> {
 }
 
 /** The scheduler skips nodes that have not reported the pool yet. */
-async function waitForPool(lab: Lab): Promise<void> {
+async function waitForPools(lab: Lab): Promise<void> {
   await waitFor(
     "the pool to be available on all nodes",
     async (saw) => {
-      const pools = await queryJson<{ name: string; nodes: { available: boolean }[] }[]>(lab, "pool", "list");
-      const nodes = pools.find(({ name }) => name === "shared")?.nodes ?? [];
+      const pools = await queryJson<{ shared: boolean; nodes: { available: boolean }[] }[]>(lab, "pool", "list");
+      const nodes = pools.find(({ shared }) => shared)?.nodes ?? [];
       saw(nodes);
       return nodes.length === lab.nodes.length && nodes.every(({ available }) => available);
     },
