@@ -40,10 +40,14 @@ export function tuneV8ForDaemon(): void {
     "--invocation-count-for-maglev=50",
     "--invocation-count-for-turbofan=1000",
     "--retain-maps-for-n-gc=100",
-    "--memory-reducer-gc-count=0",
   ])
     setFlagsFromString(flag);
+  // V8 aborts the process if this limit drops below the number of collections that a thread's reducer has already started.
+  if (process.uptime() < REDUCER_START_S) setFlagsFromString("--memory-reducer-gc-count=0");
 }
+
+/** V8's memory reducer waits for 8 s before its first collection. */
+const REDUCER_START_S = 7;
 
 /** Collecting a larger heap would block API callers for too long. */
 const MAX_HEAP_BYTES = 256 * 2 ** 20;

@@ -23,7 +23,17 @@ function cluster(): CommandLog {
 }
 
 function create(policy: StoragePolicy, poolName = "cluster"): Command {
-  return { type: "volume.create", id: "data", name: "data", vdc: "default", pool: poolName, nodeId: "n1", sizeBytes: 512, format: "raw", policy };
+  return {
+    type: "volume.create",
+    id: "data",
+    name: "data",
+    vdc: "default",
+    pool: poolName,
+    nodeId: "n1",
+    sizeBytes: 512,
+    format: "raw",
+    policy,
+  };
 }
 
 const reason = (log: CommandLog, command: Command): string => JSON.stringify(log.refused(command));
