@@ -42,7 +42,7 @@ t.test("disk replicas", { skip: await labSkipReason() }, async (t) => {
   t.teardown(async () => clearInterval(timer));
   const syncedAtMs = await untilSynced("n2", await untilSynced("n2", 0));
   t.match(await roost("vm show web"), /protected.*lose up to 30s[^]*Replica: +on n2, \d+s behind/);
-  t.match(await roost("what-if fail n1"), /web: it would restart from its replica on n2/);
+  t.match(await cluster.must(["what-if", "fail n1"]), /web: it would restart from its replica on n2/);
   await waitFor("writes that the replica lacks", async () => Date.now() > syncedAtMs + 2 * TOLERANCE_MS, SOON_MS);
   await n1.kill("all");
   clearInterval(timer);
