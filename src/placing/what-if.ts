@@ -148,8 +148,8 @@ function isRecovered(vm: Vm | undefined): boolean {
   return vm === undefined || vm.desired.power === "off" || (vm.claim !== null && vm.state !== "unknown");
 }
 
-/** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. Failures read those of the cluster storage. */
-const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases", "ceph", "cephDisks"] as const;
+/** Creating and changing VMs reads these tables, although the scheduler does not: quotas with what counts for them, and addresses that are taken. Failures read those of the cluster storage and the disk replicas. */
+const EXTRA_TABLES = ["vdcs", "volumes", "trash", "leases", "ceph", "cephDisks", "diskReplicas"] as const;
 
 class Simulation {
   readonly state: State;
