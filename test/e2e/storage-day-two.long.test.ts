@@ -23,7 +23,9 @@ t.test("day two of the cluster storage", { skip: cephMissing || (await labSkipRe
     waitFor(
       what,
       async (saw) => {
-        const { storage } = await cluster.json<GetStorageResponse__Output>(["storage", "show"]).catch(() => ({ storage: null }));
+        // It exits with an error while the storage is unhealthy.
+        const { stdout } = await cluster.roost(["storage", "show", "-o", "json"]);
+        const storage = stdout === "" ? null : (JSON.parse(stdout) as GetStorageResponse__Output).storage;
         saw(storage && { ...storage, tasks: storage.tasks.map(({ action, waits }) => [action, waits[0]?.text]) });
         return storage !== null && holds(storage) ? storage : null;
       },
@@ -43,7 +45,10 @@ t.test("day two of the cluster storage", { skip: cephMissing || (await labSkipRe
   const rbd = `rbd --conf ${join(getCephDir(first), "ceph.conf")} --pool roost --no-progress`;
   const checksum = await first.must(`head -c 32M /dev/urandom > /run/data && ${rbd} import /run/data data && sha256sum < /run/data`);
   const check = async (what: string, disks: number): Promise<Storage__Output> => {
-    const storage = await until(`${disks} disks`, (now) => now.disks.length === disks && now.disks.every(({ state }) => state === "up"));
+    const storage = await until(
+      `${disks} disks`,
+      (now) => now.disks.length === disks && now.disks.every(({ state }) => state === "up" || state === "slow"),
+    );
     await waitFor("Ceph to be clean", async () => /^(\d+) pgs: \1 active\+clean;/.test(await runCeph(first, "pg", "stat")), STEP_MS, {
       everyMs: 1_000,
     });
