@@ -7,9 +7,11 @@ import { storageService } from "../../src/api/services/storage/cluster.ts";
 import type { RpcClient } from "../../src/base/rpc/client.ts";
 import type { InitStorageRequest__Output, StoragePlan__Output } from "../../src/gen/roost/v1/storage.ts";
 import { LEVEL_5 } from "../../src/model/cluster/feature-level.ts";
+import { findPortConflict } from "../../src/model/network/port-forward.ts";
 import { findCeph } from "../../src/model/storage/ceph.ts";
 import { preferredPool } from "../../src/model/storage/pool.ts";
-import { testCluster } from "../support/api/cluster.ts";
+import { cliHost } from "../support/api/cli.ts";
+import { type TestCluster, testCluster } from "../support/api/cluster.ts";
 import { GIB, storageCluster } from "../support/cluster/storage.ts";
 
 function device(name: string, changes: Partial<BlockDevice> = {}): BlockDevice {
@@ -17,12 +19,12 @@ function device(name: string, changes: Partial<BlockDevice> = {}): BlockDevice {
   return { path: `/dev/${name}`, aliases: [`/dev/disk/by-id/ata-${name}`], sizeBytes: 100 * GIB, ...blank, ...changes };
 }
 
-async function setUp(size = 3) {
-  const cluster = await testCluster(size);
+async function setUp(size = 3, existing?: TestCluster) {
+  const cluster = existing ?? (await testCluster(size));
   const { store, server, nodeIds } = cluster;
   const { state } = store;
   state.write({ table: "cluster", key: "self", row: { ...state.cluster!, level: LEVEL_5 } });
-  for (const row of [...state.nodes.values()])
+  for (const row of state.nodes.values())
     state.write({ table: "nodes", key: row.id, row: { ...row, role: "voter", info: { ...row.info!, memoryMib: 8_192 } } });
   const hosts = nodeIds.map((_, index): StorageHost & { aheadMs: number } => ({
     missingPackages: [],
@@ -39,7 +41,7 @@ async function setUp(size = 3) {
   server.hooks.inspectStorageHost = async () => hosts[0]!;
   server.hooks.nodeClient = (id) => {
     const host = hosts[nodeIds.indexOf(id)]!;
-    const call = async () => ({ ...host, startedAtMs: Date.now() + host.aheadMs, endedAtMs: Date.now() + host.aheadMs });
+    const call = async () => ({ ...host, startedAtMs: server.nowMs() + host.aheadMs, endedAtMs: server.nowMs() + host.aheadMs });
     return { call, close() {} } as unknown as RpcClient;
   };
   const blank = { disks: [], wipe: false, fileSizeBytes: 0, network: "", dryRun: false, planId: "", requestId: "" };
@@ -48,7 +50,7 @@ async function setUp(size = 3) {
   const plan = async (request: Partial<InitStorageRequest__Output> = {}) =>
     (await dryRun(cluster.as(), "InitStorage", (context) => init(request, context))).response!.plan as StoragePlan__Output;
   const name = (path: string) => ["n1", "n2", "n3"].map((node) => ({ node, device: path }));
-  return { ...cluster, state, hosts, init, plan, name, blank };
+  return { as: () => cluster.as(), state, hosts, init, plan, name, blank };
 }
 
 await t.test("by default, only empty fixed disks are used", async (t) => {
@@ -109,11 +111,34 @@ await t.test("two hosts are pointed to replicas", async (t) => {
 });
 
 await t.test("a node gets only the keys that it needs", async (t) => {
-  const { as, node, disk } = await storageCluster(4);
+  const cluster = await storageCluster(4);
+  const { node, disk } = cluster;
+  const as = () => cluster.as();
   const read = async (entity: string, context = { ...as(), identity: { kind: "node", nodeId: node("n4").id } } as ReturnType<typeof as>) =>
     await storageService.GetStorageKey({ entity }, context);
   for (const entity of ["client.roost", `osd.${disk("n4")!.id}`]) t.ok((await read(entity)).secrets?.[entity]);
   for (const entity of ["client.admin", "mon.", `mgr.${node("n4").id}`, `osd.${disk("n1")!.id}`])
     await t.rejects(read(entity), /can read only/);
   await t.rejects(read("client.roost", as()), /can read only/, "not even an admin");
+});
+
+await t.test("the CLI shows the plan, and asks before it formats", async (t) => {
+  const host = await cliHost(3);
+  t.teardown(() => host.close());
+  const { state } = await setUp(3, host.cluster);
+  const run = (line: string) => host.run(line.split(" "));
+  t.match(await run("storage disk list n2 --available"), { code: 0, out: /^NODE.*\nn2 +\/dev\/sdb .*\nn2 +\/dev\/loop0 .*\n$/ });
+  t.match(await run("storage init --dry-run"), { code: 0, out: /Disks to use:[^]*Not used:/ });
+  t.match(await run("storage init"), { code: 2, err: /3 disks will be formatted/ });
+  t.match(await run("storage init --file-size 0"), { code: 2 });
+  t.equal(findCeph(state), null);
+  t.match(await run("storage init --yes --no-wait"), { code: 0, out: /roost task watch/ });
+  t.match(await run("storage disk add n2 /dev/sdc --yes"), { code: 1, err: /--wipe/ });
+  t.match(await run("storage disk add n2 /dev/sdc --wipe"), { code: 2, err: /All data on n2:\/dev\/sdc will be lost/ });
+  t.equal(state.cephDisks.size, 3);
+});
+
+await t.test("a port forward cannot divert storage traffic to a guest", async (t) => {
+  for (const port of [3300, 6800]) t.match(findPortConflict({ protocol: "tcp", port, vmPort: 80 }, [], true), /cluster storage/);
+  t.equal(findPortConflict({ protocol: "tcp", port: 3300, vmPort: 80 }, [], false), null);
 });

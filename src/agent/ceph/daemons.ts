@@ -130,7 +130,7 @@ export class CephDaemons {
   #supervise(daemon: string, reconcile: () => Promise<ServiceStatus | null>): void {
     this.#launch(daemon, async () => {
       const status = await reconcile();
-      const program = status?.pid == null ? "" : await readlink(`/proc/${status.pid}/exe`).catch(() => "");
+      const program = status === null || status.pid === null ? "" : await readlink(`/proc/${status.pid}/exe`).catch(() => "");
       this.#setState(daemon, status && { problem: status.problem, isOutdated: program.endsWith(" (deleted)") });
     });
   }
@@ -140,7 +140,7 @@ export class CephDaemons {
     if (state === null) this.#states.delete(daemon);
     else this.#states.set(daemon, state);
     if (before?.problem === state?.problem && before?.isOutdated === state?.isOutdated) return;
-    if (state?.problem != null) this.#effects.log.warn("a Ceph daemon is not running", { daemon, reason: state.problem });
+    if (state !== null && state.problem !== null) this.#effects.log.warn("a Ceph daemon is not running", { daemon, reason: state.problem });
     this.#effects.onChange();
   }
 

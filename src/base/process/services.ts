@@ -199,6 +199,6 @@ export function createProcessLauncher(logDir: string): ServiceLauncher {
         ({ stdout }) => stdout,
         () => "",
       ),
-    limitLog: async (name) => void (await rotateFile(toLogPath(name), MAX_LOG_BYTES).catch(() => {})),
+    limitLog: (name) => rotateFile(toLogPath(name), MAX_LOG_BYTES).catch(() => {}),
   };
 }

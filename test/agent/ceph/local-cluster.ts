@@ -23,7 +23,7 @@ export async function startLocalCluster(t: Test) {
   const names = ["n1", "n2", "n3"];
   const monitors = names.map((name, index) => ({ nodeId: node(name).id, address: `${subnet}.${index + 1}` }));
   state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, fsid: randomUUID(), profile: "trial", monitors } });
-  for (const disk of [...state.cephDisks.values()])
+  for (const disk of state.cephDisks.values())
     state.write({ table: "cephDisks", key: disk.id, row: { ...disk, device: null, sizeBytes: 2 * GIB } });
   const admin = new CephAdmin(store, cluster.server.vault);
   const coordinator = new CephCoordinator({ nodeId: node("n1").id, store, admin, clock, log });
