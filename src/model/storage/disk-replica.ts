@@ -17,6 +17,8 @@ export interface ReplicaDisk {
   /** The volume that it copies, and that volume's `POOL/FILE`. A rollback, restore, move or migration changes the file. */
   sourceId: string;
   sourceFile: string;
+  /** Rises when the volume is attached again. Another VM may have written to it in between. */
+  sourceGeneration: number;
 }
 
 /** The instant that the last complete sync copied. */
@@ -59,7 +61,7 @@ export function computeLossMs({ point, stoppedAtMs }: DiskReplica, nowMs: number
 }
 
 export function isSameSource(a: Omit<ReplicaDisk, "volumeId">, b: Omit<ReplicaDisk, "volumeId">): boolean {
-  return a.target === b.target && a.sourceId === b.sourceId && a.sourceFile === b.sourceFile;
+  return a.target === b.target && a.sourceId === b.sourceId && a.sourceFile === b.sourceFile && a.sourceGeneration === b.sourceGeneration;
 }
 
 /** False if the VM is stopped, and the replica already has all of its data. */

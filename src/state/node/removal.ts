@@ -100,10 +100,13 @@ function checkFailedRemoval(tx: Transaction, node: Node, command: Command<"node.
     );
   }
   const lost = listNodeBoundVms(tx, node);
+  const replicated = lost.find(({ id }) => (tx.get("diskReplicas", id)?.point ?? null) !== null)?.definition.name;
   if (lost.length > 0) {
     throw new RoostError(
       { kind: "precondition", reason: `node ${node.name} holds the local disks of ${formatVmNames(lost)}` },
-      "pass `--confirmed` to accept the loss of these disks; afterwards, you can only delete the affected VMs",
+      replicated !== undefined
+        ? `first start ${replicated} from its disk replica with \`roost vm failover ${replicated}\``
+        : "pass `--confirmed` to accept the loss of these disks; afterwards, you can only delete the affected VMs",
     );
   }
   requireNoOnlyCopies(tx, node, "pass `--confirmed` to accept the loss of this data");

@@ -1,12 +1,13 @@
 /** The rows of disk replicas, and the reports of their syncs (docs/design/044-disk-replicas.md). */
 import { denied, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
+import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { type DiskReplica, isSameSource, type ReplicaDisk } from "../../model/storage/disk-replica.ts";
 import { isLocalPool } from "../../model/storage/disk-transfer.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, volumeReference } from "../../model/storage/volume.ts";
+import { diskVolumeId, type Volume, volumeReference } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
@@ -118,8 +119,27 @@ export function settleDiskReplicas(tx: Transaction): void {
     if (!isDeepEqual(row, written)) tx.put("diskReplicas", vmId, row);
     const used = new Set(listVolumeIds(row));
     for (const volume of listVolumeIds(before ?? null).flatMap((id) => (used.has(id) ? [] : (tx.get("volumes", id) ?? []))))
-      discardVolume(tx, volume, "the replica no longer needs it");
+      releaseCopy(tx, before!, volume);
   }
+}
+
+/** Deletes a file of the replica, unless it may have the only copy of some data. Without its row, `roost doctor` reports it as an orphan. */
+function releaseCopy(tx: Transaction, { vmId, point }: DiskReplica, copy: Volume): void {
+  const vm = tx.state.vms.get(vmId) ?? tx.state.trash.get(vmId)?.vm;
+  const source = tx.get("volumes", point?.disks.find(({ volumeId }) => volumeId === copy.id)?.sourceId ?? "");
+  const isNeeded =
+    source?.state === "ready" && source.removed === undefined && (source.standalone ?? tx.get("vms", vmId)?.desired.deleted === false);
+  const isOnlyCopy = isNeeded && copy.state === "ready" && !isNodeUp(tx, vm?.homeNodeId);
+  if (!isOnlyCopy && !mayHaveFailedOver(tx, copy)) return void discardVolume(tx, copy, "the replica no longer needs it");
+  tx.put("volumes", copy.id, null);
+  const why = isOnlyCopy ? "the original's node is down" : "the VM may have used it before the cluster was recovered";
+  const file = `${volumeReference(copy)} on ${tx.requireNode(copy.nodeId ?? "").name}`;
+  tx.emit("vm.replica", vmId, vm?.definition.name ?? "", `kept ${file}, because ${why}; see \`roost doctor\``);
+}
+
+/** A recovered or restored state may be older than a failover, which would have made this file the VM's disk. */
+function mayHaveFailedOver(tx: Transaction, copy: Volume): boolean {
+  return isRecoveredSince(copy.revision, tx.index);
 }
 
 function listVolumeIds(replica: DiskReplica | null): string[] {
@@ -159,10 +179,15 @@ function getStopTime(tx: Transaction, { id, failover }: Vm): number {
 /** A disk that has got a new file gets a new copy, so that the old one stays intact until the next sync is complete. */
 function planDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, { nodeId, disks }: DiskReplica): ReplicaDisk {
   const source = getDiskVolume(tx, vm, disk);
-  const wanted = { target: disk.target, sourceId: source.id, sourceFile: volumeReference(source) };
+  const wanted = {
+    target: disk.target,
+    sourceId: source.id,
+    sourceFile: volumeReference(source),
+    sourceGeneration: source.generation ?? 1,
+  };
   if (nodeId === null) return { ...wanted, volumeId: "" };
-  const existing = disks.find((one) => isSameSource(one, wanted) && tx.get("volumes", one.volumeId)?.nodeId === nodeId);
-  if (existing !== undefined) return existing;
+  const existing = tx.get("volumes", disks.find((one) => isSameSource(one, wanted))?.volumeId ?? "");
+  if (existing?.nodeId === nodeId && !mayHaveFailedOver(tx, existing)) return { ...wanted, volumeId: existing.id };
   const id = newVolumeId(tx, `${source.id}/replica`);
   const { pool, format } = disk;
   // Like the copies in the cluster storage, it does not count toward quotas, so it has no size.

@@ -245,7 +245,9 @@ export function checkDisksDeletable(tx: Transaction, vm: Vm): RoostError | null 
 export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
   const isKept = ({ state, nodeId: place }: Volume): boolean =>
     state === "ready" && place !== nodeId && tx.get("nodes", place ?? "")?.removing === undefined;
+  const isStranded = (vm: Vm | undefined): boolean => typeof vm?.homeNodeId === "string" && !isResponsive(tx.requireNode(vm.homeNodeId));
   const describe = (volume: Volume): string => {
+    if (volume.replicaOf !== undefined) return `the disk replica of VM ${tx.requireVm(volume.replicaOf).definition.name}`;
     const snapshot = tx.get("snapshots", volume.snapshotId ?? "");
     if (snapshot !== undefined) return describeSnapshot(snapshot);
     return volume.snapshotId === undefined ? describeVolume(volume) : "a deleted template that VMs have yet to copy";
@@ -255,9 +257,7 @@ export function listOnlyCopies(tx: Transaction, nodeId: string): string[] {
       "volumes",
       (volume) => volume.nodeId === nodeId && volume.vmId === null && volume.state === "ready" && volume.removed === undefined,
     )
-    .filter(
-      (volume) => volume.replicaOf === undefined || tx.get("nodes", tx.get("vms", volume.replicaOf)?.homeNodeId ?? "")?.state === "removed",
-    )
+    .filter(({ replicaOf }) => replicaOf === undefined || isStranded(tx.get("vms", replicaOf)))
     .filter((volume) => !tx.state.volumes.findByReference(volumeReference(volume)).some(isKept));
   return [...new Set(only.map(describe))].toSorted();
 }

@@ -2,6 +2,7 @@
 import t from "tap";
 import { toFailover, toVm } from "../../../src/api/messages/convert.ts";
 import { localRootIdentity } from "../../../src/api/auth/authenticate.ts";
+import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { replicaFindings } from "../../../src/model/health/disk-replicas.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import { computeLossMs, needsSync } from "../../../src/model/storage/disk-replica.ts";
@@ -246,6 +247,49 @@ t.test("a deleted VM", async (t) => {
   t.same([cluster.log.state.trash.size, cluster.plan(3 * MINUTE_MS), cluster.listCopies()], [1, [], ["n3 ready", "n3 ready"]]);
   cluster.log.ok({ type: "trash.purge", vmIds: ["v"], expired: false });
   t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
+});
+
+t.test("a restored state does not know that the VM has failed over since", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  const copies = cluster.replica.disks.map(({ volumeId }) => volumeId);
+  const recovery = { generation: 2, keepNodeId: "n2", node: null, off: [], why: "restore" };
+  rebuild(log.state, recovery, { lastTerm: 1, nowMs: log.nowMs, actor: "user:root" });
+  t.same(cluster.listCopies(), ["n3 making", "n3 making", "n3 ready", "n3 ready"], "no sync writes to the files that it may have run from");
+  cluster.sync();
+  t.same(
+    copies.flatMap((id) => log.state.volumes.get(id) ?? []),
+    [],
+    "and nothing deletes them",
+  );
+  t.same(cluster.listCopies(), ["n3 ready", "n3 ready"]);
+});
+
+t.test("the replica may be the only copy while the VM's node is down", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.fail("n2", 1_000);
+  t.match(log.refused({ type: "node.remove", nodeId: "n3", dead: false, proof: null }), {
+    reason: /only copy of the disk replica of VM v/,
+  });
+  t.match(log.apply({ type: "node.remove", nodeId: "n2", dead: true, proof: null }).outcome, { hint: /roost vm failover v/ });
+  log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepVolumes: true });
+  t.same(cluster.listCopies(), [], "the copies of volumes that outlive their VM are not deleted");
+  t.match(
+    log.events.findLast(({ kind }) => kind === "vm.replica"),
+    { message: /^kept local\/vol-.* on n3/ },
+  );
+});
+
+t.test("a volume that was attached elsewhere in the meantime", async (t) => {
+  const cluster = new Cluster();
+  cluster.stop();
+  cluster.sync();
+  const { disks } = cluster.log.vm("v").definition;
+  cluster.change({ disks: disks.slice(0, 1) });
+  cluster.change({ disks });
+  cluster.fail("n2", 1_000);
+  t.match(cluster.log.refused(failOver()), { reason: /vdb was added/ });
 });
 
 t.test("a shared disk would be newer than the replica", async (t) => {
