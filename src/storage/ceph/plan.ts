@@ -169,11 +169,9 @@ function planMonitors(view: View, { maps: { monitors }, summary: { quorum_names:
     const isSurplus = node.role !== "voter" && (monitors.length > MIN_MONITORS || !quorum.includes(nodeId));
     return isSurplus || node.removing !== undefined || hasMoved(node.info?.ceph?.address ?? address, address);
   };
-  const isJoining = listMonitorNodes(view).some(
-    (node) => isResponsive(node) && node.removing === undefined && !monitors.some(({ nodeId }) => nodeId === node.id),
-  );
+  const isJoining = listMonitorNodes(view).some((node) => isResponsive(node) && node.removing === undefined && !quorum.includes(node.id));
   const obsolete = monitors.filter(isObsolete);
-  // A working monitor stays until its successor has joined.
+  // A working monitor stays until its successor is in quorum.
   const next = obsolete.find(({ nodeId }) => !quorum.includes(nodeId)) ?? (isJoining ? undefined : obsolete[0]);
   if (next === undefined) return [];
   const remaining = quorum.filter((nodeId) => nodeId !== next.nodeId).length;

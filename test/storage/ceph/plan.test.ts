@@ -104,6 +104,7 @@ await t.test("monitors follow the voters, one at a time and without losing quoru
   editNode("n4", { role: "voter" });
   t.same(plan(), ["create-key", "auth rm mgr.n3"], "a working monitor waits for its successor");
   maps.monitors.push({ nodeId: node("n4").id, address: "10.0.0.4" });
+  t.same(planMonitors(), [], "being in the map is not enough");
   summary.quorum_names.push(node("n4").id);
   t.same(planMonitors(), ["mon rm n3"]);
   editNode("n2", { info: { ...node("n2").info!, ceph: { version: "", address: "10.0.9.2", problems: [] } } });
