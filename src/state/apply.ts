@@ -56,6 +56,7 @@ import { adoptOrphan } from "./storage/orphans.ts";
 import { authorizeProposal } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
 import { settleStorage } from "./storage/ceph-tasks.ts";
+import { requireValidDataPools } from "./storage/volume-attachments.ts";
 import { settleVolumeCopies } from "./storage/volume-copy-result.ts";
 import { moveBackgroundJobs } from "./tasks/background.ts";
 import { Transaction } from "./transaction.ts";
@@ -276,6 +277,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     vmBackup.settleBackups(tx);
     settleStorage(tx);
     diskReplicas.settleDiskReplicas(tx);
+    requireValidDataPools(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

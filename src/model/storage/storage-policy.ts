@@ -77,8 +77,11 @@ export function hasPolicies({ pools, poolIdByName }: Pick<View, "pools" | "poolI
   return pools.get(poolIdByName.get(pool) ?? "")?.managed === true;
 }
 
-/** Why the cluster storage cannot give a new volume this policy. The fields are relative to the policy. */
-export function validateStoragePolicy(view: PolicyView, policy: StoragePolicy): Violation[] {
+/**
+ * Why the cluster storage cannot give a new volume this policy. The fields are relative to the policy.
+ * @param added the number of other data pools that the same command adds
+ */
+export function validateStoragePolicy(view: PolicyView, policy: StoragePolicy, added = 0): Violation[] {
   const { name, replicas, zones } = getDataPool(policy);
   if (name === CEPH_POOL) return [];
   if (replicas < MIN_REPLICAS || replicas > MAX_REPLICAS)
@@ -93,6 +96,6 @@ export function validateStoragePolicy(view: PolicyView, policy: StoragePolicy): 
     return [{ field: "replicas", message: `${replicas} replicas need ${replicas} nodes with storage disks, but ${where} has ${hosts}` }];
   }
   const existing = listDataPools(view);
-  if (existing.length < MAX_DATA_POOLS || existing.some((pool) => pool.name === name)) return [];
+  if (existing.length + added < MAX_DATA_POOLS || existing.some((pool) => pool.name === name)) return [];
   return [{ field: "zones", message: `the limit of ${MAX_DATA_POOLS} different combinations of replicas and zones has been reached` }];
 }

@@ -171,13 +171,19 @@ export function mayHoldData(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefin
   return isWritten(vm, disk.target) || findAttachedVolume(view, vm.id, disk)?.standalone === true;
 }
 
-/** Definition files need not name volumes: an own disk without a `volumeId` keeps the volume that its target has. */
+/** Definition files need not name volumes: an own disk without a `volumeId` keeps the volume that its target has, and its policy. */
 export function inheritVolumeIds(wanted: VmDefinition, present: readonly DiskDefinition[]): VmDefinition {
   const disks = wanted.disks.map((disk) => {
     const { volumeId, nvramPool: _, ...rest } = disk;
-    const { volumeId: inherited, nvramPool } = present.find((other) => other.target === disk.target && other.volumeId !== undefined) ?? {};
+    const {
+      volumeId: inherited,
+      nvramPool,
+      policy,
+    } = present.find((other) => other.target === disk.target && other.volumeId !== undefined) ?? {};
     if (inherited === undefined || (volumeId ?? inherited) !== inherited) return volumeId === undefined ? rest : { ...rest, volumeId };
-    return isOwnDisk(disk) ? { ...rest, volumeId: inherited, ...(nvramPool !== undefined && { nvramPool }) } : rest;
+    return isOwnDisk(disk)
+      ? { ...(policy && { policy }), ...rest, volumeId: inherited, ...(nvramPool !== undefined && { nvramPool }) }
+      : rest;
   });
   return { ...wanted, disks };
 }

@@ -1,7 +1,14 @@
 /** Binds the disks of a VM to volumes. A volume's row names at most one VM, and only the functions here give it one (docs/design/025-volumes.md). */
-import { formatStoragePolicy, hasPolicies, type StoragePolicy, validateStoragePolicy } from "../../model/storage/storage-policy.ts";
+import {
+  formatStoragePolicy,
+  getDataPool,
+  hasPolicies,
+  listDataPools,
+  type StoragePolicy,
+  validateStoragePolicy,
+} from "../../model/storage/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
@@ -77,6 +84,28 @@ export function requireValidPolicy(tx: Transaction, { pool, policy }: { pool: st
     throw invalid("pool", `pool ${pool} has no storage policies; only the cluster storage does`, "see `roost docs cluster-storage`");
   const violations = validateStoragePolicy(tx.state, policy).map(({ field, message }) => ({ field: prefix + field, message }));
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+}
+
+/**
+ * Outside the cluster storage, a volume can have any policy. The coordinator creates a Ceph pool for each one that enters it, so this runs after
+ * every command.
+ */
+export function requireValidDataPools(tx: Transaction): void {
+  const rows = tx.writtenRows("volumes").filter(({ pool, policy }) => policy !== undefined && hasPolicies(tx.state, pool));
+  if (rows.length === 0) return;
+  const existing = listDataPools(tx.state).map(({ name }) => name);
+  const added = new Set<string>();
+  for (const { policy = {} } of rows) {
+    const { name } = getDataPool(policy);
+    if (existing.includes(name) || added.has(name)) continue;
+    const [violation] = validateStoragePolicy(tx.state, policy, added.size);
+    if (violation !== undefined)
+      throw precondition(
+        `the cluster storage cannot provide the policy "${formatStoragePolicy(policy)}": ${violation.message}`,
+        "choose another policy; to change that of an existing volume, copy it with `roost volume clone`",
+      );
+    added.add(name);
+  }
 }
 
 /** A guest must neither read another guest's memory nor forge an image. */

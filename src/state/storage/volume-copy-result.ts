@@ -63,8 +63,8 @@ function assignFiles(tx: Transaction, task: Task, { disks }: VolumeCopy, { attem
 }
 
 /** The row of the volume's file alone, without its identity or its owner. */
-function toFile({ id, pool, file, nodeId, sizeBytes, format, vdc, state, source, createdAtMs, revision }: Volume): Volume {
-  return { id, pool, file, nodeId, sizeBytes, format, vdc, vmId: null, state, source, createdAtMs, revision };
+function toFile({ id, pool, file, nodeId, sizeBytes, format, vdc, state, source, createdAtMs, revision, policy }: Volume): Volume {
+  return { id, pool, file, nodeId, sizeBytes, format, ...(policy && { policy }), vdc, vmId: null, state, source, createdAtMs, revision };
 }
 
 /** Deletes the file by a task of its own, so that nothing waits for an absent node. Returns nothing if the file is gone with its node. */
@@ -206,8 +206,8 @@ function moveToSnapshot(tx: Transaction, old: Volume, target: string, snapshotId
 /** The volume keeps its id, name and owner. */
 function swapFile(
   tx: Transaction,
-  { backing: _backing, ...old }: Volume,
-  { id, pool, file, nodeId, format, sizeBytes, backing }: Volume,
+  { backing: _backing, policy: _policy, ...old }: Volume,
+  { id, pool, file, nodeId, format, sizeBytes, backing, policy }: Volume,
 ): void {
   tx.put("volumes", id, null);
   const state = old.state === "planned" ? "ready" : old.state;
@@ -219,6 +219,7 @@ function swapFile(
     format,
     sizeBytes,
     ...(backing !== undefined && { backing }),
+    ...(policy !== undefined && { policy }),
     state,
     revision: tx.index,
   });

@@ -1,8 +1,10 @@
 /** A volume's storage policy is checked when it is created, follows it into copies, and never changes. */
 import t from "tap";
 import { listDataPools, type StoragePolicy } from "../../../src/model/storage/storage-policy.ts";
+import { inheritVolumeIds } from "../../../src/model/storage/volume.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { listJobCandidates } from "../../../src/tasks/candidates.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
 
 const POOLS = ["cluster", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
@@ -66,6 +68,12 @@ await t.test("a disk keeps its policy, and its copies inherit it", async (t) => 
   t.match(reason(log, change({ policy: { thick: true } })), "cannot be changed");
   log.ok(change({}));
   t.same([log.vm("v").definition.disks[0]?.policy, log.vm("v").nextDefinition], [policy, undefined], "a definition may omit it");
+  const { definition } = log.vm("v");
+  t.same(
+    inheritVolumeIds({ ...definition, disks: [diskIn("cluster")] }, definition.disks).disks[0]?.policy,
+    policy,
+    "`roost apply` sees no change",
+  );
 
   const clone = (name: string, fields: object): StoragePolicy | undefined => {
     const [id = ""] = log.ok({ type: "volume.clone", volumeId: log.volume("v").id, name, ...fields }).ids ?? [];
@@ -75,4 +83,51 @@ await t.test("a disk keeps its policy, and its copies inherit it", async (t) => 
   t.same(clone("other", { policy: {} }), {});
   log.ok({ type: "snapshot.create", id: "s", name: "s", kind: "vm", description: "", sourceId: "v" });
   t.same([...log.state.volumes.values()].find(({ snapshotId }) => snapshotId === "s")?.policy, { replicas: 2 }, "snapshots are thin");
+});
+
+/** Runs the one job of a copy. */
+function copy(log: CommandLog, command: Command): void {
+  const [taskId = ""] = log.ok(command).taskIds ?? [];
+  const { send } = [...listJobCandidates(log.state, log.nowMs)].find(({ task }) => task.id === taskId)!;
+  log.ok({ type: "task.dispatch", sends: [send!] }, { term: log.term, actor: "orchestrator" });
+  const { path, attempt, nodeId, generation } = log.state.tasks.get(taskId)!.jobs[0]!;
+  const report = { outcome: { ok: true as const }, result: { consistency: "crash", sizes: [512] }, steps: [] };
+  log.ok({ type: "task.answer", taskId, path, attempt, nodeId: nodeId!, generation, ...report }, { origin: nodeId! });
+}
+
+await t.test("a policy from another pool is checked when it enters the cluster storage", async (t) => {
+  const log = cluster();
+  log.running("v", "n2", { disks: [{ ...diskIn("local"), policy: { replicas: 1 } }] });
+  const move: Command = { type: "vm.move-disks", vmId: "v", pool: "cluster" };
+  t.match(reason(log, move), "expected 2 to 5", "by a live move");
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  t.match(reason(log, move), "expected 2 to 5", "by a move of a stopped VM");
+});
+
+await t.test("the limit of data pools also holds within one command", async (t) => {
+  const log = cluster();
+  const orders = [
+    ["east", "west"],
+    ["west", "east"],
+    ["east", "east", "west"],
+    ["west", "west", "east"],
+  ];
+  const policies = orders.flatMap((zones) => [2, 3].map((replicas) => ({ replicas, zones })));
+  const disks = policies.map((policy, i) => ({ ...diskIn("cluster"), target: `vd${"abcdefgh"[i]}`, policy }));
+  t.throws(() => log.create("v", { disks }), /limit of 8/);
+});
+
+await t.test("after a rollback, each row has the policy of its file", async (t) => {
+  const log = cluster();
+  const policy = { replicas: 2, zones: ["east"] };
+  log.running("v", "n2", { disks: [{ ...diskIn("cluster"), policy }] });
+  copy(log, { type: "snapshot.create", id: "s", name: "s", kind: "vm", description: "", sourceId: "v" });
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  const { file } = log.volume("v");
+  log.state.write({ table: "cephDisks", key: "n1", row: null });
+  copy(log, { type: "snapshot.rollback", snapshotId: "s", start: false });
+  t.same([...log.state.volumes.values()].find((row) => row.file === file)?.policy, policy, "the old file in the trash");
+  t.equal(log.volume("v").policy, undefined, "the new file, for which the zone had too few nodes");
 });
