@@ -5,9 +5,9 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import type { NodeCeph } from "../../model/node/ceph-info.ts";
-import { isResponsive } from "../../model/node/node.ts";
+import { isResponsive, type Node } from "../../model/node/node.ts";
 import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
-import { listMonitorNodes } from "../../model/storage/ceph.ts";
+import { findCeph, listMonitorNodes, listNodeDisks } from "../../model/storage/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
@@ -174,7 +174,12 @@ export class CephDaemons {
 /** After a package upgrade, the nodes restart their daemons one at a time, and all monitors before any OSD, as Ceph requires. */
 export function mayRestart(view: View, nodeId: string, daemons: NonNullable<NodeCeph["outdated"]>): boolean {
   const nodes = [...view.nodes.values()].filter(isResponsive).toSorted((a, b) => a.peerId - b.peerId);
-  const next = nodes.find(({ info }) => info?.ceph?.outdated === "mon") ?? nodes.find(({ info }) => info?.ceph?.outdated === "osd");
+  // A compromised node could otherwise keep its turn forever, for daemons that it does not have.
+  const hasMonitor = ({ id, role }: Node): boolean =>
+    role === "voter" || findCeph(view)?.monitors.some((monitor) => monitor.nodeId === id) === true;
+  const next =
+    nodes.find((node) => node.info?.ceph?.outdated === "mon" && hasMonitor(node)) ??
+    nodes.find(({ id, info }) => info?.ceph?.outdated === "osd" && listNodeDisks(view, id).length > 0);
   if (next?.id !== nodeId || next.info?.ceph?.outdated !== daemons || checkStorageCanSpare(view, nodeId) !== null) return false;
   const release = Number.parseInt(next.info.ceph.version);
   return daemons === "mon" || listMonitorNodes(view).every(({ info }) => Number.parseInt(info!.ceph!.version) >= release);

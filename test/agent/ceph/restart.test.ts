@@ -4,7 +4,7 @@ import { mayRestart } from "../../../src/agent/ceph/daemons.ts";
 import type { NodeCeph } from "../../../src/model/node/ceph-info.ts";
 import { storageCluster } from "../../support/cluster/storage.ts";
 
-const { state, node, editNode, report } = await storageCluster(3);
+const { state, node, editNode, disk, report } = await storageCluster(4);
 const upgrade = (name: string, outdated: NonNullable<NodeCeph["outdated"]>): void =>
   editNode(name, { info: { ...node(name).info!, ceph: { ...node(name).info!.ceph!, version: "19.2.1", outdated } } });
 const listAllowed = (): string[] =>
@@ -22,3 +22,10 @@ await report();
 upgrade("n2", "osd");
 upgrade("n3", "osd");
 t.same(listAllowed(), ["n1"]);
+
+upgrade("n4", "mon");
+t.same(listAllowed(), ["n1"], "a node without a monitor cannot hold up the others by claiming that it has one");
+state.write({ table: "cephDisks", key: disk("n4")!.id, row: null });
+editNode("n4", { peerId: 0 });
+upgrade("n4", "osd");
+t.same(listAllowed(), ["n1"], "nor can a node without disks");
