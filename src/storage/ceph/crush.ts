@@ -10,6 +10,8 @@ const ZONE_PREFIX = "zone-";
 /** A weight of 1 stands for a TiB. */
 const ONE = 0x1_00_00;
 const WEIGHT_PER_GIB = ONE / 1024;
+/** crushtool rejects the whole map if a device weighs more. A disk's size is whatever its node has reported. */
+const MAX_DEVICE_WEIGHT = 100 * ONE;
 const BUCKET_TYPES = ["host", "zone", "root"];
 
 const TUNABLES = `tunable choose_local_tries 0
@@ -73,7 +75,7 @@ function listOsdPlaces(view: View, { osdMap, crush }: CephMaps): { id: number; w
     const disk = view.cephDisks.get(uuid);
     if (disk !== undefined) {
       const gib = isDiskStaying(disk) && up_from > 0 ? Math.ceil(disk.sizeBytes / 2 ** 30) : 0;
-      return [{ id, weight: gib * WEIGHT_PER_GIB, nodeId: disk.nodeId }];
+      return [{ id, weight: Math.min(gib * WEIGHT_PER_GIB, MAX_DEVICE_WEIGHT), nodeId: disk.nodeId }];
     }
     // After a recovery, the rows may be older than Ceph. The OSD stays where it is.
     const host = findParent(crush, "host", id);

@@ -59,6 +59,12 @@ await t.test("nothing is planned for a cluster that agrees with its rows, or for
   t.same([plan(), formatCrushMap(maps.crush)], [[], before]);
 });
 
+await t.test("no disk gets a weight that crushtool rejects, whatever size its node has reported", async (t) => {
+  const { state, maps, disk } = await convergedCluster();
+  state.write({ table: "cephDisks", key: disk("n1")!.id, row: { ...disk("n1")!, sizeBytes: 2 ** 50 } });
+  t.match(formatCrushMap(planCrushMap(state, maps)), "item osd.0 weight 100\n");
+});
+
 await t.test("a change of zone moves the host, and keeps the ids on which placement depends", async (t) => {
   const { maps, plan, editNode } = await convergedCluster();
   const listHosts = (): number[] => maps.crush.buckets.filter(({ type_name }) => type_name === "host").map(({ id }) => id);
