@@ -43,9 +43,14 @@ export class CephLunPool implements StoragePool {
 
   list: StoragePool["list"] = () => this.#backing.list();
   stat: StoragePool["stat"] = (name) => this.#backing.describe(name, (rbd, image) => rbd.stat(image));
-  create: StoragePool["create"] = (name, ...rest) => this.#backing.describe(name, (rbd, image) => rbd.create(image, ...rest));
-  clone: StoragePool["clone"] = (source, name, ...rest) => this.#backing.describe(name, (rbd, image) => rbd.clone(source, image, ...rest));
   file: StoragePool["file"] = (name) => refuseFile(this, name);
+
+  // The coordinator creates data pools only for the policies of the cluster storage's own volumes.
+  create: StoragePool["create"] = (name, want, options) =>
+    this.#backing.describe(name, (rbd, image) => rbd.create(image, want, { ...options, policy: undefined }));
+
+  clone: StoragePool["clone"] = (source, name, want, options) =>
+    this.#backing.describe(name, (rbd, image) => rbd.clone(source, image, want, { ...options, policy: undefined }));
 
   prepareSnapshot: NonNullable<StoragePool["prepareSnapshot"]> = (name, want) =>
     this.#backing.run(name, (rbd, image) => rbd.prepareSnapshot!(image, want));

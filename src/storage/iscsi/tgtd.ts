@@ -32,7 +32,7 @@ export interface TargetSpec {
 export interface TargetStatus {
   id: number;
   name: string;
-  /** It admits an initiator. */
+  /** It admits an initiator. False if its creation or deletion was interrupted. */
   isOpen: boolean;
   isConnected: boolean;
 }
@@ -65,7 +65,8 @@ export class Tgtd {
     return shown.text.split(/^(?=Target \d)/m).flatMap((section) => {
       const [, id, name] = /^Target (\d{1,10}): (\S+)/.exec(section) ?? [];
       if (name === undefined || Number(id) >= 2 ** 31) return [];
-      return { id: Number(id), name, isOpen: /ACL information:\n +\S/.test(section), isConnected: /I_T nexus: /.test(section) };
+      const isOpen = /^ +State: ready$/m.test(section) && /ACL information:\n +\S/.test(section);
+      return { id: Number(id), name, isOpen, isConnected: /I_T nexus: /.test(section) };
     });
   }
 

@@ -9,8 +9,9 @@ import type { VolumeLocation } from "../../../src/storage/pool.ts";
 import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { connectWriter, openIscsiNodes, QEMU_BYTES, runQemuIo, tgtMissing } from "../../support/real/iscsi.ts";
+import { testPool } from "../../support/cluster/builders.ts";
 import { faultOf } from "../support.ts";
-import type { ProgramError } from "../../../src/base/process/run.ts";
+import { type ProgramError, runProgram } from "../../../src/base/process/run.ts";
 
 const MIB = 2 ** 20;
 const RECONNECT_MS = 30_000;
@@ -36,7 +37,7 @@ await t.test(
   "a guest outlasts tgtd, its agent and a resize, and a fenced one stays out",
   { skip: tgtMissing, timeout: 120_000 },
   async (t) => {
-    const { a, b } = await openIscsiNodes(t);
+    const { a, b, dir } = await openIscsiNodes(t);
     await b.pool.create("x.raw", RAW);
     const stale = await a.pool.attach("x.raw", forVm(1));
     const old = await connectWriter(t, stale);
@@ -55,6 +56,14 @@ await t.test(
     t.notOk(await old());
     await t.rejects(runQemuIo(stale, "length"));
     t.match(await faultOf(restarted.pool.attach("x.raw", forVm(1))), { kind: "conflict", reason: /fenced/ });
+
+    const mode = ["-C", "0", "-L", "iscsi", "-m", "target", "-o"];
+    const tgtadm = (...args: string[]) =>
+      runProgram("/usr/sbin/tgtadm", [...mode, ...args], { timeoutMs: 8_000, env: { TGT_IPC_SOCKET: join(dir, "a/run/tgtd") } });
+    const [, id = ""] = /^Target (\d+)/.exec((await tgtadm("show")).stdout) ?? [];
+    await tgtadm("update", "-t", id, "-n", "state", "-v", "offline");
+    t.same(await restarted.restore(), []);
+    t.match((await tgtadm("show")).stdout, /State: ready/, "a target is reopened if its closing was interrupted");
 
     await b.pool.growInUse!("x.raw", 2 * MIB);
     t.ok(await current(RECONNECT_MS));
@@ -98,4 +107,17 @@ await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 },
   for (const refused of [() => san.delete("lun"), () => san.create("lun", RAW), () => san.resize("lun", 8 * MIB)])
     t.match(await faultOf(refused()), { kind: "unsupported" });
   t.equal(readFileSync(file).toString("latin1", 0, 3), "SAN");
+});
+
+await t.test("a storage policy does not reach the backing pool, which has no data pool for it", async (t) => {
+  const policies: unknown[] = [];
+  const { a } = await openIscsiNodes(t, {
+    async openBacking(options) {
+      const pool = await openPool({ ...testPool("data", false), path: join(options.runDir, "data") }, options);
+      const create: typeof pool.create = (name, want, call) => (policies.push(call?.policy), pool.create(name, want, call));
+      return { create } as typeof pool;
+    },
+  });
+  await a.pool.create("x.raw", RAW, { policy: { replicas: 2 } });
+  t.same(policies, [undefined]);
 });
