@@ -89,7 +89,7 @@ const SHARED_NETWORK: Record<string, Scenario> = {
     const setLimit = (ratio: number): Promise<string> => storage!.run("ceph", ["osd", "set-full-ratio", ratio.toFixed(4)]);
     const readUsage = async () => (await storage!.query<{ nodes: { kb: number; kb_used: number }[] }>("osd", "df")).nodes[0]!;
     const { kb, kb_used } = await readUsage();
-    await roost(`volume create filler --pool cluster --size ${FILLER_MIB}MiB --thick --wait`);
+    await roost(`volume create filler --pool cluster --size ${FILLER_MIB}MiB --thick`);
     // Lowering the limit has the same effect as filling the disks, and saves writing gigabytes.
     await setLimit((kb_used + (FILLER_MIB * 1024) / 2) / kb);
     const readLogs = async (): Promise<string> =>
