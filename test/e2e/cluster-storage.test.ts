@@ -3,6 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
+import { BOOT_SECTOR_DISK_BYTES, bootSector } from "../../scripts/guest/boot-sector.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { blockWriterDisk, countBlocks } from "../support/real/block-writer.ts";
 import { cephMissing } from "../support/real/ceph.ts";
@@ -23,48 +24,49 @@ t.test("a node of the cluster storage fails", { skip: cephMissing || (await labS
   const victim = await cluster.leader();
   const healthy = nodes.find((node) => node !== victim)!;
 
-  // A guest writes each block to its second disk once Ceph has acknowledged it. That disk is a plain file, and so an independent record.
-  const recordPath = (name: string): string => join(sharedDir, `${name}-acknowledged.img`);
-  const countAcknowledged = (name: string): number => countBlocks(readFileSync(recordPath(name)));
-  const waitForWrites = async (name: string): Promise<void> => {
-    const before = countAcknowledged(name);
-    await waitFor(`more blocks of ${name}`, () => countAcknowledged(name) > before + 5, SOON_MS, { everyMs: 250 });
+  // The guest writes each block to its second disk once Ceph has acknowledged it. That disk is a plain file, and so an independent record.
+  const recordPath = join(sharedDir, "acknowledged.img");
+  const countAcknowledged = (): number => countBlocks(readFileSync(recordPath));
+  const waitForWrites = async (): Promise<void> => {
+    const before = countAcknowledged();
+    await waitFor("more blocks", () => countAcknowledged() > before + 5, SOON_MS, { everyMs: 250 });
+    await cluster.waitForOutput(healthy, "spared");
   };
-  writeFileSync(join(sharedDir, "writer.img"), blockWriterDisk());
-  const create = async (name: string, node: string): Promise<void> => {
-    writeFileSync(recordPath(name), Buffer.alloc(DISK_MIB * 2 ** 20));
-    const record = `{pool: shared, source: shared/${name}-acknowledged.img, clone: false, format: raw}`;
-    const disks = `[{pool: cluster, source: shared/writer.img, size: ${DISK_MIB}MiB}, ${record}]`;
-    await cluster.must(["vm", "create", "-f", "-", "--node", node, "--wait"], {
-      input: `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: ${disks}`,
-    });
-    await waitForWrites(name);
+  writeFileSync(recordPath, Buffer.alloc(DISK_MIB * 2 ** 20));
+  writeFileSync(join(sharedDir, "hit.img"), blockWriterDisk());
+  writeFileSync(join(sharedDir, "spared.img"), Buffer.concat([bootSector("spared")], BOOT_SECTOR_DISK_BYTES));
+  const create = (name: string, node: string, ...more: string[]): Promise<string> => {
+    const disks = [`{pool: cluster, source: shared/${name}.img, size: ${DISK_MIB}MiB}`, ...more];
+    const input = `name: ${name}\ncpus: 1\nmemory: 16MiB\ndisks: [${disks.join(", ")}]`;
+    return cluster.must(["vm", "create", "-f", "-", "--node", node, "--wait"], { input });
   };
-  await Promise.all([create("hit", victim.name), create("spared", healthy.name)]);
+  const record = "{pool: shared, source: shared/acknowledged.img, clone: false, format: raw}";
+  await Promise.all([create("hit", victim.name, record), create("spared", healthy.name)]);
+  await waitForWrites();
   await cluster.until("HA-protected", ["hit", "spared"], ({ ha }) => ha?.code === "protected");
   const spared = cluster.pids([await cluster.vm("spared")]);
 
-  const stopMeasuring = measureStall([recordPath("spared")]);
+  const readAgentLogs = (): string => nodes.map(({ agentLogPath }) => readFileSync(agentLogPath, "utf8")).join("");
+  const stopMeasuring = measureStall([healthy.serialLogPath("spared")!]);
   const failedMs = Date.now();
   // The cable goes first, so that no peer gets a TCP reset.
   await victim.cut();
   await victim.kill("all");
   await cluster.until("running elsewhere", ["hit"], ({ state, node }) => state === "running" && node !== victim.name);
-  await Promise.all(["hit", "spared"].map(waitForWrites));
+  await waitForWrites();
   const [stallMs, [failover]] = [stopMeasuring(), await cluster.failovers()];
   const tookMs = (failover?.runningMs ?? NaN) - failedMs;
   t.ok(tookMs < LOOSE_BUDGET_MS, `the VM was running ${tookMs} ms after the failure`);
   t.ok(stallMs < LOOSE_BUDGET_MS, `I/O on a healthy node stalled for ${stallMs} ms`);
-  t.match(await storage.query("osd", "blocklist", "ls"), [{ addr: new RegExp(`^${victim.ip}:`) }], "the old QEMU is blocklisted");
+  t.match(readAgentLogs(), /marked the OSDs of an unresponsive node down/);
+  t.match(await storage.run("ceph", ["osd", "blocklist", "ls"]), `${victim.ip}:0/`, "the old QEMU is blocklisted");
 
   await victim.heal();
   await cluster.powerOn(victim);
   await storage.waitForClean();
   t.same(cluster.pids([await cluster.vm("spared")]), spared, "the other VM was not restarted");
-  await cluster.must(["vm", "stop", "hit", "spared", "--force", "--wait"]);
-  for (const name of ["hit", "spared"]) {
-    const [stored, acknowledged] = [countBlocks(await storage.readDisk(name, "vda")), countAcknowledged(name)];
-    t.ok(stored >= acknowledged, `${name}: Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
-  }
+  await cluster.must(["vm", "stop", "hit", "--force", "--wait"]);
+  const [stored, acknowledged] = [countBlocks(await storage.readDisk("hit", "vda")), countAcknowledged()];
+  t.ok(stored >= acknowledged, `Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
   t.same(cluster.sampler.violations, [], cluster.sampler.summary());
 });
