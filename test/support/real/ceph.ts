@@ -48,8 +48,9 @@ export async function startCeph({
 
   const daemons: ReturnType<typeof spawn>[] = [];
   const run = (program: string, ...args: string[]): void => void execFileSync(program, args, { stdio: "pipe" });
+  // Debian 13 builds Ceph with a relative `osd_class_dir`. From another directory, an OSD would not support RBD.
   const start = (program: string, id: string): void =>
-    void daemons.push(spawn("setpriv", ["--pdeathsig", "KILL", program, "-f", "-c", configPath, "-i", id], { stdio: "ignore" }));
+    void daemons.push(spawn("setpriv", ["--pdeathsig", "KILL", program, "-f", "-c", configPath, "-i", id], { stdio: "ignore", cwd: "/" }));
   const admin = new CephClient({ monitors, entity: "client.admin", key: key("client.admin") });
   const command: CephClient["command"] = (words, options) => admin.command(words, { timeoutMs: START_TIMEOUT_MS, ...options });
   const createPool = async (pool: string): Promise<void> => {
