@@ -46,6 +46,9 @@ const LIMIT = { timeoutMs: 8_000, package: "util-linux" };
 const ALIAS_DIRS = ["/dev/disk/by-id", "/dev/disk/by-path"];
 const BLUESTORE_LABEL = /^bluestore block device\n([0-9a-f-]{36})\n/;
 const ERASE_BYTES = 16 * 2 ** 20;
+/** Ceph 19 keeps copies of the label here. If one survives, `ceph-osd --mkfs` takes the device for the old OSD. */
+const LABEL_COPIES = [1, 10, 100, 1_000].map((gib) => gib * 2 ** 30);
+const LABEL_BYTES = 4_096;
 const PARALLEL_PROBES = 8;
 
 /** @param only the path of one device. By default, it lists all. */
@@ -70,10 +73,11 @@ export async function readOsdUuid(path: string): Promise<string | null> {
 }
 
 /** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */
-export async function eraseDevice({ path, partitions }: BlockDevice): Promise<void> {
+export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice): Promise<void> {
   await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], LIMIT);
   await using device = await open(path, constants.O_WRONLY | constants.O_EXCL);
   await device.writeFile(Buffer.alloc(ERASE_BYTES));
+  for (const offset of LABEL_COPIES) if (offset + LABEL_BYTES <= sizeBytes) await device.write(Buffer.alloc(LABEL_BYTES), 0, LABEL_BYTES, offset);
   await device.sync();
 }
 

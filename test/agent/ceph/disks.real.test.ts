@@ -44,4 +44,9 @@ await t.test("what keeps a device from being formatted", { skip: loopMissing }, 
   shell(`printf 'bluestore block device\\n${other.id}\\n' | dd of=${path} conv=notrunc,fsync`);
   t.match(await check({ wipe: (await inspect()).signatures }), /another disk of the cluster storage/);
   t.equal(await findOsdDevice(other.id), path);
+
+  shell(`printf 'bluestore block device' | dd of=${path} bs=1M seek=1024 conv=notrunc,fsync`);
+  await eraseDevice(await inspect());
+  await using erased = await open(path);
+  t.same((await erased.read(Buffer.alloc(8), 0, 8, 2 ** 30)).buffer, Buffer.alloc(8), "Ceph 19's copies of the label are erased too");
 });
