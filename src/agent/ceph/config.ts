@@ -64,8 +64,16 @@ export function formatConfig(
     // These two would log each of the coordinator's queries. Errors are still logged, and `ceph log last` shows the cluster's events.
     mon: { mon_data: `${dir}/mon`, log_to_stderr: false },
     mgr: { mgr_data: `${dir}/run`, keyring: `${dir}/mgr.keyring`, log_to_stderr: false },
-    // The coordinator owns the CRUSH map.
-    osd: { admin_socket: "$run_dir/$name.asok", osd_crush_update_on_start: false, osd_class_update_on_start: false },
+    osd: {
+      admin_socket: "$run_dir/$name.asok",
+      // The coordinator owns the CRUSH map.
+      osd_crush_update_on_start: false,
+      osd_class_update_on_start: false,
+      // Before 19.2.4, it can corrupt an OSD that was formatted with it (https://tracker.ceph.com/issues/70390). Older releases ignore it.
+      bluestore_elastic_shared_blobs: false,
+      // By default, one slow operation raises a warning for a day.
+      bluestore_slow_ops_warn_lifetime: 600,
+    },
     client: { keyring: `${dir}/admin.keyring`, admin_socket: "", log_to_stderr: false },
   };
   const lines = Object.entries(sections).flatMap(([name, options]) => [
