@@ -77,7 +77,8 @@ export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice):
   await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], LIMIT);
   await using device = await open(path, constants.O_WRONLY | constants.O_EXCL);
   await device.writeFile(Buffer.alloc(ERASE_BYTES));
-  for (const offset of LABEL_COPIES) if (offset + LABEL_BYTES <= sizeBytes) await device.write(Buffer.alloc(LABEL_BYTES), 0, LABEL_BYTES, offset);
+  for (const offset of LABEL_COPIES)
+    if (offset + LABEL_BYTES <= sizeBytes) await device.write(Buffer.alloc(LABEL_BYTES), 0, LABEL_BYTES, offset);
   await device.sync();
 }
 

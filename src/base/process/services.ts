@@ -44,6 +44,8 @@ export interface ServiceManager {
 export interface ServiceLauncher {
   /** Calls `onStarted` as soon as it knows the PID. The process must lead its own process group. */
   launch(spec: ServiceSpec, onStarted: (pid: number) => void): Promise<void>;
+  /** The process that the host is running for this service, whoever started it; 0 if there is none. */
+  findPid?(name: string): Promise<number>;
   readOutput(name: string): Promise<string>;
   limitLog?(name: string): Promise<void>;
 }
@@ -135,13 +137,18 @@ export class Services implements ServiceManager {
   }
 
   async #start(spec: ServiceSpec, history: History): Promise<ProcessRecord | null> {
+    const save = (pid: number): void => {
+      const record: ProcessRecord = { pid, identity: identifyProcess(pid), command: spec.command };
+      writeFileSync(join(this.#dir, spec.name), JSON.stringify(record));
+    };
     try {
-      await spec.prepare?.();
       await mkdir(this.#dir, { recursive: true, mode: 0o700 });
-      await this.#launcher.launch(spec, (pid) => {
-        const record: ProcessRecord = { pid, identity: identifyProcess(pid), command: spec.command };
-        writeFileSync(join(this.#dir, spec.name), JSON.stringify(record));
-      });
+      // The previous agent may have been killed before it recorded the process. `prepare` would replace the files that it is using.
+      const pid = (await this.#launcher.findPid?.(spec.name)) ?? 0;
+      if (pid === 0) {
+        await spec.prepare?.();
+        await this.#launcher.launch(spec, save);
+      } else save(pid);
       history.startedMs = this.#clock.monotonicMs();
     } catch (error) {
       const { message, hint } = asRoostError(error);

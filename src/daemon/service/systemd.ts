@@ -78,6 +78,8 @@ const STORAGE_PROPERTIES = [
   "Before=libvirtd.service virtqemud.service libvirt-guests.service",
   "After=network.target network-online.target",
   `RequiresMountsFor=${SERVICE_DATA_DIR}`,
+  // After an unattended upgrade, needrestart would restart the daemons whether or not the storage can spare this node.
+  "RefuseManualStop=yes",
   "OOMScoreAdjust=-900",
   "LimitNOFILE=1048576",
   "TasksMax=infinity",
@@ -87,11 +89,11 @@ const STORAGE_PROPERTIES = [
 /** Runs each service as a transient unit, which logs to the journal. */
 export const systemdLauncher: ServiceLauncher = {
   async launch({ name, description, command, env = {} }, onStarted) {
-    // The previous agent may have been killed before it recorded the process.
-    if ((await mainPid(name)) === 0) await runTransientUnit(name, command, env, [`Description=${description}`, ...STORAGE_PROPERTIES]);
+    await runTransientUnit(name, command, env, [`Description=${description}`, ...STORAGE_PROPERTIES]);
     const pid = await mainPid(name);
     if (pid !== 0) onStarted(pid);
   },
+  findPid: mainPid,
   // With `--unit`, the last lines would be systemd's own.
   readOutput: (name) =>
     runProgram("journalctl", [`_SYSTEMD_UNIT=${name}.service`, "--lines=20", "--output=cat"], { timeoutMs: QUERY_TIMEOUT_MS }).then(

@@ -29,6 +29,13 @@ await t.test("the next agent finds a service, restarts it, and stops it", async 
   t.same(await services.list("roost-"), []);
 });
 
+await t.test("a process that is running without a record is adopted, and its files are left alone", async (t) => {
+  const launcher = { ...createProcessLauncher(t.testdir()), findPid: async () => process.pid };
+  const services = new Services(t.testdirName, launcher, systemClock);
+  const prepare = () => Promise.reject(precondition("the disk is in use"));
+  t.match(await services.ensure({ name: "roost-test", description: "", command: ["true"], prepare }), { pid: process.pid, problem: null });
+});
+
 await t.test("a failing service backs off, and says why", async (t) => {
   const { time, open, spec, exited } = setUp(t, "echo no such disk; exit 1");
   const services = open();
