@@ -47,8 +47,8 @@ interface Progress {
   /** Monotonic. */
   retryAtMs: number;
   failures: number;
-  /** A report for this revision, or an earlier one, may still be on its way into the log. */
-  reportedRevision: number | null;
+  /** A request or report for this revision, or an earlier one, may still be on its way. */
+  usedRevision: number | null;
   /** The checkpoint of the last sync that this node has merged. */
   merged: string | null;
 }
@@ -95,7 +95,7 @@ export class Replicator {
       const { vmId, point, failover, disks } = replica;
       const vm = view.vms.get(vmId);
       if (vm === undefined) continue;
-      const progress = this.#progress.get(vmId) ?? { running: null, retryAtMs: 0, failures: 0, reportedRevision: null, merged: null };
+      const progress = this.#progress.get(vmId) ?? { running: null, retryAtMs: 0, failures: 0, usedRevision: null, merged: null };
       this.#progress.set(vmId, progress);
       if (progress.running !== null || clock.monotonicMs() < progress.retryAtMs) continue;
       if (point?.nodeId === nodeId) {
@@ -149,12 +149,13 @@ export class Replicator {
     if (vm === undefined || replica === undefined || !this.#isDue(view, vm, replica)) return;
     const { revision } = replica;
     const report = async (fields: Report): Promise<void> => {
-      progress.reportedRevision = revision;
       await store.propose({ type: "replica.report", vmId, revision, ...fields }, { actor: `node:${nodeId}` });
     };
-    // A sync replaces the files of the previous attempt. So first make sure that a late report of that attempt, perhaps from an earlier run of the
-    // agent, is rejected.
-    if (revision <= (progress.reportedRevision ?? revision)) return await report({});
+    // A sync replaces the files of the previous attempt. So first make sure that a late request or report of that attempt, perhaps from an earlier
+    // run of the agent, is rejected.
+    const isUsed = revision <= (progress.usedRevision ?? revision);
+    progress.usedRevision = revision;
+    if (isUsed) return await report({});
     const result = await this.#copy(vm, replica).catch(async (error: unknown) => {
       if (!(error instanceof InterruptedError)) await report({ failure: asRoostError(error).message });
       throw error;

@@ -88,7 +88,7 @@ export function checkReplicaAvailable(view: View, { point }: DiskReplica): strin
  * Why a failover would lose more than the VM's owner has allowed, or null.
  * @param nowMs null: rely on what the leader last saw
  */
-export function checkLossAllowed(view: View, { definition }: Vm, replica: DiskReplica, nowMs: number | null): string | null {
+export function checkLossAllowed(view: View, { definition, memoryImage }: Vm, replica: DiskReplica, nowMs: number | null): string | null {
   const maxLossMs = getMaxLossMs(definition);
   if (maxLossMs === null) return "replication was turned off";
   const incomplete = checkReplicable(view, definition);
@@ -97,6 +97,7 @@ export function checkLossAllowed(view: View, { definition }: Vm, replica: DiskRe
   if (changed.length > 0) return `${formatList(changed.map(({ target }) => target))} was added or replaced after the last sync`;
   const limit = `its max-loss of ${formatDurationExact(maxLossMs)}`;
   if (nowMs === null) return replica.isBehind === true ? `its replica is older than ${limit}` : null;
+  if (memoryImage?.isComplete === true) return "it is suspended, and its saved memory is not replicated";
   const lossMs = computeLossMs(replica, nowMs) ?? Infinity;
   return lossMs > maxLossMs ? `its replica lacks ${formatDuration(lossMs)} of writes, which is more than ${limit}` : null;
 }

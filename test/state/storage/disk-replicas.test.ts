@@ -1,5 +1,9 @@
 /** Disk replicas in the state and the leader's planner: what a sync commits, when a VM fails over, and what is kept. */
 import t from "tap";
+import { setImmediate } from "node:timers/promises";
+import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
+import { Replicator, type ReplicatorDeps } from "../../../src/agent/replication/replicator.ts";
+import { silentLogger } from "../../../src/base/log.ts";
 import { toFailover, toVm } from "../../../src/api/messages/convert.ts";
 import { localRootIdentity } from "../../../src/api/auth/authenticate.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
@@ -13,10 +17,16 @@ import { planReplication } from "../../../src/placing/disk-replicas.ts";
 import { createHaEvaluator } from "../../../src/placing/ha-verdict.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
 import { CommandLog, diskIn, expiry, fencing, INFO, pool, tables } from "../log.ts";
 
 const POOLS = ["local", "shared"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
-const NODE: Parameters<CommandLog["hello"]>[1] = { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] };
+const NODE: Parameters<CommandLog["hello"]>[1] = {
+  level: PROGRAM_LEVEL,
+  firmwares: ["uefi"],
+  pools: POOLS,
+  actions: ["migrate", "suspend"],
+};
 const [GIB, MINUTE_MS] = [2 ** 30, 60_000];
 const HA = { enabled: null, priority: 0, onQuorumLoss: "stop", maxLoss: "5m" } as const;
 const disk = (target: string) => ({ ...diskIn("local"), target, sizeBytes: GIB });
@@ -290,6 +300,48 @@ t.test("a volume that was attached elsewhere in the meantime", async (t) => {
   cluster.change({ disks });
   cluster.fail("n2", 1_000);
   t.match(cluster.log.refused(failOver()), { reason: /vdb was added/ });
+});
+
+t.test("a suspended VM would lose its memory", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  log.ok({ type: "vm.suspend", vmId: "v" });
+  log.send("v");
+  log.report("v", { kind: "saved" });
+  cluster.sync();
+  cluster.fail("n2", 1_000);
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  t.same(cluster.plan(3 * MINUTE_MS), []);
+  t.match(log.refused(failOver()), { reason: /saved memory/ });
+  log.ok(failOver(true));
+  log.ok(cluster.promotion(), { origin: "n3" });
+  t.equal(log.vm("v").memoryImage, undefined);
+});
+
+t.test("each attempt to sync has its own revision, so that a delayed request cannot discard the files of the next", async (t) => {
+  const cluster = new Cluster();
+  const { log } = cluster;
+  cluster.stop();
+  const clock = new ManualClock();
+  const revisions: number[] = [];
+  const store = {
+    view: () => log.state,
+    read: async () => log.state,
+    subscribe: () => () => {},
+    propose: async (command: Command) => log.ok(command, { origin: "n2" }),
+  };
+  const captureVm = async (): Promise<never> => {
+    revisions.push(cluster.replica.revision);
+    throw new InterruptedError("the replica's node is not responding");
+  };
+  t.teardown(
+    new Replicator({ nodeId: "n2", store, captureVm, newId: () => "c", clock, log: silentLogger } as unknown as ReplicatorDeps).start(),
+  );
+  for (let i = 0; i < 20 && revisions.length < 2; i++) {
+    clock.advance(2 * MINUTE_MS);
+    await setImmediate();
+  }
+  t.equal(new Set(revisions).size, 2);
 });
 
 t.test("a shared disk would be newer than the replica", async (t) => {
