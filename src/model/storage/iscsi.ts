@@ -1,5 +1,5 @@
 /** What the state says about iSCSI pools (docs/design/043-iscsi.md). Pure. */
-import { invalid, precondition } from "../../base/errors.ts";
+import { invalid } from "../../base/errors.ts";
 import type { Node } from "../node/node.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
@@ -73,20 +73,4 @@ export function hasSanPool({ pools }: Pick<View, "pools">): boolean {
 
 export function isSanSource(view: PoolRows, source: string | null | undefined): boolean {
   return findPoolByName(view, source?.split("/")[0] ?? "")?.kind === SAN_KIND;
-}
-
-/** A SAN has no lock that keeps a second VM from writing to a LUN, so the state must. */
-export function requireSanLunsFree(view: PoolRows, disks: Vm["definition"]["disks"], listOthers: () => Iterable<Vm>): void {
-  for (const disk of disks.filter(({ source }) => isSanSource(view, source))) {
-    const isConflict = (other: typeof disk): boolean =>
-      other.source === disk.source &&
-      [disk, other].some(({ clone, readonly }) => !clone && !readonly) &&
-      !(disk.shareable && other.shareable);
-    const user = [...listOthers()].find((vm) => listDefinitions(vm).some((definition) => definition.disks.some(isConflict)));
-    if (user !== undefined)
-      throw precondition(
-        `the LUN ${disk.source} is already used by VM ${user.definition.name}`,
-        "remove the disk from that VM, or make it shareable in both if the guests use a cluster file system",
-      );
-  }
 }

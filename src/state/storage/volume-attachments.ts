@@ -29,7 +29,7 @@ import { LEVEL_5, checkFeatureLevel } from "../feature-levels.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { findTaskUsing, takeFromTrash } from "./volumes.ts";
-import { requireSanLunsFree } from "../../model/storage/iscsi.ts";
+import { requireSanLunsFree } from "./san-luns.ts";
 
 /**
  * Gives each own disk of `wanted` a `volumeId`: the one that it names, the one that its target already has, or a new one, whose row `addVolumes`
@@ -44,7 +44,7 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     return { vm: before, definition: wanted };
   }
   rejectInternalSources(tx, wanted, isNew ? [] : listDefinitions(before));
-  requireSanLunsFree(tx.state, wanted.disks, () => tx.rows("vms", ({ id }) => id !== before.id));
+  requireSanLunsFree(tx, before.id, wanted.disks);
   let vm = before;
   const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
   const disks = inheritVolumeIds(wanted, present).disks.map((disk, i): DiskDefinition => {

@@ -33,6 +33,7 @@ import {
   type SourceDisk,
 } from "./copy-sources.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
+import { requireSanLunsFree } from "./san-luns.ts";
 import { checkDisksDeletable, getVolumePool } from "./volumes.ts";
 
 export type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
@@ -158,6 +159,7 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
       throw invalid("pool", `the VM's firmware or TPM state is in pool ${old.pool}, so its first disk must stay there`);
   }
   if (copies.length === 0) throw precondition(`${source.label} contains none of the VM's disks`);
+  requireSanLunsFree(tx, vmId, disks);
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
   const destination: CopyDestination = {

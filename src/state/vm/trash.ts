@@ -15,6 +15,7 @@ import { LEVEL_5 } from "../feature-levels.ts";
 import { removeVm } from "../tasks/effects.ts";
 import { updateTask, tryUpdateTask, enqueue } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
+import { requireSanLunsFree } from "../storage/san-luns.ts";
 import type { Transaction } from "../transaction.ts";
 import { forgetVm } from "./policies.ts";
 import { startCleanup, reassessHa } from "./transitions.ts";
@@ -84,6 +85,7 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
       { kind: "precondition", reason: `its MAC address is now used by ${formatList(rivals)}` },
       "delete that VM first, or leave this one in the trash",
     );
+  requireSanLunsFree(tx, vmId, definition.disks);
   // It may have been deleted at a level with other rules for HA.
   const row: Vm = tx.hasLevel(LEVEL_5) ? reassessHa(tx, { ...vm, definition }) : { ...vm, definition };
   tx.putVm(row);

@@ -190,3 +190,25 @@ t.test("a node cannot lower a vdc's usage by reporting a negative size", async (
   answer(log, id, undefined, -100);
   t.equal(log.state.vdcUsage("shop").diskBytes, 2);
 });
+
+t.test("no rollback, clone or undelete gives a SAN's LUN a second writer", async (t) => {
+  const log = cluster("local");
+  log.ok(pool("san", true));
+  log.state.write({ table: "pools", key: "p-san", row: { ...log.state.pools.get("p-san")!, kind: "iscsi-san" } });
+  const lun = { ...diskIn("san"), target: "vdb", source: "san/lun", clone: false, sizeBytes: null };
+  const refusal = { reason: /LUN san\/lun is already used/ };
+  stop(log);
+  const { disks } = log.vm("v").definition;
+  change(log, { disks: [...disks, lun] });
+  t.match(log.apply(clone(log, "twin")).outcome, { fault: refusal });
+  run(log, snapshot("s1"));
+  change(log, { disks });
+
+  const id = request(log, rollback("s1"));
+  t.throws(() => log.create("w", { disks: [lun] }, "off"), refusal.reason, "a rollback in progress holds the LUN");
+  dispatch(log, id);
+  answer(log, id);
+  log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
+  log.create("x", { disks: [lun] }, "off");
+  t.match(log.refused({ type: "vm.undelete", vmId: "v", name: null }), refusal);
+});
