@@ -32,7 +32,13 @@ await t.test("iSCSI pools", async (t) => {
       { definitions: [{ name, cpus: 1, memoryMib: 64, disks: [{ source: "erp/lun", clone: false }] }], stopped: true },
       LIMITS,
     );
-  t.match(await catchError(createVm(await certified("olga"), "db1")), { kind: "denied", reason: /SAN LUN erp\/lun/ });
+  const olga = await certified("olga");
+  t.match(await catchError(createVm(olga, "db1")), { kind: "denied", reason: /SAN LUN erp\/lun/ });
   await createVm(root, "db1");
+  const pools = [...store.view().pools.keys()].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 0, freeBytes: 0 }));
+  const first = store.view().nodes.get(nodeIds[0]!)!;
+  store.state.write({ table: "nodes", key: first.id, row: { ...first, info: { ...first.info!, pools } } });
+  const capture = olga.call("ImageService", "CaptureImage", { name: "loot", vm: "db1", pool: "data" }, LIMITS);
+  t.match(await catchError(capture), { kind: "denied", reason: /SAN LUN erp\/lun/ }, "nor can an operator copy it into an image");
   t.match(await catchError(createVm(root, "db2")), { reason: /already used by VM db1/ });
 });

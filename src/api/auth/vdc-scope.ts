@@ -298,9 +298,12 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
 /** The cluster does not know whose data is on a SAN's LUN. */
 function requireSanAccess(identity: UserIdentity, view: View, command: Command): void {
   if (!hasSanPool(view)) return;
-  for (const { boot, disks } of requestedDefinitions(view, command))
-    for (const source of [boot?.kernel, boot?.initrd, ...disks.map((disk) => disk.source)])
-      if (isSanSource(view, source)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${source}` });
+  const sources =
+    command.type === "volume.import"
+      ? [parseCaptureSource(command.volume.source)?.reference]
+      : requestedDefinitions(view, command).flatMap(({ boot, disks }) => [boot?.kernel, boot?.initrd, ...disks.map((disk) => disk.source)]);
+  for (const source of sources)
+    if (isSanSource(view, source)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${source}` });
 }
 
 /** A rename also updates the firewalls that name the VM, and drops the old name, which may have been meant for another VM. */
