@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { invalid, notFound, nullIfMissing } from "../base/errors.ts";
 import { formatBytes } from "../base/units.ts";
 import { copyVolume } from "./copy/copy-volume.ts";
+import { STAGING_DIR } from "./dir/allowed-paths.ts";
 import { openPool } from "./drivers.ts";
 import type { StoragePool } from "./pool.ts";
 
@@ -16,7 +17,7 @@ const FILE_RETENTION_MS = 3_600_000;
 
 /** One for each node, shared by all of its network pools. The cluster does not know it. */
 export function openStaging(dataDir: string, nodeId: string): Promise<StoragePool> {
-  const pool = { id: "staging", name: "staging", kind: "dir", path: join(dataDir, "staging"), shared: false, createdAtMs: 0, revision: 0 };
+  const pool = { id: "staging", name: "staging", kind: "dir", path: join(dataDir, STAGING_DIR), shared: false, createdAtMs: 0, revision: 0 };
   return openPool(pool, { nodeId, mayInitialise: true, takeOver: true, nodeName: () => null });
 }
 

@@ -18,8 +18,10 @@ export interface HostDirs {
 /** The part of the data directory in which pools may be. */
 const VOLUMES_DIR = "volumes";
 const DISKS_DIR = "disks";
-/** All parts of the data directory that hold disks of VMs. */
-export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR];
+/** It holds the kernels and memory images of VMs in network pools. */
+export const STAGING_DIR = "staging";
+/** All parts of the data directory that hold files which QEMU opens. */
+export const POOL_DIRS: readonly string[] = [VOLUMES_DIR, DISKS_DIR, STAGING_DIR];
 
 /** The directory of the `default` pool. Users cannot name it, so no other pool can be inside it or contain it. */
 export function defaultPoolPath({ data }: Pick<HostDirs, "data">): string {
