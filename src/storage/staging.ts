@@ -17,7 +17,15 @@ const FILE_RETENTION_MS = 3_600_000;
 
 /** One for each node, shared by all of its network pools. The cluster does not know it. */
 export function openStaging(dataDir: string, nodeId: string): Promise<StoragePool> {
-  const pool = { id: "staging", name: "staging", kind: "dir", path: join(dataDir, STAGING_DIR), shared: false, createdAtMs: 0, revision: 0 };
+  const pool = {
+    id: "staging",
+    name: "staging",
+    kind: "dir",
+    path: join(dataDir, STAGING_DIR),
+    shared: false,
+    createdAtMs: 0,
+    revision: 0,
+  };
   return openPool(pool, { nodeId, mayInitialise: true, takeOver: true, nodeName: () => null });
 }
 

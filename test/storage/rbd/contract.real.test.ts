@@ -1,12 +1,25 @@
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import t from "tap";
 import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
-import { connect, openOnTwoNodes, RBD_BYTES } from "./support.ts";
+import { connect, openOnTwoNodes, RBD_BYTES, run } from "./support.ts";
 
 await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t) => {
   const ceph = await startCeph();
   t.teardown(() => ceph.stop());
   await poolContract(t, { name: "rbd", formats: ["raw"], open: (t) => openOnTwoNodes(t, ceph), bytes: RBD_BYTES });
   await storageFenceContract(t, { open: (t) => openOnTwoNodes(t, ceph), connect: async (at) => (await connect(t, at)).write });
+
+  await t.test("another node cannot make a volume read from a private file of this host", { skip: process.getuid?.() !== 0 }, async (t) => {
+    const path = join(t.testdir(), "node.key");
+    await writeFile(path, Buffer.alloc(4_096), { mode: 0o600 });
+    const { a } = await openOnTwoNodes(t, ceph);
+    const source = JSON.stringify({ type: "raw", stream: { type: "file", file_path: path } });
+    const image = `roost/roost.${a.pool.id}.bait`;
+    await run("rbd", ["-c", ceph.configPath, "migration", "prepare", "--import-only", "--source-spec", source, image]);
+    await t.rejects(a.attach("bait", { format: "raw", exclusive: false }));
+    await t.rejects(a.prepareSnapshot!("bait", { isInUse: true }));
+  });
 });
