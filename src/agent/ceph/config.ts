@@ -8,7 +8,7 @@ const MIB = 2 ** 20;
 
 /** `monitorMib` includes the manager. Ceph's memory targets are not limits, so the reservations add a margin. */
 const PROFILES: Readonly<Record<Ceph["profile"], { monitorMib: number; diskMib: number; options: Options }>> = {
-  production: { monitorMib: 1_536, diskMib: 3_584, options: { mon_memory_target: 1_024 * MIB, osd_memory_target: 3_072 * MIB } },
+  production: { monitorMib: 1_536, diskMib: 3_584, options: { mon_data_avail_warn: 10, mon_memory_target: 1_024 * MIB, osd_memory_target: 3_072 * MIB } },
   trial: {
     monitorMib: 192,
     diskMib: 512,
@@ -55,7 +55,7 @@ export function formatConfig(
       err_to_stderr: true,
       mon_cluster_log_to_file: false,
       debug_rocksdb: "0/5",
-      // A monitor exits below this percentage. The default of 5 is 50 GB on a system disk of 1 TB.
+      // A monitor exits below this percentage. The default of 5 is 50 GB on a system disk of 1 TB, and the warning would come at 300 GB.
       mon_data_avail_crit: 1,
       mgr_initial_modules: "",
       ...STARTUP_TIMEOUTS,

@@ -25,6 +25,10 @@ const MONITOR_SPACE: Explanation = {
 };
 
 const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
+  BLUESTORE_SLOW_OP_ALERT: {
+    title: "A storage disk responded slowly",
+    do: `${DETAILS} to see which one; if this recurs, check it with \`dmesg\` and \`smartctl\``,
+  },
   DAEMON_OLD_VERSION: {
     title: "Some storage daemons are still running an old Ceph version",
     do: "upgrade Ceph on each node, then drain and reboot it, one node at a time",

@@ -1,6 +1,6 @@
 /** Turns what Ceph reports into a `CephStatus`, and decides when that is worth a log entry. Pure. */
 import { sortedRows } from "../../model/resource.ts";
-import { type CephCheck, type CephDiskStatus, type CephStatus, findCeph } from "../../model/storage/ceph.ts";
+import { type CephCheck, type CephDiskStatus, type CephStatus } from "../../model/storage/ceph.ts";
 import { DEFAULT_REPLICAS } from "../../model/storage/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephStats } from "./maps.ts";
@@ -88,10 +88,9 @@ function listDisks(view: View, { maps, stats }: Observation, before: CephStatus)
 }
 
 function listChecks(view: View, { summary, maps }: Observation): CephCheck[] {
-  // A trial's managers run without their Python modules.
-  const isExpected = (code: string): boolean => findCeph(view)?.profile === "trial" && code.startsWith("MGR_MODULE_");
+  // roost needs none of the managers' Python modules. A trial runs without them, and Debian 13's Ceph cannot load any.
   const checks = Object.entries(summary.health.checks)
-    .filter(([code]) => !isExpected(code))
+    .filter(([code]) => !code.startsWith("MGR_MODULE_"))
     .map(([code, { severity, summary: text }]): CephCheck => ({
       code,
       severity: severity === "HEALTH_ERR" ? "error" : "warning",

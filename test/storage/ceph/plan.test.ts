@@ -157,3 +157,10 @@ await t.test("the status ignores small changes, delays numbers, and names slow d
   osds[0]!.up = 0;
   t.equal(getReportDelayMs(before, getStatus()), 0);
 });
+
+await t.test("managers without their Python modules are no problem", async (t) => {
+  const { state, seen } = await convergedCluster();
+  const check = { severity: "HEALTH_WARN", summary: { message: "10 mgr modules have failed dependencies" } };
+  seen.summary.health.checks = { MGR_MODULE_DEPENDENCY: check };
+  t.same(toCephStatus(state, seen, EMPTY_STATUS, []).checks, []);
+});
