@@ -59,6 +59,8 @@ export class CephCoordinator {
     const observer = (this.#observer ??= new CephObserver(clock));
     const seen = await observer.observe(client, store.view()).catch(async (error: unknown) => {
       this.#observer = null;
+      // A monitor whose clock is ahead by more than `mon_lease` answers pings but no queries, so librados would stay with it.
+      client.close();
       const before = ceph.status ?? EMPTY_STATUS;
       const quorum = before.quorum.filter((id) => id !== this.#effects.nodeId);
       const status = { ...before, quorum, spareNodes: [], problem: asRoostError(error).message };

@@ -35,7 +35,7 @@ const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
   },
   MON_CLOCK_SKEW: {
     title: "The clocks of the storage monitors differ",
-    do: "enable NTP on every voter (chrony or systemd-timesyncd); check it with `timedatectl`",
+    do: "enable NTP on every voter (chrony or systemd-timesyncd); check it with `timedatectl`; a difference of a second can block failovers",
   },
   MON_DISK_CRIT: MONITOR_SPACE,
   MON_DISK_LOW: MONITOR_SPACE,

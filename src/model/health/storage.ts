@@ -162,7 +162,7 @@ function describeUnavailable({ monitors, status }: Ceph, nodes: readonly Node[])
     });
   const why = causes.length > 0 ? causes.join("; ") : (status?.problem ?? "they have never had quorum");
   const needed = `${Math.floor(monitors.length / 2) + 1} of its ${formatCount(monitors.length, "monitor")}`;
-  const todo = `get at least ${needed} running; check the storage network between the voters, and \`roost log\` on each`;
+  const todo = `get at least ${needed} running; check the storage network between the voters, and the clock and \`roost log\` on each`;
   return report("storage-unavailable", "error", `its monitors are not responding, so VMs may be unable to use their disks (${why})`, todo);
 }
 

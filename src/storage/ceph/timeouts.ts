@@ -14,7 +14,7 @@ export const STARTUP_TIMEOUTS: Readonly<Record<string, string>> = {
 
 export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
   ...STARTUP_TIMEOUTS,
-  // A needless election only delays changes of the maps, never I/O, so these can be short.
+  // A needless election only delays changes of the maps, never I/O, so these can be short. The lease also limits the clock skew.
   mon_lease: "0.8",
   mon_lease_ack_timeout_factor: "1.5",
   mon_election_timeout: "0.5",

@@ -10,7 +10,8 @@ import { ManualClock } from "../../support/fakes/manual-clock.ts";
 await t.test("a coordinator that cannot reach Ceph hands over to the next voter, and then stays quiet", async (t) => {
   const { store, state, node, report } = await storageCluster();
   await report();
-  const client = { query: () => Promise.reject(unavailable("cannot connect")) } as unknown as CephClient;
+  let reconnects = 0;
+  const client = { query: () => Promise.reject(unavailable("cannot connect")), close: () => reconnects++ } as unknown as CephClient;
   const effects = { store, admin: { client: () => client, deriveKey: () => "" }, clock: new ManualClock(), log: silentLogger };
   const tried: string[] = [];
   for (let round = 0; round < 5; round++) {
@@ -20,5 +21,6 @@ await t.test("a coordinator that cannot reach Ceph hands over to the next voter,
     tried.push(state.index === index ? `${name} (no report)` : name);
   }
   t.same(tried, ["n1", "n2", "n3", "n1 (no report)", "n1 (no report)"]);
+  t.equal(reconnects, 5, "each attempt may reach another monitor");
   t.match(findCeph(state)?.status, { problem: "cannot connect", spareNodes: { length: 0 } });
 });
