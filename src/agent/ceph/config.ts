@@ -8,7 +8,11 @@ const MIB = 2 ** 20;
 
 /** `monitorMib` includes the manager. Ceph's memory targets are not limits, so the reservations add a margin. */
 const PROFILES: Readonly<Record<Ceph["profile"], { monitorMib: number; diskMib: number; options: Options }>> = {
-  production: { monitorMib: 1_536, diskMib: 3_584, options: { mon_data_avail_warn: 10, mon_memory_target: 1_024 * MIB, osd_memory_target: 3_072 * MIB } },
+  production: {
+    monitorMib: 1_536,
+    diskMib: 3_584,
+    options: { mon_data_avail_warn: 10, mon_memory_target: 1_024 * MIB, osd_memory_target: 3_072 * MIB },
+  },
   trial: {
     monitorMib: 192,
     diskMib: 512,
