@@ -36,15 +36,17 @@ export function getVmAccess(view: View, vm: Vm, pool: string, file: string): Lun
 /** How a node may use a file of the pool, because of its VMs and jobs. */
 export function getNodeAccess(view: View, nodeId: string, pool: string, file: string): LunAccess {
   if (file.startsWith(formatStagingPrefix(nodeId))) return "write";
-  const work = listWork(view, nodeId);
   const rows = findRows(view, `${pool}/${file}`);
-  if (rows.some((row) => isWorkedOn(row, work))) return "write";
-  const uses = [...work].flatMap((id) => view.vms.get(id) ?? []).map((vm) => getVmAccess(view, vm, pool, file));
-  if (uses.includes("write")) return "write";
+  const listUses = (work: ReadonlySet<string>): LunAccess[] =>
+    rows.some((row) => isWorkedOn(row, work))
+      ? ["write"]
+      : [...work].flatMap((id) => view.vms.get(id) ?? []).map((vm) => getVmAccess(view, vm, pool, file));
+  // A job only reads what it shares, such as the image or template that other tenants' VMs are also created from.
+  if (listUses(listWork(view, nodeId, "exclusive")).includes("write")) return "write";
   // A voter serves downloads of templates, which have no job.
   const isVoter = view.nodes.get(nodeId)?.role === "voter";
   const isReadable = ({ image, snapshotId }: Volume): boolean => image !== undefined || (isVoter && snapshotId !== undefined);
-  return uses.includes("read") || rows.some(isReadable) ? "read" : null;
+  return listUses(listWork(view, nodeId)).some((use) => use !== null) || rows.some(isReadable) ? "read" : null;
 }
 
 /** True if the node may change the generation marks of `vm-ID` or `volume-ID`. */
@@ -61,12 +63,13 @@ export function mayMark(view: View, nodeId: string, owner: string, generation: n
 }
 
 /** The IDs of the VMs that the node has a claim for, and of the objects that its jobs use. */
-function listWork(view: View, nodeId: string): Set<string> {
+function listWork(view: View, nodeId: string, only?: "exclusive"): Set<string> {
   const claimed = [...view.vms.values()].filter((vm) => findClaim(vm, nodeId) !== null).map(({ id }) => id);
   const tasks = [...(view.tasksByNode.get(nodeId) ?? [])]
     .flatMap((id) => view.tasks.get(id) ?? [])
     .filter(({ jobs }) => jobs.some((job) => job.nodeId === nodeId && (job.state === "sent" || job.state === "undo-sent")));
-  return new Set([...claimed, ...tasks.flatMap(({ object, uses = [] }) => [object, ...uses].map(({ id }) => id))]);
+  const used = tasks.flatMap(({ object, uses = [] }) => [object, ...uses.filter(({ access }) => access === (only ?? access))]);
+  return new Set([...claimed, ...used.map(({ id }) => id)]);
 }
 
 function isWorkedOn({ id, snapshotId, memoryOf }: Volume, work: ReadonlySet<string>): boolean {

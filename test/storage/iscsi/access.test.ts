@@ -13,14 +13,15 @@ const cdrom = { source: "luns/boot.iso", clone: false, readonly: true } as DiskD
 const web = testVm("web", { disks: [cdrom] }, { claim: "n1" });
 const incoming = { claim: { nodeId: "n3", generation: 2 } } as NonNullable<typeof web.migration>;
 const volume = (id: string, more: Partial<Volume>) => [id, { id, pool: "luns", file: `${id}.raw`, vmId: null, ...more } as Volume] as const;
-const resize = { object: { kind: "volume", id: "spare" }, jobs: [{ nodeId: "n2", state: "sent" }] } as unknown as Task;
+const uses = [{ kind: "volume", id: "template", access: "shared" }];
+const resize = { object: { kind: "volume", id: "spare" }, uses, jobs: [{ nodeId: "n2", state: "sent" }] } as unknown as Task;
 const view: View = {
   ...testView(
     [testNode("n1", {}), testNode("n2", {}), testNode("n3", {}), testNode("gone", { state: "removed" })],
     [{ ...web, generation: 2, migration: incoming }],
     [pool],
   ),
-  volumes: new Map([volume("disk", { vmId: "web" }), volume("spare", {}), volume("image", { image: "debian" })]),
+  volumes: new Map([volume("disk", { vmId: "web" }), volume("spare", {}), volume("template", {}), volume("image", { image: "debian" })]),
   tasks: new Map([["t1", resize]]),
   tasksByNode: new Map([["n2", new Set(["t1"])]]),
 };
@@ -38,6 +39,9 @@ const CASES: [what: string, request: readonly [string, object], allowed: string]
   ["another volume in the VM's name", attach("spare.raw", 1, true), ""],
   ["reading an image", attach("image.raw", null, false), "n1 n2 n3"],
   ["writing to an image", attach("image.raw", null, true), ""],
+  ["reading the source of a job", attach("template.raw", null, false), "n2"],
+  ["writing to it", attach("template.raw", null, true), ""],
+  ["deleting it", ["delete", { name: "template.raw", stamp: null }], ""],
   ["deleting the disk", ["delete", { name: "disk.raw", stamp: null }], "n1 n3"],
   ["resizing for a job", ["resize", { name: "spare.raw", sizeBytes: 512, isInUse: false }], "n2"],
   ["publishing an unfinished volume", ["publish", { staged: "staged+n2+x", name: "spare.raw" }], "n2"],
