@@ -4,6 +4,8 @@ import contextlib, rbd, struct
 
 LOCK_FEATURES = [rbd.RBD_FEATURE_EXCLUSIVE_LOCK, rbd.RBD_FEATURE_OBJECT_MAP | rbd.RBD_FEATURE_FAST_DIFF]
 FEATURES = rbd.RBD_FEATURE_LAYERING | rbd.RBD_FEATURE_DEEP_FLATTEN | sum(LOCK_FEATURES)
+# LIBRADOS_OPERATION_FULL_FORCE, which the bindings lack. It is for the small objects that a fence or a deletion must write to a full pool.
+FULL_FORCE = 128
 images = rbd.RBD()
 
 def open_pool(name):
@@ -60,7 +62,7 @@ def swap_object(io, name, text, version):
         op.new(rados.LIBRADOS_CREATE_EXCLUSIVE) if version is None else op.assert_version(version)
         op.remove() if text is None else op.write_full(text.encode())
         try:
-            io.operate_write_op(op, name)
+            io.operate_write_op(op, name, flags=FULL_FORCE)
         except rados.Error as error:
             if error.errno not in (errno.EEXIST, errno.ENOENT, errno.ERANGE, errno.EOVERFLOW):
                 raise
@@ -168,6 +170,10 @@ def remove_snapshot(io, name, snapshot):
 @pool_operation
 def trash_image(io, name):
     id = find_image_id(io, name)
+    # In a full pool, librbd cannot create this object, and then reports that the image does not exist.
+    with rados.WriteOpCtx() as op:
+        op.new(rados.LIBRADOS_CREATE_IDEMPOTENT)
+        io.operate_write_op(op, "rbd_trash", flags=FULL_FORCE)
     images.trash_move(io, name)
     return id
 

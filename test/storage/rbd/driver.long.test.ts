@@ -182,6 +182,27 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     t.match(await rbd("ls"), ".tmp.b.3.busy");
   });
 
+  await t.test("volumes can be deleted from a full cluster, even while a guest is blocked", async (t) => {
+    const { a, b } = await openOnTwoNodes(t, ceph);
+    const setFull = async (ratio: number, isFull: boolean): Promise<void> => {
+      for (const level of ["nearfull", "backfillfull", "full"]) await ceph.admin.command({ prefix: `osd set-${level}-ratio`, ratio });
+      const read = () => ceph.admin.query<{ pools: { flags_names: string }[] }>({ prefix: "osd dump" });
+      while ((await read()).pools[0]!.flags_names.includes("full") !== isFull) await sleep(200);
+    };
+    for (const name of ["disk", "old"]) await a.create(name, SMALL);
+    await RBD_BYTES.write(await locate(a, "old"), 0, "data");
+    await a.clone(await locate(a, "old"), "copy", SAME);
+    const guest = await start(a, "vm", 1);
+    await guest.write();
+    await setFull(0.000_1, true);
+    t.teardown(() => setFull(0.95, false));
+    void guest.write().catch(() => {});
+    t.match(await (await openRbd(t, a.pool, "c", ceph.user.key)).status(), { available: true }, "an agent can start");
+    await fence(b, "vm", 2);
+    for (const name of ["old", "copy", "disk"]) t.equal(await b.delete(name), true);
+    await waitUntilEmpty(a, "trash", "ls");
+  });
+
   await t.test("storage policies", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph, { managed: true });
     const creating = a.create("disk", SMALL, { policy: { replicas: 2, thick: true } });
