@@ -72,10 +72,10 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
       after() {
         // There is no command that removes the cluster storage.
         state.write({ table: "ceph", key: "self", row: null });
-        for (const key of [...state.cephDisks.keys()]) state.write({ table: "cephDisks", key, row: null });
-        for (const { id, object } of [...state.tasks.values()])
+        for (const key of state.cephDisks.keys()) state.write({ table: "cephDisks", key, row: null });
+        for (const { id, object } of state.tasks.values())
           if (object.kind === "storage") state.write({ table: "tasks", key: id, row: null });
-        for (const { id, kind } of [...state.pools.values()]) if (kind !== "dir") state.write({ table: "pools", key: id, row: null });
+        for (const { id, kind } of state.pools.values()) if (kind !== "dir") state.write({ table: "pools", key: id, row: null });
         for (const [key, row] of nodes) state.write({ table: "nodes", key, row: row as never });
       },
     },

@@ -116,7 +116,7 @@ function describeHealthy(view: View, ceph: Ceph): string {
   const hasDiskDown = ({ id }: Node): boolean => listNodeDisks(view, id).some((disk) => disk.phase === "active" && !isDiskUp(status, disk));
   const away = listStorageNodes(view, ceph).filter(hasDiskDown);
   if (away.length > 0) return `The cluster storage is running without ${formatNames(away)}`;
-  if (status?.recovery != null) return `The cluster storage is ${status.groups.degraded > 0 ? "restoring replicas" : "rebalancing"}`;
+  if (status?.recovery) return `The cluster storage is ${status.groups.degraded > 0 ? "restoring replicas" : "rebalancing"}`;
   return "The cluster storage is healthy";
 }
 

@@ -33,7 +33,7 @@ async function formed(size = 3) {
     ...cluster,
     assess,
     found: (afterMs?: number) => assess(afterMs).findings.map(({ code, where }) => `${code} ${where}`),
-    setCeph(name: string, changes: Partial<NodeCeph>) {
+    setCeph: (name: string, changes: Partial<NodeCeph>) => {
       const { info } = node(name);
       editNode(name, { info: { ...info!, ceph: { ...info!.ceph!, ...changes } } });
     },

@@ -44,11 +44,6 @@ export async function runCeph(node: LabNode, ...words: string[]): Promise<string
   return await node.must(["ceph", "--conf", join(getCephDir(node), "ceph.conf"), ...words], { timeoutMs: 30_000 });
 }
 
-/** The PIDs, on this machine, of the node's running daemons. */
-export function listCephPids(node: LabNode, type: "mon" | "mgr" | "osd"): number[] {
-  return node.processes().flatMap(({ argv, pid }) => (argv[0] === `ceph-${type}` && argv.includes("--foreground") ? [pid] : []));
-}
-
 export function readCephLogs({ lab }: Cluster, lines = 15): string {
   const paths = lab.nodes.flatMap(({ dataDir }) => {
     const names = readdirSync(dataDir).includes("log") ? readdirSync(join(dataDir, "log")) : [];

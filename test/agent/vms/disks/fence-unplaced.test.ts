@@ -21,7 +21,7 @@ t.test("a VM without a node is fenced once, and only after the proof", async (t)
   t.teardown(fenceUnplacedVms({ nodeId: "n2", store, pools: () => pools, clock, log: silentLogger }));
   const settle = async (): Promise<void> => {
     notify();
-    for (const run of [...timers]) if (timers.delete(run)) run();
+    for (const run of new Set(timers)) if (timers.delete(run)) run();
     await new Promise(setImmediate);
   };
 
