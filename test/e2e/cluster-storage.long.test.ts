@@ -86,19 +86,23 @@ const SHARED_NETWORK: Record<string, Scenario> = {
   full: once(async (t, cluster) => {
     const { lab, storage } = cluster;
     const roost = (line: string): Promise<string> => roostOn(lab.node(1), line.split(" "), 120_000);
-    const setLimit = (ratio: number): Promise<string> => storage!.run("ceph", ["osd", "set-full-ratio", ratio.toFixed(4)]);
+    // Ceph raises each of these to the one before it.
+    const setLimits = async (nearfull: number, backfillfull = nearfull, full = nearfull): Promise<void> => {
+      for (const [name, ratio] of Object.entries({ nearfull, backfillfull, full }))
+        await storage!.run("ceph", ["osd", `set-${name}-ratio`, ratio.toFixed(4)]);
+    };
     const readUsage = async () => (await storage!.query<{ nodes: { kb: number; kb_used: number }[] }>("osd", "df")).nodes[0]!;
     const { kb, kb_used } = await readUsage();
     await roost(`volume create filler --pool cluster --size ${FILLER_MIB}MiB --thick`);
     // Lowering the limit has the same effect as filling the disks, and saves writing gigabytes.
-    await setLimit((kb_used + (FILLER_MIB * 1024) / 2) / kb);
+    await setLimits((kb_used + (FILLER_MIB * 1024) / 2) / kb);
     const readLogs = async (): Promise<string> =>
       (await Promise.all((await cluster.vms()).map(({ name, node }) => lab.node(node).serialLog(name)))).join("");
     await waitFor("the guests to stall", async () => (await readLogs()) === (await sleep(3_000).then(readLogs)), 60_000);
     await roost("volume delete filler --now --yes --wait");
     t.pass("a volume can be deleted from the full storage");
     await cluster.waitForHealthy();
-    await setLimit(0.95);
+    await setLimits(0.85, 0.9, 0.95);
     return [];
   }),
 };

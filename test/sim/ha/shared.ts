@@ -27,7 +27,7 @@ export interface Shared {
   /** A guest goes on where it has arrived. */
   migrated(): void;
   /** A guest goes on that was frozen. */
-  thawed(): void;
+  thawed: () => void;
   host(nodeId: string): SimHost | null;
   /** What must not be repeated was done for a job. */
   acted(job: string): void;
