@@ -29,7 +29,7 @@ await t.test("the cluster storage under systemd", async (t) => {
     }),
   );
   await h1.type("roost up");
-  for (const host of [h2, h3]) await host.type(`roost join ${(await h1.type("roost token create")).split("\n").at(-1)}`);
+  for (const host of [h2, h3]) await host.type(`echo ${await h1.type("roost token create")} | roost join`);
 
   const { stderr } = await h1.try(["roost", "storage", "init", "--file-size", "2GiB", "--dry-run"]);
   t.match(stderr, `apt-get install --no-install-recommends ${PACKAGES.join(" ")}`);

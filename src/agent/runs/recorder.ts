@@ -149,8 +149,7 @@ export class RunRecorder {
       if (domain.clusterId !== this.#options.clusterId || domain.state === "defined" || domain.state === "gone") continue;
       there.add(runKey(domain));
       // A list reflects some moment after it was requested. If the VM has stopped since then, that information is newer.
-      // libvirt does not know that a signal has frozen a VM.
-      const runs = domain.state !== "paused" && domain.state !== "unseen" && domain.stoppedBy !== "signal";
+      const runs = domain.state !== "paused" && domain.state !== "unseen";
       if (runs && !this.#migratedOut.has(runKey(domain)) && (this.#endedAt.get(runKey(domain)) ?? -1) < requestedMs)
         this.#markSeen(domain, requestedMs);
     }

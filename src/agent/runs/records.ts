@@ -18,8 +18,8 @@ export type RunRecord = Stamp &
     | { op: "begin"; vmId: string; generation: number; arrived?: true }
     /** It was seen running. */
     | { op: "runs"; vmId: string; generation: number }
-    /** The guest is paused until it is seen running again. */
-    | { op: "paused"; vmId: string; generation: number }
+    /** The guest is paused until it is seen running again. With `bySignal`, until it begins again: libvirt lists it as running all along. */
+    | { op: "paused"; vmId: string; generation: number; bySignal?: true }
     /** The guest exited. `seenMs`: last seen running, on the clock of bootMs. `movedTo`: its generation on the migration target. */
     | { op: "end"; vmId: string; generation: number; how: string; seenMs?: number; movedTo?: number }
     /** The keeper failed to kill it by its deadline. Written before the guardian resets the host, if the disk is fast enough. */
@@ -68,7 +68,7 @@ interface PartialRun {
   arrived: boolean;
   sureFrom: Stamp | null;
   sureTo: Stamp | null;
-  paused: Stamp | null;
+  paused: (Stamp & { bySignal?: true }) | null;
   ends: { at: Stamp; how: string; pausedAt: Stamp | null; movedTo: number | null }[];
 }
 
@@ -132,7 +132,7 @@ function applyRecord(building: Map<string, PartialRun>, record: RunRecord & { op
     one.paused = null;
     one.ends = [];
   } else if (record.op === "runs") {
-    one.paused = null;
+    if (one.paused?.bySignal !== true) one.paused = null;
     markSeen(one, record);
   } else if (record.op === "paused") one.paused ??= record;
   else if (record.op === "end") {
@@ -143,6 +143,7 @@ function applyRecord(building: Map<string, PartialRun>, record: RunRecord & { op
 }
 
 function markSeen(one: PartialRun, at: Stamp): void {
+  if (one.paused?.bySignal === true && compareStamps(at, one.paused) > 0) return;
   if (one.sureFrom === null || compareStamps(at, one.sureFrom) < 0) one.sureFrom = at;
   if (one.sureTo === null || compareStamps(at, one.sureTo) > 0) one.sureTo = at;
 }

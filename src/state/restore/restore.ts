@@ -164,7 +164,9 @@ function onOverlaysEnded(tx: Transaction, { object, state, error }: Task): void 
   if (test !== undefined && error !== null)
     tryUpdateTask(tx, test, state === "cancelled" ? { kind: "cancel", by: tx.envelope.actor } : { kind: "abandoned", error });
   const vm = tx.get("vms", object.id);
-  if (state !== "done" || vm === undefined || vm.restoreTest !== undefined || listRestoringDisks(tx.state, vm).length === 0) return;
+  if (state !== "done" || vm === undefined || vm.restoreTest !== undefined) return;
+  // Pools without overlays have restored their disks completely.
+  if (vm.definition.disks.every(({ volumeId = "" }) => tx.get("volumes", volumeId)?.backing === undefined)) return;
   // The leader asks again if the queue is full.
   ignoreRejection(() => enqueuePull(tx, vm, false));
 }

@@ -203,21 +203,3 @@ await t.test("a guest that goes on after a pause runs, by whoever's word and ove
   const [run] = (await after.recorder.runs()).runs;
   t.ok(run!.toMs! > stillThereMs, "it ended when it was ended, not at a pause");
 });
-
-await t.test("a VM that a signal has frozen is not seen running, although libvirt lists it as running", async (t) => {
-  const { open, bare } = await setUp(t);
-  const inner = bare();
-  const login = inner.login.bind(inner);
-  inner.login = async (how) => {
-    const session = await login(how);
-    const list = session.list.bind(session);
-    return Object.assign(session, { list: async () => (await list()).map((domain) => ({ ...domain, stoppedBy: "signal" })) });
-  };
-  const { recorder, driver } = await open(inner);
-  const session = await driver.login();
-  await session.define(spec(1));
-  await session.start(ref(1), { paused: false });
-  const [before] = (await recorder.runs()).runs;
-  await session.list();
-  t.equal((await recorder.runs()).runs[0]?.sureToMs, before?.sureToMs);
-});

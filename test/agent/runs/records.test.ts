@@ -115,3 +115,10 @@ await t.test("for whom the guardian reset the host: what could not be ended in t
   t.same(listResetCauses(agent, keeper, "a"), [], "of this boot it says nothing");
   t.same(listResetCauses([...agent, { op: "agent", ...at(1, "c") }], keeper, "c"), [], "nor of those before the last");
 });
+
+await t.test("a VM that a signal has frozen runs only once the keeper has thawed it, whatever libvirt lists", async (t) => {
+  const agent = [of("begin", 10), of("runs", 30), of("runs", 70), end(100, "disappeared", 90)];
+  const frozen: RunRecord = { op: "paused", vmId: "v", generation: 1, bySignal: true, ...at(50) };
+  t.match(buildRuns([agent, [frozen]], at(500), NOBODY).runs, [{ sureToMs: wall(30), toMs: wall(60) }]);
+  t.match(buildRuns([agent, [frozen, of("begin", 60)]], at(500), NOBODY).runs, [{ sureToMs: wall(90), toMs: wall(110) }]);
+});
