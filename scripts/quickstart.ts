@@ -106,6 +106,10 @@ async function quickstart(steps: Steps): Promise<void> {
   await steps.step(`powering ${home.name} back on`, async () => {
     await home.powerOn();
     await waitForAgent(home);
+    await waitForPools(lab);
+    const isProtected = async (): Promise<boolean> =>
+      (await queryJson<{ ha: { code: string } }>(lab, "vm", "show", "web1")).ha.code === "protected";
+    if (isReal) await waitFor("web1 to be HA-protected again", isProtected, 120_000, { everyMs: 500 });
   });
 
   say("Review the failover timeline, and check that the cluster can survive another failure:");

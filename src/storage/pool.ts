@@ -88,8 +88,11 @@ export interface StoragePool {
 export interface VolumeSnapshot {
   /** Quick enough to pause a guest for. */
   take(): Promise<void>;
-  /** `changes` lists at least the ranges written since `checkpoint.since`, in ascending order. It is null if they are unknown. */
-  open(): Promise<{ location: VolumeLocation; sizeBytes: number; changes: ByteRange[] | null }>;
+  /**
+   * `changes` lists at least the ranges written since `checkpoint.since`, in ascending order. It is null if they are unknown.
+   * All but `dataRanges` reads as zeros. They are listed only for a checkpoint, and only if the pool knows them.
+   */
+  open(): Promise<{ location: VolumeLocation; sizeBytes: number; changes: ByteRange[] | null; dataRanges?: ByteRange[] }>;
   /** Its clones are not affected. Never rejects. */
   remove(): Promise<void>;
 }

@@ -84,7 +84,7 @@ async function findBase({ view, task }: JobContext, store: BackupStore, storeId:
 
 function toDiskToStore(
   vmId: string,
-  { disk, location, sizeBytes, changedContext, changedRanges }: CapturedDisk,
+  { disk, location, sizeBytes, changedContext, changedRanges, dataRanges }: CapturedDisk,
   base: BackupManifest | null,
 ): DiskToStore {
   const { target } = disk;
@@ -93,5 +93,5 @@ function toDiskToStore(
   const isSameVolume = base?.disks.some((one) => one.target === target && one.volumeId === volumeId) === true;
   const changes = changedRanges === undefined ? (changedContext === null ? null : { changedContext }) : { changedRanges };
   const isIncremental = base !== null && isSameVolume && changes !== null;
-  return { target, volumeId, sizeBytes, address: location, base: isIncremental ? { backupId: base.id, ...changes } : null };
+  return { target, volumeId, sizeBytes, address: location, dataRanges, base: isIncremental ? { backupId: base.id, ...changes } : null };
 }

@@ -27,6 +27,8 @@ export interface CapturedDisk extends ReadableDisk {
   changedContext: string | null;
   /** The same as a list, if the pool tracks the changes. It takes precedence. */
   changedRanges?: ByteRange[];
+  /** If the pool knows it: everything outside these ranges is zeros. */
+  dataRanges?: ByteRange[];
 }
 
 export interface Capture {

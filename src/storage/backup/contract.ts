@@ -43,6 +43,8 @@ export interface BackupManifest {
 
 export interface DiskToStore extends BackupDisk {
   address: NbdAddress;
+  /** Everything outside these ranges is zeros. By default, the export is asked. */
+  dataRanges?: ByteRange[] | undefined;
   /** Reuses the chunks of an earlier backup for blocks that are not listed as changed. If that backup or a chunk is gone, the blocks are read. */
   base: ({ backupId: string } & ({ changedContext: string } | { changedRanges: ByteRange[] })) | null;
 }

@@ -156,7 +156,8 @@ class BackupWriter {
         return { disk, client, previous, changed };
       }
     }
-    if (!client.hasContext) changed.addRange(0, sizeBytes);
+    if (disk.dataRanges !== undefined) for (const { offset, length } of disk.dataRanges) changed.addRange(offset, length);
+    else if (!client.hasContext) changed.addRange(0, sizeBytes);
     else
       for await (const { offset, length, flags } of client.listExtents(0, sizeBytes))
         if ((flags & ALLOCATION.zero) === 0) changed.addRange(offset, length);

@@ -125,7 +125,10 @@ export class RbdImages {
         const { sizeBytes } = await ceph.call<ImageDetails>("describe_image", { name: ceph.toImage(view) });
         const changes =
           since === null ? null : await ceph.find<ByteRange[]>("list_changes", { name: image, snapshot: parent.snapshot, since });
-        return { location: await ceph.locate(ceph.toImage(view)), sizeBytes, changes };
+        // QEMU takes every block of a clone for data, so a full backup would read the whole of a thin disk.
+        const all = { name: ceph.toImage(view), snapshot: null, since: null };
+        const dataRanges = checkpoint === undefined ? null : await ceph.find<ByteRange[]>("list_changes", all);
+        return { location: await ceph.locate(ceph.toImage(view)), sizeBytes, changes, ...(dataRanges !== null && { dataRanges }) };
       },
       remove: async () => {
         this.#views.delete(view);

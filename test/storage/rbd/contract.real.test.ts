@@ -4,13 +4,34 @@ import t from "tap";
 import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
-import { connect, openOnTwoNodes, RBD_BYTES, run } from "./support.ts";
+import { connect, openOnTwoNodes, qemuIo, RBD_BYTES, run } from "./support.ts";
 
 await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t) => {
   const ceph = await startCeph();
   t.teardown(() => ceph.stop());
   await poolContract(t, { name: "rbd", formats: ["raw"], open: (t) => openOnTwoNodes(t, ceph), bytes: RBD_BYTES });
   await storageFenceContract(t, { open: (t) => openOnTwoNodes(t, ceph), connect: async (at) => (await connect(t, at)).write });
+
+  await t.test("a backup of a clone reads the data of all its ancestors, and none of its holes", async (t) => {
+    const { a } = await openOnTwoNodes(t, ceph);
+    const MIB = 2 ** 20;
+    const locate = (name: string) => a.attach(name, { format: "raw", exclusive: false });
+    await a.create("image", { format: "raw", sizeBytes: 16 * MIB });
+    await qemuIo(await locate("image"), "write 5M 512");
+    await a.clone(await locate("image"), "template", { format: "raw", sizeBytes: 64 * MIB });
+    await qemuIo(await locate("template"), "write 40M 512");
+    await a.clone(await locate("template"), "disk", { format: "raw", sizeBytes: 1_024 * MIB });
+    await qemuIo(await locate("disk"), "write 1000M 512");
+    for (const name of ["image", "template"]) await a.delete(name);
+    const snapshot = await a.prepareSnapshot!("disk", { isInUse: false, checkpoint: { series: "store", name: "first", since: null } });
+    await snapshot.take();
+    const { dataRanges } = await snapshot.open();
+    await snapshot.remove();
+    t.same(
+      dataRanges,
+      [4, 40, 1_000].map((mib) => ({ offset: mib * MIB, length: 4 * MIB })),
+    );
+  });
 
   await t.test("another node cannot make a volume read from a private file of this host", { skip: process.getuid?.() !== 0 }, async (t) => {
     const path = join(t.testdir(), "node.key");
