@@ -1,8 +1,9 @@
 /** Unpacks QEMU from another Debian release into a separate directory, without installing it. */
 import { existsSync } from "node:fs";
-import { appendFile, mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { appendFile, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { CHECKOUT, type Progress } from "./paths.ts";
+import { ensureUnpacked } from "./alternate-release.ts";
+import type { Progress } from "./paths.ts";
 import { run } from "./run.ts";
 
 /**
@@ -11,14 +12,9 @@ import { run } from "./run.ts";
  * @param release such as `trixie`
  */
 export async function ensureQemu(release: string, progress: Progress): Promise<string> {
-  if (!/^[a-z]+$/.test(release)) throw new Error(`${release} is not the name of a Debian release, such as trixie`);
-  const root = join(CHECKOUT, ".lab", `qemu-${release}`);
+  const root = await ensureUnpacked("QEMU", release, ["qemu-system-x86"], progress);
   const starter = join(root, "qemu-system-x86_64");
   if (existsSync(starter)) return starter;
-  progress(`unpacking QEMU from Debian ${release} (first run only)`);
-  await rm(root, { recursive: true, force: true });
-  await mkdir(root, { recursive: true });
-  await run(["mmdebstrap", "--variant=extract", "--include=qemu-system-x86", release, root], { timeoutMs: 590_000 });
   const libraries = `${root}/usr/lib/x86_64-linux-gnu`;
   const firmware = ["share/qemu", "share/seabios", "lib/ipxe/qemu"].map((folder) => `-L "${root}/usr/${folder}"`).join(" ");
   // roost recognizes an emulator by its process name, so run the loader under QEMU's name.

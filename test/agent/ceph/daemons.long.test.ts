@@ -1,6 +1,7 @@
 /** The life of a node's monitor and OSDs, with real Ceph. */
 import { existsSync, readlinkSync, rmSync } from "node:fs";
 import t from "tap";
+import { waitFor } from "../../../scripts/lab/wait.ts";
 import { listBlockDevices, readOsdUuid } from "../../../src/agent/ceph/disks.ts";
 import { isDiskUp } from "../../../src/model/storage/ceph-safety.ts";
 import { findCeph } from "../../../src/model/storage/ceph.ts";
@@ -51,6 +52,7 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
   t.equal(readlinkSync(n2.path(`osd-${disk.id}`, "block")), device);
   t.equal(readLabel(), label, "a node that has lost its directory finds its device and does not format it");
   t.notOk(existsSync(n2.path(`osd-${file!.id}.img`)), "an active disk is never recreated empty");
+  await until("n2's device to be up", () => state.cephDisks.get(disk.id)!.phase === "active" && isDiskUp(getCeph().status, disk));
   await ask({ type: "ceph.remove-disks", diskIds: [file!.id], replacement: null, force: true });
   await until("the removal", () => !state.cephDisks.has(file!.id) && !existsSync(n2.path(`osd-${file!.id}.keyring`)));
   await until("n2's monitor to rejoin", isWhole);
@@ -74,6 +76,16 @@ await t.test("daemons", { skip: cephMissing || loopMissing }, async (t) => {
     await host.kill("roost-ceph-mon");
     rmSync(host.path("mon"), { recursive: true });
   }
+  // Until its lease expires, n1's monitor may still hand out its map, and the others would simply rejoin.
+  const hasQuorum = (): Promise<boolean> =>
+    admin
+      .client()!
+      .query({ prefix: "mon dump" }, { timeoutMs: 5_000 })
+      .then(
+        () => true,
+        () => false,
+      );
+  await waitFor("the loss of quorum", async () => !(await hasQuorum()), 60_000);
   await until("the refusal", () => ["n2", "n3"].every((name) => /not responding/.test(getProblem(name, "mon") ?? "")));
   t.same(
     hosts.map((host) => existsSync(host.path("mon"))),

@@ -1,4 +1,4 @@
-/** Three nodes' real Ceph daemons and the real coordinator, on loopback and over one in-memory state. */
+/** Three nodes' real Ceph daemons and coordinators, on loopback and over one in-memory state. */
 import { randomInt, randomUUID } from "node:crypto";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,7 +26,8 @@ export async function startLocalCluster(t: Test) {
   for (const disk of state.cephDisks.values())
     state.write({ table: "cephDisks", key: disk.id, row: { ...disk, device: null, sizeBytes: 2 * GIB } });
   const admin = new CephAdmin(store, cluster.server.vault);
-  const coordinator = new CephCoordinator({ nodeId: node("n1").id, store, admin, clock, log });
+  // A coordinator that loses its connection to Ceph hands over to another voter.
+  const coordinators = names.map((name) => new CephCoordinator({ nodeId: node(name).id, store, admin, clock, log }));
 
   const hosts = names.map((name, index) => {
     editNode(name, { apiAddress: `${subnet}.${index + 1}:7710` });
@@ -58,10 +59,7 @@ export async function startLocalCluster(t: Test) {
           await daemons.reconcile();
           editNode(name, { info: { ...node(name).info!, ceph: (await daemons.describe())!.ceph } });
         }
-        round ??= coordinator
-          .runRound()
-          .catch(() => {})
-          .finally(() => (round = null));
+        round ??= Promise.allSettled(coordinators.map((coordinator) => coordinator.runRound())).finally(() => (round = null));
         saw([findCeph(state)!.status, names.map((name) => node(name).info!.ceph)]);
         return await holds();
       },
