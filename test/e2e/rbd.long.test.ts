@@ -125,7 +125,6 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
     );
     await roost("vm migrate efi --node n2 --wait");
     await roost("snapshot create efi booted --wait");
-    await roost("template create efi --from efi --wait");
     await roost("vm suspend efi --wait");
     await roost("vm resume efi --node n1 --wait");
     const { id } = await cluster.vm("efi");
@@ -134,6 +133,7 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
       everyMs: 2_000,
     });
     await roost("vm stop efi --force --wait");
+    await roost("template create efi --from efi --wait");
     await roost("vm move-disks efi --pool shared --wait");
     await roost("vm start efi --wait");
     await roost("vm delete efi --now --yes --wait");
