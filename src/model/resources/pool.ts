@@ -15,7 +15,7 @@ import { getBackingName, listIscsiFindings, requireValidBacking } from "../stora
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
 
-/** It is within the default of the node option `--pool-folders`. */
+/** Nodes allow pools below /mnt by default. */
 const NFS_MOUNT_DIR = "/mnt/roost";
 
 export const POOL: ResourceKind<Pool, Pool__Output, PoolSpec> = {
