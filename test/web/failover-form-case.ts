@@ -6,11 +6,13 @@ export function createFailoverCase(state: State, must: (...lines: string[]) => P
   return {
     async before() {
       await must(
-        "roost vm create copied --disk 1GiB --memory 128MiB --pool default --max-loss 15s --node n1",
-        "roost vm stop copied --force",
+        "roost pool create own --path /srv/own",
+        "roost vm create copied --disk 1GiB --memory 128MiB --pool own --max-loss 15s --stopped",
       );
       const vm = state.vms.get(state.vmIdByName.get("copied")!)!;
       const point = { nodeId: state.nodeIdByName.get("n2")!, disks: [], number: 1, checkpoint: "c", atMs: 1 };
+      const volume = state.volumes.get(vm.definition.disks[0]!.volumeId!)!;
+      state.write({ table: "volumes", key: volume.id, row: { ...volume, state: "ready" } });
       state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: state.nodeIdByName.get("n3")! } });
       state.write({ table: "diskReplicas", key: vm.id, row: { vmId: vm.id, nodeId: point.nodeId, disks: [], point, revision: 1 } });
     },
