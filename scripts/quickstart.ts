@@ -1,10 +1,10 @@
 /**
- * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, sets up replicated storage,
+ * Demonstrates roost with the commands that an operator would type: starts a three-node cluster on this machine, sets up storage,
  * creates a VM, fails it over, and restores it from a backup. Leaves the cluster running.
  *
  *   ./scripts/quickstart                   run the demo (replaces an existing lab)
  *   ./scripts/quickstart --guest debian    use a Debian guest, even without KVM
- *   ./scripts/quickstart --storage shared  use a shared directory instead of Ceph
+ *   ./scripts/quickstart --storage ceph    replicate the VM across the hosts, instead of using a shared directory
  *   ./scripts/quickstart --down            remove the cluster
  */
 import { spawn } from "node:child_process";
@@ -33,8 +33,8 @@ Build roost, start a three-node cluster on this machine, fail a VM over to anoth
                     debian: built locally from Debian packages, with the guest agent
                     ${[...KNOWN_IMAGES.keys()].join(", ")}: the official cloud image
                     or the URL or path of any cloud image
-  --storage KIND  Where to store the VM (default: ceph, or shared if you are not root)
-                    ceph: replicated across the hosts' own disks, for which files stand in
+  --storage KIND  Where to store the VM (default: shared)
+                    ceph: replicated across the hosts' own disks, for which files stand in; needs root
                     shared: a directory that all hosts share, as with NFS
   --base DIR      Directory for the cluster's files (default: ${DEFAULT_BASE})
   --down          Remove the cluster`;
@@ -43,7 +43,7 @@ const { values } = parseArgs({
   options: {
     down: { type: "boolean", default: false },
     guest: { type: "string" },
-    storage: { type: "string", default: process.getuid?.() === 0 ? "ceph" : "shared" },
+    storage: { type: "string", default: "shared" },
     base: { type: "string", default: DEFAULT_BASE },
     help: { type: "boolean", short: "h", default: false },
   },
