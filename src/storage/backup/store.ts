@@ -129,7 +129,14 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
   return {
     id,
     async write(disks, call) {
-      const plain = disks.map(({ target, volumeId, sizeBytes, address, base }) => ({ target, volumeId, sizeBytes, address, base }));
+      const plain = disks.map(({ target, volumeId, sizeBytes, address, dataRanges, base }) => ({
+        target,
+        volumeId,
+        sizeBytes,
+        address,
+        dataRanges,
+        base,
+      }));
       const handle = await run("write", call, plain);
       return { commit: (description) => run("commit", {}, handle, description), abort: () => run("abort", {}, handle).catch(() => {}) };
     },
