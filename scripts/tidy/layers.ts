@@ -50,6 +50,7 @@ export const PURE: readonly string[] = [
   "agent/networks/reconcile.ts",
   "network/links.ts",
   "network/nftables.ts",
+  "network/rules/",
   "tasks/orchestrate.ts",
 ];
 

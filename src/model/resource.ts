@@ -11,6 +11,7 @@ import type { Schema } from "../base/schema.ts";
 import type { Role } from "./access/rbac.ts";
 import { isValidName, NAME_RULE } from "./vm/validate.ts";
 import type { Secret } from "./cluster/keyring.ts";
+import type { AddressRequest, EdgeRequest } from "./network/edge.ts";
 import type { Field } from "./resource-fields.ts";
 import type { View } from "./view.ts";
 
@@ -109,6 +110,10 @@ export interface ResourceKind<
   validate?: (spec: Spec, view: View, before: Row | undefined) => Violation[];
   /** @throws RoostError if a valid spec conflicts with other rows */
   checkConflicts?: (spec: Spec, view: View, before: Row | undefined) => void;
+  /** The addresses to lease for it. They are released when it is deleted. Such a kind must have ids. */
+  addresses?: (spec: Spec, view: View) => AddressRequest[];
+  /** Runs it as an edge, which holds those addresses on one node. Null while it has nothing to do. */
+  edge?: (spec: Spec, view: View) => EdgeRequest | null;
   /** The status fields of a new row. */
   init?: (view: View, atMs: number) => Partial<Row>;
   /** The message of the event for a create or an update. */

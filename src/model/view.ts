@@ -12,6 +12,7 @@ import type { Usage } from "./placement/capacity.ts";
 import type { Cluster, JoinToken } from "./cluster/cluster.ts";
 import type { DigestRow } from "./cluster/digest.ts";
 import type { Fencing } from "./ha/fencing.ts";
+import type { Edge } from "./network/edge.ts";
 import type { Lease } from "./network/network.ts";
 import type { Node } from "./node/node.ts";
 import type { ZoneRole } from "./placement/policy.ts";
@@ -48,6 +49,8 @@ export interface View extends ResourceTables {
   readonly networkIdByName: ReadonlyMap<string, string>;
   /** By IP address. */
   readonly leases: ReadonlyMap<string, Lease>;
+  /** By the id of their resource. */
+  readonly edges: ReadonlyMap<string, Edge>;
   readonly vdcUsage: (vdc: string) => VdcUsage;
   /** Active and recently resolved alerts. */
   readonly alerts: ReadonlyMap<string, Alert>;
@@ -117,6 +120,7 @@ export const EMPTY_TABLES = {
   trash: new Map<string, never>(),
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),
+  edges: new Map<string, never>(),
   alerts: new Map<string, never>(),
   backups: new Map<string, never>(),
   vmBackups: new Map<string, never>(),

@@ -55,7 +55,7 @@ export interface LocalForward extends ForwardedPort {
   from: IngressRule["from"];
 }
 
-/** A NIC of a VM that this node runs or receives. */
+/** A NIC of a VM that this node runs or receives, or a port of one of its edges. */
 export interface GuestNic {
   /** The tap interface that the hypervisor creates for it. */
   port: string;
@@ -63,6 +63,10 @@ export interface GuestNic {
   number: number;
   mac: string;
   ip: string;
+  /** On a dual-stack network. */
+  ip6?: string;
+  /** Further addresses that it may send from, as CIDR blocks. */
+  sources?: readonly string[];
   /** Allowed inbound connections; null allows all. */
   allow: readonly IngressRule[] | null;
 }

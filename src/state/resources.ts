@@ -18,6 +18,7 @@ import {
 import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { forgetStore } from "./backup/store-tasks.ts";
 import { forgetReceiver } from "./cluster/alerts.ts";
+import { syncEdge } from "./network/edges.ts";
 import { forgetPoolVolumes } from "./storage/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
 import { revokeVdcRoles } from "./access/vdcs.ts";
@@ -85,6 +86,7 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
 function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "created" | "changed" | "deleted"): CommandResult {
   const key = resourceKey(row);
   tx.put(tableName(kind), key, change === "deleted" ? null : (row as never));
+  syncEdge(tx, kind, row, change === "deleted");
   const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
   tx.emit(`${kind.name}.${change}`, key, row.name, message);
   // Tenants see only the events that name one of their vdcs.

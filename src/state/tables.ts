@@ -28,6 +28,7 @@ import { Table, type TableRows } from "./table.ts";
 import { TaskRows } from "./tasks/rows.ts";
 import { TrashRows, VmRows } from "./vm/rows.ts";
 import { VolumeRows } from "./storage/rows.ts";
+import type { Edge } from "../model/network/edge.ts";
 import type { DiskReplica } from "../model/storage/disk-replica.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
@@ -161,6 +162,7 @@ export const TABLES = {
   networks: resources.networks,
   /** By the leased address. */
   leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing" }),
+  edges: table({ prefix: "69", rows: () => new Table<Edge>(), level: 5, scheduler: "nothing" }),
   firewalls: resources.firewalls,
   users: table({
     prefix: "23",

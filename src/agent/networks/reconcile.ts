@@ -15,7 +15,7 @@ import {
 } from "../../model/network/network.ts";
 import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
-import { listResources } from "../../model/resource.ts";
+import { listResources, sortedRows } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
 import type { View } from "../../model/view.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -35,7 +35,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
     networks: networks.map((network) =>
       buildLocalNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
     ),
-    nics: networks.length === 0 ? [] : listGuestNics(view, nodeId, networks, hosts),
+    nics: networks.length === 0 ? [] : [...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)],
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
     ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
@@ -104,10 +104,10 @@ function buildLocalNetwork(
     subnet: formatSubnet(network),
     gateway: getGateway(network),
     own,
-    hosts: sorted.map(({ ip, mac, vmId }) => {
+    hosts: sorted.map(({ ip, mac, vmId, holder }) => {
       const vm = view.vms.get(vmId);
       return {
-        name: vm?.definition.name ?? vmId,
+        name: holder?.name ?? vm?.definition.name ?? vmId,
         ip,
         mac,
         ...(vm !== undefined && isSecondaryNic(view, vm, ip) ? { isSecondary: true } : {}),
@@ -171,6 +171,14 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
     });
   };
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
+}
+
+function listEdgePorts(view: View, nodeId: string): GuestNic[] {
+  const ports = sortedRows(view.edges).flatMap((edge) => (edge.nodeId === nodeId ? edge.ports : []));
+  return ports.flatMap(({ networkId, ip, mac, sources }) => {
+    const network = view.networks.get(networkId);
+    return network === undefined ? [] : [{ port: tapName(ip), number: network.number, mac, ip, sources, allow: null }];
+  });
 }
 
 /** Null if no firewall applies to the VM. */

@@ -47,6 +47,12 @@ export interface Network {
   gateway?: string;
   /** On a LAN, the VMs' DNS servers (default: the gateway). Otherwise the nodes' upstream servers (default: the host's). */
   dns?: string[];
+  /** The vdc that owns it. Absent: `default`. */
+  vdc?: string;
+  /** Other vdcs that may use it. Absent in networks from before feature level 5, which are open to all. */
+  sharedWith?: string[];
+  /** A /64 in CIDR notation, if the network is dual-stack. */
+  subnet6?: string;
   createdAtMs: number;
   revision: number;
 }
@@ -80,6 +86,9 @@ export const newNetworkSchema = objectSchema<NewNetwork>({
   lan: optional(objectSchema<Lan>({ bridge: text, vlan: optional(wholeNumber) })),
   gateway: optional(text),
   dns: optional(list(text)),
+  vdc: optional(text),
+  sharedWith: optional(list(text)),
+  subnet6: optional(text),
 });
 
 /** The network for VMs that do not specify one. */
@@ -206,6 +215,13 @@ export function macToIp(mac: string): string | null {
   return bytes === undefined ? null : formatIp(Number.parseInt(bytes.replaceAll(":", ""), 16));
 }
 
+/** The IPv6 address that belongs to an IPv4 address of the network: its /64, followed by the IPv4 address. Null without IPv6. */
+export function toIpv6({ subnet6 }: Pick<Network, "subnet6">, ip: string): string | null {
+  if (subnet6 === undefined) return null;
+  const hex = ipToHex(ip);
+  return new URL(`http://[${subnet6.split("/")[0]}${hex.slice(0, 4)}:${hex.slice(4)}]`).hostname.slice(1, -1);
+}
+
 /** The name of the tap interface for this address. It is unique, because networks never overlap. */
 export function tapName(ip: string): string {
   return `rg${ipToHex(ip)}`;
@@ -247,14 +263,28 @@ export function findDefaultRouteNic<Nic extends { network?: string }>(view: View
   });
 }
 
-// A lease holds an address for a VM, from its creation until its deletion.
+/** The addresses that a resource has leased, sorted by network. */
+export function listHeldLeases(view: Pick<View, "leases">, id: string): Lease[] {
+  return [...view.leases.values()].filter(({ holder }) => holder?.id === id).toSorted((a, b) => (a.networkId < b.networkId ? -1 : 1));
+}
 
+/** A resource that leases addresses, such as a load balancer. */
+export interface LeaseHolder {
+  kind: string;
+  id: string;
+  name: string;
+  vdc: string;
+}
+
+/** An address that is held by a VM or a resource, from its creation until its deletion. */
 export interface Lease {
   /** Also the row's key, since no two networks overlap. */
   ip: string;
   mac: string;
   networkId: string;
+  /** Empty if `holder` is set. */
   vmId: string;
+  holder?: LeaseHolder;
   /** Level 4 only. Later levels store port forwards in their own table. */
   forwards?: ForwardedPort[];
 }

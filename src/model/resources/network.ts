@@ -155,7 +155,11 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   },
   summarize: (network) => `${formatCount(network.size, "address", "addresses")} in ${formatSubnet(network)}`,
   usedBy: ({ id }, { leases, vms }) =>
-    [...leases.values()].filter(({ networkId }) => networkId === id).map(({ vmId }) => `VM ${vms.get(vmId)?.definition.name ?? vmId}`),
+    [...leases.values()]
+      .filter(({ networkId }) => networkId === id)
+      .map(({ vmId, holder }) =>
+        holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${holder.kind.replaceAll("-", " ")} ${holder.name}`,
+      ),
 };
 
 type Range = Pick<Network, "base" | "size" | "prefix" | "fixed">;

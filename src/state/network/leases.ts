@@ -1,7 +1,18 @@
 /** IP address management (IPAM): leases addresses to VMs when they are created, and releases them with the VMs, so no lease is ever orphaned. */
 import { invalid, RoostError } from "../../base/errors.ts";
+import type { AddressRequest } from "../../model/network/edge.ts";
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
-import { checkLeasable, ipToMac, leaseRange, macToIp, type Network, networkBridgeName, subnetRange } from "../../model/network/network.ts";
+import {
+  checkLeasable,
+  ipToMac,
+  type Lease,
+  type LeaseHolder,
+  leaseRange,
+  macToIp,
+  type Network,
+  networkBridgeName,
+  subnetRange,
+} from "../../model/network/network.ts";
 import { listResources } from "../../model/resource.ts";
 import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -65,6 +76,22 @@ export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefiniti
   }
 }
 
+/** Gives a resource exactly the requested addresses, at most one in each network, and returns them in the same order. */
+export function leaseAddresses(tx: Transaction, holder: LeaseHolder, requests: readonly AddressRequest[]): Lease[] {
+  const held = tx.rows("leases", (lease) => lease.holder?.id === holder.id);
+  const kept = requests.map(({ networkId, ip }) => held.find((lease) => lease.networkId === networkId && (ip ?? lease.ip) === lease.ip));
+  for (const lease of held) if (!kept.includes(lease)) tx.put("leases", lease.ip, null);
+  return requests.map(({ networkId, ip: requested, field }, i) => {
+    if (kept[i] !== undefined) return kept[i];
+    const network = tx.get("networks", networkId);
+    if (network === undefined) throw invalid(field, "the network no longer exists", "list networks with `roost network list`");
+    const ip = requested === undefined ? findFreeIp(tx, network, "") : requireFree(tx, network, requested, { field, vdc: holder.vdc });
+    const lease = { ip, mac: listedMac(network, ip) ?? ipToMac(ip), networkId, vmId: "", holder };
+    tx.put("leases", ip, lease);
+    return lease;
+  });
+}
+
 /** Part of the raise to level 5. */
 export function moveForwardsOutOfLeases(tx: Transaction): void {
   for (const forward of listResources(PORT_FORWARD, tx.state)) tx.put("portForwards", forward.name, { ...forward, revision: tx.index });
@@ -85,7 +112,7 @@ function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: stri
   const same =
     tx.state.leases.findByMac(network.id, mac) ?? tx.writtenRows("leases").find((row) => row.networkId === network.id && row.mac === mac);
   if (same !== undefined)
-    throw invalid(`${field}.mac`, `${mac} is already used by ${describeHolder(tx, same.vmId, vdc)}`, "omit `mac` to have one assigned");
+    throw invalid(`${field}.mac`, `${mac} is already used by ${describeHolder(tx, same, vdc)}`, "omit `mac` to have one assigned");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
   return { ...nic, ip, mac, bridge: networkBridgeName(network) };
 }
@@ -131,12 +158,13 @@ function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc
   if (why !== null) throw invalid(field, why);
   const holder = tx.get("leases", ip);
   if (holder !== undefined)
-    throw invalid(field, `${ip} is already used by ${describeHolder(tx, holder.vmId, vdc)}`, "omit `ip` to have a free address assigned");
+    throw invalid(field, `${ip} is already used by ${describeHolder(tx, holder, vdc)}`, "omit `ip` to have a free address assigned");
   return ip;
 }
 
 /** @param vdc of the requesting VM, whose users must not learn the names of VMs in other vdcs */
-function describeHolder(tx: Transaction, vmId: string, vdc: string): string {
+function describeHolder(tx: Transaction, { vmId, holder }: Lease, vdc: string): string {
+  if (holder !== undefined) return holder.vdc === vdc ? `${holder.kind.replaceAll("-", " ")} ${holder.name}` : "another vdc";
   const definition = tx.get("vms", vmId)?.definition;
   return definition === undefined || getVdcName(definition) === vdc ? `VM ${definition?.name ?? vmId}` : "a VM in another vdc";
 }

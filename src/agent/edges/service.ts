@@ -1,0 +1,41 @@
+/** The contract between the edge reconciler, which owns an edge's claim and namespace, and the service that runs inside. */
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Edge, EdgeStatus } from "../../model/network/edge.ts";
+import { getGateway, networkBridgeName } from "../../model/network/network.ts";
+import type { View } from "../../model/view.ts";
+import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
+
+export interface EdgeContext {
+  namespace: EdgeNamespace;
+  clock: Clock;
+  log: Logger;
+}
+
+/** One generation of an edge on this node. Calls never overlap. */
+export interface EdgeService {
+  /**
+   * Makes the service match the state. It is called before the ports come up, and after every change of the state that may matter, so it must
+   * be cheap when nothing has changed. After an agent restart, it adopts what is still running.
+   * @throws RoostError with the previous configuration still in force
+   */
+  configure(view: View, edge: Edge): Promise<void>;
+  /** Polled about once a second. */
+  readStatus(): Promise<EdgeStatus>;
+  /** Stops its programs, including those that an earlier agent started. */
+  stop(): Promise<void>;
+}
+
+/** The default route is on the first port whose network has a gateway. */
+export function listNamespacePorts(view: View, edge: Edge): NamespacePort[] {
+  let hasRoute = false;
+  return edge.ports.flatMap(({ networkId, ip, mac }) => {
+    const network = view.networks.get(networkId);
+    if (network === undefined) return [];
+    const gateway = hasRoute ? null : getGateway(network);
+    hasRoute ||= gateway !== null;
+    return [
+      { bridge: networkBridgeName(network), ip, prefix: network.prefix, mac, mtu: network.mtu, ...(gateway !== null && { gateway }) },
+    ];
+  });
+}

@@ -1,0 +1,121 @@
+/**
+ * The network namespace in which an edge runs. Its ports are veth pairs on roost's bridges, named and filtered like a guest's NICs, so an edge
+ * reaches only what a VM in the same networks could. Deleting the ports withdraws its addresses, whatever still runs inside.
+ *
+ * A sleeping process keeps the namespace alive, so it outlives the agent and needs no mount.
+ */
+import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { runProgram } from "../../base/process/run.ts";
+import { readStartTicks } from "../../base/process/start-time.ts";
+import { killStaleProcess } from "../../base/process/supervised.ts";
+import { tapName } from "../../model/network/network.ts";
+import { findPackage } from "../required-programs.ts";
+
+/** A port as the node creates it. Inside the namespace, the ports are `eth0`, `eth1` and so on. */
+export interface NamespacePort {
+  bridge: string;
+  ip: string;
+  prefix: number;
+  mac: string;
+  mtu: number;
+  /** The default route, on at most one port. */
+  gateway?: string;
+}
+
+const TIMEOUT_MS = 10_000;
+
+/** Prints the holder's pid once it is in the new namespace. */
+const START_HOLDER = ["setsid", "--fork", "unshare", "--net", "sh", "-c", "echo $$; exec sleep infinity > /dev/null 2>&1"];
+
+/** `arp_notify` sends a gratuitous ARP when a port comes up, so that switches and bridges learn where the address is now. */
+const SYSCTLS = "cd /proc/sys/net/ipv4; echo 1 > conf/default/arp_notify; echo 1 > conf/default/arp_ignore; echo 0 > ip_forward";
+
+export class EdgeNamespace {
+  /** For the files of the edge's service. It is deleted with the namespace. */
+  readonly dir: string;
+  readonly #host: readonly string[];
+  #pid = 0;
+
+  /** @param host command prefix that enters the host's network namespace; in tests only */
+  constructor(dir: string, host: readonly string[] = []) {
+    this.dir = dir;
+    this.#host = host;
+  }
+
+  /** The command prefix that runs a program inside. Valid after `prepare`. */
+  get enter(): string[] {
+    return [...this.#host, "nsenter", `--net=/proc/${this.#pid}/ns/net`];
+  }
+
+  /** Runs a program inside, and returns its output. */
+  async run(command: readonly string[], input?: string): Promise<string> {
+    return await run(this.enter, command, input);
+  }
+
+  /** Creates the namespace and its ports, or adopts those of an earlier agent. New ports stay down until `activate`. */
+  async prepare(ports: readonly NamespacePort[]): Promise<void> {
+    this.#pid = (await this.#findHolder()) ?? (await this.#startHolder());
+    const links = JSON.parse(await this.run(["ip", "-json", "link"])) as { ifname: string }[];
+    for (const [i, { ip, prefix, mac, mtu, gateway }] of ports.entries()) {
+      if (links.some(({ ifname }) => ifname === `eth${i}`)) continue;
+      const peer = `name eth${i} address ${mac} mtu ${mtu} netns ${this.#pid}`;
+      await run(this.#host, ["ip", "-batch", "-"], `link add name ${tapName(ip)} mtu ${mtu} type veth peer ${peer}\n`);
+      const route = gateway === undefined ? "" : `route replace default via ${gateway} dev eth${i}\n`;
+      await this.run(
+        ["ip", "-batch", "-"],
+        `link set dev lo up\naddress add ${ip}/${prefix} dev eth${i}\nlink set dev eth${i} up\n${route}`,
+      );
+    }
+  }
+
+  /** Connects the ports. It fails if the keeper has deleted them since `prepare`, so a late call cannot revive an expired claim. */
+  async activate(ports: readonly NamespacePort[]): Promise<void> {
+    const steps = ports.map(({ ip, bridge }) => `link set dev ${tapName(ip)} master ${bridge} up\n`);
+    await run(this.#host, ["ip", "-batch", "-"], steps.join(""));
+  }
+
+  /** Deletes the ports and the namespace. Stop the programs inside first. */
+  async remove(): Promise<void> {
+    this.#pid = (await this.#findHolder()) ?? 0;
+    if (this.#pid !== 0) {
+      // The kernel would delete them with the namespace, but only some time later.
+      const links = JSON.parse(await this.run(["ip", "-json", "link", "show", "type", "veth"])) as { ifname?: string }[];
+      await this.run(
+        ["ip", "-batch", "-"],
+        links.map(({ ifname }) => (ifname === undefined ? "" : `link delete dev ${ifname}\n`)).join(""),
+      );
+    }
+    await killStaleProcess(this.#pidPath);
+    await rm(this.dir, { recursive: true, force: true });
+  }
+
+  get #pidPath(): string {
+    return join(this.dir, "namespace.pid");
+  }
+
+  async #findHolder(): Promise<number | null> {
+    const [, pid, ticks] = /^(\d+) (\d+)\n$/.exec(await readFile(this.#pidPath, "utf8").catch(() => "")) ?? [];
+    return ticks !== undefined && readStartTicks(Number(pid)) === ticks ? Number(pid) : null;
+  }
+
+  async #startHolder(): Promise<number> {
+    await mkdir(this.dir, { recursive: true, mode: 0o755 });
+    this.#pid = Number(await run(this.#host, START_HOLDER));
+    await writeFile(this.#pidPath, `${this.#pid} ${readStartTicks(this.#pid) ?? ""}\n`);
+    await this.run(["sh", "-ec", SYSCTLS]);
+    return this.#pid;
+  }
+}
+
+async function run(enter: readonly string[], [program = "", ...args]: readonly string[], input?: string): Promise<string> {
+  const [first = "", ...rest] = [...enter, program, ...args];
+  const packageName = findPackage(program);
+  const { stdout } = await runProgram(first, rest, {
+    what: `configuring an edge (${program})`,
+    timeoutMs: TIMEOUT_MS,
+    ...(packageName !== undefined && { package: packageName }),
+    ...(input !== undefined && { input }),
+  });
+  return stdout;
+}

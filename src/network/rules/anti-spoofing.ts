@@ -1,0 +1,28 @@
+/** Anti-spoofing: a NIC may send only from its own addresses. Pure. */
+import type { GuestNic } from "../fabric.ts";
+import { nftSet, quote } from "./syntax.ts";
+
+/** The chain `from_guest` of the bridge table, with its sets. */
+export function antiSpoofingChain(nics: readonly GuestNic[]): string {
+  const macs = nics.map(({ port, mac }) => `${quote(port)} . ${mac}`);
+  const ips = nics.map(({ port, ip }) => `${quote(port)} . ${ip}`);
+  const routers = nics.flatMap(({ port, sources = [] }) =>
+    sources.length === 0 ? [] : [`    iifname ${quote(port)} ip saddr { ${sources.join(", ")} } accept\n`],
+  );
+  return `${nftSet("guest_macs", "ifname . ether_addr", macs)}
+${nftSet("guest_ips", "ifname . ipv4_addr", ips)}
+  chain from_guest {
+    iifname . ether saddr != @guest_macs drop
+    # No VLAN hopping, and no rogue DHCP server.
+    ether type { 0x8100, 0x88a8 } drop
+    udp dport 68 drop
+    # The hypervisor announces a migrated VM with RARP.
+    ether type 0x8035 accept
+    arp saddr ip 0.0.0.0 accept
+    ether type arp iifname . arp saddr ip @guest_ips accept
+    ip saddr 0.0.0.0 udp dport 67 accept
+    ether type ip iifname . ip saddr @guest_ips accept
+${routers.join("")}    drop
+  }
+`;
+}

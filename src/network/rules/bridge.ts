@@ -1,0 +1,88 @@
+/** The bridge table, which filters traffic between bridge ports. Pure. */
+import { ipToMac } from "../../model/network/network.ts";
+import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
+import { bridgeAddress, interfaceNames } from "../interface-names.ts";
+import { antiSpoofingChain } from "./anti-spoofing.ts";
+import { FIRST_EPHEMERAL_PORT, guestChain, trackUdpRule } from "./firewall.ts";
+import { FILTERED_MARK, HOST_MARK, nftSet, quote } from "./syntax.ts";
+
+/** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
+const WIREGUARD_OVERHEAD_BYTES = 80;
+const TCP_IP_BYTES = 40;
+
+export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
+  const closed = nics.filter(({ allow }) => allow !== null);
+  const routed = networks.filter(({ lan }) => lan === undefined);
+  const lans = networks.filter(({ lan }) => lan !== undefined);
+  const vxlans = routed.map((network) => quote(interfaceNames(network).vxlan));
+  const gateways = routed.map(bridgeAddress);
+  const uplinks = lans.map(interfaceNames).flatMap(({ uplink, vlan }) => [quote(uplink), quote(vlan)]);
+  const lanGuests = nics.filter((nic) => lans.some(({ number }) => number === nic.number)).map(({ port }) => quote(port));
+  return `table bridge roost {
+${nftSet("vxlans", "ifname", vxlans)}
+${nftSet("gateways", "ipv4_addr", gateways)}
+${nftSet("gateway_macs", "ether_addr", gateways.map(ipToMac))}
+${nftSet("uplinks", "ifname", uplinks)}
+${nftSet("lan_guests", "ifname", lanGuests)}
+  chain prerouting {
+    type filter hook prerouting priority -300; policy accept;
+    iifname "rg*" jump from_guest
+    iifname @vxlans jump from_nodes
+    iifname @uplinks jump lan_border
+  }
+  chain mark_from_guest {
+    type filter hook prerouting priority -299; policy accept;
+    iifname "rg*" meta mark set ${FILTERED_MARK}${closed.map(trackUdpRule).join("")}
+  }
+  chain mark_to_guest {
+    type filter hook postrouting priority -299; policy accept;
+    oifname "rg*" meta mark set ${FILTERED_MARK}
+  }
+${antiSpoofingChain(nics)}  # Every node has the gateway address and serves only its own VMs. Requests from remote VMs are dropped on arrival, not at the sender, because
+  # the nodes learn a VM's location from its first broadcast.
+  chain from_nodes {
+    ether saddr @gateway_macs drop
+    arp daddr ip @gateways drop
+    udp dport { 67, 68 } drop
+  }
+  # Keep the LAN's DHCP and the VMs' DHCP apart.
+  chain lan_border {
+    ether type { 0x8100, 0x88a8 } drop
+    udp dport { 67, 68 } drop
+  }
+  # On a LAN bridge the node only serves DHCP to VMs. Anything more would bypass the LAN's router.
+  chain input {
+    type filter hook input priority 0; policy accept;
+    iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
+    iifname @lan_guests drop
+    iifname @uplinks drop
+  }
+  chain forward {
+    type filter hook forward priority 0; policy accept;
+${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
+    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
+  }
+${closed.map(guestChain).join("")}  # Always accept replies and established traffic. Not every kernel has bridge conntrack, so the rules are stateless: only a bare SYN
+  # opens a TCP connection, and UDP replies go to ephemeral ports.
+  chain answers {
+    meta mark ${HOST_MARK} accept
+    ether type arp accept
+    ip frag-off & 0x1fff != 0 accept
+    tcp flags & (syn | ack) != syn accept
+    udp dport ${FIRST_EPHEMERAL_PORT}-65535 accept
+    icmp type { echo-reply, destination-unreachable, time-exceeded, parameter-problem } accept
+  }
+  chain output {
+    type filter hook output priority 0; policy accept;
+    oifname @uplinks drop
+    oifname @vxlans ether saddr @gateway_macs drop
+  }
+}
+`;
+}
+
+/** TCP between nodes leaves room for WireGuard, because fragments are slow. The kernel only ever lowers this size. */
+function mssClampRule(network: LocalNetwork): string {
+  const size = network.mtu - WIREGUARD_OVERHEAD_BYTES - TCP_IP_BYTES;
+  return `    oifname ${quote(interfaceNames(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
+}

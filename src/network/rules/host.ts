@@ -1,0 +1,99 @@
+/** The IP table, which filters traffic that the node sends, receives and routes. Pure. */
+import { ipToMac } from "../../model/network/network.ts";
+import { VXLAN_PORT } from "../../model/network/port-forward.ts";
+import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
+import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
+import { ruleMatch } from "./firewall.ts";
+import { forwardChains, outboundNatChain } from "./nat.ts";
+import { DROP_UNBRIDGED, HOST_MARK, nftSet, quote } from "./syntax.ts";
+
+export function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
+  const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
+  const ids = networks.map((network) => String(vxlanId(network))).join(", ");
+  const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
+  const bridges = networks.map((network) => quote(interfaceNames(network).bridge));
+  const owns = networks.map((network) => quote(interfaceNames(network).own));
+  const bridgeMacs = networks.map((network) => ipToMac(bridgeAddress(network)));
+  const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quote(interfaceNames(network).uplink));
+  const forwards = networks.flatMap((network) => network.forwards ?? []);
+  return `table ip roost {
+${nftSet("subnets", "ipv4_addr", subnets, " flags interval;")}
+${nftSet("bridges", "ifname", bridges)}
+${nftSet("owns", "ifname", owns)}
+${nftSet("bridge_macs", "ether_addr", bridgeMacs)}
+${nftSet("uplinks", "ifname", uplinks)}
+${nftSet("nodes", "ipv4_addr", underlay.others)}
+${nftSet("closed", "ipv4_addr", closed)}
+${nftSet(
+  "resolvers",
+  "ifname . ipv4_addr",
+  networks.map((network) => `${quote(interfaceNames(network).bridge)} . ${bridgeAddress(network)}`),
+)}
+${restrictionChains(restricted)}  chain output {
+    type filter hook output priority 300; policy accept;
+    ip daddr @closed meta mark set ${HOST_MARK}
+  }
+  chain prerouting {
+    type filter hook prerouting priority -300; policy accept;
+    ${DROP_UNBRIDGED}
+    # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes trust.
+    iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
+    iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
+    # Otherwise the node would receive the LAN's broadcasts twice when a VLAN is used.
+    iifname @uplinks drop
+    # With br_netfilter, which Docker loads, a routed packet passes here again as it crosses the bridge. NAT would treat it
+    # as a new connection and rewrite its port.
+    iifname @bridges ether daddr != @bridge_macs notrack
+  }
+  chain input {
+    type filter hook input priority -10; policy accept;
+    # The VNI is 24 bits long and starts 32 bits after the UDP header.
+    udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ip saddr != @nodes drop
+    iifname @bridges jump guest_to_host
+    iifname @owns jump guest_to_host
+  }
+${tunnel === undefined ? "" : tunnelChains(ids)}${outboundNatChain()}${forwards.length === 0 ? "" : forwardChains(forwards)}}
+`;
+}
+
+/** Confines these VXLANs to the tunnel, whatever their addresses and the host's routes are. */
+function tunnelChains(ids: string): string {
+  const chain = (hook: string, name: string): string => `  chain tunnel_${hook} {
+    type filter hook ${hook} priority -10; policy accept;
+    udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ${name} != ${quote(TUNNEL_INTERFACE)} drop
+  }
+`;
+  return chain("input", "iifname") + chain("output", "oifname");
+}
+
+/** Keeps guests from connecting to this host, at any of its addresses, and to the restricted hosts. */
+function restrictionChains(restricted: readonly RestrictedHosts[]): string {
+  const groups = (["nodes", "poolServers", "powerDevices"] as const).map((group) => ({
+    addresses: [],
+    allow: [],
+    ...restricted.find((hosts) => hosts.group === group),
+    group,
+  }));
+  const chains = groups.map(({ group, addresses, allow }) => {
+    const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((rule) => `    ${ruleMatch(rule)}accept\n`);
+    return `${nftSet(`restricted_${group}`, "ipv4_addr", addresses)}
+  chain guest_to_${group} {
+    ct direction reply accept
+    ct state related accept
+    icmp type echo-request accept
+${exceptions.join("")}    meta l4proto tcp reject with tcp reset
+    reject with icmp type admin-prohibited
+  }
+`;
+  });
+  return `${chains.join("")}  chain guest_to_host {
+    ip daddr 255.255.255.255 udp dport 67 accept
+    iifname . ip daddr @resolvers udp dport { 53, 67 } accept
+    iifname . ip daddr @resolvers tcp dport 53 accept
+    goto guest_to_nodes
+  }
+  chain forward {
+    type filter hook forward priority -10; policy accept;
+${groups.map(({ group }) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
+`;
+}

@@ -1,0 +1,32 @@
+/** Keeps the leases and the edge of a resource in step with its spec. */
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import type { Edge, EdgeKind } from "../../model/network/edge.ts";
+import { resourceKey, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { Transaction } from "../transaction.ts";
+import { leaseAddresses } from "./leases.ts";
+
+/** @throws RoostError if an address is taken, or a network has none left */
+export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, isDeleted: boolean): void {
+  if (kind.addresses === undefined) return;
+  const id = resourceKey(row);
+  const vdc = typeof kind.scope === "object" && "vdc" in kind.scope ? kind.scope.vdc(row) : DEFAULT_VDC;
+  const leases = leaseAddresses(tx, { kind: kind.name, id, name: row.name, vdc }, isDeleted ? [] : kind.addresses(row, tx.state));
+  const request = isDeleted ? null : (kind.edge?.(row, tx.state) ?? null);
+  const before = tx.get("edges", id);
+  if (request === null) {
+    if (before !== undefined) tx.put("edges", id, null);
+    return;
+  }
+  const { followsVmId: _, ...claim } = before ?? { nodeId: null, generation: 0, followsVmId: undefined };
+  const edge: Edge = {
+    ...claim,
+    id,
+    kind: kind.name as EdgeKind,
+    name: row.name,
+    vdc,
+    ports: leases.map(({ networkId, ip, mac }) => ({ networkId, ip, mac, sources: request.sources?.[networkId] ?? [] })),
+    ...(request.followsVmId !== undefined && { followsVmId: request.followsVmId }),
+  };
+  if (!isDeepEqual(edge, before)) tx.put("edges", id, edge);
+}
