@@ -2,7 +2,7 @@
 import { relative } from "node:path";
 import protobuf from "protobufjs";
 import { listFields } from "../../src/model/resource-fields.ts";
-import { apiNames, kindNoun, kindPluralNoun, type ResourceKind } from "../../src/model/resource.ts";
+import { apiNames, isTenantKind, kindNoun, kindPluralNoun, type ResourceKind } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 
 export const RESOURCE_PROTO = "roost/v1/resource.proto";
@@ -13,6 +13,7 @@ const WRITE_OPTIONS = `  // Repeating a request with the same id returns the fir
   // Validate the request and return its response, but change nothing.
   bool dry_run = 101;
 `;
+const VDC_FILTER = "  // List only those that this vdc owns.\n  string vdc = 4;\n";
 const REQUIRED = "  // Required.\n";
 const IF_REVISION = `  // Fail with CONFLICT unless the resource is at this revision.
   optional int64 if_revision = 102;
@@ -61,7 +62,7 @@ function formatMessages(kind: ResourceKind, message: protobuf.Type): string {
   const mask = `  // The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body.
   repeated string update_mask = 103;\n`;
   const messages = {
-    [`List${typePlural}Request`]: "  Consistency consistency = 1;\n  int32 page_size = 2;\n  string page_token = 3;\n",
+    [`List${typePlural}Request`]: `  Consistency consistency = 1;\n  int32 page_size = 2;\n  string page_token = 3;\n${isTenantKind(kind) ? VDC_FILTER : ""}`,
     [`List${typePlural}Response`]: `  repeated ${type} ${snakeCase(table)} = 1;\n  ReadInfo read = 2;\n  string next_page_token = 3;\n`,
     [`Get${type}Request`]: "  string name = 1;\n  Consistency consistency = 2;\n",
     [`Get${type}Response`]: `${resource}  ReadInfo read = 2;\n`,

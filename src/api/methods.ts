@@ -65,7 +65,10 @@ function listResourceRules(kind: ResourceKind): [method: string, rule: MethodRul
   const write = (rest: RestRoute): MethodRule => (permissions.recentLogin === true ? needsRecentLogin(remove(rest)) : remove(rest));
   return [
     // Commands on a node that is not a voter have only its certificate.
-    [`List${typePlural}`, scope === "shared" ? allowNodes(read(`GET /${plural}`)) : read(`GET /${plural}`)],
+    [
+      `List${typePlural}`,
+      scope === "shared" || permissions.nodesList === true ? allowNodes(read(`GET /${plural}`)) : read(`GET /${plural}`),
+    ],
     [`Get${type}`, read(`GET /${plural}/{name}`)],
     [`Create${type}`, write(`POST /${plural}`)],
     [`Update${type}`, write(`PATCH /${plural}/{name}`)],

@@ -17,6 +17,8 @@ import { waitForNodes } from "./wait-for-nodes.ts";
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
   validate?: (spec: Row, before: Row | undefined) => Violation[];
+  /** Throws if the change needs more than the kind's role. For a delete, `spec` is `before`. */
+  authorize?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => void;
   /** Runs before a valid create or update is proposed. Returns warnings, and throws to refuse it. */
   admit?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<string[]>;
   /** Runs after `admit`, and returns the spec to propose. */

@@ -10,6 +10,8 @@ import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
 import {
   apiNames,
   camelCase,
+  getResourceVdc,
+  isTenantKind,
   kindNoun,
   kindPluralNoun,
   listResources,
@@ -28,13 +30,15 @@ import { checkFeatureLevel } from "../state/feature-levels.ts";
 import { findCachedResult, type CallContext, propose, readState } from "./context.ts";
 import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpose } from "./lookup.ts";
 import { getHooks } from "./resource-hooks.ts";
-import { isVisible, resourceOwner } from "./auth/vdc-scope.ts";
+import { requireRole } from "./auth/authorize.ts";
+import { inferVdc, isVisible, resourceOwner, unfiltered } from "./auth/vdc-scope.ts";
 
 interface ReadRequest {
   name: string;
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
+  vdc?: string;
 }
 
 interface WriteRequest extends Values {
@@ -64,7 +68,8 @@ export const resourceService = Object.fromEntries(
 
 async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, request.consistency);
-  const { rows, nextPageToken } = paginateByKey(listVisible(kind, view, context), qualifiedName, request);
+  const matching = listVisible(kind, view, context).filter((row) => !request.vdc || getResourceVdc(kind, row) === request.vdc);
+  const { rows, nextPageToken } = paginateByKey(matching, qualifiedName, request);
   return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view, context)), nextPageToken, read: info };
 }
 
@@ -77,8 +82,17 @@ async function create(kind: ResourceKind, request: WriteRequest, context: CallCo
   const view = await readForWrite(kind, context);
   const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context, request);
-  const spec = kind.toSpec(request as unknown as ResourceMessage, newSpecContext(view, context));
+  const input = isTenantKind(kind) ? { ...request, vdc: chooseVdc(kind, request, view, context) } : request;
+  const spec = kind.toSpec(input as unknown as ResourceMessage, newSpecContext(view, context));
   return await write(kind, { spec, before: undefined, view }, request, context);
+}
+
+/** Checks the role first, so that later errors reveal nothing about another vdc. */
+function chooseVdc(kind: ResourceKind, request: WriteRequest, view: View, { identity }: CallContext): string {
+  const initial = listFields(kind).find(({ name }) => name === "vdc")?.default ?? "";
+  const vdc = (request["vdc"] as string) || (inferVdc(identity) ?? initial);
+  requireRole(identity, view, { right: kind.permissions.write, scope: vdc || null, what: `creating a ${kindNoun(kind)}` });
+  return vdc;
 }
 
 async function update(kind: ResourceKind, request: WriteRequest, context: CallContext): Promise<object> {
@@ -102,7 +116,9 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
 async function remove(kind: ResourceKind, { name, ifRevision, requestId }: WriteRequest, context: CallContext): Promise<object> {
   const view = await readForWrite(kind, context);
   if (findCachedResult(context, view, requestId) !== null) return {};
-  const key = resourceKey(findVisible(kind, name, view, context, "destroy"));
+  const row = findVisible(kind, name, view, context, "destroy");
+  getHooks(kind).authorize?.(row, row, view, context);
+  const key = resourceKey(row);
   await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
   return {};
 }
@@ -149,6 +165,7 @@ async function write(
   // The applier validates the spec again. Doing it here too keeps invalid requests out of the log.
   const violations = [...validateSpec(kind, given, view, before), ...(hooks.validate?.(given, before) ?? [])];
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  hooks.authorize?.(given, before, view, context);
   const warnings = (await hooks.admit?.(given, before, view, context)) ?? [];
   const spec = (await hooks.complete?.(given, before, view, context)) ?? given;
   // A secret that the caller did not set is carried over from the row, where it is already encrypted.
@@ -193,6 +210,7 @@ export function findVisible(kind: ResourceKind, name: string, view: View, contex
 export function newSpecContext(view: View, { identity, newId }: CallContext): SpecContext<never> {
   return {
     view,
+    unfilteredView: unfiltered(view),
     before: undefined,
     updated: new Set(),
     owner: resourceOwner(identity),

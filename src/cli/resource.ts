@@ -3,7 +3,15 @@ import { Option } from "commander";
 import { invalid } from "../base/errors.ts";
 import { fetchAllPages } from "../base/pagination.ts";
 import { capitalize } from "../base/text/case.ts";
-import { apiNames, kindCommand, kindNoun, kindPluralNoun, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
+import {
+  apiNames,
+  isTenantKind,
+  kindCommand,
+  kindNoun,
+  kindPluralNoun,
+  type ResourceKind,
+  type ResourceMessage,
+} from "../model/resource.ts";
 import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
 import { readInput } from "./commands/vm/create.ts";
@@ -25,11 +33,11 @@ async function call({ client, limits }: Session, method: string, request: object
   return (await client.call("ResourceService", method as never, request as never, limits)) as Values;
 }
 
-export function listResources(session: Session, kind: ResourceKind): Promise<ResourceMessage[]> {
+export function listResources(session: Session, kind: ResourceKind, filter: { vdc?: string } = {}): Promise<ResourceMessage[]> {
   const { typePlural, table } = apiNames(kind);
   const { consistency } = session;
   return fetchAllPages(
-    (pageToken) => call(session, `List${typePlural}`, { consistency, pageToken }) as Promise<Values & { nextPageToken: string }>,
+    (pageToken) => call(session, `List${typePlural}`, { ...filter, consistency, pageToken }) as Promise<Values & { nextPageToken: string }>,
     (page) => page[table] as ResourceMessage[],
   );
 }
@@ -68,11 +76,12 @@ export function addResourceCommands(program: RoostCommand, io: Io, kind: Resourc
         votersOnly: kind.shownOnce !== undefined || givesSecret(kind, options as Values),
       });
 
-  group
+  const listCommand: RoostCommand = group
     .command("list")
     .alias("ls")
     .description(`List ${nouns}`)
-    .sessionAction((session) => list(session, kind));
+    .sessionAction((session) => list(session, kind, listCommand.opts()));
+  if (isTenantKind(kind)) listCommand.option("--vdc <vdc>", "List only those that this vdc owns");
   group.command(`show <${argument}...>`).description(`Show details of ${nouns}`).action(action(show));
 
   const createCommand = group.command("create <name>").description(`Create a ${noun}`).action(action(create));
@@ -148,9 +157,9 @@ function listColumns(io: Io, kind: ResourceKind): Column<ResourceMessage>[] {
   ];
 }
 
-async function list(session: Session, kind: ResourceKind): Promise<void> {
+async function list(session: Session, kind: ResourceKind, filter: { vdc?: string }): Promise<void> {
   const columns = listColumns(session.io, kind).map((column) => ({ ...column, header: column.header.toUpperCase() }));
-  await session.printList(apiNames(kind).type, await listResources(session, kind), columns);
+  await session.printList(apiNames(kind).type, await listResources(session, kind, filter), columns);
 }
 
 function show(session: Session, kind: ResourceKind, names: string[]): Promise<void> {

@@ -9,6 +9,8 @@ export type PickSource =
   | "nodes"
   | "zones"
   | "networks"
+  | "vdcs"
+  | "pools"
   | "pool-drivers"
   | "backup-stores"
   | "vm-labels"
@@ -36,6 +38,16 @@ export interface Field {
   /** It names VMs that must exist, so `roost apply` creates those first. */
   refersToVms?: true;
 }
+
+/** The field `vdc` of a kind that tenants own. The API fills it in before `toSpec`. */
+export const VDC_FIELD = {
+  type: "text",
+  picks: "vdcs",
+  label: "Virtual datacenter",
+  help: "vdc that owns it; if you are an operator in only one vdc, that one",
+  default: "default",
+  immutable: true,
+} as const satisfies Field;
 
 export interface NamedField extends Field {
   /** In the API: `maxMemoryMib`. */

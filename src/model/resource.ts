@@ -31,18 +31,28 @@ export interface ResourceRow extends ResourceSpec {
 export interface ResourceMessage {
   name: string;
   id?: string;
+  /** Only for kinds that tenants own. */
+  vdc?: string;
   revision: number;
 }
 
 /**
  * Who can see a resource, besides users with a role in the whole cluster. `cluster`: nobody. `shared`: every tenant. `{ vdc }`: tenants of
- * that vdc. `{ sharedWith }`: tenants of those vdcs, who cannot change it. `owner` is stricter: only the user who created the resource, and admins.
+ * that vdc, or nobody if it is null. `{ sharedWith }`: tenants of those vdcs, who cannot change it. `owner` is stricter: only the user who
+ * created the resource, and admins.
  */
-export type Scope<Row> = "cluster" | "shared" | "owner" | { vdc: (row: Row) => string } | { sharedWith: (row: Row) => readonly string[] };
+export type Scope<Row> =
+  | "cluster"
+  | "shared"
+  | "owner"
+  | { vdc?: (row: Row) => string | null; sharedWith?: (row: Row) => readonly string[] };
 
 /** What `toSpec` needs besides the request. The `find` functions accept a name or an id, and throw `not-found`. */
 export interface SpecContext<Row> {
+  /** What the caller may see. */
   view: View;
+  /** Only for choosing a value that must be unique in the cluster. Never name its rows in an error. */
+  unfilteredView: View;
   /** The current row in an update, undefined in a create. */
   before: Row | undefined;
   /** The fields that an update sets. */
@@ -81,7 +91,7 @@ export interface ResourceKind<
   limit: number;
   scope: Scope<Spec>;
   /** The role needed to create, update and delete. `recentLogin`: an old web session may delete, but not create or update. */
-  permissions: { write: Role; recentLogin?: true };
+  permissions: { write: Role; recentLogin?: true; nodesList?: true };
   /** The fields of the message that callers can set, besides `name`. All others are output only. */
   fields: { readonly [Name in keyof Message]?: Field };
   /** Rarely needed fields, which the create form folds away. */
@@ -151,6 +161,16 @@ export function apiNames({ name, plural }: KindName): { type: string; typePlural
 
 export function camelCase(text: string): string {
   return text.replaceAll(/[-_]([a-z])/g, (_match, letter: string) => letter.toUpperCase());
+}
+
+/** The vdc that a resource belongs to, or null if it belongs to the whole cluster. */
+export function getResourceVdc({ scope }: Pick<ResourceKind, "scope">, row: ResourceSpec): string | null {
+  return typeof scope === "object" ? (scope.vdc?.(row) ?? null) : null;
+}
+
+/** True for kinds that declare the field `vdc`. The operators of that vdc manage such a resource. */
+export function isTenantKind({ fields }: { fields: object }): boolean {
+  return "vdc" in fields;
 }
 
 export function resourceKey({ id, owner, name }: ResourceSpec): string {

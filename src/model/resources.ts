@@ -1,6 +1,6 @@
 /** Every declared resource kind. To add one, see docs/development/new-resource.md. */
 import type { Secret } from "./cluster/keyring.ts";
-import { listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
+import { getResourceVdc, isTenantKind, kindNoun, listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
 import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
 import { BACKUP_STORE } from "./resources/backup-store.ts";
 import { FIREWALL } from "./resources/firewall.ts";
@@ -35,6 +35,13 @@ export const RESOURCE_KINDS = Object.values(RESOURCES) as unknown as readonly Re
 
 export function findKind(name: string): ResourceKind | undefined {
   return RESOURCE_KINDS.find((kind) => kind.name === name || kind.plural === name);
+}
+
+/** The resources that a vdc owns, such as `network backend`. */
+export function listVdcResources(view: View, vdc: string): string[] {
+  return RESOURCE_KINDS.filter(isTenantKind).flatMap((kind) =>
+    listResources(kind, view).flatMap((row) => (getResourceVdc(kind, row) === vdc ? `${kindNoun(kind)} ${row.name}` : [])),
+  );
 }
 
 interface ResourceWithSecrets {

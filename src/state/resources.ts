@@ -1,9 +1,11 @@
 /** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
-import { RoostError } from "../base/errors.ts";
+import { invalid, RoostError } from "../base/errors.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
 import {
   apiNames,
+  getResourceVdc,
+  isTenantKind,
   kindCommand,
   kindNoun,
   listResources,
@@ -15,12 +17,13 @@ import {
   type ResourceSpec,
   validateSpec,
 } from "../model/resource.ts";
-import { findKind, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import { findKind, listVdcResources, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { forgetStore } from "./backup/store-tasks.ts";
 import { forgetReceiver } from "./cluster/alerts.ts";
 import { syncEdge } from "./network/edges.ts";
 import { forgetPoolVolumes } from "./storage/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
+import { requireVdc } from "./access/quotas.ts";
 import { revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
 import type { CommandResult } from "./outcome.ts";
@@ -70,7 +73,8 @@ export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }:
   const subject = `${kindNoun(kind)} ${row.name}`;
   if (kind.builtIn?.(tx.state).some((builtIn) => resourceKey(builtIn) === key) === true)
     throw new RoostError({ kind: "precondition", reason: `${subject} is built in and cannot be deleted` });
-  const users = [...new Set(kind.usedBy?.(row, tx.state))].toSorted();
+  const owned = tableName(kind) === "vdcs" ? listVdcResources(tx.state, row.name) : [];
+  const users = [...new Set([...(kind.usedBy?.(row, tx.state) ?? []), ...owned])].toSorted();
   if (users.length > 0)
     throw new RoostError({ kind: "precondition", reason: `${subject} is used by ${formatList(users)}` }, "delete those first");
   (ON_DELETE[tableName(kind)] as ((tx: Transaction, row: ResourceRow) => void) | undefined)?.(tx, row);
@@ -78,6 +82,10 @@ export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }:
 }
 
 function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, before: ResourceRow | undefined): void {
+  const vdc = isTenantKind(kind) ? getResourceVdc(kind, spec) : null;
+  if (vdc !== null) requireVdc(tx, vdc);
+  if (isTenantKind(kind) && before !== undefined && getResourceVdc(kind, before) !== vdc)
+    throw invalid("vdc", `cannot be changed after the ${kindNoun(kind)} is created`);
   const violations = validateSpec(kind, spec, tx.state, before);
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
   for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
@@ -90,7 +98,9 @@ function write(tx: Transaction, kind: ResourceKind, row: ResourceRow, change: "c
   const message = change === "deleted" ? change : (kind.summarize?.(row, tx.state) ?? change);
   tx.emit(`${kind.name}.${change}`, key, row.name, message);
   // Tenants see only the events that name one of their vdcs.
-  if (typeof kind.scope === "object" && "vdc" in kind.scope) tx.events.at(-1)!.vdc = kind.scope.vdc(row);
+  const vdc = getResourceVdc(kind, row);
+  // Level 4 had no owner for networks.
+  if (vdc !== null && (!isTenantKind(kind) || "vdc" in row)) tx.events.at(-1)!.vdc = vdc;
   return { ids: [key] };
 }
 

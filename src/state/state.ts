@@ -53,7 +53,8 @@ export class State extends AllTables implements View {
   readonly vmBackupsByStore = this.vmBackups.byStore;
   readonly vmBackupsDeleting = this.vmBackups.deletingByStore;
   /** A vdc's current usage. */
-  readonly vdcUsage = (vdc: string): VdcUsage => sumUsage(this.vms.used.get(vdc), this.trash.used.get(vdc), this.volumes.used.get(vdc));
+  readonly vdcUsage = (vdc: string): VdcUsage =>
+    sumUsage(...Object.values(this.tables).flatMap((rows) => ("used" in rows ? rows.used.get(vdc) : [])));
   readonly policyIdByName = this.policies.idByName;
 
   /** Sets the index and term of all tables. */

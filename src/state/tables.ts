@@ -24,6 +24,7 @@ import { EventRing } from "./events.ts";
 import { HistoryRows } from "./history-rows.ts";
 import { LeaseRows } from "./network/rows.ts";
 import { NodeResults } from "./requests/deduplication.ts";
+import { ResourceTableRows } from "./resource-rows.ts";
 import { Table, type TableRows } from "./table.ts";
 import { TaskRows } from "./tasks/rows.ts";
 import { TrashRows, VmRows } from "./vm/rows.ts";
@@ -59,10 +60,11 @@ function table<Rows extends TableRows<unknown>>(declaration: TableSpec<Rows>): T
   return declaration;
 }
 
-function resourceTable({ table: { readByScheduler, ...declaration } }: ResourceKind): TableSpec<Table<ResourceRow>> {
+function resourceTable(kind: ResourceKind): TableSpec<Table<ResourceRow>> {
+  const { readByScheduler, ...declaration } = kind.table;
   return {
     ...declaration,
-    rows: () => new Table<ResourceRow>(({ name }) => name),
+    rows: () => new ResourceTableRows(kind),
     scheduler: readByScheduler === true ? "all" : "nothing",
   };
 }

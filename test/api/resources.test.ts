@@ -136,7 +136,7 @@ await t.test("a tenant sees only what is on the allow list", async (t) => {
   const olga = await certified("olga");
   t.match(await call("ListVdcs", {}, olga), { vdcs: { length: 1, 0: { name: "web" } } });
   t.match(await catchError(call("GetVdc", { name: "hidden" }, olga)), { kind: "not-found" });
-  t.match(await catchError(call("ListFirewalls", {}, olga)), { kind: "denied" });
+  t.match(await catchError(call("ListPortForwards", {}, olga)), { kind: "denied" });
   t.match(await catchError(call("UpdateVdc", { name: "web", maxVms: 99 }, olga)), { kind: "denied" });
 
   const identity = { kind: "user", name: "olga", grants: { vdcs: { web: "operator" } }, endsMs: Infinity } as const;

@@ -2,12 +2,23 @@
  * Tenant isolation for callers who have roles only in some vdcs. Services are unaware of it: they get a filtered store, and each change is
  * checked against the vdcs that it affects.
  */
+import { invalid } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import type { Store } from "../../cluster/store.ts";
 import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { findNetworkByName } from "../../model/network/network.ts";
+import { ALL_VDCS } from "../../model/network/tenancy.ts";
 import { isRoot, rootUserName } from "../../model/access/user.ts";
-import { apiNames, listResources, resourceKey, type ResourceKind, type ResourceRow, type ResourceSpec } from "../../model/resource.ts";
+import {
+  apiNames,
+  getResourceVdc,
+  listResources,
+  resourceKey,
+  type ResourceKind,
+  type ResourceRow,
+  type ResourceSpec,
+} from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
 import { groupImageCopies } from "../../model/storage/image.ts";
 import { isGeneratedFileName, isReservedFileName } from "../../model/storage/volume-names.ts";
@@ -72,7 +83,6 @@ const SHARED = [
   "nodes",
   "nodeIdByName",
   "poolIdByName",
-  "networkIdByName",
   "policies",
   "policyIdByName",
   "zoneRoles",
@@ -117,6 +127,8 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
+    edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),
+    networkIdByName: only(view.networkIdByName, (id) => isVisible(identity, findKind("network")!, view.networks.get(id)!)),
     diskReplicas: only(view.diskReplicas, ({ vmId }) => vms.has(vmId)),
     snapshots: only(view.snapshots, ({ vdc }) => vdcs.has(vdc)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
@@ -142,13 +154,23 @@ export function isVisible(identity: Identity, { scope }: ResourceKind, row: Reso
   }
   const vdcs = visibleVdcs(identity);
   if (vdcs === null || scope === "shared") return true;
-  return scope !== "cluster" && ("vdc" in scope ? [scope.vdc(row)] : scope.sharedWith(row)).some((vdc) => vdcs.has(vdc));
+  if (scope === "cluster") return false;
+  return [scope.vdc?.(row) ?? "", ...(scope.sharedWith?.(row) ?? [])].some((vdc) => vdc === ALL_VDCS || vdcs.has(vdc));
 }
 
 /** Root is the same owner on every node, so that its scripts can continue on another. */
 export function resourceOwner(identity: Identity): string {
   if (identity.kind !== "user") return "";
   return isRoot(identity.name) ? rootUserName("") : identity.name;
+}
+
+/** The vdc for a request that names none. Undefined if the caller is an operator of the whole cluster. @throws RoostError `invalid` */
+export function inferVdc(identity: Identity): string | undefined {
+  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return undefined;
+  const vdcs = listVdcsWithRole(identity.grants, "operator");
+  if (vdcs.includes(DEFAULT_VDC)) return DEFAULT_VDC;
+  if (vdcs.length > 1) throw invalid("vdc", `required because you are an operator in ${formatList(vdcs)}`, `add \`--vdc ${vdcs[0]}\``);
+  return vdcs[0];
 }
 
 export function isEventVisible(identity: Identity, event: Event): boolean {
@@ -267,13 +289,12 @@ function listVolumeVdcs(view: View, volumeId: string): (string | null)[] {
 /** An update that moves a resource to another vdc needs permission in both. */
 function listResourceVdcs(view: View, command: Command<"resource.create" | "resource.update" | "resource.delete">): (string | null)[] {
   const kind = findKind(command.kind);
-  const scope = kind?.scope ?? "cluster";
   // The resource service only ever names the caller's own rows.
-  if (scope === "owner") return [];
-  if (kind === undefined || typeof scope === "string" || !("vdc" in scope)) return [null];
+  if (kind?.scope === "owner") return [];
+  if (kind === undefined) return [null];
   const key = "key" in command ? command.key : resourceKey(command.spec);
   const stored = listResources(kind, view).filter((row) => resourceKey(row) === key);
-  return [...stored, ...("spec" in command ? [command.spec] : [])].map(scope.vdc);
+  return [...stored, ...("spec" in command ? [command.spec] : [])].map((row) => getResourceVdc(kind, row));
 }
 
 /**
@@ -310,7 +331,7 @@ function requireSanAccess(identity: UserIdentity, view: View, command: Command):
 function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, definition }: Command<"vm.change">): void {
   const before = view.vms.get(vmId)?.definition.name ?? definition.name;
   if (before === definition.name) return;
-  if ([...view.firewalls.values()].some(({ vms }) => vms.includes(before) || vms.includes(definition.name)))
+  if ([...view.firewalls.values()].some(({ vdc, vms }) => vdc === undefined && (vms.includes(before) || vms.includes(definition.name))))
     requireRole(identity, view, { right: "operator", scope: null, what: "renaming a VM to or from a name that a firewall refers to" });
 }
 

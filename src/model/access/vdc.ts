@@ -2,6 +2,7 @@
 import { objectSchema, nullable, optional, type Schema, wholeNumber } from "../../base/schema.ts";
 import { formatBytes, formatMib } from "../../base/units.ts";
 import { definitionBytes } from "../vm/validate.ts";
+import type { Lease } from "../network/network.ts";
 import type { TrashedVm } from "../storage/trash.ts";
 import type { Volume } from "../storage/volume.ts";
 import { DEFAULT_VDC, listDefinitions, isSameSpec, type Vm, type VmDefinition } from "../vm/vm.ts";
@@ -11,18 +12,36 @@ export interface Vdc {
   name: string;
   description?: string;
   quota: Quota;
+  /** The vdcs that it agrees to route to and from. Routing starts once they agree too. */
+  peers?: string[];
   createdAtMs: number;
   revision: number;
 }
 
+/** The tables of the resource kinds that have a quota, with their display names. */
+export const COUNTED_TABLES = {
+  networks: "networks",
+  firewalls: "firewalls",
+  floatingIps: "floating IPs",
+  loadBalancers: "load balancers",
+  natGateways: "NAT gateways",
+  vpns: "VPNs",
+} as const;
+
+type CountedTable = keyof typeof COUNTED_TABLES;
+
+export function mapCountedTables<T>(toValue: (table: CountedTable) => T): Record<CountedTable, T> {
+  return Object.fromEntries(Object.keys(COUNTED_TABLES).map((table) => [table, toValue(table as CountedTable)])) as Record<CountedTable, T>;
+}
+
 /** A vdc's resource usage. Stopped VMs count too, so that all of them can be started. */
-export interface VdcUsage {
+export interface VdcUsage extends Record<CountedTable, number> {
   vms: number;
   cpus: number;
   memoryMib: number;
   /** The provisioned size of its disks and images, including those in the trash. */
   diskBytes: number;
-  /** Addresses that its VMs have in virtual networks. */
+  /** Addresses that its VMs and other resources have in virtual networks. */
   ips: number;
   /** The size of its VM definitions, which every node holds in memory. */
   definitionBytes: number;
@@ -40,6 +59,7 @@ export const quotaChangesSchema: Schema<QuotaChanges> = objectSchema<QuotaChange
   diskBytes: optional(nullable(wholeNumber)),
   ips: optional(nullable(wholeNumber)),
   definitionBytes: optional(nullable(wholeNumber)),
+  ...mapCountedTables(() => optional(nullable(wholeNumber))),
 });
 
 /** The display name and formatter of each resource. */
@@ -50,10 +70,19 @@ export const USAGE_LABELS: { readonly [K in keyof VdcUsage]: { name: string; tex
   diskBytes: { name: "disk", text: formatBytes },
   ips: { name: "IP addresses", text: String },
   definitionBytes: { name: "definitions", text: formatBytes },
+  ...mapCountedTables((table) => ({ name: COUNTED_TABLES[table], text: String })),
 };
 export const USAGE_KEYS = Object.keys(USAGE_LABELS) as readonly (keyof VdcUsage)[];
 
-export const ZERO_USAGE: VdcUsage = { vms: 0, cpus: 0, memoryMib: 0, diskBytes: 0, ips: 0, definitionBytes: 0 };
+export const ZERO_USAGE: VdcUsage = {
+  vms: 0,
+  cpus: 0,
+  memoryMib: 0,
+  diskBytes: 0,
+  ips: 0,
+  definitionBytes: 0,
+  ...mapCountedTables(() => 0),
+};
 
 export function getVdcName({ vdc }: Pick<VmDefinition, "vdc">): string {
   return vdc ?? DEFAULT_VDC;
@@ -128,6 +157,17 @@ export class UsageByVdc {
   replaceVolume(before: Volume | null, row: Volume | null): void {
     if (before !== null) this.#add(before.vdc, volumeUsage(before), -1);
     if (row !== null) this.#add(row.vdc, volumeUsage(row), 1);
+  }
+
+  replaceLease(before: Lease | null, row: Lease | null): void {
+    if (before?.holder !== undefined) this.#add(before.holder.vdc, { ips: 1 }, -1);
+    if (row?.holder !== undefined) this.#add(row.holder.vdc, { ips: 1 }, 1);
+  }
+
+  /** Takes the vdcs of the old and the new row. */
+  replaceResource(table: string, before: string | null, after: string | null): void {
+    if (before !== null) this.#add(before, { [table]: 1 }, -1);
+    if (after !== null) this.#add(after, { [table]: 1 }, 1);
   }
 
   #add(vdc: string, usage: Partial<VdcUsage>, sign: 1 | -1): void {

@@ -3,8 +3,9 @@
  * `any`, optionally with a source: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
  */
 import type { Violation } from "../../base/errors.ts";
-import { objectSchema, list, record, text } from "../../base/schema.ts";
+import { objectSchema, list, optional, record, text } from "../../base/schema.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";
+import { getVdcName } from "../access/vdc.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { parseCidr } from "./ipv4.ts";
@@ -12,6 +13,8 @@ import { parseCidr } from "./ipv4.ts";
 export interface Firewall {
   /** Also the row's key. */
   name: string;
+  /** It applies only to this vdc's VMs. Absent: to those of all vdcs, and tenants can neither see nor change it. */
+  vdc?: string;
   /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. */
   vms: string[];
   labels: Record<string, string>;
@@ -19,7 +22,13 @@ export interface Firewall {
   allow: string[];
 }
 
-export const firewallSchema = objectSchema<Firewall>({ name: text, vms: list(text), labels: record(text), allow: list(text) });
+export const firewallSchema = objectSchema<Firewall>({
+  name: text,
+  vdc: optional(text),
+  vms: list(text),
+  labels: record(text),
+  allow: list(text),
+});
 
 export interface FirewallRule {
   protocol: "tcp" | "udp" | "icmp" | "any";
@@ -71,20 +80,27 @@ export function validateFirewall({ name, vms, labels, allow }: Firewall): Violat
   return violations;
 }
 
-export function firewallAppliesTo({ vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels">): boolean {
+export function firewallAppliesTo({ vdc, vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels" | "vdc">): boolean {
+  if (vdc !== undefined && vdc !== getVdcName(definition)) return false;
   if (vms.includes(definition.name)) return true;
   const wanted = Object.entries(labels);
   return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
 }
 
 /** The rules of all firewalls that apply to the VM, or null if none applies and all traffic is allowed. */
-export function listFirewallRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): string[] | null {
+export function listFirewallRules(
+  view: Pick<View, "firewalls">,
+  definition: Pick<VmDefinition, "name" | "labels" | "vdc">,
+): string[] | null {
   const firewalls = [...view.firewalls.values()].filter((firewall) => firewallAppliesTo(firewall, definition));
   return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
 }
 
 /** The same, parsed. */
-export function listParsedRules(view: Pick<View, "firewalls">, definition: Pick<VmDefinition, "name" | "labels">): FirewallRule[] | null {
+export function listParsedRules(
+  view: Pick<View, "firewalls">,
+  definition: Pick<VmDefinition, "name" | "labels" | "vdc">,
+): FirewallRule[] | null {
   return listFirewallRules(view, definition)?.flatMap((rule) => parseFirewallRule(rule) ?? []) ?? null;
 }
 

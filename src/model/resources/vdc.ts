@@ -1,8 +1,10 @@
 /** The resource kind `vdc`. Quotas are enforced in src/state/access/quotas.ts. */
 import { objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
+import { capitalize } from "../../base/text/case.ts";
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
+import type { Field } from "../resource-fields.ts";
 import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
-import { type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
+import { COUNTED_TABLES, mapCountedTables, type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
 
@@ -18,6 +20,12 @@ export const QUOTA_FIELDS = {
   diskBytes: "maxDiskBytes",
   ips: "maxIps",
   definitionBytes: "maxDefinitionBytes",
+  networks: "maxNetworks",
+  firewalls: "maxFirewalls",
+  floatingIps: "maxFloatingIps",
+  loadBalancers: "maxLoadBalancers",
+  natGateways: "maxNatGateways",
+  vpns: "maxVpns",
 } as const satisfies Record<keyof Quota, keyof Vdc__Output>;
 
 function usageColumn(label: string, key: keyof Quota): Column<Vdc__Output> {
@@ -30,6 +38,14 @@ function usageColumn(label: string, key: keyof Quota): Column<Vdc__Output> {
 }
 
 const limit = optional(wholeNumber);
+
+const COUNTED_KEYS = Object.keys(COUNTED_TABLES) as (keyof typeof COUNTED_TABLES)[];
+const COUNT_FIELDS = Object.fromEntries(
+  COUNTED_KEYS.map((key): [string, Field] => [
+    QUOTA_FIELDS[key],
+    { type: "integer", label: `${capitalize(COUNTED_TABLES[key].slice(0, -1))} limit`, help: `maximum number of ${COUNTED_TABLES[key]}` },
+  ]),
+);
 
 export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   name: "vdc",
@@ -56,9 +72,10 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       help: "maximum total size of its VM definitions",
       example: "1MiB",
     },
+    ...COUNT_FIELDS,
     description: { type: "text", label: "Description", help: "owner or purpose of the vdc" },
   },
-  advancedFields: ["maxIps", "maxDefinitionBytes"],
+  advancedFields: ["maxIps", "maxDefinitionBytes", ...COUNTED_KEYS.map((key) => QUOTA_FIELDS[key])],
   columns: [
     usageColumn("VMs", "vms"),
     usageColumn("CPUs", "cpus"),
@@ -66,6 +83,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     usageColumn("Disk", "diskBytes"),
     usageColumn("IPs", "ips"),
     { ...usageColumn("Definitions", "definitionBytes"), wide: true },
+    ...COUNTED_KEYS.map((key) => ({ ...usageColumn(capitalize(COUNTED_TABLES[key]), key), wide: true as const })),
     { label: "Description", cell: ({ description }) => description },
   ],
   example: "shop --max-vms 20 --max-cpus 40 --max-memory 128GiB --max-disk 2TiB",
@@ -74,7 +92,15 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   schema: objectSchema<Spec>({
     name: text,
     description: optional(text),
-    quota: objectSchema<Quota>({ vms: limit, cpus: limit, memoryMib: limit, diskBytes: limit, ips: limit, definitionBytes: limit }),
+    quota: objectSchema<Quota>({
+      vms: limit,
+      cpus: limit,
+      memoryMib: limit,
+      diskBytes: limit,
+      ips: limit,
+      definitionBytes: limit,
+      ...mapCountedTables(() => limit),
+    }),
   }),
   toSpec(input) {
     const limits = USAGE_KEYS.flatMap((key) => (input[QUOTA_FIELDS[key]] === undefined ? [] : [[key, input[QUOTA_FIELDS[key]]] as const]));

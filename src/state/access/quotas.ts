@@ -8,6 +8,7 @@ import { USAGE_KEYS, USAGE_LABELS, UsageByVdc, type Vdc, getVdcName, type VdcUsa
 import { DEFAULT_VDC, VM_LIMITS } from "../../model/vm/vm.ts";
 import { COMMANDS } from "../commands.ts";
 import { isNodeReport } from "../authorization.ts";
+import { ResourceTableRows } from "../resource-rows.ts";
 import type { Transaction } from "../transaction.ts";
 import type { State } from "../state.ts";
 
@@ -37,6 +38,10 @@ export function requireQuotas(tx: Transaction): void {
       )
         throw invalid("disks", `the size of ${row.source} is unknown, and vdc ${row.vdc} has a disk quota`, "specify the disk's size");
       more.replaceVolume(before, row);
+    } else if (change.table === "leases") more.replaceLease(state.leases.get(change.key) ?? null, change.row);
+    else {
+      const rows = state.table(change.table);
+      if (rows instanceof ResourceTableRows) rows.count(more, change.key, change.row);
     }
   }
   const all = more.all();

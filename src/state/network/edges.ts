@@ -1,7 +1,7 @@
 /** Keeps the leases and the edge of a resource in step with its spec. */
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Edge, EdgeKind } from "../../model/network/edge.ts";
-import { resourceKey, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
+import { getResourceVdc, resourceKey, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { leaseAddresses } from "./leases.ts";
@@ -10,7 +10,7 @@ import { leaseAddresses } from "./leases.ts";
 export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, isDeleted: boolean): void {
   if (kind.addresses === undefined) return;
   const id = resourceKey(row);
-  const vdc = typeof kind.scope === "object" && "vdc" in kind.scope ? kind.scope.vdc(row) : DEFAULT_VDC;
+  const vdc = getResourceVdc(kind, row) ?? DEFAULT_VDC;
   const leases = leaseAddresses(tx, { kind: kind.name, id, name: row.name, vdc }, isDeleted ? [] : kind.addresses(row, tx.state));
   const request = isDeleted ? null : (kind.edge?.(row, tx.state) ?? null);
   const before = tx.get("edges", id);

@@ -1,4 +1,5 @@
 /** The leases table, with indexes for finding a free address without a full scan. */
+import { UsageByVdc } from "../../model/access/vdc.ts";
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
 import { type Lease, leaseRange, type Network } from "../../model/network/network.ts";
 import { Table } from "../table.ts";
@@ -9,8 +10,12 @@ export class LeaseRows extends Table<Lease> {
   /** By the network's id: no address below this one is free. */
   readonly #lowest = new Map<string, number>();
 
+  /** Usage by vdc, without the leases of VMs, which count with their VM. */
+  readonly used = new UsageByVdc();
+
   override write(key: string, row: Lease | null): void {
     const before = this.get(key);
+    this.used.replaceLease(before ?? null, row);
     if (before !== undefined) {
       this.#ipByMac.delete(`${before.networkId}/${before.mac}`);
       const ip = parseIp(before.ip) ?? 0;

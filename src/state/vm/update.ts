@@ -62,7 +62,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   // New disks are created when they are attached.
   addVolumes(tx, { ...row, definition: wanted, homeNodeId: null });
   resizeVolumes(tx, { ...row, definition: wanted });
-  if (wanted.name !== name) onVmRenamed(tx, name, wanted.name);
+  if (wanted.name !== name) onVmRenamed(tx, name, wanted.name, getVdcName(vm.definition));
   const taskIds = requestHotplug(tx, row);
   const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
   const waits = later.length === 0 ? "" : `; restart pending for ${later.join(", ")}`;

@@ -1,6 +1,11 @@
 /** The create, edit and delete forms of every declared resource kind (src/model/resource.ts). */
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type { ListBackupStoresResponse__Output, ListNetworksResponse__Output } from "../../gen/roost/v1/resource.ts";
+import type {
+  ListBackupStoresResponse__Output,
+  ListNetworksResponse__Output,
+  ListPoolsResponse__Output,
+  ListVdcsResponse__Output,
+} from "../../gen/roost/v1/resource.ts";
 import {
   formatField,
   listFields,
@@ -12,6 +17,7 @@ import {
 } from "../../model/resource-fields.ts";
 import {
   apiNames,
+  isTenantKind,
   kindCommand,
   kindNoun,
   qualifiedName,
@@ -21,7 +27,7 @@ import {
 } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
 import { read, send } from "../client/api.ts";
-import { nodes, vmsByName } from "../client/store.ts";
+import { findOperatedVdc, hasRole, nodes, vmsByName } from "../client/store.ts";
 import { toYaml } from "../format/definition.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { listNodeLabels, listVmLabels } from "../view-models/labels.ts";
@@ -41,7 +47,7 @@ export async function createResource(kindName: string, typed: Texts = {}): Promi
     verb: `Create ${kindNoun(kind)}`,
     fields: { name: { label: "Name", isNeeded: true }, ...(await toFormFields(fields, getDefault)) },
     advanced: kind.advancedFields ?? [],
-    typed,
+    typed: { ...(isTenantKind(kind) && !hasRole("operator", null) && { vdc: findOperatedVdc() ?? "" }), ...typed },
     call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
     command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "create", texts["name"] ?? ""], filled(texts), texts),
     // A secret would end up in the shell history.
@@ -99,6 +105,8 @@ const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => stri
   nodes: { noun: "node", load: () => nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) },
   zones: { noun: "zone", load: () => [...new Set([...nodes.value.flatMap(({ zone }) => zone || []), "primary", "secondary"])] },
   networks: { noun: "network", load: async () => (await read<ListNetworksResponse__Output>("/networks")).networks.map(({ name }) => name) },
+  vdcs: { noun: "vdc", load: async () => (await read<ListVdcsResponse__Output>("/vdcs")).vdcs.map(({ name }) => name) },
+  pools: { noun: "pool", load: async () => (await read<ListPoolsResponse__Output>("/pools")).pools.map(({ name }) => name) },
   "pool-drivers": {
     noun: "driver",
     load: async () => (await send<ListPoolDriversResponse__Output>("GET", "/pool-drivers")).drivers.map(({ name }) => name),

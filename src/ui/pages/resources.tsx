@@ -3,12 +3,20 @@ import type { ComponentChildren, JSX } from "preact";
 import { fetchAllPages } from "../../base/pagination.ts";
 import { listFields } from "../../model/resource-fields.ts";
 import { capitalize } from "../../base/text/case.ts";
-import { apiNames, kindNoun, kindPluralNoun, resourceKey, type ResourceKind, type ResourceMessage } from "../../model/resource.ts";
+import {
+  apiNames,
+  isTenantKind,
+  kindNoun,
+  kindPluralNoun,
+  resourceKey,
+  type ResourceKind,
+  type ResourceMessage,
+} from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../client/api.ts";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
-import { canViewCluster, useLoader } from "../client/store.ts";
+import { canViewCluster, findOperatedVdc, useLoader } from "../client/store.ts";
 import { formatTime } from "../format/text.ts";
 
 interface SectionProps<Resource> {
@@ -29,6 +37,10 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
   const { value, error } = useLoader(kind.plural, [kind.name, ...refreshOn], (signal) => loadAll<Resource>(kind, signal)).value;
   const Heading = isPage ? "h1" : "h2";
   const permission = { role: kind.permissions.write, ...(kind.scope === "owner" && { reads: true }) };
+  const inVdc = (vdc: string | null | undefined): typeof permission & { vdc: string | null } => ({
+    ...permission,
+    vdc: (isTenantKind(kind) && vdc) || null,
+  });
   const time = { nowMs: Date.now(), format: formatTime };
   const columns = kind.columns.filter(({ wide }) => wide !== true);
   const isEditable = listFields(kind).some(({ immutable }) => immutable !== true);
@@ -39,7 +51,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           <Heading>{capitalize(kindPluralNoun(kind))}</Heading>
           <p class="soft">{kind.description}</p>
         </div>
-        <FormButton {...permission} {...(isPage && { kind: "main" })} form={(forms) => forms.createResource(kind.name)}>
+        <FormButton {...inVdc(findOperatedVdc())} {...(isPage && { kind: "main" })} form={(forms) => forms.createResource(kind.name)}>
           Create {kindNoun(kind)}
         </FormButton>
       </div>
@@ -64,12 +76,12 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           <>
             {actions?.(resource)}
             {isEditable && (
-              <FormButton {...permission} form={(forms) => forms.editResource(kind.name, resource)}>
+              <FormButton {...inVdc(resource.vdc)} form={(forms) => forms.editResource(kind.name, resource)}>
                 Edit<span class="hear"> {`${kindNoun(kind)} ${resource.name}`}</span>
               </FormButton>
             )}
             <DeleteButton
-              {...permission}
+              {...inVdc(resource.vdc)}
               what={`${kindNoun(kind)} ${resource.name}`}
               form={(forms) => forms.deleteResource(kind.name, resource)}
             />
@@ -109,7 +121,7 @@ export function Networks(): JSX.Element {
     <>
       <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
-      {canViewCluster() && <ResourceSection kind="firewall" />}
+      <ResourceSection kind="firewall" />
     </>
   );
 }

@@ -94,6 +94,8 @@ export interface Firewall__Output {
   /** The names of the VMs that it applies to now. */
   matchedVms: string[];
   revision: number;
+  /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
+  vdc: string;
 }
 export type Firewall = Sent<Firewall__Output>;
 

@@ -153,6 +153,18 @@ export interface CreateVdcRequest__Output {
   _maxIps?: "maxIps" | undefined;
   maxDefinitionBytes?: number | undefined;
   _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
+  maxNetworks?: number | undefined;
+  _maxNetworks?: "maxNetworks" | undefined;
+  maxFirewalls?: number | undefined;
+  _maxFirewalls?: "maxFirewalls" | undefined;
+  maxFloatingIps?: number | undefined;
+  _maxFloatingIps?: "maxFloatingIps" | undefined;
+  maxLoadBalancers?: number | undefined;
+  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
+  maxNatGateways?: number | undefined;
+  _maxNatGateways?: "maxNatGateways" | undefined;
+  maxVpns?: number | undefined;
+  _maxVpns?: "maxVpns" | undefined;
   description: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
@@ -182,6 +194,18 @@ export interface UpdateVdcRequest__Output {
   _maxIps?: "maxIps" | undefined;
   maxDefinitionBytes?: number | undefined;
   _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
+  maxNetworks?: number | undefined;
+  _maxNetworks?: "maxNetworks" | undefined;
+  maxFirewalls?: number | undefined;
+  _maxFirewalls?: "maxFirewalls" | undefined;
+  maxFloatingIps?: number | undefined;
+  _maxFloatingIps?: "maxFloatingIps" | undefined;
+  maxLoadBalancers?: number | undefined;
+  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
+  maxNatGateways?: number | undefined;
+  _maxNatGateways?: "maxNatGateways" | undefined;
+  maxVpns?: number | undefined;
+  _maxVpns?: "maxVpns" | undefined;
   description: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
@@ -438,6 +462,8 @@ export interface ListFirewallsRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
 }
 export type ListFirewallsRequest = Sent<ListFirewallsRequest__Output>;
 
@@ -469,6 +495,8 @@ export interface CreateFirewallRequest__Output {
   labels: { [key: string]: string };
   /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
   allow: string[];
+  /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
+  vdc: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -491,6 +519,8 @@ export interface UpdateFirewallRequest__Output {
   labels: { [key: string]: string };
   /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
   allow: string[];
+  /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
+  vdc: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -1030,6 +1060,8 @@ export interface ListBackupSchedulesRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
 }
 export type ListBackupSchedulesRequest = Sent<ListBackupSchedulesRequest__Output>;
 

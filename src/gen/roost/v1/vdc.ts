@@ -20,6 +20,18 @@ export interface Vdc__Output {
   _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
   maxIps?: number | undefined;
   _maxIps?: "maxIps" | undefined;
+  maxNetworks?: number | undefined;
+  _maxNetworks?: "maxNetworks" | undefined;
+  maxFirewalls?: number | undefined;
+  _maxFirewalls?: "maxFirewalls" | undefined;
+  maxFloatingIps?: number | undefined;
+  _maxFloatingIps?: "maxFloatingIps" | undefined;
+  maxLoadBalancers?: number | undefined;
+  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
+  maxNatGateways?: number | undefined;
+  _maxNatGateways?: "maxNatGateways" | undefined;
+  maxVpns?: number | undefined;
+  _maxVpns?: "maxVpns" | undefined;
 }
 export type Vdc = Sent<Vdc__Output>;
 
@@ -34,5 +46,11 @@ export interface VdcUsage__Output {
   definitionBytes: number;
   /** Addresses in virtual networks. */
   ips: number;
+  networks: number;
+  firewalls: number;
+  floatingIps: number;
+  loadBalancers: number;
+  natGateways: number;
+  vpns: number;
 }
 export type VdcUsage = Sent<VdcUsage__Output>;
