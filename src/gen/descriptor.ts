@@ -201,6 +201,7 @@ const json: unknown = { "nested": {
    "DryRunRequest": {"fields":{"method":{"type":"string","id":1},"request":{"type":"bytes","id":2}}},
    "DryRunResponse": {"oneofs":{"_response":{"oneof":["response"]}},"fields":{"response":{"type":"bytes","id":1,"options":{"proto3_optional":true}},"effects":{"rule":"repeated","type":"DryRunEffect","id":2},"events":{"rule":"repeated","type":"DryRunEvent","id":3},"skipped":{"rule":"repeated","type":"string","id":4}}},
    "DryRunService": {"methods":{"DryRun":{"requestType":"DryRunRequest","responseType":"DryRunResponse"}}},
+   "EdgeInfo": {"fields":{"node":{"type":"string","id":1},"state":{"type":"string","id":2},"problem":{"type":"string","id":3},"members":{"keyType":"string","type":"string","id":4}}},
    "EmptyTrashRequest": {"fields":{"vms":{"rule":"repeated","type":"string","id":1},"requestId":{"type":"string","id":2},"snapshots":{"rule":"repeated","type":"string","id":3}}},
    "EmptyTrashResponse": {"fields":{"tasks":{"rule":"repeated","type":"string","id":1}}},
    "EnableNodeRequest": {"fields":{"node":{"type":"string","id":1},"requestId":{"type":"string","id":2}}},

@@ -130,6 +130,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),
     networkIdByName: only(view.networkIdByName, (id) => isVisible(identity, findKind("network")!, view.networks.get(id)!)),
     diskReplicas: only(view.diskReplicas, ({ vmId }) => vms.has(vmId)),
+    edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),
     snapshots: only(view.snapshots, ({ vdc }) => vdcs.has(vdc)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
     vmBackups: only(view.vmBackups, ({ vdc, foreign }) => foreign !== true && vdcs.has(vdc)),

@@ -9,6 +9,9 @@ export const EDGE_KINDS = ["load-balancer", "nat-gateway", "floating-ip", "vpn",
 
 export type EdgeKind = (typeof EDGE_KINDS)[number];
 
+/** The programs that a kind needs on its node, besides those that networks need. */
+export const EDGE_PROGRAMS: Partial<Record<EdgeKind, readonly string[]>> = { "load-balancer": ["haproxy"], vpn: ["wg"] };
+
 /** An address that a resource leases from a network's range. */
 export interface AddressRequest {
   networkId: string;
@@ -44,8 +47,16 @@ export interface Edge {
   followsVmId?: string;
   /** The node that holds the claim, or null while the edge is pending. */
   nodeId: string | null;
-  /** Increases with each placement. */
+  /** The Raft index of its last placement, so it is never reused, even if the row is deleted and created again. */
   generation: number;
+  /** Wall clock time of its last placement. */
+  placedAtMs?: number;
+  /** Why the holder must release its claim. */
+  ending?: string;
+  /** The resource no longer needs it. The row stays until the claim has ended. */
+  isDeleted?: true;
+  /** The latest failure on each node since the resource was last changed, oldest first. */
+  failures?: { nodeId: string; atMs: number; problem: string }[];
   /** The holder's last report for this generation. */
   status?: EdgeStatus;
 }
@@ -55,4 +66,37 @@ export interface EdgeStatus {
   problem: string;
   /** The health of a load balancer's members or a VPN's peers, by name. It is replicated, so it must not contain counters or times. */
   members: Record<string, string>;
+}
+
+/** Limits on a status, which every replica stores. */
+export const STATUS_LIMITS = { problemLength: 500, members: 500, memberLength: 160 };
+
+/** The edges whose claims a node holds, in order of their ids. */
+export function listNodeEdges(view: { readonly edges: ReadonlyMap<string, Edge> }, nodeId: string): Edge[] {
+  return [...view.edges.values()].filter((edge) => edge.nodeId === nodeId).toSorted((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** `load balancer web` */
+export function formatEdge({ kind, name }: Pick<Edge, "kind" | "name">): string {
+  return `${EDGE_NOUNS[kind]} ${name}`;
+}
+
+const EDGE_NOUNS: Record<EdgeKind, string> = {
+  "load-balancer": "load balancer",
+  "nat-gateway": "NAT gateway",
+  "floating-ip": "floating IP",
+  vpn: "VPN",
+  "cluster-address": "cluster address",
+};
+
+const CLAIM_PREFIX = "edge/";
+
+/** The name of an edge in claim sets and in the keeper, which otherwise know only VM ids. */
+export function toClaimId(edgeId: string): string {
+  return CLAIM_PREFIX + edgeId;
+}
+
+/** Null for the claim of a VM. */
+export function toEdgeId(claimId: string): string | null {
+  return claimId.startsWith(CLAIM_PREFIX) ? claimId.slice(CLAIM_PREFIX.length) : null;
 }

@@ -249,6 +249,8 @@ export interface NodeInfo {
   foreign?: UnmanagedVm[];
   /** Virtual networks; absent: not reported. */
   networks?: NetworkStatus[];
+  /** The kinds of edges that its programs and its keeper support. Absent: none. */
+  edgeKinds?: string[];
   /** Its public key, new after each boot; absent: the node has no WireGuard. */
   wireguardKey?: string;
   /** The host's IPv4 addresses outside virtual networks, sorted. Guests may not connect to them. Absent: not reported. */
@@ -401,6 +403,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   ceph: optional(nodeCephSchema),
   bridges: list(text),
   foreign: optional(list(objectSchema<UnmanagedVm>({ id: text, name: text, isRunning: flag, memoryMib: wholeNumber, cpus: wholeNumber }))),
+  edgeKinds: optional(list(text)),
   wireguardKey: optional(text),
   addresses: optional(list(text)),
   networks: optional(list(objectSchema<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
