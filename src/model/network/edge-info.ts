@@ -16,10 +16,9 @@ export function checkEdgeNode(view: View, edge: Edge, node: Node): string | null
   if (node.state !== "ready" || node.info === null) return `is ${formatNodeState(node.state)}`;
   if (node.parkedMs > 0) return "is restarting its agent";
   const { networks = [], bridges, edgeKinds } = node.info;
-  for (const { networkId } of edge.ports) {
+  if (networks.some(({ mode }) => mode === "outgoing")) return "has outbound-only networking";
+  for (const { networkId } of edge.ports.filter((port) => port.networkId !== "")) {
     const network = view.networks.get(networkId);
-    const mode = networks.find((status) => status.networkId === networkId)?.mode;
-    if (mode === "outgoing") return "has outbound-only networking";
     if (network === undefined || !bridges.includes(networkBridgeName(network))) return `lacks network ${network?.name ?? networkId}`;
   }
   if (edgeKinds === undefined) return "has an outdated keeper, which is replaced once the node is drained";
@@ -42,7 +41,12 @@ export function describeEdge(view: View, id: string): EdgeInfo__Output | undefin
   const edge = view.edges.get(id);
   if (edge === undefined || edge.isDeleted === true) return undefined;
   const node = view.nodes.get(edge.nodeId ?? "");
-  const info = (state: string, problem = "", members = {}): EdgeInfo__Output => ({ node: node?.name ?? "", state, problem, members });
+  const info = (state: EdgeInfo__Output["state"], problem = "", members = {}): EdgeInfo__Output => ({
+    node: node?.name ?? "",
+    state,
+    problem,
+    members,
+  });
   if (node !== undefined && !isResponsive(node) && node.parkedMs === 0) {
     const why = checkExpirable(node);
     return info("pending", `node ${node.name} is unreachable${why === null ? "" : `; ${why}`}`);
