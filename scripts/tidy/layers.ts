@@ -46,6 +46,7 @@ export const PURE: readonly string[] = [
   "placing/ha-verdict.ts",
   "placing/what-if.ts",
   "placing/what-if-script.ts",
+  "agent/edges/plan.ts",
   "agent/vms/reconcile.ts",
   "agent/networks/reconcile.ts",
   "network/links.ts",

@@ -14,6 +14,8 @@ import type { Node, NodeInfo, NotReadyReason } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { isTaskId } from "../model/task/task.ts";
+import { toEdgeId } from "../model/network/edge.ts";
+import type { EdgeReconciler } from "./edges/reconciler.ts";
 import type { NicUpHook } from "./networks/nic-scripts.ts";
 import { CpuConfiner } from "./vms/cpu-affinity.ts";
 import { DeviceWatcher } from "./vms/device-watcher.ts";
@@ -58,6 +60,8 @@ export interface AgentDeps {
   serialLogPath(vm: Vm): string | null;
   /** If absent, NIC scripts are not run. */
   nicsUp?: NicUpHook;
+  /** Edges share the keeper and the hello with the VMs. */
+  edges?: Pick<EdgeReconciler, "isGuarded" | "requestReconcile" | "leave">;
   /** Called when the host has stopped a VM. Returns whether the host is shutting down. */
   isHostShuttingDown: () => Promise<boolean>;
   /** This node's certificate, for calls to other agents. */
@@ -129,7 +133,10 @@ export class Agent {
       ensureKeeper: deps.ensureKeeper,
       hypervisor: this.#hypervisor,
       view: () => store.view(),
-      requestReconcile: () => this.requestReconcile(),
+      requestReconcile: () => {
+        this.requestReconcile();
+        deps.edges?.requestReconcile();
+      },
       clock,
       log: this.#log,
     });
@@ -209,6 +216,7 @@ export class Agent {
     const ends = await this.#deps.isHostShuttingDown();
     const view = this.#deps.store.view();
     if (ends) this.#hypervisor.markHostShutdown(getSettings(view)["host.onShutdown"] === "migrate");
+    if (ends) this.#deps.edges?.leave();
     return ends;
   }
 
@@ -307,7 +315,7 @@ export class Agent {
       return vm === undefined ? !isBlind : !isClaimedByOtherNode(vm, domain.generation, nodeId);
     });
     const nowMs = clock.monotonicMs();
-    const registered = new Map(status.vms.map((vm) => [vm.vmId, vm]));
+    const registered = new Map(status.vms.filter(({ vmId }) => toEdgeId(vmId) === null).map((vm) => [vm.vmId, vm]));
     // A removed node has no claims and no work, whatever the state said last.
     const vms = isRetired ? new Map<string, Vm>() : this.#relevantVms(view, domains, registered);
     const jobs = isRetired ? new Map<string, DispatchedJob>() : this.#trackJobs(view, executor);
@@ -410,7 +418,7 @@ export class Agent {
 
   /** Sends the hello once everything running here is registered with the keeper and nothing stale is left. */
   async #registerIfClean(status: KeeperStatus, node: Node | undefined): Promise<void> {
-    if (!this.#fresh || this.#retired !== null) return;
+    if (!this.#fresh || this.#retired !== null || this.#deps.edges?.isGuarded(status) === false) return;
     if (!status.settled) await this.#deps.keeper.settled();
     // The cluster revoked the node's claims while it was unreachable. It must prove again that none of those VMs is left here.
     if (node?.state === "fenced") this.#hello.invalidate();

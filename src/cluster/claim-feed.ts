@@ -1,5 +1,6 @@
 /** Computes the state changes that the consensus thread has not been sent yet: claim sets, settings and peers. */
 import { findClaim } from "../model/ha/claim.ts";
+import { listNodeEdges, toClaimId } from "../model/network/edge.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import { defaultSettings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
@@ -46,7 +47,8 @@ function buildClaimSet(view: View, nodeId: string, revision: number): ClaimSet {
     vmId,
     generation: findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0,
   }));
-  return { revision, items };
+  const edges = listNodeEdges(view, nodeId).map(({ id, generation }) => ({ vmId: toClaimId(id), generation }));
+  return { revision, items: [...items, ...edges] };
 }
 
 function beatSettings(view: View | null): BeatSettings {

@@ -125,7 +125,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   maintainNodeKey(context, replica, () => void agent.report("the node key"));
   stopping.onStop(syncIdentity(replica, identity, (changes) => void updateIdentity(config.data, changes).catch(fatal)));
   stopOnClusterShutdown(context, replica, agent.run);
-  stopOnRemoval(context, consensus.removed, agent.agent).catch(fatal);
+  stopOnRemoval(context, consensus.removed, agent).catch(fatal);
 
   return {
     ready,

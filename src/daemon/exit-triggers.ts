@@ -10,10 +10,12 @@ import type { Logger } from "../base/log.ts";
 import { withTimeout } from "../base/async/timeout.ts";
 import { updateIdentity } from "../cluster/joining/identity.ts";
 import type { Store } from "../cluster/store.ts";
+import { listNodeEdges } from "../model/network/edge.ts";
 import { PARK_MS } from "../model/node/node.ts";
 import { shouldStopWithCluster } from "../model/cluster/shutdown.ts";
 import { findCeph } from "../model/storage/ceph.ts";
-import { evacuateHost, type HostShutdownDeps, waitForStorage } from "./host/shutdown.ts";
+import { evacuateHost, type HostShutdownDeps, waitForCondition, waitForStorage } from "./host/shutdown.ts";
+import type { AgentPart } from "./parts/agent.ts";
 import type { PartContext } from "./parts/context.ts";
 import { isService } from "./service/systemd.ts";
 
@@ -28,6 +30,8 @@ const LEADER_LINGER_MS = 3_000;
 export const RESTART_PARK_MS = 60_000;
 /** Without a quorum the park cannot be recorded. */
 const PARK_TIMEOUT_MS = 5_000;
+/** Nor can the release of an edge. */
+const RELEASE_TIMEOUT_MS = 5_000;
 
 /** Stops the agent on cluster shutdown. The leader lingers so that the others learn of it. `run` identifies this agent run. */
 export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, store: Store, run: string): void {
@@ -41,10 +45,12 @@ export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, 
 }
 
 /** Stops the agent when its node is removed, so that nothing on this host can touch a VM afterwards. */
-export async function stopOnRemoval({ config, stopping }: PartContext, removed: Promise<void>, agent: Agent): Promise<void> {
+export async function stopOnRemoval({ config, stopping }: PartContext, removed: Promise<void>, { agent, edges }: Pick<AgentPart, "agent" | "edges">): Promise<void> {
   await removed;
   await updateIdentity(config.data, { removed: true });
   await agent.retire();
+  await edges.stop();
+  await edges.remove();
   await stopping.stop();
 }
 
@@ -84,12 +90,14 @@ export interface ShutdownDeps {
 /** Protects the VMs as far as possible before the daemon stops on a signal. Never throws. */
 export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostShutdown, endVms, clock, log }: ShutdownDeps): Promise<void> {
   const held = (): string[] => [...(store.view().claimsByNode.get(nodeId) ?? [])];
-  if (held().length === 0 && findCeph(store.view()) === null) return;
+  const hasEdges = (): boolean => listNodeEdges(store.view(), nodeId).length > 0;
+  if (held().length === 0 && !hasEdges() && findCeph(store.view()) === null) return;
   if (await checkHostShutdown()) {
     if (held().length > 0) await evacuateHost({ nodeId, store, stopVms: endVms, clock, log });
+    await waitForCondition(() => !hasEdges(), RELEASE_TIMEOUT_MS, store, clock);
     return await waitForStorage({ nodeId, store, clock, log });
   }
-  if (!held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
+  if (!hasEdges() && !held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
   try {
     await withTimeout(park(parkMs), PARK_TIMEOUT_MS, "recording the planned agent restart", clock);
     log.info("node parked; HA VMs keep running until the agent returns", { forMs: parkMs });

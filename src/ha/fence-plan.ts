@@ -8,12 +8,13 @@ import { type FenceAttempt, type Fencing, findOpenAttempt } from "../model/ha/fe
 import { isResponsive, type Node } from "../model/node/node.ts";
 import type { Settings } from "../model/settings.ts";
 import type { View } from "../model/view.ts";
+import { formatEdge, listNodeEdges } from "../model/network/edge.ts";
 
 export interface FencePlanInput {
   nowMs: number;
   term: number;
   leaderId: string;
-  view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "fencing">;
+  view: Pick<View, "cluster" | "nodes" | "vms" | "claimsByNode" | "edges" | "fencing">;
   settings: Pick<Settings, "ha.fence" | "ha.fenceAfterMs" | "ha.suspectMs">;
   /** Time since the node's last heartbeat, counted from this leader's election at the earliest. */
   silentMs: (nodeId: string) => number;
@@ -47,7 +48,7 @@ export function planFencing(input: FencePlanInput): FenceDecision[] {
   return decisions;
 }
 
-/** Names of the VMs that wait for the node to be switched off. */
+/** Names of the VMs and edges that wait for the node to be switched off. */
 export function listVmsAwaitingFence(node: Node, { view, settings }: Pick<FencePlanInput, "view" | "settings">): string[] {
   const mode = settings["ha.fence"];
   // A node left out of a recovery may be alive and legitimately running its VMs, so an operator must decide.
@@ -62,6 +63,7 @@ export function listVmsAwaitingFence(node: Node, { view, settings }: Pick<FenceP
     if (vm === undefined || held === null || arrives || !vm.underHa || vm.desired.power !== "on" || vm.desired.deleted) continue;
     if (mode === "first" || !held.deadline || !timeFrees) names.push(vm.definition.name);
   }
+  if (mode === "first" || !timeFrees) names.push(...listNodeEdges(view, node.id).map(formatEdge));
   return names.toSorted();
 }
 

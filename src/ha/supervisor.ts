@@ -206,7 +206,7 @@ export class Supervisor {
 
   #deadlineHolders(view: View): ReadonlySet<string> {
     if (this.#holders.index === view.index) return this.#holders.nodeIds;
-    const nodeIds = new Set<string>();
+    const nodeIds = new Set([...view.edges.values()].flatMap(({ nodeId }) => nodeId ?? []));
     for (const [nodeId, vmIds] of view.claimsByNode) {
       for (const vmId of vmIds) {
         const vm = view.vms.get(vmId);

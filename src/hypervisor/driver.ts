@@ -515,6 +515,8 @@ export interface Capabilities {
 export type KillRecipe = (
   | { kind: "libvirt"; socketPath: string; uri: string; uuid: string; processMark: string }
   | { kind: "file"; path: string; vmId: string; generation: number }
+  /** For an edge, which is gone once these network interfaces are. */
+  | { kind: "ports"; vmId: string; ports: readonly string[] }
   /** For a driver without `killRecipe`. The keeper tracks the domain, but only the agent can stop it. */
   | { kind: "none"; vmId: string }
 ) & {

@@ -7,6 +7,8 @@ import { asRoostError } from "../base/errors.ts";
 import { formatDuration } from "../base/units.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
+import { findEdgeBlocker } from "../model/network/edge-info.ts";
+import { formatEdge, listNodeEdges } from "../model/network/edge.ts";
 import { type Drain, type DrainBlock, isResponsive, type Node } from "../model/node/node.ts";
 import { findLocalPool } from "../model/placement/constraints.ts";
 import { checkStorageCanSpare } from "../model/storage/ceph-safety.ts";
@@ -160,7 +162,12 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
         toShutDown.push(vm);
       }
     }
-    const isEmpty = steps.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
+    const edges = listNodeEdges(view, node.id);
+    for (const edge of edges) {
+      const why = findEdgeBlocker(view, edge);
+      if (why !== null) blocked.push({ vmId: edge.id, name: formatEdge(edge), reasons: [why] });
+    }
+    const isEmpty = steps.length + edges.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
     const done = isEmpty && (drain.done || checkStorageCanSpare(store.view(), node.id) === null);
     const report = { done, blocked, restarting: [...new Set(restarting)] };
     const before = { done: drain.done, blocked: drain.blocked, restarting: drain.restarting };

@@ -17,6 +17,7 @@ import * as digest from "./cluster/digest.ts";
 import * as diskMove from "./storage/disk-move.ts";
 import * as drain from "./node/drain.ts";
 import { LEVEL_4_APPLIERS } from "./level-4/appliers.ts";
+import * as edges from "./network/edge-claims.ts";
 import * as node from "./node/node.ts";
 import * as removal from "./node/removal.ts";
 import * as policy from "./vm/policies.ts";
@@ -211,6 +212,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "user.delete": user.remove,
   "user.add-token": user.addToken,
   "user.drop-token": user.removeToken,
+  "edge.place": edges.place,
+  "edge.evict": edges.evict,
+  "edge.report": edges.report,
+  "edge.release": edges.release,
   "bench.put": bench.put,
   "resource.create": createResource,
   "resource.update": updateResource,

@@ -29,6 +29,8 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "vm-backup.index",
   "replica.report",
   "replica.promote",
+  "edge.report",
+  "edge.release",
   "fence.report",
   "digest.report",
 ]);

@@ -11,6 +11,7 @@ import {
   SECRETS_COMMANDS,
   SUBSCRIPTION_COMMANDS,
 } from "./cluster/commands.ts";
+import { EDGE_COMMANDS } from "./network/commands.ts";
 import { FENCING_COMMANDS, NODE_COMMANDS } from "./node/commands.ts";
 import { LEVEL_4_COMMANDS } from "./level-4/commands.ts";
 import { POLICY_COMMANDS, VM_COMMANDS } from "./vm/commands.ts";
@@ -32,6 +33,7 @@ export const COMMANDS = {
   ...SNAPSHOT_COMMANDS,
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,
+  ...EDGE_COMMANDS,
   ...VM_BACKUP_COMMANDS,
   ...RESTORE_COMMANDS,
   ...POLICY_COMMANDS,

@@ -20,7 +20,9 @@ export interface EdgeService {
    * @throws RoostError with the previous configuration still in force
    */
   configure(view: View, edge: Edge): Promise<void>;
-  /** Polled about once a second. */
+  /** Brings up an interface that the first `configure` created outside the namespace. It must fail if that interface is gone. */
+  activate?(): Promise<void>;
+  /** Polled about once a second. If it keeps throwing, the edge moves to another node. */
   readStatus(): Promise<EdgeStatus>;
   /** Stops its programs, including those that an earlier agent started. */
   stop(): Promise<void>;

@@ -1,5 +1,11 @@
 /** The service that each kind of edge runs. */
-import type { EdgeKind } from "../../model/network/edge.ts";
+import { EDGE_KINDS, EDGE_PROGRAMS, type EdgeKind } from "../../model/network/edge.ts";
+import { isInstalled } from "../../network/required-programs.ts";
 import type { EdgeContext, EdgeService } from "./service.ts";
 
 export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {};
+
+/** The kinds whose programs are installed on this host. */
+export function listRunnableEdgeKinds(): EdgeKind[] {
+  return EDGE_KINDS.filter((kind) => (EDGE_PROGRAMS[kind] ?? []).every((program) => isInstalled(program)));
+}

@@ -8,6 +8,7 @@ import type { KillRecipe } from "../../hypervisor/driver.ts";
 import { freeze, type FreezeResult, thaw } from "../../hypervisor/process/freeze.ts";
 import { isGone, kill, refreshProcesses } from "../../hypervisor/process/kill.ts";
 import { maxWatchdogTimeoutMs } from "../../model/ha/timing.ts";
+import { toEdgeId } from "../../model/network/edge.ts";
 import { type Guardian, type GuardianKind, openGuardian, readFeed } from "./guardian.ts";
 import { RunLog } from "../runs/log.ts";
 import type { Stamp } from "../runs/records.ts";
@@ -105,6 +106,8 @@ function ownStartTicks(): string {
 function createDomainControl(log: Logger): DomainControl {
   return {
     async kill(recipe, again) {
+      // A port that was created since then cannot come up, and its name may belong to someone else by now.
+      if (again && recipe.kind === "ports") return true;
       // Checking /proc is enough to see that the VM has not reappeared. Involve libvirt only if it has.
       if (again && (await isGone(recipe))) return true;
       await kill(recipe, { libvirtTimeoutMs: LIBVIRT_TIMEOUT_MS, timeoutMs: KILL_TIMEOUT_MS, log });
@@ -273,7 +276,7 @@ class Keeper {
         void this.#freeze(effect);
         return;
       case "fenced":
-        this.#log.warn("killing VM", { vmId: effect.vmId, generation: effect.generation, why: effect.why });
+        this.#log.warn(toEdgeId(effect.vmId) === null ? "killing VM" : "withdrawing an edge's addresses", { vmId: effect.vmId, generation: effect.generation, why: effect.why });
         return;
       case "overdue":
         this.#log.error("failed to kill a VM before its deadline; only a host reset can stop it and its pending writes", {
@@ -291,7 +294,7 @@ class Keeper {
   #kill(effect: KeeperEffect & { kind: "kill" }, again: boolean): void {
     const { vmId, generation } = effect;
     const ended = (gone: boolean): void => {
-      if (gone && !again) this.#recordEnd(vmId, generation);
+      if (gone && !again && effect.recipe.kind !== "ports") this.#recordEnd(vmId, generation);
       if (!this.#closed) this.#step({ kind: "killed", vmId, generation, gone });
     };
     this.#domains.kill(effect.recipe, again).then(ended, (error: unknown) => {

@@ -98,7 +98,9 @@ export interface RegisteredVm extends VmGeneration {
 }
 
 /** A keeper outlives upgrades of its agent. Raise this when its behaviour changes, so that agents replace older keepers as soon as they are idle. */
-export const KEEPER_VERSION = 2;
+export const KEEPER_VERSION = 3;
+/** The first version that can delete the ports of an edge. */
+export const EDGE_KEEPER_VERSION = 3;
 
 export interface KeeperStatus {
   bootId: string;
@@ -142,13 +144,16 @@ const isVm = (value: unknown): value is Fields & VmGeneration => isRecord(value)
 const RECIPE_TEXT_FIELDS: Record<KillRecipe["kind"], readonly string[]> = {
   libvirt: ["socketPath", "uri", "uuid", "processMark"],
   file: ["path"],
+  ports: ["vmId"],
   none: ["vmId"],
 };
 const isRecipeKind = (kind: string): kind is KillRecipe["kind"] => Object.hasOwn(RECIPE_TEXT_FIELDS, kind);
 
 function isRecipe(value: unknown): value is KillRecipe {
   if (!isRecord(value)) return false;
-  const { disks } = value;
+  const { disks, ports } = value;
+  // The names go into a script for `ip`.
+  if (value["kind"] === "ports" && !(Array.isArray(ports) && ports.every((name) => /^[\w.-]{1,15}$/.test(String(name))))) return false;
   if (disks !== undefined && !(Array.isArray(disks) && disks.every(isString))) return false;
   const kind = String(value["kind"]);
   return isRecipeKind(kind) && RECIPE_TEXT_FIELDS[kind].every((field) => isString(value[field])) && (kind !== "file" || isVm(value));

@@ -2,6 +2,9 @@
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { deleteLinks } from "../../base/process/delete-links.ts";
+import { listNodeEdges } from "../../model/network/edge.ts";
+import { tapName } from "../../model/network/network.ts";
 import { deadlineRules } from "../../model/ha/quorum-loss.ts";
 import type { View } from "../../model/view.ts";
 import type { Hypervisor } from "../hypervisor.ts";
@@ -91,6 +94,9 @@ export class KeeperSupervisor {
     const last = this.#last;
     const leftMs = last === null ? 0 : last.status.deadlineMs - last.status.nowMs - (clock.monotonicMs() - last.atMs);
     if (leftMs > leadMs) return;
+    const ports = listNodeEdges(this.#deps.view(), this.#deps.nodeId).flatMap((edge) => edge.ports.map(({ ip }) => tapName(ip)));
+    if (ports.length > 0)
+      await deleteLinks(ports).catch((error: unknown) => log.error("failed to withdraw edges", { reason: asRoostError(error).message }));
     const domains = (await hypervisor.list()).filter(
       (domain) => domain.clusterId === cluster?.id && vms.get(domain.vmId)?.claim?.deadline !== false,
     );

@@ -5,6 +5,7 @@ import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Change, Store } from "../../cluster/store.ts";
+import { EDGE_KINDS } from "../../model/network/edge.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { networkBridgeName } from "../../model/network/network.ts";
 
@@ -34,7 +35,7 @@ const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
 /** Any event of these resource kinds, and the events below, may change what the node's networks should be. */
-const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD].map(({ name }) => `${name}.`);
+const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD].map(({ name }) => name).concat("edge", EDGE_KINDS).map((name) => `${name}.`);
 const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "fencing.changed",
   "vm.created",
@@ -98,6 +99,11 @@ export class NetworkReconciler {
     this.#stop();
     this.#cancelResync();
     await this.#running;
+  }
+
+  /** Resolves once the host has been brought in line with the current state. */
+  async applied(): Promise<void> {
+    await this.#reconcile();
   }
 
   /** Removes all networks from the host. Call it after `stop`. */

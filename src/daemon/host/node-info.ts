@@ -2,7 +2,8 @@
 import { networkInterfaces } from "node:os";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import type { LoadMeter } from "../../agent/node/load.ts";
-import type { KeeperStatus } from "../../agent/keeper/protocol.ts";
+import { listRunnableEdgeKinds } from "../../agent/edges/services.ts";
+import { EDGE_KEEPER_VERSION, type KeeperStatus } from "../../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../../agent/node/host-info.ts";
 import type { ProbeRunner } from "../../agent/node/custom-probes.ts";
 import type { NetworkReconciler } from "../../agent/networks/networks.ts";
@@ -36,7 +37,7 @@ export interface NodeInfoSources {
   connections: readonly NodeConnection[];
   backupStores: NonNullable<NodeInfo["backupStores"]>;
   /** The actual guardian, as the keeper reports it. A watchdog that is too slow, or a feed file that nothing reads, does not count. */
-  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes">>;
+  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes" | "version">>;
   /** The value of `--guardian`. */
   wantedGuardian: string;
   diskStuck: boolean;
@@ -80,7 +81,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const memoryMib = parseMemoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems } = probes.current;
-  const { guardian, watchdogMs, freezes } = await informants.keeper();
+  const { guardian, watchdogMs, freezes, version = 0 } = await informants.keeper();
   const { lostAddress, networks, storage } = informants;
   const wrong = [
     ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
@@ -101,6 +102,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(foreign.length === 0 ? {} : { foreign }),
     networks: [...networks.statuses()],
     ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
+    ...(version >= EDGE_KEEPER_VERSION && { edgeKinds: listRunnableEdgeKinds() }),
     addresses: listHostAddresses(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),

@@ -83,7 +83,7 @@ function hasMigrations(view: View, nodeId: string): boolean {
 }
 
 /** Resolves to true as soon as the condition holds, or to false on timeout. */
-async function waitForCondition(
+export async function waitForCondition(
   condition: () => boolean,
   withinMs: number,
   store: Pick<Store, "subscribe">,

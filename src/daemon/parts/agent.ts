@@ -70,11 +70,14 @@ import { maintainIscsi, openIscsi } from "./iscsi.ts";
 import { findStorageNode } from "../../model/storage/iscsi.ts";
 import type { ReplicaReceiver } from "../../agent/replication/receiver.ts";
 import { openReplication } from "./replication.ts";
+import type { EdgeReconciler } from "../../agent/edges/reconciler.ts";
+import { openEdges } from "./edges.ts";
 
 const MAX_CONCURRENT_PLANS = 16;
 
 export interface AgentPart {
   agent: Agent;
+  edges: EdgeReconciler;
   pools: PoolManager;
   iscsi: IscsiHost;
   backupStores: BackupStores;
@@ -205,7 +208,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;
   };
   const run = newId();
-  const agent = new Agent(
+  const edges = await openEdges(context, { replica, networks, run, keeper: keeper.client, onChange: () => agent.requestReconcile() });
+  const agent: Agent = new Agent(
     { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
     {
       store: replica,
@@ -221,6 +225,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       nodeInfo: describe,
       serialLogPath: (vm) => serialLogs.path(vm),
       nicsUp: createNicUpHook(join(config.data, "nic-scripts")),
+      edges,
       isHostShuttingDown: () => isHostShuttingDown(),
       identity: () => certificate.tls,
       transport: needs.transport,
@@ -248,6 +253,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     diskReplicas: replication.receiver,
     folders,
     troubles,
+    edges,
     run,
     report,
     start() {
@@ -256,6 +262,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       maintainIscsi(context, iscsi, pools);
       stopping.onStop(() => agent.stop());
       agent.start();
+      edges.start();
       stopping.onStop(reportPools(context, { replica, pools, ready: agent.ready, report: () => report("pool status") }));
       // Other nodes record that this node's disk is stuck, since it cannot write that itself.
       const isDiskStuck = (): boolean => replica.diskStuck;

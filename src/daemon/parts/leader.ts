@@ -9,6 +9,7 @@ import { maintenanceService } from "../../cluster/maintenance.ts";
 import { fencerService } from "../../ha/fencer.ts";
 import { Supervisor } from "../../ha/supervisor.ts";
 import { drainService } from "../../placing/drain.ts";
+import { edgeService } from "../../placing/edges.ts";
 import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
@@ -37,6 +38,7 @@ export function startLeaderServices(
     caService(replica, vault),
     outageService(replica, boots, { clock, log }),
     placementService(replica, { clock, newId }),
+    edgeService(replica, { clock, nodeId }),
     drainService(replica, { clock, nodeId }),
     shutdownService(replica, { clock, log, nodeId }),
     replicationService(replica, { clock }),

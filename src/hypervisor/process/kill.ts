@@ -6,6 +6,7 @@ import { readFile, unlink } from "node:fs/promises";
 import { RoostError, asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
+import { deleteLinks } from "../../base/process/delete-links.ts";
 import type { DomainRef, KillRecipe } from "../driver.ts";
 import { Connection } from "../libvirt/rpc/connection.ts";
 import { hasLibvirtCode } from "../libvirt/rpc/errors.ts";
@@ -24,7 +25,7 @@ export interface KillOptions {
 
 export interface KillReport {
   /** What killed it. `absent`: there was no domain. */
-  by: "libvirt" | "signal" | "file" | "absent";
+  by: "libvirt" | "signal" | "file" | "ports" | "absent";
   tookMs: number;
 }
 
@@ -43,6 +44,10 @@ export async function kill(recipe: KillRecipe, options: KillOptions): Promise<Ki
   if (recipe.kind === "none") throw new RoostError({ kind: "unsupported", what: `killing VM ${recipe.vmId} without its driver` });
   const startedMs = performance.now();
   const deadlineMs = startedMs + options.timeoutMs;
+  if (recipe.kind === "ports") {
+    await deleteLinks(recipe.ports);
+    return { by: "ports", tookMs: Math.round(performance.now() - startedMs) };
+  }
   const by = recipe.kind === "file" ? ((await removeFile(recipe)) ? "file" : "absent") : await killProcess(recipe, deadlineMs, options);
   for (const path of recipe.disks ?? []) await lastWrites.wait(path, Math.max(1, deadlineMs - performance.now()));
   return { by, tookMs: Math.round(performance.now() - startedMs) };
@@ -139,7 +144,7 @@ export function signalProcess(process: Process, name: "SIGSTOP" | "SIGCONT"): vo
 
 /** True if nothing of the recipe's domain runs on this host. Throws if the processes could not be seen. */
 export async function isGone(recipe: KillRecipe): Promise<boolean> {
-  if (recipe.kind === "none") return false;
+  if (recipe.kind === "none" || recipe.kind === "ports") return false;
   if (recipe.kind === "file") return (await readGeneration(recipe.path)) !== recipe.generation;
   const scan = await processes.scan();
   if (scan.find(recipe).length > 0) return false;

@@ -6,6 +6,7 @@
  */
 import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { deleteLinksIn } from "../../base/process/delete-links.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { readStartTicks } from "../../base/process/start-time.ts";
 import { killStaleProcess } from "../../base/process/supervised.ts";
@@ -73,6 +74,11 @@ export class EdgeNamespace {
   async activate(ports: readonly NamespacePort[]): Promise<void> {
     const steps = ports.map(({ ip, bridge }) => `link set dev ${tapName(ip)} master ${bridge} up\n`);
     await run(this.#host, ["ip", "-batch", "-"], steps.join(""));
+  }
+
+  /** Withdraws the addresses. `names` are the ports' interfaces on the host. */
+  async deletePorts(names: readonly string[]): Promise<void> {
+    await deleteLinksIn(this.#host, names);
   }
 
   /** Deletes the ports and the namespace. Stop the programs inside first. */

@@ -4,6 +4,7 @@
  */
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatEdge, listNodeEdges } from "../../model/network/edge.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -92,10 +93,10 @@ function checkFailedRemoval(tx: Transaction, node: Node, command: Command<"node.
   }
   if (command.proof !== null) return;
   requireAccountedFor(node);
-  const claimed = tx.listNodeVms(node.id);
+  const claimed = [...tx.listNodeVms(node.id).map((vm) => vm.definition.name), ...listNodeEdges(tx.state, node.id).map(formatEdge)];
   if (claimed.length > 0) {
     throw new RoostError(
-      { kind: "precondition", reason: `node ${node.name} may still be running ${formatVmNames(claimed)}` },
+      { kind: "precondition", reason: `node ${node.name} may still be running ${formatList(claimed, MAX_LISTED)}` },
       "wait for their claims to expire (check `roost ha show`), or make sure that the host is powered off and pass `--confirmed`",
     );
   }
@@ -151,6 +152,8 @@ export function finishRemoval(tx: Transaction, command: Command<"node.removed">)
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} is still a Raft peer` });
   if (tx.listNodeVms(node.id).length > 0)
     throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds claims on VMs` });
+  const [edge] = listNodeEdges(tx.state, node.id);
+  if (edge !== undefined) throw new RoostError({ kind: "precondition", reason: `node ${node.name} still holds ${formatEdge(edge)}` });
   // A recovery may have happened since the removal was requested.
   requireAccountedFor(node);
   const why = `removed by ${node.removing.actor}`;

@@ -3,6 +3,8 @@ import { RoostError } from "../../base/errors.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import type { Node, NodeState, NotReadyReason } from "../../model/node/node.ts";
 import type { Proof } from "../../model/ha/proof.ts";
+import { listNodeEdges } from "../../model/network/edge.ts";
+import { endEdgeClaim } from "../network/edge-claims.ts";
 import type { Transaction } from "../transaction.ts";
 import { endIncoming } from "../vm/migration.ts";
 import { releaseVm, markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
@@ -28,6 +30,8 @@ export function endClaims(
     if (vm.claim?.nodeId === node.id && covers(vm.claim)) tx.putVm(releaseVm(tx, vm, { to: "recover", proof, ...times }));
     if (vm.migration?.claim.nodeId === node.id && covers(vm.migration.claim)) tx.putVm(endIncoming(tx, vm, proof));
   }
+  // Every edge has a deadline, so each of these proofs covers it.
+  for (const edge of listNodeEdges(tx.state, node.id)) endEdgeClaim(tx, edge, proof, `node ${node.name} was fenced (proof: ${proof.kind})`);
   reassignCleanup(tx);
 }
 

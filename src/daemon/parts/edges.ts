@@ -1,0 +1,39 @@
+/** The edges that this node holds. */
+import { join } from "node:path";
+import { EdgeReconciler, type EdgeReconcilerDeps } from "../../agent/edges/reconciler.ts";
+import { EDGE_SERVICES } from "../../agent/edges/services.ts";
+import type { NetworkReconciler } from "../../agent/networks/networks.ts";
+import type { Replica } from "../../cluster/replica.ts";
+import { shouldStopWithCluster } from "../../model/cluster/shutdown.ts";
+import { EdgeNamespace } from "../../network/edge/namespace.ts";
+import { type PartContext, publicDir } from "./context.ts";
+
+interface EdgesPartDeps extends Pick<EdgeReconcilerDeps, "run" | "keeper" | "onChange"> {
+  replica: Replica;
+  networks: NetworkReconciler;
+}
+
+export async function openEdges(context: PartContext, { replica, networks, ...deps }: EdgesPartDeps): Promise<EdgeReconciler> {
+  const { identity, stopping, clock } = context;
+  const { nodeId } = identity;
+  const log = context.log.child("edges");
+  const edges = new EdgeReconciler({
+    ...deps,
+    nodeId,
+    dir: join(publicDir(context), "edges"),
+    store: replica,
+    applyNetworks: () => networks.applied(),
+    open(dir, kind) {
+      const namespace = new EdgeNamespace(dir);
+      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log }) };
+    },
+    clock,
+    log,
+  });
+  await edges.load();
+  stopping.onStop(async () => {
+    await edges.stop();
+    if (shouldStopWithCluster(replica.view(), { nodeId, run: deps.run })) await edges.remove();
+  });
+  return edges;
+}
