@@ -45,7 +45,11 @@ export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, 
 }
 
 /** Stops the agent when its node is removed, so that nothing on this host can touch a VM afterwards. */
-export async function stopOnRemoval({ config, stopping }: PartContext, removed: Promise<void>, { agent, edges }: Pick<AgentPart, "agent" | "edges">): Promise<void> {
+export async function stopOnRemoval(
+  { config, stopping }: PartContext,
+  removed: Promise<void>,
+  { agent, edges }: Pick<AgentPart, "agent" | "edges">,
+): Promise<void> {
   await removed;
   await updateIdentity(config.data, { removed: true });
   await agent.retire();

@@ -36,7 +36,8 @@ export function planEdge(id: string, input: EdgePlanInput): EdgeStep | null {
   const claim = findOwnClaim(id, input);
   const local = input.locals.get(id);
   const kept = keeper.vms.find(({ vmId }) => vmId === toClaimId(id));
-  const isWanted = claim !== undefined && claim.ending === undefined && input.ended.get(id)?.generation !== claim.generation && !input.isLeaving;
+  const isWanted =
+    claim !== undefined && claim.ending === undefined && input.ended.get(id)?.generation !== claim.generation && !input.isLeaving;
   const hasTime = keeper.deadlineMs > keeper.nowMs;
   if (local !== undefined) {
     const isLive = kept?.generation === local.generation && kept.phase === "live";

@@ -276,7 +276,11 @@ class Keeper {
         void this.#freeze(effect);
         return;
       case "fenced":
-        this.#log.warn(toEdgeId(effect.vmId) === null ? "killing VM" : "withdrawing an edge's addresses", { vmId: effect.vmId, generation: effect.generation, why: effect.why });
+        this.#log.warn(toEdgeId(effect.vmId) === null ? "killing VM" : "withdrawing an edge's addresses", {
+          vmId: effect.vmId,
+          generation: effect.generation,
+          why: effect.why,
+        });
         return;
       case "overdue":
         this.#log.error("failed to kill a VM before its deadline; only a host reset can stop it and its pending writes", {

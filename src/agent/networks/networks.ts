@@ -35,7 +35,10 @@ const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
 /** Any event of these resource kinds, and the events below, may change what the node's networks should be. */
-const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD].map(({ name }) => name).concat("edge", EDGE_KINDS).map((name) => `${name}.`);
+const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD]
+  .map(({ name }) => name)
+  .concat("edge", EDGE_KINDS)
+  .map((name) => `${name}.`);
 const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "fencing.changed",
   "vm.created",

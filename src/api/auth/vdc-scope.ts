@@ -127,7 +127,6 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     vmIdByName: new Map([...vms.values()].map(({ id, definition }) => [definition.name, id])),
     trash: only(view.trash, ({ vm }) => vdcs.has(getVdcName(vm.definition))),
     volumes: only(view.volumes, isShown),
-    edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),
     networkIdByName: only(view.networkIdByName, (id) => isVisible(identity, findKind("network")!, view.networks.get(id)!)),
     diskReplicas: only(view.diskReplicas, ({ vmId }) => vms.has(vmId)),
     edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),

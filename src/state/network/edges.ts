@@ -15,11 +15,14 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
   const request = isDeleted ? null : (kind.edge?.(row, tx.state) ?? null);
   const before = tx.get("edges", id);
   if (request === null) {
-    if (before !== undefined) tx.put("edges", id, null);
+    if (before !== undefined)
+      tx.put("edges", id, before.nodeId === null ? null : { ...before, ending: "it is no longer needed", isDeleted: true });
     return;
   }
-  const { followsVmId: _, ...claim } = before ?? { nodeId: null, generation: 0, followsVmId: undefined };
+  const { followsVmId: _vm, isDeleted: _deleted, failures: _failures, ...claim }: Partial<Edge> = before ?? {};
   const edge: Edge = {
+    nodeId: null,
+    generation: 0,
     ...claim,
     id,
     kind: kind.name as EdgeKind,
@@ -28,5 +31,11 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
     ports: leases.map(({ networkId, ip, mac }) => ({ networkId, ip, mac, sources: request.sources?.[networkId] ?? [] })),
     ...(request.followsVmId !== undefined && { followsVmId: request.followsVmId }),
   };
+  if (before !== undefined && before.nodeId !== null && !isDeepEqual(listAddresses(edge), listAddresses(before)))
+    edge.ending = "its addresses have changed";
   if (!isDeepEqual(edge, before)) tx.put("edges", id, edge);
+}
+
+function listAddresses({ ports }: Edge): object[] {
+  return ports.map(({ sources: _, ...address }) => address);
 }

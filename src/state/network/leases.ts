@@ -19,6 +19,9 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 
+/** Marks the holder of an address that its resource has given up. */
+const RETIRED = "retired/";
+
 /** Assigns an IP and MAC address to each NIC on a virtual network. Addresses that the definition specifies are kept. */
 export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
@@ -80,7 +83,9 @@ export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefiniti
 export function leaseAddresses(tx: Transaction, holder: LeaseHolder, requests: readonly AddressRequest[]): Lease[] {
   const held = tx.rows("leases", (lease) => lease.holder?.id === holder.id);
   const kept = requests.map(({ networkId, ip }) => held.find((lease) => lease.networkId === networkId && (ip ?? lease.ip) === lease.ip));
-  for (const lease of held) if (!kept.includes(lease)) tx.put("leases", lease.ip, null);
+  // An address that a node may still be answering on stays leased until that node's claim has ended.
+  const retired = (tx.get("edges", holder.id)?.nodeId ?? null) === null ? null : { ...holder, id: RETIRED + holder.id };
+  for (const lease of held) if (!kept.includes(lease)) tx.put("leases", lease.ip, retired && { ...lease, holder: retired });
   return requests.map(({ networkId, ip: requested, field }, i) => {
     if (kept[i] !== undefined) return kept[i];
     const network = tx.get("networks", networkId);
@@ -90,6 +95,10 @@ export function leaseAddresses(tx: Transaction, holder: LeaseHolder, requests: r
     tx.put("leases", ip, lease);
     return lease;
   });
+}
+
+export function releaseRetiredLeases(tx: Transaction, edgeId: string): void {
+  for (const { ip } of tx.rows("leases", ({ holder }) => holder?.id === RETIRED + edgeId)) tx.put("leases", ip, null);
 }
 
 /** Part of the raise to level 5. */

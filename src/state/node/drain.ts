@@ -60,7 +60,14 @@ export function report(tx: Transaction, command: Command<"node.drain-report">): 
   if (done && !node.drain.done) tx.emit("node.drain", node.id, node.name, "drain finished; no VMs are left on the node", node.id);
   const known = new Set(node.drain.blocked.map((one) => one.vmId));
   for (const { vmId, name, reasons } of blocked)
-    if (!known.has(vmId)) tx.emit("node.drain", node.id, node.name, `${tx.state.edges.has(vmId) ? "" : "VM "}${name} cannot be migrated: ${reasons.join("; ")}`, node.id);
+    if (!known.has(vmId))
+      tx.emit(
+        "node.drain",
+        node.id,
+        node.name,
+        `${tx.state.edges.has(vmId) ? "" : "VM "}${name} cannot be migrated: ${reasons.join("; ")}`,
+        node.id,
+      );
   tx.putNode(isResponsive(node) ? transitionNode(tx, row, reachableState(row), done ? "drained" : node.stateWhy) : row);
   return { ids: [node.id] };
 }
