@@ -3,7 +3,7 @@
  * restarts. See dnsmasq(8) for the options.
  */
 import { formatIp } from "../model/network/ipv4.ts";
-import { DNS_DOMAIN } from "../model/network/network.ts";
+import { DNS_DOMAIN, toIpv6 } from "../model/network/network.ts";
 import type { LocalNetwork } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";
 
@@ -15,6 +15,9 @@ export interface ServerFiles {
   /** Maps names to IP addresses; reloaded on SIGHUP. */
   names: string;
 }
+
+/** dnsmasq ties a DHCPv6 lease to the client's DUID, so a reinstalled guest gets its address only after the old lease has expired. */
+const LEASE_TIME_6 = "10m";
 
 /** Returns the contents of the server's files in `dir`. Pure. */
 export function buildServerFiles(network: LocalNetwork, dir: string): ServerFiles {
@@ -40,13 +43,15 @@ export function buildServerFiles(network: LocalNetwork, dir: string): ServerFile
     "dhcp-option=tag:secondary,option:router",
     `dhcp-option=option:mtu,${mtu}`,
     ...(network.lan === undefined ? routedOptions(network, dir) : lanOptions(network)),
+    ...ipv6Options(network),
   ];
   return {
     options: joinLines(options),
-    leases: joinLines(
-      hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
-    ),
-    names: joinLines(hosts.map(({ ip, name }) => `${ip} ${name}`)),
+    leases: joinLines([
+      ...hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
+      ...(network.subnet6 === undefined ? [] : hosts.map(({ mac, ip }) => `${mac},[${toIpv6(network, ip)}],${LEASE_TIME_6}`)),
+    ]),
+    names: joinLines(hosts.flatMap(({ ip, name }) => [ip, toIpv6(network, ip) ?? []].flat().map((address) => `${address} ${name}`))),
   };
 }
 
@@ -61,6 +66,22 @@ function routedOptions({ gateway, dns }: LocalNetwork, dir: string): string[] {
     "expand-hosts",
     "domain-needed",
     ...(dns === undefined ? [] : ["no-resolv", ...dns.map((server) => `server=${server}`)]),
+  ];
+}
+
+/** Router advertisements send guests to DHCPv6. With SLAAC they would choose their own addresses, which anti-spoofing drops. */
+function ipv6Options(network: LocalNetwork): string[] {
+  const { subnet6, gateway, mtu } = network;
+  if (subnet6 === undefined || gateway === null) return [];
+  return [
+    "enable-ra",
+    `ra-param=${interfaceNames(network).bridge},mtu:${mtu},600,9000`,
+    `dhcp-range=${subnet6.split("/")[0]},static,64,${LEASE_TIME_6}`,
+    `dhcp-option=option6:dns-server,[${toIpv6(network, gateway)}]`,
+    // The same on every node, so that a migrated guest can renew its lease. 32473 is the enterprise number for examples (RFC 5612).
+    "dhcp-duid=32473,72:6f:6f:73:74",
+    "quiet-dhcp6",
+    "quiet-ra",
   ];
 }
 

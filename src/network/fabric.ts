@@ -16,6 +16,8 @@ export interface LocalNetwork {
   /** The CIDR, such as `10.200.0.0/16`, and its prefix length. */
   subnet: string;
   prefix: number;
+  /** The /64 of a dual-stack network. `toIpv6` gives the IPv6 address for each IPv4 address here. */
+  subnet6?: string;
   mtu: number;
   /** The same on every node. On a LAN it is the LAN's router, or null. */
   gateway: string | null;
@@ -42,7 +44,7 @@ interface LocalHost {
 /** Machines that guests may ping but not connect to. */
 export interface RestrictedHosts {
   group: InfrastructureGroup;
-  /** IPv4 addresses. Host names are resolved before a fabric gets them. */
+  /** IP addresses. Host names are resolved before a fabric gets them. */
   addresses: readonly string[];
   /** The operator's exceptions. */
   allow: readonly IngressRule[];
@@ -87,6 +89,8 @@ export interface NodeNetworks {
   underlay: { own: string; others: readonly string[] };
   /** An address in several groups counts as a node first, then as a pool server. This node's own addresses are restricted even if this is absent. */
   restricted?: readonly RestrictedHosts[];
+  /** The IPv6 subnets that the host is attached to. The fabric finds them itself. */
+  hostSubnets6?: readonly string[];
   /** If absent, VXLAN traffic between nodes is unencrypted. */
   tunnel?: Tunnel;
 }

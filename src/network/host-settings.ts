@@ -18,10 +18,10 @@ const LAN_ACCEPT_RULES = ["in", "out"].map((way) => `-m physdev --physdev-is-bri
  * Docker, ufw and others drop forwarded traffic by default, even between VMs on the same bridge. Docker reserves the DOCKER-USER chain for
  * exceptions. A host without iptables has no such rules.
  */
-const FIND_CHAIN = `chain=
-if command -v iptables > /dev/null; then
-  if iptables -w -n -L DOCKER-USER > /dev/null 2>&1; then chain=DOCKER-USER
-  elif iptables -w -S FORWARD 2> /dev/null | grep -q '^-P FORWARD DROP'; then chain=FORWARD
+const findChain = (program: "iptables" | "ip6tables"): string => `chain= tables=${program}
+if command -v $tables > /dev/null; then
+  if $tables -w -n -L DOCKER-USER > /dev/null 2>&1; then chain=DOCKER-USER
+  elif $tables -w -S FORWARD 2> /dev/null | grep -q '^-P FORWARD DROP'; then chain=FORWARD
   fi
 fi
 `;
@@ -37,7 +37,8 @@ export function hostSetupScript(networks: readonly LocalNetwork[], notePath: str
       // Routing is asymmetric: packets to VMs leave through the node's own interface, and replies arrive on the bridge.
       ["ipv4", name, "rp_filter", 2],
     ]);
-    return [...withAddress, ...[bridge, own, ownPort, vxlan, hostPort, uplink].map((name) => ["ipv6", name, "disable_ipv6", 1])];
+    const withoutIpv6 = [...(network.subnet6 === undefined ? [bridge, own] : []), ownPort, vxlan, hostPort, uplink];
+    return [...withAddress, ...withoutIpv6.map((name) => ["ipv6", name, "disable_ipv6", 1])];
   });
   const lines = settings.map(([family, name, key, value]) => {
     const path = `${SYSCTL_DIR}/${family}/conf/${name}/${key}`;
@@ -46,20 +47,21 @@ export function hostSetupScript(networks: readonly LocalNetwork[], notePath: str
   // Without br_netfilter, iptables sees nothing that passes a bridge. A rule about ports would load it.
   const forLans = `if [ -e ${SYSCTL_DIR}/bridge ]; then\n${LAN_ACCEPT_RULES.map(ensureRule).join("")}fi\n`;
   const allow = [...ACCEPT_RULES.map(ensureRule), ...(networks.some(({ lan }) => lan !== undefined) ? [forLans] : [])];
+  const allow6 = networks.some(({ subnet6 }) => subnet6 !== undefined) ? [findChain("ip6tables"), ...ACCEPT_RULES.map(ensureRule)] : [];
   return `if [ "$(cat ${FORWARDING})" = 0 ]; then mkdir -p "$(dirname ${notePath})"; : > ${notePath}; echo 1 > ${FORWARDING}; fi
-${lines.join("")}${FIND_CHAIN}${allow.join("")}`;
+${lines.join("")}${findChain("iptables")}${allow.join("")}${allow6.join("")}`;
 }
 
 function ensureRule(rule: string): string {
-  return `if [ -n "$chain" ] && ! iptables -w -C $chain ${rule} 2> /dev/null; then iptables -w -I $chain ${rule}; echo $chain; fi\n`;
+  return `if [ -n "$chain" ] && ! $tables -w -C $chain ${rule} 2> /dev/null; then $tables -w -I $chain ${rule}; echo $chain; fi\n`;
 }
 
 /** Runs after the last network is removed. Forwarding stays on if the host has other bridges by now. */
 export function hostRollbackScript(notePath: string): string {
   const forbid = [...ACCEPT_RULES, ...LAN_ACCEPT_RULES].map(
-    (rule) => `[ -z "$chain" ] || iptables -w -D $chain ${rule} 2> /dev/null || :\n`,
+    (rule) => `[ -z "$chain" ] || $tables -w -D $chain ${rule} 2> /dev/null || :\n`,
   );
-  return `${FIND_CHAIN}${forbid.join("")}if [ -e ${notePath} ]; then
+  return `${[findChain("iptables"), ...forbid, findChain("ip6tables"), ...forbid].join("")}if [ -e ${notePath} ]; then
   rm ${notePath}
   ls -d /sys/class/net/*/bridge > /dev/null 2>&1 || echo 0 > ${FORWARDING}
 fi

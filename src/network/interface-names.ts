@@ -1,6 +1,7 @@
 /** Names and numbers that follow from a network's number. Linux allows 15 characters for an interface. */
 import { formatIp } from "../model/network/ipv4.ts";
-import { networkBridgeName } from "../model/network/network.ts";
+import { LINK_LOCAL_SUBNET } from "../model/network/ipv6.ts";
+import { networkBridgeName, toIpv6 } from "../model/network/network.ts";
 import type { LocalNetwork } from "./fabric.ts";
 
 /** The lowest VXLAN ID that roost uses. Other software on the same hosts starts at 1 or 4096. */
@@ -41,6 +42,12 @@ export function interfaceNames(network: Pick<LocalNetwork, "number">): Interface
 /** The address of the network's bridge, from which DHCP answers. On a LAN it takes none of the LAN's addresses. */
 export function bridgeAddress({ lan, gateway, number }: LocalNetwork): string {
   return lan === undefined && gateway !== null ? gateway : formatIp(FIRST_SERVER_IP + number);
+}
+
+/** The gateway's IPv6 address and its link-local one, which are also the same on every node. Empty without IPv6. */
+export function listBridgeAddresses6(network: LocalNetwork): string[] {
+  const subnets = network.subnet6 === undefined ? [] : [network.subnet6, LINK_LOCAL_SUBNET];
+  return subnets.flatMap((subnet6) => toIpv6({ subnet6 }, bridgeAddress(network)) ?? []);
 }
 
 export function isManagedInterface(name: string): boolean {

@@ -2,6 +2,7 @@
  * Virtual networks built from Linux bridges, VXLAN, nftables and dnsmasq. Requires root, and a network namespace with no other node in it,
  * because they would overwrite each other's interfaces.
  */
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
@@ -15,6 +16,7 @@ import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
 import { FlushGuard, watchRules } from "./flush-guard.ts";
 import { findBlockingFirewalls } from "./host-firewalls.ts";
 import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
+import { checkSubnetConflict6, ipv6RollbackScript, ipv6SetupScript, listHostSubnets6 } from "./ipv6-host.ts";
 import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, checkMtu } from "./links.ts";
 import { LIST_LISTENERS, parseListeningPorts } from "./listening-ports.ts";
 import { buildRuleset, NFT_TABLES } from "./nftables.ts";
@@ -139,7 +141,8 @@ export class LinuxFabric implements Fabric {
       const why = network.lan !== undefined || areThere.has(interfaceNames(network).bridge) ? null : checkRouteConflict(network, routes);
       if (why !== null) problems.set(network.id, why);
     }
-    const possible = { ...wanted, networks: await this.#withFreePorts(wanted.networks.filter(({ id }) => !problems.has(id))) };
+    const networks = await this.#withFreePorts(wanted.networks.filter(({ id }) => !problems.has(id)));
+    const possible = this.#withFreeSubnets6({ ...wanted, networks }, links);
     for (const network of possible.networks) {
       const why = checkMtu(network, wanted.underlay, links);
       if (why !== null) this.warnings.set(network.id, why);
@@ -153,6 +156,7 @@ export class LinuxFabric implements Fabric {
     else if (!(await this.#guard.ensure())) for (const { id } of possible.networks) this.warnings.set(id, UNGUARDED_WARNING);
     await this.#setLinks(possible, links);
     await this.#setHost(possible);
+    await this.#setIpv6(possible);
     await this.#setTunnel(possible, links, problems);
     // LANs come last: until the host has its settings, the new interfaces would answer there for the node's own address.
     await this.#joinLans(possible, problems);
@@ -172,6 +176,30 @@ export class LinuxFabric implements Fabric {
           `cannot forward ${formatList(taken)} on this node: already in use by a process on the host; choose another port`,
         );
       return { ...network, forwards: forwards.filter((forward) => !used.has(formatPort(forward))) };
+    });
+  }
+
+  /** Turns IPv6 off in networks whose subnet the host itself uses. */
+  #withFreeSubnets6(wanted: NodeNetworks, links: readonly Link[]): NodeNetworks {
+    const hostSubnets6 = listHostSubnets6(links);
+    const networks = wanted.networks.map((network) => {
+      const why = checkSubnetConflict6(network, hostSubnets6);
+      if (why === null) return network;
+      this.warnings.set(network.id, why);
+      const { subnet6: _, ...rest } = network;
+      return rest;
+    });
+    return { ...wanted, networks, hostSubnets6 };
+  }
+
+  /** A failure is only a warning, because the VMs still have IPv4. */
+  async #setIpv6({ networks }: NodeNetworks): Promise<void> {
+    const dualStack = networks.filter(({ subnet6 }) => subnet6 !== undefined);
+    const notePath = `${this.#savedSettingsPath}-ipv6`;
+    if (dualStack.length === 0)
+      return existsSync(notePath) ? void (await this.#run(["sh", "-e"], ipv6RollbackScript(notePath))) : undefined;
+    await this.#run(["sh", "-e"], ipv6SetupScript(dualStack, await this.#links(), notePath)).catch((thrown: unknown) => {
+      for (const { id } of dualStack) this.warnings.set(id, `cannot enable IPv6 on this node: ${describeProblem(thrown)}`);
     });
   }
 
@@ -208,7 +236,7 @@ export class LinuxFabric implements Fabric {
     if (rules === this.#rules) {
       const tables = await this.#run(["nft", "list", "tables"]);
       // Host firewalls may flush all rules when they start.
-      const areThere = NFT_TABLES.every((table) => tables.includes(`table ${table}\n`));
+      const areThere = NFT_TABLES.every((table) => !rules.includes(`table ${table} {`) || tables.includes(`table ${table}\n`));
       if (areThere || wanted.networks.length === 0) return;
       this.#filteredNics.clear();
     }

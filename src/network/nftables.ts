@@ -5,6 +5,7 @@
 import type { NodeNetworks } from "./fabric.ts";
 import { bridgeTable } from "./rules/bridge.ts";
 import { ipTable } from "./rules/host.ts";
+import { ip6Table } from "./rules/ipv6.ts";
 import { DROP_UNBRIDGED, FILTERED_MARK } from "./rules/syntax.ts";
 
 export const GUARD_TABLE = "bridge roost_guard";
@@ -26,10 +27,10 @@ export const GUARD_RULES = [
 ].join("; ");
 
 /** Each family of nftables has tables of its own. */
-export const NFT_TABLES = ["bridge roost", "ip roost"] as const;
+export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost"] as const;
 
 export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.
   const without = NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("");
-  return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}`;
+  return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}`;
 }

@@ -12,6 +12,7 @@ import {
   type Network,
   nodeAddresses,
   tapName,
+  toIpv6,
 } from "../../model/network/network.ts";
 import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
@@ -35,7 +36,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
     networks: networks.map((network) =>
       buildLocalNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
     ),
-    nics: networks.length === 0 ? [] : [...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)],
+    nics: networks.length === 0 ? [] : withIp6([...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)], networks),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
     ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
@@ -87,7 +88,7 @@ function buildLocalNetwork(
   { nodeId, own }: { nodeId: string; own: string | null },
   leases: readonly Lease[],
 ): LocalNetwork {
-  const { id, name, number, prefix, mtu, lan } = network;
+  const { id, name, number, prefix, mtu, lan, subnet6 } = network;
   const sorted = leases
     .map((lease) => ({ lease, order: parseIp(lease.ip) ?? 0 }))
     .toSorted((a, b) => a.order - b.order)
@@ -114,6 +115,7 @@ function buildLocalNetwork(
       };
     }),
     ...(lan === undefined ? {} : { lan }),
+    ...(subnet6 === undefined ? {} : { subnet6 }),
     ...(dns === undefined ? {} : { dns }),
     ...(forwards.length === 0 ? {} : { forwards }),
   };
@@ -171,6 +173,14 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
     });
   };
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
+}
+
+function withIp6(nics: readonly GuestNic[], networks: readonly Network[]): GuestNic[] {
+  const byNumber = new Map(networks.map((network) => [network.number, network]));
+  return nics.map((nic) => {
+    const ip6 = toIpv6(byNumber.get(nic.number) ?? {}, nic.ip);
+    return ip6 === null ? nic : { ...nic, ip6 };
+  });
 }
 
 function listEdgePorts(view: View, nodeId: string): GuestNic[] {

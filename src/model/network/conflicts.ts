@@ -14,6 +14,7 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
   const nodes = sortedRows(view.nodes).filter(({ state }) => state !== "removed");
   if (before === undefined) checkOverlap(network, view);
   else if (formatSubnet(network) !== formatSubnet(before)) throw invalid("fixed", `expected addresses in ${formatSubnet(before)}`);
+  checkOverlap6(network, view);
   if (network.lan !== undefined) checkNodeAddresses(network, nodes);
   else if (before !== undefined) checkSpaceForNodes(network, before, nodes);
   if (before !== undefined) checkLeases(network, view);
@@ -30,6 +31,11 @@ function checkOverlap(network: NewNetwork, view: View): void {
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");
+}
+
+function checkOverlap6({ id, subnet6 }: NewNetwork, view: View): void {
+  const other = sortedRows(view.networks).find((row) => subnet6 !== undefined && row.subnet6 === subnet6 && row.id !== id);
+  if (other !== undefined) throw precondition(`${subnet6} is already used by network ${other.name}`, "choose another IPv6 subnet");
 }
 
 /** A VM with the address of a node would cut that node off. In a routed network, each node itself refuses a subnet that it reaches elsewhere. */

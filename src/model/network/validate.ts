@@ -4,6 +4,7 @@ import { formatCount } from "../../base/text/plural.ts";
 import { isValidName, NAME_RULE } from "../vm/validate.ts";
 import { isUnicastMac } from "./mac.ts";
 import { formatIp, parseIp } from "./ipv4.ts";
+import { cidrsOverlap6, isUla, MIN_IPV6_MTU, normalizeCidr6 } from "./ipv6.ts";
 import {
   checkLeasable,
   type FixedAddress,
@@ -28,6 +29,7 @@ export function validateNetwork(network: NewNetwork): Violation[] {
   const violations: Violation[] = [];
   const expect: Expect = (isGood, field, message) => void (isGood || violations.push({ field, message }));
   validateFields(network, expect);
+  validateSubnet6(network, expect);
   if (violations.length === 0) validateRange(network, expect);
   if (violations.length === 0) validateGateway(network, expect);
   return violations;
@@ -48,6 +50,14 @@ function validateFields({ name, base, size, prefix, mtu, fixed, lan, gateway, dn
   const isOwners = isBridgeName(lan.bridge) && !isNetworkBridge(lan.bridge);
   expect(isOwners, "hostBridge", `expected an existing bridge on the nodes, such as br0, not ${quote(lan.bridge)}`);
   expect(isInRange(lan.vlan ?? 1, 1, LIMITS.vlan), "vlan", `expected 1 to ${LIMITS.vlan}`);
+}
+
+function validateSubnet6({ subnet6, lan, mtu }: NewNetwork, expect: Expect): void {
+  if (subnet6 === undefined) return;
+  const isUsable = normalizeCidr6(subnet6) === subnet6 && subnet6.endsWith("/64") && (isUla(subnet6) || cidrsOverlap6(subnet6, "2000::/3"));
+  expect(isUsable, "subnet6", `expected a unique local or global /64, such as fd12:3456:789a:1::/64, not ${quote(subnet6)}`);
+  expect(lan === undefined, "ipv6", "only virtual networks support IPv6, and this one has a host bridge");
+  expect(mtu >= MIN_IPV6_MTU, "ipv6", `requires an MTU of at least ${MIN_IPV6_MTU}, but the network has ${mtu}`);
 }
 
 function validateFixed(fixed: readonly FixedAddress[], expect: Expect): void {

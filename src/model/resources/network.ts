@@ -3,6 +3,7 @@ import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
 import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
+import { deriveUlaSubnet, normalizeCidr6, parseCidr6, parseIp6 } from "../network/ipv6.ts";
 import {
   computePrefixLength,
   defaultNetwork,
@@ -22,6 +23,7 @@ import {
   nodeAddresses,
   PREFIX_LENGTH,
   subnetRange,
+  toIpv6,
 } from "../network/network.ts";
 import { checkNetworkConflicts } from "../network/conflicts.ts";
 import { validateNetwork } from "../network/validate.ts";
@@ -45,6 +47,13 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       help: "subnet in CIDR notation; defaults to an unused /16",
       immutable: true,
       example: "192.168.50.0/24",
+    },
+    ipv6: { type: "boolean", label: "IPv6", help: "also give VMs IPv6 addresses, from a unique local subnet by default" },
+    subnet6: {
+      type: "text",
+      label: "IPv6 subnet",
+      help: "IPv6 /64 in CIDR notation; a unique local one uses NAT, and a global one is routed",
+      example: "2001:db8:0:1::/64",
     },
     first: {
       type: "text",
@@ -77,9 +86,10 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
   },
-  advancedFields: ["first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
+  advancedFields: ["subnet6", "first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
+    { label: "IPv6 subnet", cell: ({ subnet6 }) => subnet6, wide: true },
     { label: "Addresses", cell: ({ first, last, fixed }) => (fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`) },
     { label: "Leased", cell: ({ leased, size }) => `${leased} of ${size}`, numeric: true },
     { label: "Gateway", cell: ({ gateway }) => gateway },
@@ -89,7 +99,8 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     { label: "Bridge", cell: ({ bridge }) => bridge, wide: true },
     { label: "Problem", cell: summarizeProblems },
   ],
-  details: ({ fixed, domain, nodes }) => [
+  details: ({ fixed, gateway6, domain, nodes }) => [
+    ["IPv6 gateway", gateway6],
     ["Fixed", fixed.join(", ")],
     ["Domain", domain],
     ...nodes.map((node): [string, string] => [`Node ${node.node}`, describeNode(node)]),
@@ -100,9 +111,10 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   schema: newNetworkSchema,
   toSpec(input, { view, before, updated, newId }) {
     const dns = input.dns.length > 0 && { dns: input.dns };
+    const subnet6 = readSubnet6(input, updated, newId);
     if (before !== undefined) {
-      const { number: _number, createdAtMs: _createdAtMs, revision: _revision, dns: _dns, ...spec } = before;
-      return { ...spec, ...resize(input, before, updated), ...dns };
+      const { number: _number, createdAtMs: _createdAtMs, revision: _revision, dns: _dns, subnet6: _subnet6, ...spec } = before;
+      return { ...spec, ...resize(input, before, updated), ...dns, ...subnet6 };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
     if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN requires a host bridge", "add `--bridge br0`");
@@ -114,6 +126,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ...(bridge !== "" && { lan: vlan === 0 ? { bridge } : { bridge, vlan } }),
       ...(gateway !== "" && { gateway }),
       ...dns,
+      ...subnet6,
     };
   },
   toMessage(network, view) {
@@ -123,6 +136,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ...fields,
       dns: network.dns ?? [],
       subnet: formatSubnet(network),
+      ipv6: network.subnet6 !== undefined,
+      subnet6: network.subnet6 ?? "",
+      gateway6: toIpv6(network, getGateway(network) ?? "") ?? "",
       first: formatIp(first),
       last: formatIp(last),
       gateway: getGateway(network) ?? "",
@@ -206,6 +222,16 @@ function parseSubnet(subnet: string): { prefix: number; block: { first: number; 
   const block = cidrRange(ip, prefix);
   if (block.first !== ip) throw invalid("subnet", `${subnet} has host bits set`, `did you mean ${formatIp(block.first)}/${prefix}?`);
   return { prefix, block };
+}
+
+/** Turning `ipv6` off removes the subnet, unless the same update sets one. */
+function readSubnet6({ ipv6, subnet6 }: Network__Output, updated: ReadonlySet<string>, newId: () => string): Pick<Network, "subnet6"> {
+  if (!ipv6 && (subnet6 === "" || (updated.has("ipv6") && !updated.has("subnet6")))) return {};
+  if (subnet6 === "") return { subnet6: deriveUlaSubnet(newId()) };
+  const normalized = normalizeCidr6(subnet6);
+  if (normalized !== null && parseIp6(subnet6.split("/")[0] ?? "") !== parseCidr6(normalized)?.first)
+    throw invalid("subnet6", `${subnet6} has host bits set`, `did you mean ${normalized}?`);
+  return { subnet6: normalized ?? subnet6 };
 }
 
 function parseFixedAddress(text: string): FixedAddress {

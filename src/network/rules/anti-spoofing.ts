@@ -15,6 +15,7 @@ ${nftSet("guest_ips", "ifname . ipv4_addr", ips)}
     iifname . ether saddr != @guest_macs drop
     # No VLAN hopping, and no rogue DHCP server.
     ether type { 0x8100, 0x88a8 } drop
+    ether type ip6 goto from_guest6
     udp dport 68 drop
     # The hypervisor announces a migrated VM with RARP.
     ether type 0x8035 accept

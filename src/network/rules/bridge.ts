@@ -1,14 +1,16 @@
 /** The bridge table, which filters traffic between bridge ports. Pure. */
 import { ipToMac } from "../../model/network/network.ts";
 import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
-import { bridgeAddress, interfaceNames } from "../interface-names.ts";
+import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { antiSpoofingChain } from "./anti-spoofing.ts";
+import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
 import { FIRST_EPHEMERAL_PORT, guestChain, trackUdpRule } from "./firewall.ts";
 import { FILTERED_MARK, HOST_MARK, nftSet, quote } from "./syntax.ts";
 
 /** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
 const WIREGUARD_OVERHEAD_BYTES = 80;
 const TCP_IP_BYTES = 40;
+const IPV6_EXTRA_BYTES = 20;
 
 export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null);
@@ -38,12 +40,12 @@ ${nftSet("lan_guests", "ifname", lanGuests)}
     type filter hook postrouting priority -299; policy accept;
     oifname "rg*" meta mark set ${FILTERED_MARK}
   }
-${antiSpoofingChain(nics)}  # Every node has the gateway address and serves only its own VMs. Requests from remote VMs are dropped on arrival, not at the sender, because
+${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gateway address and serves only its own VMs. Requests from remote VMs are dropped on arrival, not at the sender, because
   # the nodes learn a VM's location from its first broadcast.
   chain from_nodes {
     ether saddr @gateway_macs drop
     arp daddr ip @gateways drop
-    udp dport { 67, 68 } drop
+    udp dport { 67, 68 } drop${routed.some(({ subnet6 }) => subnet6 !== undefined) ? gatewayRules6(routed) : ""}
   }
   # Keep the LAN's DHCP and the VMs' DHCP apart.
   chain lan_border {
@@ -81,8 +83,17 @@ ${closed.map(guestChain).join("")}  # Always accept replies and established traf
 `;
 }
 
+function gatewayRules6(networks: readonly LocalNetwork[]): string {
+  return `
+    icmpv6 type nd-neighbor-solicit @th,64,128 { ${networks.flatMap(listBridgeAddresses6).map(toRawAddress).join(", ")} } drop
+    icmpv6 type { nd-router-solicit, nd-router-advert } drop
+    ether type ip6 udp dport { 546, 547 } drop`;
+}
+
 /** TCP between nodes leaves room for WireGuard, because fragments are slow. The kernel only ever lowers this size. */
 function mssClampRule(network: LocalNetwork): string {
   const size = network.mtu - WIREGUARD_OVERHEAD_BYTES - TCP_IP_BYTES;
-  return `    oifname ${quote(interfaceNames(network).vxlan)} tcp flags & syn == syn tcp option maxseg size set ${size}\n`;
+  const clamp = (match: string, bytes: number): string =>
+    `    oifname ${quote(interfaceNames(network).vxlan)} ${match}tcp flags & syn == syn tcp option maxseg size set ${bytes}\n`;
+  return clamp("", size) + (network.subnet6 === undefined ? "" : clamp("ether type ip6 ", size - IPV6_EXTRA_BYTES));
 }

@@ -5,7 +5,7 @@ import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
 import { ruleMatch } from "./firewall.ts";
 import { forwardChains, outboundNatChain } from "./nat.ts";
-import { DROP_UNBRIDGED, HOST_MARK, nftSet, quote } from "./syntax.ts";
+import { DROP_UNBRIDGED, HOST_MARK, type IpFamily, IPV4, nftSet, quote } from "./syntax.ts";
 
 export function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
   const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
@@ -66,27 +66,33 @@ function tunnelChains(ids: string): string {
   return chain("input", "iifname") + chain("output", "oifname");
 }
 
-/** Keeps guests from connecting to this host, at any of its addresses, and to the restricted hosts. */
-function restrictionChains(restricted: readonly RestrictedHosts[]): string {
-  const groups = (["nodes", "poolServers", "powerDevices"] as const).map((group) => ({
-    addresses: [],
-    allow: [],
-    ...restricted.find((hosts) => hosts.group === group),
-    group,
-  }));
-  const chains = groups.map(({ group, addresses, allow }) => {
-    const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((rule) => `    ${ruleMatch(rule)}accept\n`);
-    return `${nftSet(`restricted_${group}`, "ipv4_addr", addresses)}
+const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
+
+/** For each group, the set `restricted_GROUP` and the chain `guest_to_GROUP`, which refuses all but pings and the operator's exceptions. */
+export function restrictedGroupChains(restricted: readonly RestrictedHosts[], { ip, icmp, type, pick }: IpFamily): string {
+  const chains = RESTRICTED_GROUPS.map((group) => {
+    const { addresses = [], allow = [] } = restricted.find((hosts) => hosts.group === group) ?? {};
+    const exceptions = allow.flatMap((rule) => {
+      const from = rule.from === null ? null : pick(rule.from);
+      const source = from === null ? "" : `${ip} saddr { ${from.join(", ")} } `;
+      return from?.length === 0 ? [] : [`    ${source}${ruleMatch({ ...rule, from: null })}accept\n`];
+    });
+    return `${nftSet(`restricted_${group}`, type, pick(addresses))}
   chain guest_to_${group} {
     ct direction reply accept
     ct state related accept
-    icmp type echo-request accept
-${exceptions.join("")}    meta l4proto tcp reject with tcp reset
-    reject with icmp type admin-prohibited
+    ${icmp} type echo-request accept
+${exceptions.join("").replaceAll("ip protocol icmp", `meta l4proto ${icmp}`)}    meta l4proto tcp reject with tcp reset
+    reject with ${icmp} type admin-prohibited
   }
 `;
   });
-  return `${chains.join("")}  chain guest_to_host {
+  return chains.join("");
+}
+
+/** Keeps guests from connecting to this host, at any of its addresses, and to the restricted hosts. */
+function restrictionChains(restricted: readonly RestrictedHosts[]): string {
+  return `${restrictedGroupChains(restricted, IPV4)}  chain guest_to_host {
     ip daddr 255.255.255.255 udp dport 67 accept
     iifname . ip daddr @resolvers udp dport { 53, 67 } accept
     iifname . ip daddr @resolvers tcp dport 53 accept
@@ -94,6 +100,6 @@ ${exceptions.join("")}    meta l4proto tcp reject with tcp reset
   }
   chain forward {
     type filter hook forward priority -10; policy accept;
-${groups.map(({ group }) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
+${RESTRICTED_GROUPS.map((group) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
 }

@@ -1,4 +1,33 @@
 /** Building blocks of nftables rules. Pure. */
+import { isIpv6 } from "../../model/network/ipv6.ts";
+import type { LocalNetwork } from "../fabric.ts";
+
+/** What differs between the rules for IPv4 and IPv6. */
+export interface IpFamily {
+  /** As in `ip saddr`. */
+  ip: "ip" | "ip6";
+  icmp: "icmp" | "icmpv6";
+  type: "ipv4_addr" | "ipv6_addr";
+  subnet: (network: Pick<LocalNetwork, "subnet" | "subnet6">) => string | undefined;
+  /** Returns the addresses and CIDR blocks of this version. */
+  pick: (addresses: readonly string[]) => string[];
+}
+
+export const IPV4: IpFamily = {
+  ip: "ip",
+  icmp: "icmp",
+  type: "ipv4_addr",
+  subnet: ({ subnet }) => subnet,
+  pick: (addresses) => addresses.filter((address) => !isIpv6(address)),
+};
+
+export const IPV6: IpFamily = {
+  ip: "ip6",
+  icmp: "icmpv6",
+  type: "ipv6_addr",
+  subnet: ({ subnet6 }) => subnet6,
+  pick: (addresses) => addresses.filter(isIpv6),
+};
 
 /**
  * Marks packets from the node itself to its firewalled VMs, as for `roost vm ssh`. Matching the source address is not enough, because anyone

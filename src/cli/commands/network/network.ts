@@ -1,6 +1,7 @@
 /** roost network boot-script and roost lease. The standard verbs of networks come from src/cli/resource.ts. */
 import { fetchAllPages } from "../../../base/pagination.ts";
 import type { Lease__Output } from "../../../gen/roost/v1/network.ts";
+import { normalizeIp6 } from "../../../model/network/ipv6.ts";
 import type { RoostCommand } from "../../command.ts";
 import { bootScript } from "../vm/boot-script.ts";
 import type { Io } from "../../io.ts";
@@ -10,6 +11,7 @@ import type { Session } from "../../client/session.ts";
 
 const LEASE_COLUMNS: Column<Lease__Output>[] = [
   { header: "ADDRESS", cell: (row) => row.ip },
+  { header: "IPV6", cell: (row) => row.ip6 },
   { header: "MAC", cell: (row) => row.mac },
   { header: "NETWORK", cell: (row) => row.network },
   { header: "VM", cell: (row) => row.vm },
@@ -50,7 +52,7 @@ export function addLeaseCommands(program: RoostCommand): void {
         what: "lease",
         listCommand: "roost lease list",
         rows: await listLeases(session),
-        matches: ({ ip, mac }, text) => ip === text || mac === text.toLowerCase(),
+        matches: ({ ip, ip6, mac }, text) => ip === text || ip6 === normalizeIp6(text) || mac === text.toLowerCase(),
         columns: LEASE_COLUMNS,
         json: session.json("Lease"),
       }),

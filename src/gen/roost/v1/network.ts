@@ -39,6 +39,12 @@ export interface Network__Output {
   /** Instead of a range: the only addresses for VMs, each as IP or IP=MAC. */
   fixed: string[];
   revision: number;
+  /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
+  ipv6: boolean;
+  /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */
+  subnet6: string;
+  /** The IPv6 address at which every node routes and serves DNS. */
+  gateway6: string;
 }
 export type Network = Sent<Network__Output>;
 
@@ -79,6 +85,8 @@ export interface Lease__Output {
   network: string;
   vm: string;
   vmId: string;
+  /** In a dual-stack network. */
+  ip6: string;
 }
 export type Lease = Sent<Lease__Output>;
 

@@ -373,6 +373,10 @@ export interface CreateNetworkRequest__Output {
   name: string;
   /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
   subnet: string;
+  /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
+  ipv6: boolean;
+  /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */
+  subnet6: string;
   /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
   first: string;
   /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
@@ -408,6 +412,10 @@ export interface UpdateNetworkRequest__Output {
   name: string;
   /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
   subnet: string;
+  /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
+  ipv6: boolean;
+  /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */
+  subnet6: string;
   /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
   first: string;
   /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
