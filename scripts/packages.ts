@@ -50,6 +50,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   iptables: "tests coexistence with Docker-style rules",
   "wireguard-tools": "encrypts virtual networks",
   "wireguard-go": "encrypts virtual networks on kernels without WireGuard",
+  keepalived: "moves a floating IP between test guests",
   gnupg: "signs checksum lists in tests",
   chromium: "runs the web UI tests",
   mmdebstrap: "builds the Debian hosts on which the package is tested",

@@ -23,6 +23,7 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
   nics:                        # default: one NIC on the default network; use [] for none
     - network: default         # ip and mac are assigned automatically if omitted; model: virtio
       ip: 10.200.0.7
+      # allowed-addresses: [10.244.0.0/16] lets a router or Kubernetes node send from these ranges too
     - bridge: br0              # an existing host bridge; roost does not assign an address
       script: shape            # a script in each node's nic-scripts directory, run when the NIC comes up
   context:                     # cloud-init settings for the first boot; {} sets only the hostname and addresses

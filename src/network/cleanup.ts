@@ -8,8 +8,8 @@ import { LinuxFabric } from "./linux.ts";
 /** Has one directory per node on the host, and is cleared at boot. */
 export const RUN_DIR = "/run/roost";
 
-/** The interfaces of VMs in virtual networks (`tapName`). */
-const GUEST_PORT = /^rg[0-9a-f]{8}$/;
+/** The interfaces of VMs in virtual networks (`nicPortName`). */
+const GUEST_PORT = /^rg[0-9a-f]{8,12}$/;
 
 /** Returns messages about what was done. Networks with running VMs stay until the next boot, which removes them anyway. */
 export async function removeStaleNetworks(): Promise<string[]> {

@@ -25,6 +25,8 @@ export interface LocalNetwork {
   lan?: Lan;
   /** On a LAN, the VMs' DNS servers. Otherwise the upstream servers that the node forwards to, by default the host's. */
   dns?: readonly string[];
+  /** The LAN has its own DHCP server, so the node runs none. */
+  hasExternalDhcp?: true;
   /** Absent: none. */
   forwards?: readonly LocalForward[];
   /** This node's own address, used to reach VMs on other nodes. Null on a LAN, or if the subnet is full. */
@@ -57,6 +59,30 @@ export interface LocalForward extends ForwardedPort {
   from: IngressRule["from"];
 }
 
+/** What a VM's NIC may use besides its own addresses. A range is a single address or `FIRST-LAST`. */
+export interface ExtraAddresses {
+  /** Ranges that count as its own, so it may also answer ARP for them. */
+  onLink: readonly string[];
+  /** Ranges that it may send from, but only by unicast, and not to `serviceMacs`. */
+  forwarded: readonly string[];
+  /** The MAC addresses of the gateway, the nodes and the edges. */
+  serviceMacs: readonly string[];
+  /** The NICs with which it shares a floating IP. Their VRRP advertisements pass its firewalls. */
+  vrrpPeers: readonly string[];
+  /** Advertisements from anyone else are dropped, because they could make the whole group give up its address. */
+  isVrrpClosed: boolean;
+  /** It may send from VRRP's virtual MAC addresses. */
+  hasVirtualMac: boolean;
+  /** It gets its address from a LAN's own DHCP server. */
+  isDhcpClient: boolean;
+}
+
+/** An address that a LAN's own DHCP server has assigned to the NIC at this port. */
+export interface ObservedLease {
+  port: string;
+  ip: string;
+}
+
 /** A NIC of a VM that this node runs or receives, or a port of one of its edges. */
 export interface GuestNic {
   /** The tap interface that the hypervisor creates for it. */
@@ -64,7 +90,9 @@ export interface GuestNic {
   /** Of the network. */
   number: number;
   mac: string;
+  /** On a LAN with its own DHCP server: the observed lease, or else 0.0.0.0. */
   ip: string;
+  extra?: ExtraAddresses;
   /** On a dual-stack network. */
   ip6?: string;
   /** Further addresses that it may send from, as CIDR blocks. */
@@ -116,6 +144,9 @@ export interface Fabric {
   readonly warnings?: ReadonlyMap<string, string>;
   /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */
   readonly wireguardKey?: string | undefined;
+  /** The leases that were seen and not yet forgotten, from oldest to newest. */
+  listObservedLeases?(): Promise<ObservedLease[]>;
+  forgetObservedLeases?(leases: readonly ObservedLease[]): Promise<void>;
   /** The health of the DHCP and DNS servers; null if the node runs none. */
   checkDhcp?(): ComponentHealth | null;
 }

@@ -12,7 +12,7 @@ import { ProgramError, runProgram } from "../base/process/run.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
 import { formatPort } from "../model/network/port-forward.ts";
-import type { Fabric, LocalNetwork, NodeNetworks } from "./fabric.ts";
+import type { Fabric, LocalNetwork, NodeNetworks, ObservedLease } from "./fabric.ts";
 import { FlushGuard, watchRules } from "./flush-guard.ts";
 import { findBlockingFirewalls } from "./host-firewalls.ts";
 import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
@@ -23,6 +23,7 @@ import { buildRuleset, NFT_TABLES } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
 import { findPackage } from "./required-programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, formatRoute } from "./routes.ts";
+import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
 import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
@@ -65,6 +66,8 @@ export class LinuxFabric implements Fabric {
   #rules = "";
   /** The NICs that these rules are for, each as JSON. */
   #filteredNics = new Set<string>();
+  /** Whether a NIC here gets its address from a LAN's own DHCP server. */
+  #isSnooping = false;
   /** Warnings about the host's own firewall; empty if there are none. */
   #firewallWarnings = "";
   /** The last configuration that was applied without errors, or null. */
@@ -91,6 +94,7 @@ export class LinuxFabric implements Fabric {
   }
 
   async apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>> {
+    this.#isSnooping = wanted.nics.some(({ extra }) => extra?.isDhcpClient === true);
     // VMs on other nodes affect only DHCP and DNS.
     const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" ? undefined : value));
     try {
@@ -113,6 +117,14 @@ export class LinuxFabric implements Fabric {
     );
   }
 
+  async listObservedLeases(): Promise<ObservedLease[]> {
+    return this.#isSnooping ? parseObservedLeases(await this.#run(LIST_OBSERVED_LEASES)) : [];
+  }
+
+  async forgetObservedLeases(leases: readonly ObservedLease[]): Promise<void> {
+    await this.#run(["nft", "-f", "-"], forgetLeasesScript(leases));
+  }
+
   async #checkFirewalls(): Promise<void> {
     // A table may disappear while it is being read. The next pass retries.
     const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
@@ -121,7 +133,7 @@ export class LinuxFabric implements Fabric {
 
   async #serve({ networks }: NodeNetworks, made: AppliedNetworks): Promise<ReadonlyMap<string, string>> {
     const problems = new Map(made.problems);
-    const served = networks.filter(({ id }) => made.ids.has(id));
+    const served = networks.filter(({ id, hasExternalDhcp }) => made.ids.has(id) && hasExternalDhcp !== true);
     await this.#servers.serve(served);
     for (const network of served) {
       const problem = this.#servers.getProblem(network);

@@ -4,6 +4,7 @@
  */
 import type { NodeNetworks } from "./fabric.ts";
 import { bridgeTable } from "./rules/bridge.ts";
+import { dhcpSnoopingTable } from "./rules/dhcp-snooping.ts";
 import { ipTable } from "./rules/host.ts";
 import { ip6Table } from "./rules/ipv6.ts";
 import { DROP_UNBRIDGED, FILTERED_MARK } from "./rules/syntax.ts";
@@ -31,6 +32,6 @@ export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost"] as const;
 
 export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.
-  const without = NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("");
+  const without = NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("") + dhcpSnoopingTable(wanted.nics);
   return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}`;
 }

@@ -38,6 +38,7 @@ import * as user from "./access/users.ts";
 import * as disks from "./vm/disks.ts";
 import * as migration from "./vm/migration.ts";
 import * as deviceReports from "./vm/hotplug.ts";
+import { recordObservedLease } from "./network/observed-leases.ts";
 import * as guests from "./vm/guest-agent.ts";
 import * as suspension from "./vm/suspend.ts";
 import * as changes from "./vm/update.ts";
@@ -158,6 +159,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.devices": deviceReports.recordDevices,
   "vm.unplugs": deviceReports.recordUnplugs,
   "guest.addresses": guests.recordAddresses,
+  "guest.lease": recordObservedLease,
   "guest.quiesce": guests.quiesce,
   "guest.quiesce-own": guests.quiesceOwn,
   "guest.unquiesced": guests.recordThaw,

@@ -21,6 +21,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "vm.devices",
   "vm.unplugs",
   "guest.addresses",
+  "guest.lease",
   "guest.quiesce-own",
   "guest.unquiesced",
   "task.begin",

@@ -78,10 +78,10 @@ export class Site {
   /** Creates a VM on host 1 or 2, and returns its address. */
   async guest(name: string, host: number, nic: Partial<NicDefinition>): Promise<string> {
     this.log.running(name, `n${host}`, { nics: [{ bridge: "", mac: "", model: "virtio", ...nic }] });
-    const { ip = "", mac, bridge } = this.log.vm(name).definition.nics[0]!;
+    const created = this.log.vm(name).definition.nics[0]!;
     await this.apply();
-    await this.hosts.plug(name, `h${host}`, bridge, { ip, mac });
-    return ip;
+    await this.hosts.plug(name, `h${host}`, created.bridge, created);
+    return created.ip ?? "";
   }
 
   /** What DHCP tells a guest; empty: nobody answered. All guests send the same client id, as clones with one machine id do. */

@@ -44,6 +44,7 @@ const RELEVANT_EVENTS: ReadonlySet<Event["kind"]> = new Set<Event["kind"]>([
   "vm.created",
   "vm.changed",
   "vm.deleted",
+  "vm.guest",
   "vm.placed",
   "vm.migration",
   "cluster.setting",

@@ -8,12 +8,15 @@ import {
   formatSubnet,
   getGateway,
   getNameServers,
+  hasExternalDhcp,
   type Lease,
   type Network,
+  nicPortName,
   nodeAddresses,
   tapName,
   toIpv6,
 } from "../../model/network/network.ts";
+import { findObservedAddress, listVmAddresses } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { listResources, sortedRows } from "../../model/resource.ts";
@@ -22,6 +25,7 @@ import type { View } from "../../model/view.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
+import { findExtraAddresses } from "./extra-addresses.ts";
 
 /** `underlay` holds the nodes' addresses as configured, so it may contain host names. */
 export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
@@ -116,6 +120,7 @@ function buildLocalNetwork(
     }),
     ...(lan === undefined ? {} : { lan }),
     ...(subnet6 === undefined ? {} : { subnet6 }),
+    ...(hasExternalDhcp(network) && { hasExternalDhcp: true }),
     ...(dns === undefined ? {} : { dns }),
     ...(forwards.length === 0 ? {} : { forwards }),
   };
@@ -157,10 +162,11 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
   const nicsOf = (vm: Vm): GuestNic[] => {
     const allow = listIngressRules(view, vm);
     // Include NICs that are about to be added, so that they are never without rules.
-    const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nic.ip, nic])));
-    return [...nics.values()].flatMap(({ network: name = "", ip, mac }) => {
-      const network = byName.get(name);
-      if (network === undefined || ip === undefined) return [];
+    const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nicPortName(nic), nic])));
+    return [...nics.values()].flatMap((nic) => {
+      const { mac, ip = findObservedAddress(vm, mac) ?? "0.0.0.0" } = nic;
+      const network = byName.get(nic.network ?? "");
+      if (network === undefined) return [];
       // Forwarded traffic comes from a node, which has already checked the original sender.
       const forwarded = (forwardsByIp.get(ip) ?? [])
         .filter((forward) => allow?.some((rule) => allowsForward(rule, forward)) === true)
@@ -169,7 +175,16 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
           ports: [vmPort, vmPort],
           from: [...nodeAddresses(network, hosts).values()],
         }));
-      return [{ port: tapName(ip), number: network.number, mac, ip, allow: allow === null ? null : [...allow, ...forwarded] }];
+      return [
+        {
+          port: nicPortName(nic),
+          ...findExtraAddresses(view, { vm, nic, network }, hosts),
+          number: network.number,
+          mac,
+          ip,
+          allow: allow === null ? null : [...allow, ...forwarded],
+        },
+      ];
     });
   };
   return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
@@ -204,7 +219,7 @@ function toIngressRule(view: View, { protocol, ports, from }: FirewallRule, vdc:
   const vms = [...view.vms.values()].filter(
     ({ definition }) => definition.labels[key] === value && [vdc, DEFAULT_VDC].includes(getVdcName(definition)),
   );
-  return { protocol, ports, from: vms.flatMap(({ definition }) => definition.nics.flatMap(({ ip }) => ip ?? [])).toSorted() };
+  return { protocol, ports, from: vms.flatMap((vm) => listVmAddresses(view, vm)).toSorted() };
 }
 
 /** `host:port` without the port. */

@@ -4,7 +4,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Attachments, DiskAttachment, DomainRef, DomainSpec, Driver, NicAttachment, Session } from "../../hypervisor/driver.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { chooseMachineType, countSockets } from "../../model/vm/machine-layout.ts";
-import { findNetworkByName, tapName } from "../../model/network/network.ts";
+import { findNetworkByName, nicPortName } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
@@ -560,9 +560,10 @@ export function buildDomainSpec(
 }
 
 /** Resolves the NIC's network to this node's bridge. */
-function toNicAttachment(view: View, nodeId: string, { network: name, ip, mac, bridge, model }: NicDefinition): NicAttachment {
+function toNicAttachment(view: View, nodeId: string, nic: NicDefinition): NicAttachment {
+  const { network: name, mac, bridge, model } = nic;
   const network = name === undefined ? null : findNetworkByName(view, name);
-  if (network === null || ip === undefined) return { mac, bridge, model };
+  if (network === null) return { mac, bridge, model };
   const status = view.nodes.get(nodeId)?.info?.networks?.find(({ networkId }) => networkId === network.id);
-  return status?.mode === "outgoing" ? { mac, bridge: null, model } : { mac, bridge, model, port: tapName(ip), mtu: network.mtu };
+  return status?.mode === "outgoing" ? { mac, bridge: null, model } : { mac, bridge, model, port: nicPortName(nic), mtu: network.mtu };
 }

@@ -3,6 +3,7 @@ import { connect, type Socket } from "node:net";
 import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { findNetworkByName } from "../../model/network/network.ts";
 import type { View } from "../../model/view.ts";
+import { listDisplayAddresses } from "../../model/vm/guest-agent.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { checkNeighbor } from "../../network/neighbor.ts";
 
@@ -15,16 +16,17 @@ export function hasNoLease({ definition: { nics } }: Vm): boolean {
 
 /** Throws `precondition` if this node cannot reach the guest's port. */
 export async function connectToGuest(view: View, nodeId: string, vm: Vm, port: number): Promise<Socket> {
-  return await (hasNoLease(vm) ? dialReportedAddress(vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
+  return await (hasNoLease(vm) ? dialReportedAddress(view, vm, port) : dial(vm, getGuestAddress(view, nodeId, vm), port));
 }
 
 /** A guest could report the address of a node or any other machine, so an address is trusted only if it resolves to the VM's own NIC. */
-async function dialReportedAddress(vm: Vm, port: number): Promise<Socket> {
+async function dialReportedAddress(view: View, vm: Vm, port: number): Promise<Socket> {
   const { name, nics } = vm.definition;
   let reason = `${name} is on a host bridge, and no guest agent has reported its IP address`;
-  for (const { ip, mac } of vm.guest?.addresses ?? []) {
-    const nic = nics.find((one) => one.mac === mac);
-    if (nic === undefined) continue;
+  for (const { ip, mac } of listDisplayAddresses(nics, vm.guest)) {
+    const { network = "", bridge = "" } = nics.find((one) => one.mac === mac) ?? {};
+    // The node reaches a LAN through the host's own bridge.
+    const nic = { mac, bridge: findNetworkByName(view, network)?.lan?.bridge ?? bridge };
     const before = await checkNeighbor(ip, nic);
     reason = `${name} reports the address ${ip}, but ${before ?? "another host is using it"}`;
     if (before !== null) continue;

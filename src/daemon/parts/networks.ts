@@ -4,6 +4,8 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
+import type { Propose } from "../../agent/vms/status-reporter.ts";
+import { LeaseObserver } from "../../agent/networks/lease-observer.ts";
 import { NetworkReconciler } from "../../agent/networks/networks.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
@@ -27,6 +29,10 @@ export async function startNetworks(context: PartContext, store: Store, removed:
   const networks = new NetworkReconciler({ nodeId, store, fabric, resolve: resolveHost, clock, log: log.child("networks") });
   components.add("network-reconciler", () => checkNetworks(networks));
   components.add("dhcp-dns", () => fabric.checkDhcp?.() ?? null);
+  if (fabric.mode === "bridged") {
+    const propose: Propose = (command) => store.propose(command, { actor: `node:${nodeId}` });
+    stopping.onStop(new LeaseObserver({ nodeId, view: () => store.view(), fabric, propose, clock, log: log.child("networks") }).start());
+  }
   let isRemoved = false;
   void removed.then(() => (isRemoved = true));
   stopping.onStop(async () => {

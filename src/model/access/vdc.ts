@@ -110,7 +110,7 @@ function vmUsage(vm: Vm): Partial<VdcUsage> {
     vms: 1,
     cpus: Math.max(...all.map(({ cpus }) => cpus)),
     memoryMib: Math.max(...all.map(({ memoryMib }) => memoryMib)),
-    ips: all.length === 1 ? nics.length : new Set(nics.map(({ ip }) => ip)).size,
+    ips: all.length === 1 ? nics.length : new Set(nics.map(({ ip, mac }) => ip ?? mac)).size,
     definitionBytes: all.reduce((sum, definition) => sum + definitionBytes(definition), 0),
   };
 }

@@ -7,10 +7,11 @@ import { sortedRows } from "../resource.ts";
 import { findCeph } from "../storage/ceph.ts";
 import type { View } from "../view.ts";
 import { parseCidr, rangesOverlap } from "./ipv4.ts";
-import { checkLeasable, formatSubnet, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
+import { checkLeasable, formatSubnet, hasExternalDhcp, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
 export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {
+  if (hasExternalDhcp(network)) return;
   const nodes = sortedRows(view.nodes).filter(({ state }) => state !== "removed");
   if (before === undefined) checkOverlap(network, view);
   else if (formatSubnet(network) !== formatSubnet(before)) throw invalid("fixed", `expected addresses in ${formatSubnet(before)}`);

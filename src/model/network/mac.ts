@@ -1,4 +1,5 @@
-/** Finds duplicate MAC addresses. On the same segment, switches and DHCP servers would confuse the two VMs. */
+/** Generates MAC addresses, and finds duplicates. On the same segment, switches and DHCP servers would confuse the two VMs. */
+import { hash32 } from "../placement/hash.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 
 export interface NicRef {
@@ -28,4 +29,12 @@ export function isUnicastMac(mac: string): boolean {
   if (!/^(?:[0-9a-f]{2}:){5}[0-9a-f]{2}$/.test(mac)) return false;
   // The lowest bit of the first byte marks group addresses (IEEE 802).
   return (Number.parseInt(mac.slice(0, 2), 16) & 1) === 0 && mac !== "00:00:00:00:00:00";
+}
+
+/** A locally administered address with 40 bits from the VM's id. Among 10,000 VMs, two get the same one with a probability of 5·10⁻⁵. */
+export function generateMac(vmId: string, index: number): string {
+  const low = hash32(`${vmId}/${index}`);
+  const high = hash32(`${index}/${vmId}`) & 0xff;
+  const hex = high.toString(16).padStart(2, "0") + low.toString(16).padStart(8, "0");
+  return `02:${hex.match(/../g)?.join(":") ?? ""}`;
 }

@@ -4,7 +4,8 @@
  * From the bottom up, a subnet holds the lease range, the nodes' addresses, the gateway and the broadcast address. Every node has the gateway
  * address, plus a unique one from which it reaches VMs on other nodes.
  *
- * A network on a LAN has only the lease range. The gateway and the rest of the subnet are not managed by roost.
+ * A network on a LAN has only the lease range. The gateway and the rest of the subnet are not managed by roost. If the LAN has its own
+ * DHCP server, the network has no range either, and its NICs have no leases.
  */
 import { objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -116,6 +117,13 @@ export function computePrefixLength(base: number, size: number): number {
   return prefix;
 }
 
+/** The range of a LAN that has its own DHCP server. roost does not know its subnet. */
+export const NO_RANGE = { base: "0.0.0.0", size: 0, prefix: 32 } as const;
+
+export function hasExternalDhcp({ lan, size }: Pick<Network, "lan" | "size">): boolean {
+  return lan !== undefined && size === 0;
+}
+
 export function subnetRange({ base, prefix }: Pick<Network, "base" | "prefix">): IpRange {
   return cidrRange(mustParseIp(base), prefix);
 }
@@ -138,6 +146,7 @@ export function fixedRange(addresses: readonly FixedAddress[]): Required<Pick<Ne
 
 /** Why no VM can have this address in the network; null if one can. */
 export function checkLeasable(network: NewNetwork, ip: string): string | null {
+  if (hasExternalDhcp(network)) return `network ${network.name} has no address range, because the LAN's own DHCP server assigns addresses`;
   const listed = network.fixed?.map((address) => address.ip);
   if (listed !== undefined)
     return listed.includes(ip) ? null : `${ip} is not one of the addresses of network ${network.name} (${formatList(listed)})`;
@@ -227,6 +236,11 @@ export function tapName(ip: string): string {
   return `rg${ipToHex(ip)}`;
 }
 
+/** The name of a NIC's tap interface. Without a lease it follows from the MAC address, which is unique among such NICs. */
+export function nicPortName({ ip, mac }: { ip?: string; mac: string }): string {
+  return ip === undefined ? `rg${mac.replaceAll(":", "")}` : tapName(ip);
+}
+
 /** Eight hexadecimal digits. */
 function ipToHex(ip: string): string {
   return mustParseIp(ip).toString(16).padStart(8, "0");
@@ -259,7 +273,7 @@ function mustParseIp(text: string): number {
 export function findDefaultRouteNic<Nic extends { network?: string }>(view: View, nics: readonly Nic[]): Nic | undefined {
   return nics.find(({ network: name }) => {
     const network = name === undefined ? null : findNetworkByName(view, name);
-    return network === null || getGateway(network) !== null;
+    return network === null || hasExternalDhcp(network) || getGateway(network) !== null;
   });
 }
 

@@ -10,6 +10,7 @@ import {
   type FixedAddress,
   formatSubnet,
   getGateway,
+  hasExternalDhcp,
   ipToMac,
   isBridgeName,
   isNetworkBridge,
@@ -25,9 +26,17 @@ const LIMITS = { fixed: 1_024, dns: 3, vlan: 4_094 } as const;
 
 type Expect = (isGood: boolean, field: string, message: string) => void;
 
-export function validateNetwork(network: NewNetwork): Violation[] {
+/** @param canOmitRange whether the cluster's feature level allows a LAN with its own DHCP server */
+export function validateNetwork(network: NewNetwork, canOmitRange = false): Violation[] {
   const violations: Violation[] = [];
   const expect: Expect = (isGood, field, message) => void (isGood || violations.push({ field, message }));
+  if (canOmitRange && hasExternalDhcp(network)) {
+    // The other fields follow the usual rules.
+    validateFields({ ...network, size: 1, prefix: PREFIX_LENGTH.longest }, expect);
+    for (const field of ["gateway", "dns", "fixed"] as const)
+      expect(network[field] === undefined, field, "requires a subnet; without one, the LAN's own DHCP server configures the VMs");
+    return violations;
+  }
   validateFields(network, expect);
   validateSubnet6(network, expect);
   if (violations.length === 0) validateRange(network, expect);

@@ -2,6 +2,8 @@
 import { invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
+import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
+import { listObservedLeases } from "../network/vm-addresses.ts";
 import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
 import { deriveUlaSubnet, normalizeCidr6, parseCidr6, parseIp6 } from "../network/ipv6.ts";
 import {
@@ -14,12 +16,14 @@ import {
   fixedRange,
   formatSubnet,
   getGateway,
+  hasExternalDhcp,
   leaseRange,
   MTU,
   type Network,
   networkBridgeName,
   type NewNetwork,
   newNetworkSchema,
+  NO_RANGE,
   nodeAddresses,
   PREFIX_LENGTH,
   subnetRange,
@@ -29,6 +33,7 @@ import { checkNetworkConflicts } from "../network/conflicts.ts";
 import { validateNetwork } from "../network/validate.ts";
 import { listResources, type ResourceKind } from "../resource.ts";
 import type { View } from "../view.ts";
+import { listDefinitions } from "../vm/vm.ts";
 
 const NOT_CREATED = "not created yet";
 
@@ -44,7 +49,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     subnet: {
       type: "text",
       label: "Subnet",
-      help: "subnet in CIDR notation; defaults to an unused /16",
+      help: "subnet in CIDR notation; defaults to an unused /16, or with a host bridge to the LAN's own DHCP",
       immutable: true,
       example: "192.168.50.0/24",
     },
@@ -58,11 +63,11 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     first: {
       type: "text",
       label: "First address",
-      help: "first IP address to assign to VMs; required with a host bridge",
+      help: "first IP address to assign to VMs; required for a LAN's subnet",
       flag: "--first-address",
       immutable: true,
     },
-    size: { type: "integer", label: "Number of addresses", help: "number of IP addresses to assign to VMs; required with a host bridge" },
+    size: { type: "integer", label: "Number of addresses", help: "number of IP addresses to assign to VMs; required for a LAN's subnet" },
     fixed: { type: "list", label: "Fixed addresses", help: "individual addresses for VMs instead of a range, each as IP or IP=MAC" },
     hostBridge: {
       type: "text",
@@ -90,8 +95,8 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
     { label: "IPv6 subnet", cell: ({ subnet6 }) => subnet6, wide: true },
-    { label: "Addresses", cell: ({ first, last, fixed }) => (fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`) },
-    { label: "Leased", cell: ({ leased, size }) => `${leased} of ${size}`, numeric: true },
+    { label: "Addresses", cell: describeAddresses },
+    { label: "Leased", cell: ({ leased, size }) => (size === 0 ? String(leased) : `${leased} of ${size}`), numeric: true },
     { label: "Gateway", cell: ({ gateway }) => gateway },
     { label: "LAN", cell: ({ hostBridge, vlan }) => (vlan ? `${hostBridge}, VLAN ${vlan}` : hostBridge) },
     { label: "DNS", cell: ({ dns, gateway }) => dns.join(", ") || gateway, wide: true },
@@ -149,6 +154,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       leased: [...view.leases.values()].filter(({ networkId }) => networkId === network.id).length,
       bridge: networkBridgeName(network),
       nodes: listNetworkNodes(view, network),
+      ...(hasExternalDhcp(network) && { subnet: "", first: "", last: "", leased: listObservedLeases(view, network).length }),
     };
   },
   warnings: (network) => [
@@ -156,12 +162,12 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     ...(network.nodes.every(({ problem }) => problem === "" || problem === NOT_CREATED)
       ? []
       : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
-    ...(network.gateway === "" ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
-    ...(network.hostBridge !== "" && network.leased > 0
+    ...(network.gateway === "" && network.size > 0 ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
+    ...(network.hostBridge !== "" && network.size > 0 && network.leased > 0
       ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
       : []),
   ],
-  validate: validateNetwork,
+  validate: (network, view) => validateNetwork(network, clusterLevel(view) >= LEVEL_5),
   checkConflicts: checkNetworkConflicts,
   init(view) {
     const taken = new Set(listResources(NETWORK, view).map(({ number }) => number));
@@ -169,13 +175,20 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     while (taken.has(number)) number++;
     return { number };
   },
-  summarize: (network) => `${formatCount(network.size, "address", "addresses")} in ${formatSubnet(network)}`,
-  usedBy: ({ id }, { leases, vms }) =>
-    [...leases.values()]
-      .filter(({ networkId }) => networkId === id)
-      .map(({ vmId, holder }) =>
-        holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${holder.kind.replaceAll("-", " ")} ${holder.name}`,
-      ),
+  summarize: (network) =>
+    hasExternalDhcp(network)
+      ? "addresses from the LAN's DHCP server"
+      : `${formatCount(network.size, "address", "addresses")} in ${formatSubnet(network)}`,
+  usedBy: ({ id, name, size }, { leases, vms }) =>
+    size === 0
+      ? [...vms.values()]
+          .filter((vm) => listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.network === name)))
+          .map(({ definition }) => `VM ${definition.name}`)
+      : [...leases.values()]
+          .filter(({ networkId }) => networkId === id)
+          .map(({ vmId, holder }) =>
+            holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${holder.kind.replaceAll("-", " ")} ${holder.name}`,
+          ),
 };
 
 type Range = Pick<Network, "base" | "size" | "prefix" | "fixed">;
@@ -186,6 +199,7 @@ const RESERVED_ADDRESSES = { min: 4, max: 256 };
 function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, view: View): Range {
   const list = fixed.length > 0 ? fixedRange(fixed.map(parseFixedAddress)) : null;
   if (subnet === "") {
+    if (hostBridge !== "" && first === "" && size === 0 && list === null && clusterLevel(view) >= LEVEL_5) return NO_RANGE;
     if (hostBridge !== "" || first !== "") throw invalid("subnet", "expected a subnet in CIDR notation, such as 192.168.1.0/24");
     if (list !== null)
       return { ...list, prefix: computePrefixLength(leaseRange(list).first - 1, leaseRange(list).last - leaseRange(list).first + 1) };
@@ -205,7 +219,10 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
       ...(size === 0 ? [{ field: "size", message }] : []),
     ];
     if (violations.length > 0)
-      throw new RoostError({ kind: "invalid", violations }, "for example, add `--first-address 192.168.1.200 --size 50`");
+      throw new RoostError(
+        { kind: "invalid", violations },
+        "for example, add `--first-address 192.168.1.200 --size 50`, or omit `--subnet` to use the LAN's own DHCP server",
+      );
   }
   const reserved = Math.min(Math.max((block.last - block.first + 1) / 8, RESERVED_ADDRESSES.min), RESERVED_ADDRESSES.max);
   return { base: formatIp(start - 1), size: size || Math.max(1, block.last - reserved - start + 1), prefix };
@@ -241,6 +258,12 @@ function parseFixedAddress(text: string): FixedAddress {
 
 /** A network keeps its style of addressing. An unset size or list leaves it unchanged. */
 function resize({ size, fixed }: Network__Output, before: Network, updated: ReadonlySet<string>): Partial<Range> {
+  if (hasExternalDhcp(before) && (size !== 0 || fixed.length > 0))
+    throw invalid(
+      size === 0 ? "fixed" : "size",
+      `network ${before.name} uses the LAN's own DHCP server`,
+      "create another network with `--subnet`",
+    );
   if (before.fixed === undefined) {
     if (fixed.length > 0) throw invalid("fixed", `network ${before.name} has an address range`, "change its size instead");
     return { size: size || before.size };
@@ -266,6 +289,11 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
       const address = status?.mode === "bridged" ? (addresses.get(node.id) ?? "") : "";
       return { node: node.name, mode: status?.mode ?? "", problem: status?.problem ?? NOT_CREATED, address };
     });
+}
+
+function describeAddresses({ first, last, fixed, size }: Network__Output): string {
+  if (size === 0) return "from the LAN's DHCP";
+  return fixed.length === 0 ? `${first} to ${last}` : `${fixed.length} fixed`;
 }
 
 function describeNode({ mode, address, problem }: NetworkNode__Output): string {

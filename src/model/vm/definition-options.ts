@@ -19,6 +19,7 @@ export interface SetOptions {
   bootOrder?: string;
   addNic?: string[];
   removeNic?: string[];
+  allowedAddresses?: string[];
   label?: string[];
   removeLabel?: string[];
   ha?: string;
@@ -106,6 +107,9 @@ function growSize(size: unknown, more: string): string {
 
 type Plain = Record<string, unknown>;
 
+/** What a NIC can be named by. */
+const NIC_KEYS = ["ip", "mac", "network"];
+
 function changeDevices(plain: Plain, options: SetOptions, runningDisks: readonly Plain[]): void {
   const { addDisk = [], attachVolume = [], removeDisk = [], cdrom, addNic = [], removeNic = [] } = options;
   const listOf = (key: string): Plain[] => (plain[key] ?? []) as Plain[];
@@ -137,9 +141,23 @@ function changeDevices(plain: Plain, options: SetOptions, runningDisks: readonly
     disks.push({ pool, size: parseDiskSize("--add-disk", size), ...newTarget() });
   }
   for (const volume of attachVolume) disks.push({ "volume-id": volume, ...newTarget() });
-  const nics = without("--remove-nic", listOf("nics"), removeNic, ["ip", "mac", "network"]);
+  const nics = without("--remove-nic", listOf("nics"), removeNic, NIC_KEYS);
   plain["disks"] = disks;
   plain["nics"] = [...nics, ...addNic.map((network) => ({ network }))];
+  for (const text of options.allowedAddresses ?? []) setAllowedAddresses(listOf("nics"), text);
+}
+
+/** `10.244.0.0/16,10.96.0.0/12`. With several NICs it starts with the network or an address of one: `backend=10.244.0.0/16`. */
+function setAllowedAddresses(nics: readonly Plain[], text: string): void {
+  const [blocks = "", name] = text.split("=").toReversed();
+  const [nic, ...others] = nics.filter((one) => name === undefined || NIC_KEYS.some((key) => one[key] === name));
+  if (nic === undefined || others.length > 0)
+    throw invalid(
+      "--allowed-addresses",
+      nic === undefined ? "the VM has no matching NIC" : `several NICs match; specify one by its network or address, as in NIC=${blocks}`,
+      "list its NICs with `roost vm show`",
+    );
+  nic["allowed-addresses"] = blocks === "none" ? [] : blocks.split(",");
 }
 
 function nextTarget(disks: readonly Plain[]): string {

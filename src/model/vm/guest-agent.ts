@@ -20,6 +20,8 @@ export interface QuiesceRequest {
 export interface Guest {
   /** As last reported by the guest, which is untrusted. Absent if its agent has never responded. */
   addresses?: GuestAddress[];
+  /** What a LAN's own DHCP server last assigned to each NIC, as seen by the node. */
+  leases?: GuestAddress[];
   quiesced?: QuiesceRequest;
 }
 
@@ -40,16 +42,21 @@ function isHostAddress(ip: string): boolean {
 }
 
 export interface DisplayAddress extends GuestAddress {
-  /** `lease`: assigned by roost. `confirmed`: also reported by the guest. `guest`: only reported by the guest. */
-  source: "lease" | "confirmed" | "guest";
+  /** `lease`: assigned by roost. `confirmed`: also reported by the guest. `dhcp`: assigned by a LAN. `guest`: only reported by the guest. */
+  source: "lease" | "confirmed" | "dhcp" | "guest";
 }
 
 /** For a NIC with a lease only the lease counts, because the network drops other source addresses. */
-export function listDisplayAddresses(nics: readonly { mac: string; ip?: string }[], { addresses = [] }: Guest = {}): DisplayAddress[] {
+export function listDisplayAddresses(
+  nics: readonly { mac: string; ip?: string }[],
+  { addresses = [], leases = [] }: Guest = {},
+): DisplayAddress[] {
   return nics.flatMap(({ mac, ip }): DisplayAddress[] => {
     const reported = addresses.filter((one) => one.mac === mac);
-    if (ip === undefined) return reported.map((one) => ({ ...one, source: "guest" }));
-    return [{ mac, ip, source: reported.some((one) => one.ip === ip) ? "confirmed" : "lease" }];
+    if (ip !== undefined) return [{ mac, ip, source: reported.some((one) => one.ip === ip) ? "confirmed" : "lease" }];
+    const lease = leases.find((one) => one.mac === mac);
+    const others = reported.filter((one) => one.ip !== lease?.ip).map((one): DisplayAddress => ({ ...one, source: "guest" }));
+    return lease === undefined ? others : [{ ...lease, source: "dhcp" }, ...others];
   });
 }
 

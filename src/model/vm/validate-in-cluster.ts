@@ -5,6 +5,8 @@ import { formatMib, formatMibPair } from "../../base/units.ts";
 import { fits, getNodeLimits } from "../placement/capacity.ts";
 import { splitReference } from "./validate.ts";
 import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
+import { getVdcName } from "../access/vdc.ts";
+import { checkAllowedAddresses } from "../network/allowed-addresses.ts";
 import { checkLeasable, findNetworkByName, networkBridgeName } from "../network/network.ts";
 import type { Node } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
@@ -77,9 +79,11 @@ function validatePoolRefs(definition: VmDefinition, view: View): Violation[] {
 }
 
 /** Finds unknown networks, and addresses that they cannot lease. */
-function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
-  return nics.flatMap(({ network: name, ip, bridge }, i) => {
-    if (name === undefined) return [];
+function validateNetworkRefs(definition: VmDefinition, view: View): Violation[] {
+  return definition.nics.flatMap(({ network: name, ip, bridge, allowedAddresses }, i) => {
+    const field = `nics[${i}].allowed-addresses`;
+    if (name === undefined)
+      return allowedAddresses === undefined ? [] : [{ field, message: "not needed on a host bridge, which is not filtered" }];
     const network = findNetworkByName(view, name);
     if (network === null) {
       const names = [...view.networkIdByName.keys()].toSorted();
@@ -88,7 +92,9 @@ function validateNetworkRefs({ nics }: VmDefinition, view: View): Violation[] {
     }
     const why = ip === undefined ? null : checkLeasable(network, ip);
     const own = networkBridgeName(network);
+    const refusal = allowedAddresses === undefined ? null : checkAllowedAddresses(view, network, getVdcName(definition), allowedAddresses);
     return [
+      ...(refusal === null ? [] : [{ field, message: refusal }]),
       ...(why === null ? [] : [{ field: `nics[${i}].ip`, message: why }]),
       ...(bridge === "" || bridge === own
         ? []

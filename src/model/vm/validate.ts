@@ -11,17 +11,16 @@ import { toYamlKey } from "../../base/text/input-shape.ts";
 import { KNOWN_IMAGES } from "../storage/image-catalog.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatBytes } from "../../base/units.ts";
-import { hash32 } from "../placement/hash.ts";
 import { chooseFormat, DEFAULT_POOL, type Pool } from "../storage/pool.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../expression/check.ts";
-import { isUnicastMac } from "../network/mac.ts";
+import { generateMac, isUnicastMac } from "../network/mac.ts";
 import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
 import { validateGuestContext, contextOrDefault } from "./cloud-init.ts";
 import { parseIp } from "../network/ipv4.ts";
 import { isBridgeName, isNetworkBridge } from "../network/network.ts";
 import { listNvramDisks } from "../storage/nvram.ts";
 import type { Volume } from "../storage/volume.ts";
-import { DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
+import { applyAllowedAddresses, DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
 import type { BootDefinition, ContextDefinition, CpuDefinition, DiskDefinition, HaDefinition, NicDefinition, VmDefinition } from "./vm.ts";
 import { normalizeMaxLoss } from "./max-loss.ts";
 
@@ -90,7 +89,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   arch: { live: false, check: (value, key, errors, context) => errors.choice(key, value, ARCHS, context.arch) },
   boot: { live: false, check: validateBoot },
   disks: { live: false, check: validateDisks },
-  nics: { live: false, check: validateNics },
+  nics: { live: applyAllowedAddresses, check: validateNics },
   context: { live: false, check: validateContext },
   labels: { live: true, check: validateLabelsField },
   vdc: { live: true, check: (value, key, errors) => (value === "" || value === DEFAULT_VDC ? undefined : errors.name(key, value)) },
@@ -165,6 +164,7 @@ export function listGatedFields(definition: VmDefinition): { key: string; level:
     ),
     ...(definition.disks.some(({ volumeId }) => volumeId !== undefined) ? [{ key: "disks.volume-id", level: 5 }] : []),
     ...((definition.ha.maxLoss ?? definition.ha.replicaNode) === undefined ? [] : [{ key: "ha.max-loss", level: 5 }]),
+    ...(definition.nics.some((nic) => nic.allowedAddresses !== undefined) ? [{ key: "nics.allowed-addresses", level: 5 }] : []),
   ];
 }
 
@@ -491,14 +491,20 @@ type NicInput = ReceivedDefinition["nics"][number];
 
 /** Defaults to one NIC, if there is a default network. */
 function nicsOrDefault({ nics, noNics }: ReceivedDefinition, { network = null }: DefinitionContext): NicInput[] {
-  return nics.length > 0 || noNics || network === null ? nics : [{ network, ip: "", bridge: "", mac: "", model: "", script: "" }];
+  return nics.length > 0 || noNics || network === null
+    ? nics
+    : [{ network, ip: "", bridge: "", mac: "", model: "", script: "", allowedAddresses: [] }];
 }
 
 function validateNics(nics: readonly NicInput[], key: string, errors: Validator, context: DefinitionContext): NicDefinition[] {
   if (nics.length > VM_LIMITS.nics) errors.add(key, `expected at most ${VM_LIMITS.nics} NICs, not ${nics.length}`);
   const seen = new Map<string, number>();
   return nics.map((nic, i) => {
-    const place = { ...validateNicAttachment(nic, `${key}[${i}]`, errors, context), ...(nic.script === "" ? {} : { script: nic.script }) };
+    const place = {
+      ...validateNicAttachment(nic, `${key}[${i}]`, errors, context),
+      ...(nic.script === "" ? {} : { script: nic.script }),
+      ...(nic.allowedAddresses.length > 0 && { allowedAddresses: [...new Set(nic.allowedAddresses)] }),
+    };
     if (nic.script !== "" && !isScriptName(nic.script))
       errors.add(`${key}[${i}].script`, `expected the name of a file in the nodes' nic-scripts directory, not ${quote(nic.script)}`);
     const model = errors.choice(`${key}[${i}].model`, nic.model, VM_CHOICES.nicModel, "virtio");
@@ -544,14 +550,6 @@ function validateNicAttachment(
       "requires `network`; to assign addresses on a host bridge, create a network with `roost network create --bridge`",
     );
   return { bridge };
-}
-
-/** A locally administered address with 40 bits from the VM's id. Among 10,000 VMs, two get the same one with a probability of 5·10⁻⁵. */
-export function generateMac(vmId: string, index: number): string {
-  const low = hash32(`${vmId}/${index}`);
-  const high = hash32(`${index}/${vmId}`) & 0xff;
-  const hex = high.toString(16).padStart(2, "0") + low.toString(16).padStart(8, "0");
-  return `02:${hex.match(/../g)?.join(":") ?? ""}`;
 }
 
 /** Checks labels of VMs and of nodes: the same rules apply to both. */

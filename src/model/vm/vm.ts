@@ -71,6 +71,8 @@ const nic = object({
   model: oneOf(...VM_CHOICES.nicModel),
   /** The name of a program that the node runs when the NIC comes up. */
   script: optional(text),
+  /** Further addresses and CIDR blocks that it may send from. */
+  allowedAddresses: optional(list(text)),
 });
 
 const context = object({
@@ -438,3 +440,12 @@ export const VM_LIMITS = {
   definitionBytes: 16 * 1024,
   definitionsBytes: 32 * 2 ** 20,
 } as const;
+
+/** Allowed addresses only change the node's rules, so they need no hot plug. */
+export function applyAllowedAddresses(running: NicDefinition[], wanted: NicDefinition[]): NicDefinition[] {
+  return running.map((nic) => {
+    const { allowedAddresses: _, ...rest } = nic;
+    const { allowedAddresses } = wanted.find(({ mac, network }) => mac === nic.mac && network === nic.network) ?? nic;
+    return allowedAddresses === undefined ? rest : { ...rest, allowedAddresses };
+  });
+}

@@ -1,5 +1,6 @@
 /** Anti-spoofing: a NIC may send only from its own addresses. Pure. */
 import type { GuestNic } from "../fabric.ts";
+import { extraAddressChains, extraAddressJump } from "./extra-addresses.ts";
 import { nftSet, quote } from "./syntax.ts";
 
 /** The chain `from_guest` of the bridge table, with its sets. */
@@ -11,8 +12,8 @@ export function antiSpoofingChain(nics: readonly GuestNic[]): string {
   );
   return `${nftSet("guest_macs", "ifname . ether_addr", macs)}
 ${nftSet("guest_ips", "ifname . ipv4_addr", ips)}
-  chain from_guest {
-    iifname . ether saddr != @guest_macs drop
+${extraAddressChains(nics)}  chain from_guest {
+${extraAddressJump(nics)}    iifname . ether saddr != @guest_macs drop
     # No VLAN hopping, and no rogue DHCP server.
     ether type { 0x8100, 0x88a8 } drop
     ether type ip6 goto from_guest6

@@ -4,6 +4,7 @@ import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { antiSpoofingChain } from "./anti-spoofing.ts";
 import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
+import { extraAddressExceptions } from "./extra-addresses.ts";
 import { FIRST_EPHEMERAL_PORT, guestChain, trackUdpRule } from "./firewall.ts";
 import { FILTERED_MARK, HOST_MARK, nftSet, quote } from "./syntax.ts";
 
@@ -19,12 +20,17 @@ export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const vxlans = routed.map((network) => quote(interfaceNames(network).vxlan));
   const gateways = routed.map(bridgeAddress);
   const uplinks = lans.map(interfaceNames).flatMap(({ uplink, vlan }) => [quote(uplink), quote(vlan)]);
+  const dhcpUplinks = lans
+    .filter(({ hasExternalDhcp }) => hasExternalDhcp)
+    .map(interfaceNames)
+    .flatMap(({ uplink, vlan }) => [quote(uplink), quote(vlan)]);
   const lanGuests = nics.filter((nic) => lans.some(({ number }) => number === nic.number)).map(({ port }) => quote(port));
   return `table bridge roost {
 ${nftSet("vxlans", "ifname", vxlans)}
 ${nftSet("gateways", "ipv4_addr", gateways)}
 ${nftSet("gateway_macs", "ether_addr", gateways.map(ipToMac))}
 ${nftSet("uplinks", "ifname", uplinks)}
+${nftSet("dhcp_uplinks", "ifname", dhcpUplinks)}
 ${nftSet("lan_guests", "ifname", lanGuests)}
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
@@ -47,14 +53,18 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
     arp daddr ip @gateways drop
     udp dport { 67, 68 } drop${routed.some(({ subnet6 }) => subnet6 !== undefined) ? gatewayRules6(routed) : ""}
   }
-  # Keep the LAN's DHCP and the VMs' DHCP apart.
+  # Keep the LAN's DHCP and the VMs' DHCP apart, unless the VMs use the LAN's server.
   chain lan_border {
     ether type { 0x8100, 0x88a8 } drop
+    iifname @dhcp_uplinks return
+    oifname @dhcp_uplinks return
     udp dport { 67, 68 } drop
   }
   # On a LAN bridge the node only serves DHCP to VMs. Anything more would bypass the LAN's router.
   chain input {
     type filter hook input priority 0; policy accept;
+    # These frames skip prerouting, and the bridge would learn their source, whichever MAC address that is.
+    iifname "rg*" ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop
     iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
     iifname @lan_guests drop
     iifname @uplinks drop
@@ -62,7 +72,7 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
   chain forward {
     type filter hook forward priority 0; policy accept;
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
-    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
+${extraAddressExceptions(nics)}    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
   }
 ${closed.map(guestChain).join("")}  # Always accept replies and established traffic. Not every kernel has bridge conntrack, so the rules are stateless: only a bare SYN
   # opens a TCP connection, and UDP replies go to ephemeral ports.

@@ -2,8 +2,10 @@
 import { invalid, RoostError } from "../../base/errors.ts";
 import type { AddressRequest } from "../../model/network/edge.ts";
 import { formatIp, parseIp } from "../../model/network/ipv4.ts";
+import { generateMac } from "../../model/network/mac.ts";
 import {
   checkLeasable,
+  hasExternalDhcp,
   ipToMac,
   type Lease,
   type LeaseHolder,
@@ -90,6 +92,8 @@ export function leaseAddresses(tx: Transaction, holder: LeaseHolder, requests: r
     if (kept[i] !== undefined) return kept[i];
     const network = tx.get("networks", networkId);
     if (network === undefined) throw invalid(field, "the network no longer exists", "list networks with `roost network list`");
+    if (hasExternalDhcp(network))
+      throw invalid(field, `network ${network.name} has no address range`, "create a network on that LAN with `--subnet`");
     const ip = requested === undefined ? findFreeIp(tx, network, "") : requireFree(tx, network, requested, { field, vdc: holder.vdc });
     const lease = { ip, mac: listedMac(network, ip) ?? ipToMac(ip), networkId, vmId: "", holder };
     tx.put("leases", ip, lease);
@@ -112,6 +116,8 @@ function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: stri
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined)
     throw invalid(`${field}.network`, `network ${JSON.stringify(nic.network)} not found`, "list networks with `roost network list`");
+  if (hasExternalDhcp(network) && nic.ip === undefined)
+    return { ...nic, mac: chooseLanMac(tx, vmId, nic.mac, field), bridge: networkBridgeName(network) };
   const requested = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
   const ip =
     requested === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });
@@ -124,6 +130,22 @@ function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: stri
     throw invalid(`${field}.mac`, `${mac} is already used by ${describeHolder(tx, same, vdc)}`, "omit `mac` to have one assigned");
   tx.put("leases", ip, { ip, mac, networkId: network.id, vmId });
   return { ...nic, ip, mac, bridge: networkBridgeName(network) };
+}
+
+/** A NIC without a lease is identified by its MAC address, which also names its tap interface. */
+function chooseLanMac(tx: Transaction, vmId: string, requested: string, field: string): string {
+  const findUsers = (mac: string): Vm[] =>
+    tx.rows("vms", (vm) =>
+      listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.mac === mac && nic.network !== undefined && nic.ip === undefined)),
+    );
+  if (requested !== "") {
+    if (findUsers(requested).every(({ id }) => id === vmId)) return requested;
+    throw invalid(`${field}.mac`, `${requested} is already used by another VM`, "omit `mac` to have one assigned");
+  }
+  for (let attempt = 0; ; attempt++) {
+    const mac = generateMac(`${vmId}/${field}`, attempt);
+    if (findUsers(mac).length === 0) return mac;
+  }
 }
 
 function listedMac(network: Network | undefined, ip: string): string | undefined {

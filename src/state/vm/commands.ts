@@ -159,6 +159,8 @@ export const VM_COMMANDS = {
   "vm.unplugs": command({ vmId: text, generation: wholeNumber, devices: readonlyList(text) }, { level: 5 }),
   /** From the VM's node: the addresses that the guest agent reports. */
   "guest.addresses": command({ vmId: text, generation: wholeNumber, addresses: list(object({ mac: text, ip: text })) }),
+  /** From the VM's node: the address that a LAN's own DHCP server has assigned to a NIC. */
+  "guest.lease": command({ vmId: text, generation: wholeNumber, mac: text, ip: text }, { level: 5 }),
   /** Allows freezing the guest's file systems. Whichever node has the VM after `forMs` thaws them. */
   "guest.quiesce": command({ vmId: text, forMs: wholeNumber }),
   /** The same from the VM's node, which need not be a voter, for a snapshot or backup. */

@@ -152,31 +152,49 @@ async function loadNicFields(nic?: Nic__Output): Promise<Record<string, FormFiel
   const model = { label: "Model", value: nic?.model || "virtio", options: NIC_MODELS };
   if (nic?.network === "") return { model };
   const { networks } = await read<ListNetworksResponse__Output>("/networks");
-  const options = Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`]));
+  const options = Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet || "DHCP"})`]));
   return {
     network: { label: "Network", value: nic?.network ?? networks[0]?.name ?? "", options, isNeeded: true, isWide: true },
     ip: { label: "IP address", value: nic?.ip ?? "", placeholder: "Automatic", faults: /\b(ip|mac)\b/ },
     model,
+    allowed: {
+      label: "Allowed address ranges",
+      value: nic?.allowedAddresses.join(", ") ?? "",
+      placeholder: "For a router or Kubernetes node, such as 10.244.0.0/16",
+      faults: /allowed.addresses/,
+      isWide: true,
+    },
   };
+}
+
+function splitRanges(text: string): string[] {
+  return text.split(/[\s,]+/).filter((range) => range !== "");
 }
 
 export async function addNic(vm: Vm): Promise<Form> {
   const about = "Leave the IP address blank to have one assigned automatically.";
   const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields() };
-  return updateForm(vm, parts, ({ network = "", ip = "", model = "" }) =>
-    ip === "" && model === "virtio"
+  return updateForm(vm, parts, ({ network = "", ip = "", model = "", allowed = "" }) =>
+    ip + allowed === "" && model === "virtio"
       ? { addNic: [network] }
-      : { replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model }], noNics: false } },
+      : {
+          replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model, allowedAddresses: splitRanges(allowed) }], noNics: false },
+        },
   );
 }
 
 export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
   const about = "Changing the network or IP address also changes the MAC address, and deletes the port forwards to the old address.";
   const parts = { title: `Edit NIC on ${vm.name}`, about, ...SAVE, fields: await loadNicFields(nic) };
-  return updateForm(vm, parts, (_values, changed) => {
+  return updateForm(vm, parts, (_values, { allowed, ...changed }) => {
+    const ranges = allowed === undefined ? {} : { allowedAddresses: splitRanges(allowed) };
     // The bridge and both addresses derive from the network, and the MAC address from the IP address.
     const derived = "network" in changed ? { bridge: "", ip: "", mac: "" } : "ip" in changed ? { mac: "" } : {};
-    return { replace: { nics: getNextDefinition(vm).nics.map((one) => (one.mac === nic.mac ? { ...one, ...derived, ...changed } : one)) } };
+    return {
+      replace: {
+        nics: getNextDefinition(vm).nics.map((one) => (one.mac === nic.mac ? { ...one, ...derived, ...changed, ...ranges } : one)),
+      },
+    };
   });
 }
 

@@ -1,9 +1,9 @@
 import t from "tap";
+import { generateMac } from "../../../src/model/network/mac.ts";
 import { readDefinition, writeDefinition } from "../../../src/model/vm/definition-format.ts";
 import {
   validateDefinition,
   diffDefinitions,
-  generateMac,
   isValidName,
   listGatedFields,
   splitReference,

@@ -2,10 +2,11 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { run, tryRun } from "../../../scripts/lab/run.ts";
 import { waitFor } from "../../../scripts/lab/wait.ts";
-import { tapName } from "../../../src/model/network/network.ts";
+import { nicPortName } from "../../../src/model/network/network.ts";
 
 export interface Guest {
-  ip: string;
+  /** Absent on a LAN with its own DHCP server. */
+  ip?: string;
   mac: string;
 }
 
@@ -76,18 +77,18 @@ export class NetnsHosts {
   }
 
   /** Plugs a guest into a bridge of a host as a hypervisor does; it keeps its MAC address, and asks nobody for its own. */
-  async plug(guest: string, host: string, bridge: string, { ip, mac }: Guest, as = ip): Promise<void> {
+  async plug(guest: string, host: string, bridge: string, nic: Guest, as = nic.ip ?? ""): Promise<void> {
     await this.#add(guest);
-    const port = tapName(ip);
+    const port = nicPortName(nic);
     await this.ip(host, `link add name ${port} type veth peer name eth0 netns ${this.#prefix}${guest}`);
-    await this.ip(guest, `link set eth0 address ${mac} up`);
+    await this.ip(guest, `link set eth0 address ${nic.mac} up`);
     if (as !== "") await this.ip(guest, `address add ${as}/16 dev eth0`);
     await this.ip(host, `link set ${port} master ${bridge} up`);
   }
 
   /** The guest goes on at another host, with all that it knows of its neighbours. */
-  async move(from: string, to: string, bridge: string, { ip }: Guest): Promise<void> {
-    const port = tapName(ip);
+  async move(from: string, to: string, bridge: string, nic: Guest): Promise<void> {
+    const port = nicPortName(nic);
     await this.ip(from, `link set ${port} netns ${this.#prefix}${to}`);
     await this.ip(to, `link set ${port} master ${bridge} up`);
   }

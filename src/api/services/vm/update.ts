@@ -171,7 +171,9 @@ function inheritPools(received: ReceivedDefinition, present: VmDefinition): Rece
 function inheritAddresses(received: ReceivedDefinition, present: VmDefinition, standard: string | null): ReceivedDefinition {
   // As for a new VM, a definition that does not mention NICs gets one on the default network.
   const isUnspecified = received.nics.length === 0 && !received.noNics && standard !== null;
-  const all = isUnspecified ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "" }] : received.nics;
+  const all = isUnspecified
+    ? [{ network: standard, ip: "", bridge: "", mac: "", model: "", script: "", allowedAddresses: [] }]
+    : received.nics;
   const named = new Set(all.flatMap(({ ip, mac }) => [ip, mac.toLowerCase()]));
   const nics = all.map((nic, i) => {
     const has = present.nics[i];

@@ -6,6 +6,7 @@ import type { RoostCommand } from "../../command.ts";
 import { bootScript } from "../vm/boot-script.ts";
 import type { Io } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
+import { precondition } from "../../../base/errors.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 
@@ -24,6 +25,7 @@ export function addNetworkVerbs(group: RoostCommand, io: Io): void {
     .description("Print a script that derives a guest's network configuration from its MAC address, for guests without cloud-init or DHCP.")
     .sessionAction(async ({ call, consistency }, name: string) => {
       const { network } = await call("ResourceService", "GetNetwork", { name, consistency });
+      if (network?.size === 0) throw precondition(`network ${name} uses the LAN's own DHCP server`, "run a DHCP client in the guest");
       if (network !== null) io.out(bootScript(network));
     });
 }

@@ -51,6 +51,10 @@ export function addVmChanges(vm: RoostCommand): void {
     .option("--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)")
     .option("--add-nic <network...>", "Add a NIC on each of these networks")
     .option("--remove-nic <address...>", "Remove NICs by IP address, MAC address or network")
+    .option(
+      "--allowed-addresses <[nic=]cidrs...>",
+      "Let a NIC also send from these comma-separated ranges, as a router does; `none` clears them",
+    )
     .option("--label <key=value...>", "Add or change labels")
     .option("--remove-label <key...>", "Remove labels")
     .option(

@@ -93,8 +93,9 @@ function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
   return quiescedBy === "" ? "" : `by ${quiescedBy} until ${formatTime(quiescedUntilMs)}`;
 }
 
-function formatNic({ mac, bridge, network, ip }: Nic__Output): string {
-  return network === "" ? `NIC ${mac}: bridge ${bridge}\n` : `NIC ${mac}: network ${network}, ${ip}\n`;
+function formatNic({ mac, bridge, network, ip, allowedAddresses }: Nic__Output): string {
+  const allowed = allowedAddresses.length === 0 ? "" : `, also allowed: ${allowedAddresses.join(", ")}`;
+  return network === "" ? `NIC ${mac}: bridge ${bridge}\n` : `NIC ${mac}: network ${network}, ${ip || "DHCP"}${allowed}\n`;
 }
 
 /** The most important note: why the VM is not in its desired state, or else its first warning. */

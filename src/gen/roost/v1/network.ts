@@ -10,9 +10,9 @@ export interface NetworkService {
 export interface Network__Output {
   id: string;
   name: string;
-  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
+  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. Empty for a LAN that has its own DHCP server. */
   subnet: string;
-  /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
+  /** The first address for VMs. Required on a LAN with a subnet; otherwise it defaults to the first of the subnet. */
   first: string;
   /** The last address for VMs. */
   last: string;
@@ -20,7 +20,7 @@ export interface Network__Output {
   gateway: string;
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
   mtu: number;
-  /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
+  /** The number of addresses for VMs. Required on a LAN with a subnet; otherwise it defaults to most of the subnet. */
   size: number;
   leased: number;
   /** The name of its bridge on the nodes. */
@@ -87,6 +87,8 @@ export interface Lease__Output {
   vmId: string;
   /** In a dual-stack network. */
   ip6: string;
+  /** True if a LAN's own DHCP server assigned the address, and roost only observed it. */
+  observed: boolean;
 }
 export type Lease = Sent<Lease__Output>;
 

@@ -371,15 +371,15 @@ export type GetNetworkResponse = Sent<GetNetworkResponse__Output>;
 export interface CreateNetworkRequest__Output {
   /** Required. */
   name: string;
-  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
+  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. Empty for a LAN that has its own DHCP server. */
   subnet: string;
   /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
   ipv6: boolean;
   /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */
   subnet6: string;
-  /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
+  /** The first address for VMs. Required on a LAN with a subnet; otherwise it defaults to the first of the subnet. */
   first: string;
-  /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
+  /** The number of addresses for VMs. Required on a LAN with a subnet; otherwise it defaults to most of the subnet. */
   size: number;
   /** Instead of a range: the only addresses for VMs, each as IP or IP=MAC. */
   fixed: string[];
@@ -410,15 +410,15 @@ export type CreateNetworkResponse = Sent<CreateNetworkResponse__Output>;
 export interface UpdateNetworkRequest__Output {
   /** Required. */
   name: string;
-  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. */
+  /** In CIDR notation: 10.200.0.0/16. If empty on create, roost chooses an unused one. Empty for a LAN that has its own DHCP server. */
   subnet: string;
   /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
   ipv6: boolean;
   /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */
   subnet6: string;
-  /** The first address for VMs. Required on a LAN; otherwise it defaults to the first of the subnet. */
+  /** The first address for VMs. Required on a LAN with a subnet; otherwise it defaults to the first of the subnet. */
   first: string;
-  /** The number of addresses for VMs. Required on a LAN; otherwise it defaults to most of the subnet. */
+  /** The number of addresses for VMs. Required on a LAN with a subnet; otherwise it defaults to most of the subnet. */
   size: number;
   /** Instead of a range: the only addresses for VMs, each as IP or IP=MAC. */
   fixed: string[];

@@ -215,6 +215,8 @@ export interface Nic__Output {
   model: string;
   /** A script in the nic-scripts directory of each node's data directory. It runs when the NIC comes up on that node. */
   script: string;
+  /** Further IPv4 addresses and CIDR blocks that the NIC may send from, as a router or a Kubernetes node does. 0.0.0.0/0 stands for all that are not protected. Changes apply immediately. */
+  allowedAddresses: string[];
 }
 export type Nic = Sent<Nic__Output>;
 
@@ -336,8 +338,8 @@ export type HaVerdict = Sent<HaVerdict__Output>;
 export interface VmAddress__Output {
   ip: string;
   mac: string;
-  /** One of: lease, confirmed, guest. `lease`: roost assigned it. `confirmed`: the guest also reports it. `guest`: only the guest reports it, and it may lie. */
-  source: "lease" | "confirmed" | "guest";
+  /** One of: lease, confirmed, dhcp, guest. `lease`: roost assigned it. `confirmed`: the guest also reports it. `dhcp`: a LAN's own DHCP server assigned it. `guest`: only the guest reports it, and it may lie. */
+  source: "lease" | "confirmed" | "dhcp" | "guest";
 }
 export type VmAddress = Sent<VmAddress__Output>;
 

@@ -49,6 +49,7 @@ function Nics({ vm }: { vm: Vm }): JSX.Element {
             (nic) => (
               <>
                 {formatAddresses(nic.device) || "–"}
+                {nic.device.allowedAddresses.length > 0 && <div class="soft">Also allowed: {nic.device.allowedAddresses.join(", ")}</div>}
                 <PendingChange change={nic} format={formatNic} isHotplug={isHotplugging(vm, "nics")} />
               </>
             ),

@@ -1,0 +1,56 @@
+/** Anti-spoofing for NICs that use more than their leased address: floating IPs, allowed ranges, and addresses from a LAN's DHCP server. Pure. */
+import type { GuestNic } from "../fabric.ts";
+import { quote } from "./syntax.ts";
+
+const VRRP = "ip protocol 112";
+
+/** 00:00:5e:00:01:VRID (RFC 9568), which CARP uses too. */
+const VIRTUAL_MAC = "ether saddr & ff:ff:ff:ff:ff:00 == 00:00:5e:00:01:00";
+
+/** The field `chaddr` of a DHCP message (RFC 2131), in bits from the start of the UDP header. */
+const DHCP_CLIENT_MAC = "@th,288,48";
+
+/** Matches DHCP messages from or for the client with this MAC address. */
+export function matchDhcpClient(mac: string, operator: "==" | "!="): string {
+  return `${DHCP_CLIENT_MAC} ${operator} 0x${mac.replaceAll(":", "")}`;
+}
+
+/** Rules for the start of `from_guest`. They see every frame of these NICs, and return the ones that they do not decide. */
+export function extraAddressJump(nics: readonly GuestNic[]): string {
+  const jumps = nics.flatMap(({ port, extra }) => (extra === undefined ? [] : `${quote(port)} : jump extra_${port}`));
+  return jumps.length === 0 ? "" : `    iifname vmap { ${jumps.join(", ")} }\n`;
+}
+
+export function extraAddressChains(nics: readonly GuestNic[]): string {
+  return nics.map(extraAddressChain).join("");
+}
+
+function extraAddressChain({ port, mac, ip, extra }: GuestNic): string {
+  if (extra === undefined) return "";
+  const { onLink, forwarded, serviceMacs, hasVirtualMac, isDhcpClient } = extra;
+  const addresses = `{ ${[ip, ...onLink].join(", ")} }`;
+  const toGuest = `ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00${serviceMacs.length === 0 ? "" : ` ether daddr != { ${serviceMacs.join(", ")} }`}`;
+  const rules = [
+    `ether saddr != ${mac}${hasVirtualMac ? ` ${VIRTUAL_MAC.replace("==", "!=")}` : ""} drop`,
+    "ether type { 0x8100, 0x88a8 } drop",
+    "udp dport 68 drop",
+    // A guest must not answer a DHCP relay, exhaust the server's pool, or release the lease of another MAC address.
+    ...(isDhcpClient ? ["udp sport 67 drop", `udp dport 67 ${matchDhcpClient(mac, "!=")} drop`] : []),
+    `arp saddr ip ${addresses} accept`,
+    `ip saddr ${addresses} accept`,
+    // NAT, isolation and the rules that protect the hosts recognize guests by their subnets, so only other guests get to see these sources.
+    ...(forwarded.length === 0 ? [] : [`${toGuest} ip saddr { ${forwarded.join(", ")} } accept`]),
+  ];
+  return `  chain extra_${port} {\n${rules.map((rule) => `    ${rule}\n`).join("")}  }\n`;
+}
+
+/** Rules for the chain `forward`, before the firewalls, which would otherwise cause a split brain or keep a VM from getting an address. */
+export function extraAddressExceptions(nics: readonly GuestNic[]): string {
+  const rules = nics.flatMap(({ port, extra }) => {
+    const [to, from] = [`oifname ${quote(port)}`, `iifname ${quote(port)}`];
+    if (extra?.isDhcpClient === true) return [`${to} udp sport 67 udp dport 68 accept`, `${from} oifname @uplinks udp dport 67 accept`];
+    if (extra === undefined || extra.vrrpPeers.length === 0) return [];
+    return [`${to} ${VRRP} ip saddr { ${extra.vrrpPeers.join(", ")} } accept`, ...(extra.isVrrpClosed ? [`${to} ${VRRP} drop`] : [])];
+  });
+  return rules.map((rule) => `    ${rule}\n`).join("");
+}

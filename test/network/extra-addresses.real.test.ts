@@ -1,0 +1,65 @@
+/** Allowed address ranges and floating IPs in a virtual network, with real packets. */
+import t from "tap";
+import { ipToMac } from "../../src/model/network/network.ts";
+import { NetnsHosts } from "../support/real/lan-hosts.ts";
+import { arrives, forgePing } from "./probe.ts";
+import { INNER, Site } from "./site.ts";
+
+const GATEWAY = "10.200.255.254";
+const NODE_1 = "10.200.255.253";
+
+t.setTimeout(600_000);
+t.test("addresses besides a NIC's own", async (t) => {
+  const site = await Site.make(t, { isPlain: true });
+  const { hosts, log } = site;
+  log.ok({ type: "network.create", network: INNER });
+  const a = await site.guest("a", 1, { network: "inner" });
+  const b = await site.guest("b", 2, { network: "inner" });
+  const client = await site.guest("client", 1, { network: "inner" });
+  const allow = async (allowedAddresses: string[]): Promise<void> => {
+    const { definition } = log.vm("b");
+    const { allowedAddresses: _, ...nic } = definition.nics[0]!;
+    const nics = [{ ...nic, ...(allowedAddresses.length > 0 && { allowedAddresses }) }];
+    t.same(log.ok({ type: "vm.change", vmId: "b", definition: { ...definition, nics } }).taskIds, [], "no hot plug");
+    t.same(await site.apply(), []);
+  };
+  const reachesClient = (source: string): Promise<boolean> =>
+    arrives(site, { at: "client", match: `ip saddr ${source} ip protocol icmp` }, () => site.sh("b", forgePing(source, client)));
+
+  t.test("a router forwards for the range behind it", async (t) => {
+    await site.sh(
+      "b",
+      "ip link add name pods up type bridge; ip address add 10.244.0.1/16 dev pods; echo 1 > /proc/sys/net/ipv4/ip_forward",
+    );
+    await hosts.plug("pod", "b", "pods", { ip: "10.244.0.2", mac: "52:54:00:00:00:01" });
+    await hosts.ip("pod", "route add default via 10.244.0.1");
+    await hosts.ip("client", `route add 10.244.0.0/16 via ${b}`);
+    await site.reach("b", client);
+    t.notOk(await reachesClient("10.244.0.2"), "not by default");
+    await allow(["10.244.0.0/16"]);
+    await site.serve(t, "pod", 80);
+    t.equal(await site.ask("client", "10.244.0.2", 80), "pod");
+    t.notOk(await reachesClient("10.245.0.2"));
+  });
+
+  t.test("even with 0.0.0.0/0 it impersonates nobody", async (t) => {
+    await allow(["0.0.0.0/0"]);
+    t.ok(await reachesClient("198.51.100.1"));
+    for (const source of [GATEWAY, NODE_1, a]) t.notOk(await reachesClient(source), source);
+    const claim = "ip address add 10.244.9.9/32 dev eth0; timeout 0.1 busybox arping -U -c1 -I eth0 10.244.9.9";
+    t.notOk(await arrives(site, { at: "client", match: "arp saddr ip 10.244.9.9" }, () => site.sh("b", claim)), "no ARP");
+  });
+
+  t.test("nor do its sources reach a host, where they would get around NAT", async (t) => {
+    await hosts.ip("b", `route add default via ${GATEWAY}`);
+    await site.reach("b", NetnsHosts.outside);
+    const match = "ip saddr 10.244.0.2";
+    t.notOk(await arrives(site, { at: "lan", device: "u2", match }, () => site.sh("b", forgePing("10.244.0.2", NetnsHosts.outside))));
+    for (const mac of [ipToMac(NODE_1), "ff:ff:ff:ff:ff:ff"]) {
+      const send = `ip neigh replace ${NODE_1} dev eth0 lladdr ${mac}; ${forgePing("10.244.0.2", NODE_1)}`;
+      t.notOk(await arrives(site, { at: "h1", device: "roost1-ip", match }, () => site.sh("b", send)), mac);
+    }
+    await allow([]);
+    t.notOk(await reachesClient("10.244.0.2"), "the range is revoked at once");
+  });
+});
