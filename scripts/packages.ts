@@ -51,6 +51,8 @@ const PACKAGES: Readonly<Record<string, string>> = {
   "wireguard-tools": "encrypts virtual networks",
   "wireguard-go": "encrypts virtual networks on kernels without WireGuard",
   keepalived: "moves a floating IP between test guests",
+  haproxy: "runs load balancers",
+  wrk: "sends requests to load balancers",
   gnupg: "signs checksum lists in tests",
   chromium: "runs the web UI tests",
   mmdebstrap: "builds the Debian hosts on which the package is tested",

@@ -64,7 +64,10 @@ const ROOT: Overview = {
         firewall: "Manage firewalls for VMs",
         "port-forward": "Forward ports from the nodes to VMs",
       },
-      rare: { lease: "List the IP addresses assigned to VMs" },
+      rare: {
+        lb: "Manage load balancers",
+        lease: "List the IP addresses assigned to VMs",
+      },
     },
     {
       heading: "Scheduling",

@@ -4,6 +4,7 @@ import { getResourceVdc, isTenantKind, kindNoun, listResources, listSecrets, typ
 import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
 import { BACKUP_STORE } from "./resources/backup-store.ts";
 import { FIREWALL } from "./resources/firewall.ts";
+import { LOAD_BALANCER } from "./resources/load-balancer.ts";
 import { NETWORK } from "./resources/network.ts";
 import { POLICY } from "./resources/policy.ts";
 import { POOL } from "./resources/pool.ts";
@@ -21,6 +22,7 @@ export const RESOURCES = {
   firewalls: FIREWALL,
   policies: POLICY,
   portForwards: PORT_FORWARD,
+  loadBalancers: LOAD_BALANCER,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
   backupStores: BACKUP_STORE,

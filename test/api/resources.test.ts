@@ -17,6 +17,7 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   firewalls: [{ vms: ["web1"] }, { allow: ["tcp/80"] }],
   policies: [{ rule: "prefer", nodes: ["n1"], members: ["web1"] }, { weight: 7 }],
   portForwards: [{ port: 2222, vm: "web1" }, { vmPort: 22 }],
+  loadBalancers: [{ port: 80, vms: ["web1"] }, { checkPath: "/healthz" }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],

@@ -1,9 +1,12 @@
 /** The service that each kind of edge runs. */
 import { EDGE_KINDS, EDGE_PROGRAMS, type EdgeKind } from "../../model/network/edge.ts";
 import { isInstalled } from "../../network/required-programs.ts";
+import { LoadBalancerService } from "./load-balancer.ts";
 import type { EdgeContext, EdgeService } from "./service.ts";
 
-export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {};
+export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {
+  "load-balancer": (context) => new LoadBalancerService(context),
+};
 
 /** The kinds whose programs are installed on this host. */
 export function listRunnableEdgeKinds(): EdgeKind[] {

@@ -1,0 +1,57 @@
+/** Load balancers and their members (docs/design/049-load-balancers-and-vpns.md). Pure. */
+import { getVdcName } from "../access/vdc.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
+
+export const ALGORITHMS = ["round-robin", "least-connections", "source-hash"] as const;
+
+export interface LoadBalancer {
+  id: string;
+  name: string;
+  vdc: string;
+  protocol: "tcp" | "http";
+  port: number;
+  memberPort: number;
+  /** The members are the vdc's VMs with these names, including future ones, and those that have all the labels. */
+  vms: string[];
+  labels: Record<string, string>;
+  /** Empty: a health check only opens a TCP connection. */
+  checkPath: string;
+  algorithm: (typeof ALGORITHMS)[number];
+  drainTimeoutMs: number;
+  networkId: string;
+  /** The requested address in that network. */
+  ip?: string;
+  memberNetworkId: string;
+  revision?: number;
+}
+
+export interface Member {
+  vmId: string;
+  name: string;
+  /** Null if the VM has no NIC in the member network. */
+  ip: string | null;
+  /** Whether it gets new connections, provided that it passes its health checks. */
+  isActive: boolean;
+}
+
+export type MemberHealth = "healthy" | "unhealthy" | "checking" | "draining";
+
+/** Returns the VMs that a load balancer selects, sorted by name. */
+export function selectVms(view: Pick<View, "vms">, { vdc, vms, labels }: Pick<LoadBalancer, "vdc" | "vms" | "labels">): Vm[] {
+  const [names, wanted] = [new Set(vms), Object.entries(labels)];
+  const isSelected = ({ state, definition }: Vm): boolean =>
+    state !== "deleted" &&
+    getVdcName(definition) === vdc &&
+    (names.has(definition.name) || (wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value)));
+  return [...view.vms.values()].filter(isSelected).toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+}
+
+export function listMembers(view: Pick<View, "vms" | "networks">, balancer: LoadBalancer): Member[] {
+  const network = view.networks.get(balancer.memberNetworkId);
+  return selectVms(view, balancer).map(({ id, state, claim, desired, definition: { name, nics } }) => {
+    const ip = nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
+    // A VM starts draining as soon as it is told to stop. While it boots, or its node is unreachable, the health check decides.
+    return { vmId: id, name, ip, isActive: ip !== null && claim !== null && desired.power === "on" && state !== "paused" };
+  });
+}

@@ -1,0 +1,55 @@
+/** A load balancer with a real HAProxy, from the cluster's state to real requests. */
+import t from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
+import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
+import { systemClock } from "../../src/base/clock.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import { isInstalled } from "../../src/network/required-programs.ts";
+import { BalancerSite } from "./load-balancer.ts";
+
+t.setTimeout(600_000);
+t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not installed" }, async (t) => {
+  const lb = await BalancerSite.make(t);
+  const { site, edge } = lb;
+  const listProcesses = (): Promise<string> => site.sh("h1", `pgrep -f "^haproxy -D -C ${edge.namespace.dir} "`);
+
+  await t.test("spreads requests over its members, as an unprivileged user", async (t) => {
+    await lb.waitForHealth({ web1: "healthy", web2: "healthy" });
+    t.same(await lb.listAnswers(), ["web1", "web2"]);
+    t.equal(await lb.get("/client"), lb.client, "X-Forwarded-For names the client");
+    t.equal(await site.sh("h1", `ps -o uid= -p ${await listProcesses()}`), "65534");
+  });
+
+  await t.test("sends nothing to a member that fails its health check", async (t) => {
+    await lb.get("/sick", lb.members.web2);
+    await lb.waitForHealth({ web1: "healthy", web2: "unhealthy" });
+    t.same(await lb.listAnswers(), ["web1"]);
+    await lb.update({ vms: ["web1"] });
+    await lb.update({ vms: ["web1", "web2"] });
+    t.same(await lb.listAnswers(), ["web1"], "also right after it was added");
+    await lb.get("/well", lb.members.web2);
+    await lb.waitForHealth({ web1: "healthy", web2: "healthy" });
+  });
+
+  await t.test("a new agent adopts the process, and restarts it after a crash", async (t) => {
+    const pid = await listProcesses();
+    const { state } = site.log;
+    const service = new LoadBalancerService({ namespace: edge.namespace, clock: systemClock, log: silentLogger });
+    await service.configure(state, { id: "web" });
+    t.equal(await listProcesses(), pid);
+    process.kill(Number(pid), "SIGKILL");
+    await waitFor("the crash to be reported", async () => (await service.readStatus()).problem !== "", 30_000);
+    await service.configure(state, { id: "web" });
+    t.same(await lb.listAnswers(), ["web1", "web2"]);
+  });
+
+  await t.test("an invalid configuration leaves the old one serving the current members", async (t) => {
+    const { loadBalancers } = site.log.state;
+    loadBalancers.write("web", { ...loadBalancers.get("web")!, checkPath: '/"', vms: ["web2"] });
+    await t.rejects(lb.configure(), /HAProxy rejected the configuration: .*unmatched quote/);
+    t.same(await lb.listAnswers(), ["web2"]);
+  });
+
+  await edge.stop();
+  await waitFor("HAProxy to exit", async () => (await listProcesses()) === "", 30_000);
+});
