@@ -48,7 +48,8 @@ try {
     const options = protocol === "http" ? "  option forwardfor\n" : "";
     await startHaproxy(site, protocol, 80, `  mode ${protocol}\n  balance roundrobin\n${options}${servers}`);
     const id = `lb-${protocol}`;
-    site.log.ok({ type: "resource.create", kind: "load-balancer", spec: { ...WEB, id, name: id, protocol } });
+    const spec = { ...WEB, id, name: id, protocol };
+    site.log.ok({ type: "resource.create", kind: "load-balancer", spec });
     await startEdge(t, site, { id, host: 1 }, (context) => new LoadBalancerService(context));
     const measure = async (ip: string): Promise<number> => {
       const output = await site.sh("client", `wrk -t1 -c32 -d${SECONDS}s http://${ip}/`);

@@ -33,7 +33,11 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     await lb.waitForHealth(Object.fromEntries(vms.map((vm) => [vm, "healthy"])));
   };
 
-  for (const [protocol, keepAlive] of [["http", true], ["http", false], ["tcp", false]] as const)
+  for (const [protocol, keepAlive] of [
+    ["http", true],
+    ["http", false],
+    ["tcp", false],
+  ] as const)
     await t.test(`loses no request: ${protocol}, ${keepAlive ? "with" : "without"} keep-alive`, async (t) => {
       await use(["web1"], { protocol });
       const stopPath = `${site.folder}/stop-${protocol}-${keepAlive}`;

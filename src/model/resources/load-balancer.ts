@@ -204,7 +204,11 @@ function describeMembers(members: readonly Member[], reported: Record<string, st
   const health = new Map(Object.entries(reported));
   const former = [...health.keys()].filter((vm) => health.get(vm) === "draining" && !members.some(({ name }) => name === vm));
   return [
-    ...members.map(({ name, ip, isActive }) => ({ vm: name, ip: ip ?? "", health: health.get(name) ?? (isActive ? "unknown" : "inactive") })),
+    ...members.map(({ name, ip, isActive }) => ({
+      vm: name,
+      ip: ip ?? "",
+      health: health.get(name) ?? (isActive ? "unknown" : "inactive"),
+    })),
     ...former.map((vm) => ({ vm, ip: "", health: "draining" })),
   ] as LoadBalancerMember__Output[];
 }
@@ -212,7 +216,9 @@ function describeMembers(members: readonly Member[], reported: Record<string, st
 /** `2 of 3 healthy; web3 unhealthy` */
 function formatHealth({ members }: LoadBalancer__Output): string {
   const listVms = (state: string): string[] => members.filter(({ health }) => health === state).map(({ vm }) => vm);
-  const others = ["unhealthy", "draining"].flatMap((state) => (listVms(state).length === 0 ? [] : `${formatList(listVms(state))} ${state}`));
+  const others = ["unhealthy", "draining"].flatMap((state) =>
+    listVms(state).length === 0 ? [] : `${formatList(listVms(state))} ${state}`,
+  );
   return [`${listVms("healthy").length} of ${members.length} healthy`, ...others].join("; ");
 }
 

@@ -122,6 +122,7 @@ export function Networks(): JSX.Element {
       <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
       <ResourceSection kind="firewall" />
+      <ResourceSection kind="load-balancer" refreshOn={["vm", "edge", "firewall"]} />
     </>
   );
 }

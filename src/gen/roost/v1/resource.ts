@@ -3,6 +3,7 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Receiver__Output } from "./alert.ts";
 import type { BackupSchedule__Output, BackupStore__Output } from "./backup.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
+import type { LoadBalancer__Output } from "./load_balancer.ts";
 import type { Firewall__Output, Network__Output, PortForward__Output } from "./network.ts";
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
@@ -70,6 +71,16 @@ export interface ResourceService {
   UpdatePortForward: Rpc<UpdatePortForwardRequest__Output, UpdatePortForwardResponse__Output>;
   /** Deletes a port forward. The port will be closed. Established connections will continue. */
   DeletePortForward: Rpc<DeletePortForwardRequest__Output, DeletePortForwardResponse__Output>;
+  /** Lists load balancers, sorted by name. */
+  ListLoadBalancers: Rpc<ListLoadBalancersRequest__Output, ListLoadBalancersResponse__Output>;
+  /** Returns one load balancer. */
+  GetLoadBalancer: Rpc<GetLoadBalancerRequest__Output, GetLoadBalancerResponse__Output>;
+  /** Creates a load balancer. Load balancers spread TCP connections or HTTP requests over the healthy VMs of a group. */
+  CreateLoadBalancer: Rpc<CreateLoadBalancerRequest__Output, CreateLoadBalancerResponse__Output>;
+  /** Updates the given fields of a load balancer. */
+  UpdateLoadBalancer: Rpc<UpdateLoadBalancerRequest__Output, UpdateLoadBalancerResponse__Output>;
+  /** Deletes a load balancer. Its connections will be closed and its address released. */
+  DeleteLoadBalancer: Rpc<DeleteLoadBalancerRequest__Output, DeleteLoadBalancerResponse__Output>;
   /** Lists receivers, sorted by name. */
   ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
   /** Returns one receiver. */
@@ -773,6 +784,132 @@ export type DeletePortForwardRequest = Sent<DeletePortForwardRequest__Output>;
 
 export type DeletePortForwardResponse__Output = Record<never, never>;
 export type DeletePortForwardResponse = Sent<DeletePortForwardResponse__Output>;
+
+export interface ListLoadBalancersRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListLoadBalancersRequest = Sent<ListLoadBalancersRequest__Output>;
+
+export interface ListLoadBalancersResponse__Output {
+  loadBalancers: LoadBalancer__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListLoadBalancersResponse = Sent<ListLoadBalancersResponse__Output>;
+
+export interface GetLoadBalancerRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetLoadBalancerRequest = Sent<GetLoadBalancerRequest__Output>;
+
+export interface GetLoadBalancerResponse__Output {
+  loadBalancer: LoadBalancer__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetLoadBalancerResponse = Sent<GetLoadBalancerResponse__Output>;
+
+export interface CreateLoadBalancerRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. The port that clients connect to. */
+  port: number;
+  /** Defaults to tcp. One of: tcp, http. */
+  protocol: string;
+  labels: { [key: string]: string };
+  /** The members are the vdc's VMs with these names, and those that have all the labels. */
+  vms: string[];
+  /** Defaults to `port`. */
+  memberPort: number;
+  /** The HTTP path for health checks. If empty, a member is healthy when it accepts a TCP connection. */
+  checkPath: string;
+  /** The network that `address` is in. Defaults to `member_network`. */
+  network: string;
+  /** Defaults to any free address. */
+  address: string;
+  /** The network in which it reaches its members. It can differ from `network` only if that is a LAN. */
+  memberNetwork: string;
+  /** Defaults to round-robin. One of: round-robin, least-connections, source-hash. */
+  algorithm: string;
+  /** How long the connections to a removed member may continue. Defaults to 5 minutes. */
+  drainTimeoutMs?: number | undefined;
+  _drainTimeoutMs?: "drainTimeoutMs" | undefined;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateLoadBalancerRequest = Sent<CreateLoadBalancerRequest__Output>;
+
+export interface CreateLoadBalancerResponse__Output {
+  loadBalancer: LoadBalancer__Output | null;
+  warnings: string[];
+}
+export type CreateLoadBalancerResponse = Sent<CreateLoadBalancerResponse__Output>;
+
+export interface UpdateLoadBalancerRequest__Output {
+  /** Required. */
+  name: string;
+  /** The port that clients connect to. */
+  port: number;
+  /** Defaults to tcp. One of: tcp, http. */
+  protocol: string;
+  labels: { [key: string]: string };
+  /** The members are the vdc's VMs with these names, and those that have all the labels. */
+  vms: string[];
+  /** Defaults to `port`. */
+  memberPort: number;
+  /** The HTTP path for health checks. If empty, a member is healthy when it accepts a TCP connection. */
+  checkPath: string;
+  /** The network that `address` is in. Defaults to `member_network`. */
+  network: string;
+  /** Defaults to any free address. */
+  address: string;
+  /** The network in which it reaches its members. It can differ from `network` only if that is a LAN. */
+  memberNetwork: string;
+  /** Defaults to round-robin. One of: round-robin, least-connections, source-hash. */
+  algorithm: string;
+  /** How long the connections to a removed member may continue. Defaults to 5 minutes. */
+  drainTimeoutMs?: number | undefined;
+  _drainTimeoutMs?: "drainTimeoutMs" | undefined;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateLoadBalancerRequest = Sent<UpdateLoadBalancerRequest__Output>;
+
+export interface UpdateLoadBalancerResponse__Output {
+  loadBalancer: LoadBalancer__Output | null;
+  warnings: string[];
+}
+export type UpdateLoadBalancerResponse = Sent<UpdateLoadBalancerResponse__Output>;
+
+export interface DeleteLoadBalancerRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteLoadBalancerRequest = Sent<DeleteLoadBalancerRequest__Output>;
+
+export type DeleteLoadBalancerResponse__Output = Record<never, never>;
+export type DeleteLoadBalancerResponse = Sent<DeleteLoadBalancerResponse__Output>;
 
 export interface ListReceiversRequest__Output {
   consistency: Consistency;
