@@ -65,6 +65,8 @@ const ROOT: Overview = {
         "port-forward": "Forward ports from the nodes to VMs",
       },
       rare: {
+        ip: "Manage floating IPs",
+        "nat-gateway": "Manage NAT gateways for outbound traffic",
         lb: "Manage load balancers",
         lease: "List the IP addresses assigned to VMs",
       },

@@ -22,6 +22,7 @@ import { addSchedulerCommands } from "./commands/placement/scheduler.ts";
 import { addManifestCommands } from "./commands/apply.ts";
 import { addStorageCommands } from "./commands/storage/cluster.ts";
 import { addPoolVerbs } from "./commands/storage/pool.ts";
+import { addFloatingIpVerbs } from "./commands/network/floating-ip.ts";
 import { addLeaseCommands, addNetworkVerbs } from "./commands/network/network.ts";
 import { addLoginCommands, addUiCommand } from "./commands/access/login.ts";
 import { addNodeCommands } from "./commands/node/node.ts";
@@ -67,6 +68,7 @@ export interface ProgramOptions {
 /** Verbs of resource kinds beyond the standard ones. */
 const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
   "backup-store": addBackupStoreVerbs,
+  "floating-ip": addFloatingIpVerbs,
   network: addNetworkVerbs,
   policy: addPolicyVerbs,
   pool: addPoolVerbs,

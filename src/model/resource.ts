@@ -138,14 +138,19 @@ export interface ResourceKind<
 
 type KindName = Pick<ResourceKind, "name" | "plural">;
 
+/** A kind's name as it is written in a sentence: `floating IP`. */
+export function spellKind(name: string): string {
+  return name.replaceAll("-", " ").replaceAll(/\b(?:ip|nat|vpn)(?=s?\b)/g, (acronym) => acronym.toUpperCase());
+}
+
 /** `port forward` */
 export function kindNoun({ name }: KindName): string {
-  return name.replaceAll("-", " ");
+  return spellKind(name);
 }
 
 /** `port forwards` */
 export function kindPluralNoun({ plural }: KindName): string {
-  return plural.replaceAll("-", " ");
+  return spellKind(plural);
 }
 
 /** The words after `roost`: `port-forward`, `backup store`. */

@@ -5,6 +5,8 @@ import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
 import { BACKUP_STORE } from "./resources/backup-store.ts";
 import { FIREWALL } from "./resources/firewall.ts";
 import { LOAD_BALANCER } from "./resources/load-balancer.ts";
+import { FLOATING_IP } from "./resources/floating-ip.ts";
+import { NAT_GATEWAY } from "./resources/nat-gateway.ts";
 import { NETWORK } from "./resources/network.ts";
 import { POLICY } from "./resources/policy.ts";
 import { POOL } from "./resources/pool.ts";
@@ -23,6 +25,8 @@ export const RESOURCES = {
   policies: POLICY,
   portForwards: PORT_FORWARD,
   loadBalancers: LOAD_BALANCER,
+  floatingIps: FLOATING_IP,
+  natGateways: NAT_GATEWAY,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
   backupStores: BACKUP_STORE,

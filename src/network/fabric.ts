@@ -23,6 +23,8 @@ export interface LocalNetwork {
   gateway: string | null;
   /** Absent: the nodes are connected by VXLAN, and route for the VMs. */
   lan?: Lan;
+  /** Its traffic leaves without NAT. */
+  routed?: true;
   /** On a LAN, the VMs' DNS servers. Otherwise the upstream servers that the node forwards to, by default the host's. */
   dns?: readonly string[];
   /** The LAN has its own DHCP server, so the node runs none. */
@@ -110,6 +112,18 @@ export interface IngressRule {
   from: readonly string[] | null;
 }
 
+/** A floating IP or a NAT gateway, on any node. */
+export interface NatEdge {
+  kind: "floating-ip" | "nat-gateway";
+  /** Its address on the LAN. */
+  address: string;
+  /** Of its port in the virtual network. */
+  ip: string;
+  mac: string;
+  /** The VM's address or the subnet whose traffic it translates. Null while it is being removed. */
+  serves: string | null;
+}
+
 export interface NodeNetworks {
   networks: readonly LocalNetwork[];
   nics: readonly GuestNic[];
@@ -119,6 +133,7 @@ export interface NodeNetworks {
   restricted?: readonly RestrictedHosts[];
   /** The IPv6 subnets that the host is attached to. The fabric finds them itself. */
   hostSubnets6?: readonly string[];
+  natEdges?: readonly NatEdge[];
   /** If absent, VXLAN traffic between nodes is unencrypted. */
   tunnel?: Tunnel;
 }

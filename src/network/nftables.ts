@@ -7,6 +7,7 @@ import { bridgeTable } from "./rules/bridge.ts";
 import { dhcpSnoopingTable } from "./rules/dhcp-snooping.ts";
 import { ipTable } from "./rules/host.ts";
 import { ip6Table } from "./rules/ipv6.ts";
+import { steeringTable } from "./rules/steering.ts";
 import { DROP_UNBRIDGED, FILTERED_MARK } from "./rules/syntax.ts";
 
 export const GUARD_TABLE = "bridge roost_guard";
@@ -32,6 +33,9 @@ export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost"] as const;
 
 export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.
-  const without = NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("") + dhcpSnoopingTable(wanted.nics);
+  const without =
+    NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("") +
+    dhcpSnoopingTable(wanted.nics) +
+    steeringTable(wanted);
   return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}`;
 }

@@ -1,5 +1,6 @@
 /** Describes a change's effect on each VM by comparing the states before and after, so it works for every command. Pure. */
 import { listAllowedSources, listFirewallRules } from "../model/network/firewall.ts";
+import { describeConnectionLoss } from "../model/network/nat.ts";
 import { formatPort } from "../model/network/port-forward.ts";
 import { listResources } from "../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../model/resources/port-forward.ts";
@@ -43,6 +44,7 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
     const all = [
       ...(moved === null ? [] : [moved.would, describeProtection(was, moved.after)]),
       ...(isTouched ? [describeRunState(was, is), haLoss === undefined ? describeProtection(was, is) : null, describeDisks(was, is)] : []),
+      row.migration && !vm.migration ? describeConnectionLoss(after, row) : null,
       haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
       ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is)] : []),

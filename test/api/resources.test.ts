@@ -18,6 +18,8 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   policies: [{ rule: "prefer", nodes: ["n1"], members: ["web1"] }, { weight: 7 }],
   portForwards: [{ port: 2222, vm: "web1" }, { vmPort: 22 }],
   loadBalancers: [{ port: 80, vms: ["web1"] }, { checkPath: "/healthz" }],
+  floatingIps: [{ network: "default" }, { vms: ["web1"] }],
+  natGateways: [{ network: "default", lan: "lan" }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],
@@ -37,6 +39,7 @@ store.subscribe(({ view }) => {
   store.state.write({ table: "nodes", key: node.id, row: { ...node, info: nodeInfo({ ...node.info, networks, bridges: ["roost1"] }) } });
 });
 await call("CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
+await call("CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9, gateway: "10.40.0.1" });
 await call("CreateBackupStore", { name: "nas", path: "/mnt/nas" });
 await root.call("VmService", "CreateVm", { definitions: [vm("web1", "hidden")], stopped: true }, LIMITS);
 

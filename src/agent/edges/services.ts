@@ -2,9 +2,12 @@
 import { EDGE_KINDS, EDGE_PROGRAMS, type EdgeKind } from "../../model/network/edge.ts";
 import { isInstalled } from "../../network/required-programs.ts";
 import { LoadBalancerService } from "./load-balancer.ts";
+import { NatService } from "./nat.ts";
 import type { EdgeContext, EdgeService } from "./service.ts";
 
 export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {
+  "floating-ip": (context) => new NatService(context),
+  "nat-gateway": (context) => new NatService(context),
   "load-balancer": (context) => new LoadBalancerService(context),
 };
 

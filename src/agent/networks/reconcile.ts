@@ -26,6 +26,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 import { findExtraAddresses } from "./extra-addresses.ts";
+import { listNatEdges } from "./nat-edges.ts";
 
 /** `underlay` holds the nodes' addresses as configured, so it may contain host names. */
 export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
@@ -35,6 +36,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
   // Witnesses and removed nodes run no VMs.
   const networks = me === undefined || me.witness === true ? [] : [...view.networks.values()].toSorted((a, b) => a.number - b.number);
   const isEncrypted = me !== undefined && networks.length > 0 && resolveSettings(view.cluster)["network.encryption"] === "wireguard";
+  const natEdges = listNatEdges(view);
   const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
   return {
     networks: networks.map((network) =>
@@ -42,6 +44,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
     ),
     nics: networks.length === 0 ? [] : withIp6([...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)], networks),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
+    ...(natEdges.length > 0 && { natEdges }),
     ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
       own: stripPort(me?.peerAddress ?? ""),
@@ -121,6 +124,7 @@ function buildLocalNetwork(
     ...(lan === undefined ? {} : { lan }),
     ...(subnet6 === undefined ? {} : { subnet6 }),
     ...(hasExternalDhcp(network) && { hasExternalDhcp: true }),
+    ...(network.routed === true && { routed: true }),
     ...(dns === undefined ? {} : { dns }),
     ...(forwards.length === 0 ? {} : { forwards }),
   };

@@ -2,6 +2,7 @@
 import { capitalize } from "../../base/text/case.ts";
 import type { Event as EventMessage } from "../../gen/roost/v1/cluster.ts";
 import type { NodeState } from "../../model/node/node.ts";
+import { spellKind } from "../../model/resource.ts";
 import type { View } from "../../model/view.ts";
 import type { VmState } from "../../model/vm/vm.ts";
 import { type Event, formatTransition, type SpecificEventKind } from "../../state/outcome.ts";
@@ -122,7 +123,7 @@ function getPresentation({ kind, transition }: Event): Presentation {
   if (transition !== undefined && kind === "vm.state") return BY_VM_STATE[transition.to as VmState];
   if (Object.hasOwn(BY_KIND, kind)) return BY_KIND[kind as SpecificEventKind];
   const [noun = "", change] = kind.split(".");
-  return `${SUBJECTS[noun] ?? `${capitalize(noun.replaceAll("-", " "))} %`} was ${change === "changed" ? "updated" : change}`;
+  return `${SUBJECTS[noun] ?? `${capitalize(spellKind(noun))} %`} was ${change === "changed" ? "updated" : change}`;
 }
 
 export function toEvent(view: View, event: Event): EventMessage {

@@ -6,6 +6,7 @@ import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import { findCeph } from "../storage/ceph.ts";
 import type { View } from "../view.ts";
+import { checkRoutedMode } from "./nat.ts";
 import { parseCidr, rangesOverlap } from "./ipv4.ts";
 import { checkLeasable, formatSubnet, hasExternalDhcp, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
 
@@ -19,6 +20,7 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
   if (network.lan !== undefined) checkNodeAddresses(network, nodes);
   else if (before !== undefined) checkSpaceForNodes(network, before, nodes);
   if (before !== undefined) checkLeases(network, view);
+  if (network.routed === true) checkRoutedMode(network, view);
 }
 
 function checkOverlap(network: NewNetwork, view: View): void {

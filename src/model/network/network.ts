@@ -7,7 +7,7 @@
  * A network on a LAN has only the lease range. The gateway and the rest of the subnet are not managed by roost. If the LAN has its own
  * DHCP server, the network has no range either, and its NICs have no leases.
  */
-import { objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
+import { flag, objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
@@ -48,6 +48,8 @@ export interface Network {
   gateway?: string;
   /** On a LAN, the VMs' DNS servers (default: the gateway). Otherwise the nodes' upstream servers (default: the host's). */
   dns?: string[];
+  /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
+  routed?: boolean;
   /** The vdc that owns it. Absent: `default`. */
   vdc?: string;
   /** Other vdcs that may use it. Absent in networks from before feature level 5, which are open to all. */
@@ -87,6 +89,7 @@ export const newNetworkSchema = objectSchema<NewNetwork>({
   lan: optional(objectSchema<Lan>({ bridge: text, vlan: optional(wholeNumber) })),
   gateway: optional(text),
   dns: optional(list(text)),
+  routed: optional(flag),
   vdc: optional(text),
   sharedWith: optional(list(text)),
   subnet6: optional(text),

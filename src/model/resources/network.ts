@@ -31,7 +31,7 @@ import {
 } from "../network/network.ts";
 import { checkNetworkConflicts } from "../network/conflicts.ts";
 import { validateNetwork } from "../network/validate.ts";
-import { listResources, type ResourceKind } from "../resource.ts";
+import { listResources, type ResourceKind, spellKind } from "../resource.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 
@@ -83,6 +83,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       help: "gateway address: the router's IP on a LAN, or the IP that the nodes share on a virtual network",
       immutable: true,
     },
+    routed: { type: "boolean", label: "Routed mode", help: "forward traffic without NAT; your router needs a route to the subnet" },
     dns: { type: "list", label: "DNS servers", help: "up to three DNS servers; defaults to the gateway" },
     mtu: {
       type: "integer",
@@ -91,7 +92,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
   },
-  advancedFields: ["subnet6", "first", "size", "fixed", "vlan", "gateway", "dns", "mtu"],
+  advancedFields: ["subnet6", "first", "size", "fixed", "vlan", "gateway", "routed", "dns", "mtu"],
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
     { label: "IPv6 subnet", cell: ({ subnet6 }) => subnet6, wide: true },
@@ -104,8 +105,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     { label: "Bridge", cell: ({ bridge }) => bridge, wide: true },
     { label: "Problem", cell: summarizeProblems },
   ],
-  details: ({ fixed, gateway6, domain, nodes }) => [
+  details: ({ routed, fixed, gateway6, domain, nodes }) => [
     ["IPv6 gateway", gateway6],
+    ["Mode", routed ? "routed, without NAT" : ""],
     ["Fixed", fixed.join(", ")],
     ["Domain", domain],
     ...nodes.map((node): [string, string] => [`Node ${node.node}`, describeNode(node)]),
@@ -116,10 +118,19 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   schema: newNetworkSchema,
   toSpec(input, { view, before, updated, newId }) {
     const dns = input.dns.length > 0 && { dns: input.dns };
+    const routed = input.routed && { routed: true };
     const subnet6 = readSubnet6(input, updated, newId);
     if (before !== undefined) {
-      const { number: _number, createdAtMs: _createdAtMs, revision: _revision, dns: _dns, subnet6: _subnet6, ...spec } = before;
-      return { ...spec, ...resize(input, before, updated), ...dns, ...subnet6 };
+      const {
+        routed: _routed,
+        number: _number,
+        createdAtMs: _createdAtMs,
+        revision: _revision,
+        dns: _dns,
+        subnet6: _subnet6,
+        ...spec
+      } = before;
+      return { ...spec, ...resize(input, before, updated), ...dns, ...subnet6, ...routed };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
     if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN requires a host bridge", "add `--bridge br0`");
@@ -132,6 +143,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ...(gateway !== "" && { gateway }),
       ...dns,
       ...subnet6,
+      ...routed,
     };
   },
   toMessage(network, view) {
@@ -140,6 +152,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     return {
       ...fields,
       dns: network.dns ?? [],
+      routed: network.routed === true,
       subnet: formatSubnet(network),
       ipv6: network.subnet6 !== undefined,
       subnet6: network.subnet6 ?? "",
@@ -162,6 +175,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     ...(network.nodes.every(({ problem }) => problem === "" || problem === NOT_CREATED)
       ? []
       : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
+    ...(network.routed ? [`your router needs a route to ${network.subnet} through a node (see \`roost docs floating-ips\`)`] : []),
     ...(network.gateway === "" && network.size > 0 ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.size > 0 && network.leased > 0
       ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
@@ -187,7 +201,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       : [...leases.values()]
           .filter(({ networkId }) => networkId === id)
           .map(({ vmId, holder }) =>
-            holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${holder.kind.replaceAll("-", " ")} ${holder.name}`,
+            holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${spellKind(holder.kind)} ${holder.name}`,
           ),
 };
 

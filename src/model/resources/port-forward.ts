@@ -34,7 +34,7 @@ export const PORT_FORWARD: ResourceKind<PortForward, PortForward__Output, Spec> 
       type: "text",
       picks: "networks",
       label: "Network",
-      help: "network to forward to; required if the VM is attached to more than one routed network",
+      help: "network to forward to; required if the VM is attached to more than one virtual network",
     },
   },
   columns: [

@@ -4,10 +4,11 @@ import { VXLAN_PORT } from "../../model/network/port-forward.ts";
 import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
 import { ruleMatch } from "./firewall.ts";
-import { forwardChains, outboundNatChain } from "./nat.ts";
+import { forwardChains, outboundChains } from "./nat.ts";
 import { DROP_UNBRIDGED, HOST_MARK, type IpFamily, IPV4, nftSet, quote } from "./syntax.ts";
 
-export function ipTable({ networks, nics, underlay, tunnel, restricted = [] }: NodeNetworks): string {
+export function ipTable(wanted: NodeNetworks): string {
+  const { networks, nics, underlay, tunnel, restricted = [] } = wanted;
   const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
   const ids = networks.map((network) => String(vxlanId(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
@@ -51,8 +52,10 @@ ${restrictionChains(restricted)}  chain output {
     udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ip saddr != @nodes drop
     iifname @bridges jump guest_to_host
     iifname @owns jump guest_to_host
+    # The edge's node has checked the traffic to the addresses that it knows.
+    ip saddr @nat_addresses ip daddr != @restricted_nodes goto guest_to_nodes
   }
-${tunnel === undefined ? "" : tunnelChains(ids)}${outboundNatChain()}${forwards.length === 0 ? "" : forwardChains(forwards)}}
+${tunnel === undefined ? "" : tunnelChains(ids)}${outboundChains(wanted)}${forwards.length === 0 ? "" : forwardChains(forwards)}}
 `;
 }
 
@@ -100,6 +103,11 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
   }
   chain forward {
     type filter hook forward priority -10; policy accept;
+    # With br_netfilter, frames on their way to an edge pass here too. The steering table checks those.
+    ether daddr @nat_macs accept
+    # In routed mode, a connection to a VM may have come in through another node, so this one has not tracked it.
+    ip saddr @routed tcp flags & (syn | ack) != syn accept
+    ip saddr @routed icmp type { echo-reply, destination-unreachable, time-exceeded } accept
 ${RESTRICTED_GROUPS.map((group) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
 }

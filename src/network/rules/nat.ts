@@ -1,13 +1,38 @@
 /** Outbound NAT and port forwards, in the IP table. Pure. */
-import type { LocalForward } from "../fabric.ts";
+import type { LocalForward, NodeNetworks } from "../fabric.ts";
 import { ruleMatch } from "./firewall.ts";
+import { nftSet, rule } from "./syntax.ts";
 
-export function outboundNatChain(): string {
-  return `  chain postrouting {
+export function outboundChains({ networks, natEdges = [] }: NodeNetworks): string {
+  const routed = networks.filter((network) => network.routed === true).map(({ subnet }) => subnet);
+  const steered = natEdges.flatMap(({ serves }) => serves ?? []);
+  return `${nftSet("routed", "ipv4_addr", routed, " flags interval;")}
+${nftSet(
+  "nat_addresses",
+  "ipv4_addr",
+  natEdges.map(({ address }) => address),
+)}
+${nftSet(
+  "nat_macs",
+  "ether_addr",
+  natEdges.map(({ mac }) => mac),
+)}
+${steered.length === 0 ? "" : waitForEdgeChain(steered)}  chain postrouting {
     type nat hook postrouting priority 100; policy accept;
+    # Floating IPs refuse senders from the virtual networks.
+    ip saddr @routed ip daddr != @nat_addresses accept
     # NFS and others take a source port below 1024 as proof that the host's root is calling.
     ip saddr @subnets ip daddr != @subnets meta l4proto { tcp, udp, sctp } masquerade to :1024-65535
     ip saddr @subnets ip daddr != @subnets masquerade
+  }
+`;
+}
+
+/** While an edge is being handed over, its connections must wait. If this node translated them, the other side would reset them. */
+function waitForEdgeChain(sources: readonly string[]): string {
+  return `  chain wait_for_edge {
+    type filter hook prerouting priority -150; policy accept;
+    ${rule`iifname @bridges ct state new,invalid tcp flags & (syn | ack) != syn ip daddr != @subnets ip saddr ${sources} drop`}
   }
 `;
 }

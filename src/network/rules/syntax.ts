@@ -51,3 +51,9 @@ export function nftSet(name: string, type: string, elements: readonly string[], 
 export function quote(name: string): string {
   return `"${name}"`;
 }
+
+/** Formats each list as an anonymous set. nftables has no empty ones, so a rule with an empty list is left out. */
+export function rule(parts: TemplateStringsArray, ...lists: (readonly string[])[]): string {
+  if (lists.some((list) => list.length === 0)) return "";
+  return String.raw(parts, ...lists.map((list) => `{ ${[...new Set(list)].join(", ")} }`));
+}

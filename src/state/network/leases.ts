@@ -15,7 +15,7 @@ import {
   networkBridgeName,
   subnetRange,
 } from "../../model/network/network.ts";
-import { listResources } from "../../model/resource.ts";
+import { listResources, spellKind } from "../../model/resource.ts";
 import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -66,19 +66,6 @@ export function updateLeases(tx: Transaction, vmId: string, definition: VmDefini
     return { ...nic, mac: held.mac, bridge: networkBridgeName(network) };
   });
   return { ...definition, nics };
-}
-
-/** @param kept definitions whose addresses the VM keeps */
-export function releaseLeases(tx: Transaction, vm: Vm, kept: readonly VmDefinition[] = []): void {
-  const named = new Set(kept.flatMap(({ nics }) => nics.map(({ ip }) => ip)));
-  for (const { ip = "" } of listDefinitions(vm).flatMap(({ nics }) => nics)) {
-    if (named.has(ip) || tx.get("leases", ip)?.vmId !== vm.id) continue;
-    tx.put("leases", ip, null);
-    for (const { name } of tx.rows("portForwards", (forward) => forward.ip === ip)) {
-      tx.put("portForwards", name, null);
-      tx.emit("port-forward.deleted", name, name, `deleted because VM ${vm.definition.name} released ${ip}`);
-    }
-  }
 }
 
 /** Gives a resource exactly the requested addresses, at most one in each network, and returns them in the same order. */
@@ -195,7 +182,7 @@ function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc
 
 /** @param vdc of the requesting VM, whose users must not learn the names of VMs in other vdcs */
 function describeHolder(tx: Transaction, { vmId, holder }: Lease, vdc: string): string {
-  if (holder !== undefined) return holder.vdc === vdc ? `${holder.kind.replaceAll("-", " ")} ${holder.name}` : "another vdc";
+  if (holder !== undefined) return holder.vdc === vdc ? `${spellKind(holder.kind)} ${holder.name}` : "another vdc";
   const definition = tx.get("vms", vmId)?.definition;
   return definition === undefined || getVdcName(definition) === vdc ? `VM ${definition?.name ?? vmId}` : "a VM in another vdc";
 }

@@ -7,7 +7,7 @@ import { onHotplugDispatched } from "../vm/hotplug.ts";
 import { isPermanentError, onStartUndone } from "../vm/disks.ts";
 import { releaseVm } from "../vm/transitions.ts";
 import { scheduleRetry, markDiskLocked, markVmRunning, markVmStarted } from "../vm/reports.ts";
-import { releaseLeases } from "../network/leases.ts";
+import { releaseLeases } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
 import { removeVolumes, setVolumesPrepared } from "./vm-volumes.ts";

@@ -8,7 +8,7 @@ import { listPersistentPools, listRequiredPools } from "../../model/placement/co
 import type { Proof } from "../../model/ha/proof.ts";
 import { isOwnDisk, forgetDisks } from "../../model/storage/written-disks.ts";
 import { listDefinitions, type VmSpec, type Vm } from "../../model/vm/vm.ts";
-import { releaseLeases } from "../network/leases.ts";
+import { releaseLeases } from "../network/release.ts";
 import { LEVEL_5 } from "../feature-levels.ts";
 import { onClaimEnded } from "../tasks/claim-ended.ts";
 import { failMigrationTask } from "../tasks/migration.ts";

@@ -6,6 +6,7 @@ export * from "./backup.ts";
 export * from "./cluster.ts";
 export * from "./cluster-storage.ts";
 export * from "./firewall.ts";
+export * from "./floating-ip.ts";
 export * from "./resource.ts";
 export * from "./node.ts";
 export * from "./policy.ts";

@@ -4,6 +4,7 @@ import { formatCount } from "../../base/text/plural.ts";
 import type { CreateTokenResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { DrainNodeResponse__Output, ListFencingResponse__Output } from "../../gen/roost/v1/node.ts";
 import type { AdoptVmResponse__Output } from "../../gen/roost/v1/vm.ts";
+import { listDrainWarnings } from "../../model/node/drain-warnings.ts";
 import { read } from "../client/api.ts";
 import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
@@ -91,7 +92,7 @@ export function drainNode(name: string, allowRestart: boolean): Form {
     fields: { stuck: { label: "VMs that cannot be live-migrated", value: allowRestart ? "restart" : "wait", options, isWide: true } },
     call: ({ stuck }) => ({ method: "POST", path: `/nodes/${name}/drain`, body: { allowRestart: stuck === "restart" } }),
     command: ({ stuck }) => formatCommand(["node", "drain", name], { allowRestart: stuck === "restart" }),
-    plan: ({ steps }: DrainNodeResponse__Output) => [describeDrain(steps)],
+    plan: ({ steps }: DrainNodeResponse__Output) => [describeDrain(steps), ...listDrainWarnings(steps).map((warning) => `${warning}.`)],
   });
 }
 

@@ -120,6 +120,8 @@ export function Networks(): JSX.Element {
   return (
     <>
       <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
+      <ResourceSection kind="floating-ip" refreshOn={["vm", "edge"]} />
+      <ResourceSection kind="nat-gateway" refreshOn={["edge"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
       <ResourceSection kind="firewall" />
       <ResourceSection kind="load-balancer" refreshOn={["vm", "edge", "firewall"]} />

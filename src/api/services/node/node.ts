@@ -19,6 +19,7 @@ import { actorName } from "../../auth/authenticate.ts";
 import { type CallContext, propose, readState } from "../../context.ts";
 import { toNode } from "../../messages/convert.ts";
 import { findNode, paginate, type Purpose } from "../../lookup.ts";
+import { describeConnectionLoss } from "../../../model/network/nat.ts";
 import { planDrain } from "../../../placing/drain.ts";
 import { describeNodeWait } from "../../messages/wait-reasons.ts";
 import { watchChanges } from "../../watch.ts";
@@ -147,6 +148,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       to: move === null ? "" : (view.nodes.get(move.nodeId)?.name ?? move.nodeId),
       reasons,
       diskBytes: move === null ? 0 : sumLocalDiskBytes(view, vm),
+      warning: (action === "migrate" ? describeConnectionLoss(view, vm) : null) ?? "",
     }));
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
     const answer = await changeNode(context, request, (nodeId) => ({

@@ -8,6 +8,8 @@ import type { DrainStep__Output, Drain__Output } from "../../../gen/roost/v1/nod
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
+import { printWarnings } from "../../resource.ts";
+import { listDrainWarnings } from "../../../model/node/drain-warnings.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/watch.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
@@ -72,8 +74,8 @@ export function formatDrain(drain: Drain__Output, nowMs: number): string {
   return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...blocked].join("; ");
 }
 
-function printSteps(session: Session, steps: readonly DrainStep__Output[]): Promise<void> {
-  return session.printList(
+async function printSteps(session: Session, steps: readonly DrainStep__Output[]): Promise<void> {
+  await session.printList(
     "DrainStep",
     [...steps],
     [
@@ -86,6 +88,7 @@ function printSteps(session: Session, steps: readonly DrainStep__Output[]): Prom
       },
     ],
   );
+  printWarnings(session.io, listDrainWarnings(steps));
 }
 
 /** Prints the remaining VMs and what blocks them whenever that changes. */

@@ -45,6 +45,8 @@ export interface Network__Output {
   subnet6: string;
   /** The IPv6 address at which every node routes and serves DNS. */
   gateway6: string;
+  /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
+  routed: boolean;
 }
 export type Network = Sent<Network__Output>;
 

@@ -167,6 +167,8 @@ export interface DrainStep__Output {
   reasons: string[];
   /** The size of the local disks that the migration copies. Unallocated parts are skipped. */
   diskBytes: number;
+  /** What the migration would break, and how to avoid it, worded to follow "would". Empty if nothing. */
+  warning: string;
 }
 export type DrainStep = Sent<DrainStep__Output>;
 

@@ -4,6 +4,7 @@ import type { Receiver__Output } from "./alert.ts";
 import type { BackupSchedule__Output, BackupStore__Output } from "./backup.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { LoadBalancer__Output } from "./load_balancer.ts";
+import type { FloatingIp__Output, NatGateway__Output } from "./nat.ts";
 import type { Firewall__Output, Network__Output, PortForward__Output } from "./network.ts";
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
@@ -81,6 +82,26 @@ export interface ResourceService {
   UpdateLoadBalancer: Rpc<UpdateLoadBalancerRequest__Output, UpdateLoadBalancerResponse__Output>;
   /** Deletes a load balancer. Its connections will be closed and its address released. */
   DeleteLoadBalancer: Rpc<DeleteLoadBalancerRequest__Output, DeleteLoadBalancerResponse__Output>;
+  /** Lists floating IPs, sorted by name. */
+  ListFloatingIps: Rpc<ListFloatingIpsRequest__Output, ListFloatingIpsResponse__Output>;
+  /** Returns one floating IP. */
+  GetFloatingIp: Rpc<GetFloatingIpRequest__Output, GetFloatingIpResponse__Output>;
+  /** Creates a floating IP. A floating IP from a LAN leads to one VM, wherever it is running. One from a virtual network can be used by a group of VMs. */
+  CreateFloatingIp: Rpc<CreateFloatingIpRequest__Output, CreateFloatingIpResponse__Output>;
+  /** Updates the given fields of a floating IP. */
+  UpdateFloatingIp: Rpc<UpdateFloatingIpRequest__Output, UpdateFloatingIpResponse__Output>;
+  /** Deletes a floating IP. Its address will be released, and connections that use it will break. */
+  DeleteFloatingIp: Rpc<DeleteFloatingIpRequest__Output, DeleteFloatingIpResponse__Output>;
+  /** Lists NAT gateways, sorted by name. */
+  ListNatGateways: Rpc<ListNatGatewaysRequest__Output, ListNatGatewaysResponse__Output>;
+  /** Returns one NAT gateway. */
+  GetNatGateway: Rpc<GetNatGatewayRequest__Output, GetNatGatewayResponse__Output>;
+  /** Creates a NAT gateway. A NAT gateway sends a virtual network's outbound traffic through one LAN address, so that connections survive live migration. */
+  CreateNatGateway: Rpc<CreateNatGatewayRequest__Output, CreateNatGatewayResponse__Output>;
+  /** Updates the given fields of a NAT gateway. */
+  UpdateNatGateway: Rpc<UpdateNatGatewayRequest__Output, UpdateNatGatewayResponse__Output>;
+  /** Deletes a NAT gateway. Open outbound connections will break. New ones will use the address of each VM's node. */
+  DeleteNatGateway: Rpc<DeleteNatGatewayRequest__Output, DeleteNatGatewayResponse__Output>;
   /** Lists receivers, sorted by name. */
   ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
   /** Returns one receiver. */
@@ -401,6 +422,8 @@ export interface CreateNetworkRequest__Output {
   _vlan?: "vlan" | undefined;
   /** On a LAN: its router, if any. Otherwise the address at which every node routes and serves DNS and DHCP; by default the last of the subnet. */
   gateway: string;
+  /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
+  routed: boolean;
   /** Up to three DNS servers. On a LAN the VMs query them directly; otherwise the nodes forward to them. */
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
@@ -440,6 +463,8 @@ export interface UpdateNetworkRequest__Output {
   _vlan?: "vlan" | undefined;
   /** On a LAN: its router, if any. Otherwise the address at which every node routes and serves DNS and DHCP; by default the last of the subnet. */
   gateway: string;
+  /** The nodes forward its traffic without NAT, so the outside needs a route to its subnet. */
+  routed: boolean;
   /** Up to three DNS servers. On a LAN the VMs query them directly; otherwise the nodes forward to them. */
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
@@ -910,6 +935,202 @@ export type DeleteLoadBalancerRequest = Sent<DeleteLoadBalancerRequest__Output>;
 
 export type DeleteLoadBalancerResponse__Output = Record<never, never>;
 export type DeleteLoadBalancerResponse = Sent<DeleteLoadBalancerResponse__Output>;
+
+export interface ListFloatingIpsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListFloatingIpsRequest = Sent<ListFloatingIpsRequest__Output>;
+
+export interface ListFloatingIpsResponse__Output {
+  floatingIps: FloatingIp__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListFloatingIpsResponse = Sent<ListFloatingIpsResponse__Output>;
+
+export interface GetFloatingIpRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetFloatingIpRequest = Sent<GetFloatingIpRequest__Output>;
+
+export interface GetFloatingIpResponse__Output {
+  floatingIp: FloatingIp__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetFloatingIpResponse = Sent<GetFloatingIpResponse__Output>;
+
+export interface CreateFloatingIpRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. The network whose range provides the address. */
+  network: string;
+  /** If empty on create, roost chooses a free address. */
+  ip: string;
+  /** For an address from a LAN: the name or id of the VM that it is attached to. Empty while it is detached. */
+  vm: string;
+  /** For an address from a virtual network: the names of the VMs that may use it. */
+  vms: string[];
+  /** VMs that have all these labels may also use it. */
+  labels: { [key: string]: string };
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateFloatingIpRequest = Sent<CreateFloatingIpRequest__Output>;
+
+export interface CreateFloatingIpResponse__Output {
+  floatingIp: FloatingIp__Output | null;
+  warnings: string[];
+}
+export type CreateFloatingIpResponse = Sent<CreateFloatingIpResponse__Output>;
+
+export interface UpdateFloatingIpRequest__Output {
+  /** Required. */
+  name: string;
+  /** The network whose range provides the address. */
+  network: string;
+  /** If empty on create, roost chooses a free address. */
+  ip: string;
+  /** For an address from a LAN: the name or id of the VM that it is attached to. Empty while it is detached. */
+  vm: string;
+  /** For an address from a virtual network: the names of the VMs that may use it. */
+  vms: string[];
+  /** VMs that have all these labels may also use it. */
+  labels: { [key: string]: string };
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateFloatingIpRequest = Sent<UpdateFloatingIpRequest__Output>;
+
+export interface UpdateFloatingIpResponse__Output {
+  floatingIp: FloatingIp__Output | null;
+  warnings: string[];
+}
+export type UpdateFloatingIpResponse = Sent<UpdateFloatingIpResponse__Output>;
+
+export interface DeleteFloatingIpRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteFloatingIpRequest = Sent<DeleteFloatingIpRequest__Output>;
+
+export type DeleteFloatingIpResponse__Output = Record<never, never>;
+export type DeleteFloatingIpResponse = Sent<DeleteFloatingIpResponse__Output>;
+
+export interface ListNatGatewaysRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListNatGatewaysRequest = Sent<ListNatGatewaysRequest__Output>;
+
+export interface ListNatGatewaysResponse__Output {
+  natGateways: NatGateway__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListNatGatewaysResponse = Sent<ListNatGatewaysResponse__Output>;
+
+export interface GetNatGatewayRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetNatGatewayRequest = Sent<GetNatGatewayRequest__Output>;
+
+export interface GetNatGatewayResponse__Output {
+  natGateway: NatGateway__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetNatGatewayResponse = Sent<GetNatGatewayResponse__Output>;
+
+export interface CreateNatGatewayRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. The virtual network whose VMs use it. */
+  network: string;
+  /** Required. The network whose range provides the address. */
+  lan: string;
+  /** If empty on create, roost chooses a free address. */
+  ip: string;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateNatGatewayRequest = Sent<CreateNatGatewayRequest__Output>;
+
+export interface CreateNatGatewayResponse__Output {
+  natGateway: NatGateway__Output | null;
+  warnings: string[];
+}
+export type CreateNatGatewayResponse = Sent<CreateNatGatewayResponse__Output>;
+
+export interface UpdateNatGatewayRequest__Output {
+  /** Required. */
+  name: string;
+  /** The virtual network whose VMs use it. */
+  network: string;
+  /** The network whose range provides the address. */
+  lan: string;
+  /** If empty on create, roost chooses a free address. */
+  ip: string;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateNatGatewayRequest = Sent<UpdateNatGatewayRequest__Output>;
+
+export interface UpdateNatGatewayResponse__Output {
+  natGateway: NatGateway__Output | null;
+  warnings: string[];
+}
+export type UpdateNatGatewayResponse = Sent<UpdateNatGatewayResponse__Output>;
+
+export interface DeleteNatGatewayRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteNatGatewayRequest = Sent<DeleteNatGatewayRequest__Output>;
+
+export type DeleteNatGatewayResponse__Output = Record<never, never>;
+export type DeleteNatGatewayResponse = Sent<DeleteNatGatewayResponse__Output>;
 
 export interface ListReceiversRequest__Output {
   consistency: Consistency;

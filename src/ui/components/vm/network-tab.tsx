@@ -14,12 +14,14 @@ import { NIC_MODELS } from "../../view-models/vm-hardware.ts";
 import { ErrorMessage, Skeleton, StatusBadge } from "../basics.tsx";
 import { DeleteButton, FormButton } from "../form/button.tsx";
 import { Table } from "../table.tsx";
+import { FloatingIps } from "./floating-ips.tsx";
 import { formatNic, isHotplugging, matchNics, NicActions, PendingChange } from "./hardware-tab.tsx";
 
 export function NetworkTab({ vm }: { vm: Vm }): JSX.Element {
   return (
     <>
       <Nics vm={vm} />
+      <FloatingIps vm={vm} />
       {canViewCluster() && <InboundAccess vm={vm} />}
     </>
   );

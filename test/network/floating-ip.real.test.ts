@@ -1,0 +1,25 @@
+/** A floating IP from a LAN, with real packets. The slower cases are in nat.long.test.ts. */
+import t from "tap";
+import { addGuest, connect, DESK, makeBridgedSite, migrate, serveEcho, startNat } from "./nat.ts";
+
+const WWW = "10.99.0.100";
+
+t.setTimeout(300_000);
+t.test("connections in both directions survive a migration and a handover", async (t) => {
+  const site = await makeBridgedSite(t);
+  const ip = await addGuest(site, "web", 1);
+  const target = { vmId: "web", networkId: "inner", ip };
+  const spec = { id: "www", name: "www", vdc: "default", networkId: "office", target, vms: [], labels: {} };
+  site.log.ok({ type: "resource.create", kind: "floating-ip", spec });
+  await Promise.all([serveEcho(t, site, "web"), serveEcho(t, site, "desk")]);
+  const first = await startNat(t, site, "www", 1);
+
+  const connections = [connect(t, site, "desk", WWW), connect(t, site, "web", DESK)];
+  const exchange = (): Promise<string[]> => Promise.all(connections.map((send) => send()));
+  t.same(await exchange(), [DESK, WWW], "the VM sees the client, and the outside sees the floating IP");
+  await migrate(site, "web", 2);
+  t.same(await exchange(), [DESK, WWW], "after the migration");
+  await first.stop();
+  await startNat(t, site, "www", 2);
+  t.same(await exchange(), [DESK, WWW], "after the handover");
+});
