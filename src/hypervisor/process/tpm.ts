@@ -13,6 +13,7 @@ import { startDetached } from "../../base/process/detached.ts";
 import { cleanEnvironment, killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
 import { type DiskAddress, formatDiskAddress } from "../../model/storage/disk.ts";
 import { NETWORK_TPM_BYTES } from "../../model/storage/nvram.ts";
+import { jail } from "../../base/process/jail.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
 import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
@@ -85,8 +86,8 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
 }
 
 /**
- * The export is a child of swtpm and ends with it, as swtpm does with QEMU. Its mount is in a namespace of their own, so no kill leaves anything
- * behind. qemu-storage-daemon writes its pid file once the export is mounted.
+ * The export is a child of swtpm and ends with it, as swtpm does with QEMU. Its mount is in their jail, so no kill leaves anything behind, and an RBD
+ * image cannot be redirected to a file of this host. qemu-storage-daemon writes its pid file once the export is mounted.
  */
 const EXPORT_SCRIPT = `
 setpriv --pdeathsig TERM qemu-storage-daemon --pidfile "$PID_FILE" \${SECRET:+--object "$SECRET"} --blockdev "$BLOCKDEV" --export "$EXPORT" &
@@ -105,10 +106,8 @@ async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, sw
     BLOCKDEV: JSON.stringify({ ...blockdev, "node-name": "state", size: NETWORK_TPM_BYTES, cache: { direct: true } }),
     EXPORT: JSON.stringify({ type: "fuse", id: "state", "node-name": "state", mountpoint, writable: true, "allow-other": "off" }),
   };
-  const started = startDetached(["unshare", "--mount", "--propagation=slave", "sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], {
-    logPath,
-    env,
-  });
+  const secrets = state.kind === "network" && state.auth !== undefined ? [state.auth.secretPath] : [];
+  const started = startDetached(jail(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], [dir, ...secrets]), { logPath, env });
   for (const deadlineMs = performance.now() + START_TIMEOUT_MS; !existsSync(runFile(dir, ref, "pid")); await sleep(POLL_MS)) {
     if (started.exitReason() === null && performance.now() < deadlineMs) continue;
     const reason = lastOutputLine(await readFile(logPath, "utf8")) || `${formatDiskAddress(state)} is not responding`;

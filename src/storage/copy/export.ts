@@ -2,12 +2,13 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatDiskAddress, type NbdAddress } from "../../model/storage/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
+import { confine } from "./confine.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
 
 export interface ExportOptions {
@@ -48,10 +49,11 @@ export async function exportVolume(volume: VolumeLocation, options: ExportOption
     `--format=${volume.format}`,
     filename,
   ];
+  const command = confine(["qemu-nbd", ...args], [volume], [dirname(socketPath)]);
   const stop = new AbortController();
   const server = { exit: null as string | null };
   // A server that outlived a killed agent would keep the VM from starting.
-  const exited = runProgram("setpriv", ["--pdeathsig", "TERM", "qemu-nbd", ...args], {
+  const exited = runProgram("setpriv", ["--pdeathsig", "TERM", ...command], {
     what: "qemu-nbd",
     signal: stop.signal,
     graceMs: EXIT_TIMEOUT_MS,

@@ -14,6 +14,7 @@ import { formatDiskAddress, type FileAddress } from "../../model/storage/disk.ts
 import type { RawFile } from "../../model/storage/raw-files.ts";
 import { type PoolSpace, getSpaceLevel, formatPoolSpace } from "../../model/storage/pool.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
+import { confine } from "../copy/confine.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
@@ -381,8 +382,8 @@ export class DirPool implements StoragePool {
     return await this.#createAtomically(name, work, options, async (temp) => {
       const stopWatching = this.#watchCopy(temp, from.dataBytes, options);
       const { objects, filename } = toQemuImage(source);
-      const args = ["convert", ...objects, "-q", "-O", want.format, filename, temp];
-      await this.#runTool(work, "qemu-img", args, options, this.#limits.copyMs).finally(stopWatching);
+      const [tool, ...args] = confine(["qemu-img", "convert", ...objects, "-q", "-O", want.format, filename, temp], [source], [temp]);
+      await this.#runTool(work, tool, args, options, this.#limits.copyMs).finally(stopWatching);
       if (options?.compare === true) await requireEqual(source, { kind: "file", path: temp, format: want.format }, limit);
       if (want.sizeBytes !== null && want.sizeBytes > from.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       if (want.format === "raw") await this.#requireRawHeader(temp, name, "the disk", work);

@@ -11,7 +11,8 @@ import { sleep } from "../../base/async/sleep.ts";
 import { nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { joinHostPort } from "../../base/host-port.ts";
-import type { ServiceManager } from "../../base/process/services.ts";
+import { addToJail, jail } from "../../base/process/jail.ts";
+import type { ServiceManager, ServiceSpec } from "../../base/process/services.ts";
 import { CLIENT_OPTIONS } from "../ceph/client.ts";
 import type { VolumeHolder, VolumeLocation } from "../pool.ts";
 import { formatInitiator, formatTarget, formatTargetPrefix } from "./addresses.ts";
@@ -238,20 +239,26 @@ export class Gateway {
 
   /** Starts tgtd unless it is running, and returns its targets. */
   async #start(): Promise<TargetStatus[]> {
-    const { services, serviceName: name, runDir } = this.#deps;
+    const { services, runDir } = this.#deps;
     const running = await this.#tgtd.listTargets();
     if (running !== null) return running;
     await mkdir(runDir, { recursive: true });
-    // If tgtd cannot bind its first portal, it listens on port 3260 of all addresses. So that one is a free port on loopback.
-    const command = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
-    const spec = { name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
     let problem: string | null = null;
     for (const deadlineMs = performance.now() + START_TIMEOUT_MS; performance.now() < deadlineMs; await sleep(50)) {
-      ({ problem } = await services.ensure(spec));
+      ({ problem } = await services.ensure(this.#describeService()));
       const targets = await this.#tgtd.listTargets();
       if (targets !== null) return targets;
     }
     throw unavailable(`tgtd did not start${problem === null ? "" : `: ${problem}`}`);
+  }
+
+  /** tgtd runs in a jail, because an RBD image can be redirected to any file that it can read (see storage/copy/confine.ts). */
+  #describeService(): ServiceSpec {
+    const { serviceName: name, runDir } = this.#deps;
+    // If tgtd cannot bind its first portal, it listens on port 3260 of all addresses. So that one is a free port on loopback.
+    const tgtd = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
+    const command = jail(tgtd, [runDir, "/proc/self/oom_score_adj"]);
+    return { name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
   }
 
   async #open(entry: Export, targets: readonly TargetStatus[]): Promise<void> {
@@ -259,7 +266,10 @@ export class Gateway {
     if (existing.some(({ isOpen }) => isOpen)) return;
     for (const { id } of existing) await this.#tgtd.deleteTarget(id);
     const { nodeId, holder, isWritable, target: name, portal } = entry;
-    const { store, attributes } = await this.#describeStore(entry.poolId, await this.#deps.locate(entry));
+    const location = await this.#deps.locate(entry);
+    const { pid } = await this.#deps.services.ensure(this.#describeService());
+    if (location.kind === "file" && pid !== null) await addToJail(pid, dirname(location.path));
+    const { store, attributes } = await this.#describeStore(entry.poolId, location);
     const id = await this.#tgtd.createTarget({
       name,
       store,

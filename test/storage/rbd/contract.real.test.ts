@@ -1,6 +1,8 @@
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
+import { copyVolume } from "../../../src/storage/copy/copy-volume.ts";
+import { exportUnlocked } from "../../../src/storage/copy/export.ts";
 import { poolContract } from "../../contract/pool.ts";
 import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { cephMissing, startCeph } from "../../support/real/ceph.ts";
@@ -42,5 +44,13 @@ await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t
     await run("rbd", ["-c", ceph.configPath, "migration", "prepare", "--import-only", "--source-spec", source, image]);
     await t.rejects(a.attach("bait", { format: "raw", exclusive: false }));
     await t.rejects(a.prepareSnapshot!("bait", { isInUse: true }));
+
+    // The attacker can also redirect the image after that check, just before a tool opens it.
+    await a.create("decoy", { format: "raw", sizeBytes: 2 ** 20 });
+    const decoy = await a.attach("decoy", { format: "raw", exclusive: false });
+    const bait = { ...decoy, name: image };
+    const limit = { what: "copying", timeoutMs: 60_000 };
+    await t.rejects(copyVolume(bait, decoy, limit), /error reading header/, "qemu-img");
+    await t.rejects(exportUnlocked(bait, undefined), /error reading header/, "qemu-nbd");
   });
 });
