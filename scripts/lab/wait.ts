@@ -11,6 +11,8 @@ export class AbortWaitError extends Error {
   override readonly name = "Hopeless";
 }
 
+class CheckTimeoutError extends Error {}
+
 /**
  * Polls until `condition` returns a truthy value, and returns that value. The condition can report what it observed through `saw`, and
  * the timeout error includes the last observation. An exception counts as "not yet", and as an observation.
@@ -33,7 +35,8 @@ export async function waitFor<T>(
       answer = await withLimit(condition(saw), endMs - performance.now());
     } catch (error) {
       if (error instanceof AbortWaitError) throw new Error(`stopped waiting for ${what}: ${error.message}`, { cause: error });
-      seen = error;
+      // The last check is usually just cut short, and an earlier one says more.
+      if (!(error instanceof CheckTimeoutError) || seen === undefined) seen = error;
     }
     if (answer) return answer;
     if (performance.now() >= endMs) throw new Error(`timed out after ${timeoutMs} ms waiting for ${what}; last seen: ${show(seen)}`);
@@ -46,7 +49,7 @@ async function withLimit<T>(look: T | Promise<T>, leftMs: number): Promise<T> {
   if (!(look instanceof Promise)) return look;
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error("the last check did not return")), Math.max(leftMs, 0) + 500);
+    timer = setTimeout(() => reject(new CheckTimeoutError("the last check did not return")), Math.max(leftMs, 0) + 500);
   });
   try {
     return await Promise.race([look, late]);

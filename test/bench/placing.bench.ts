@@ -7,13 +7,13 @@
  */
 import { type ChildProcess, fork } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { newSecret } from "../../src/base/ids.ts";
 import { createClient } from "../../src/base/rpc/client.ts";
 import { buildChain, createCa, createKeyAndRequest, issueCertificate } from "../../src/cluster/certificates/ca.ts";
 import type { BenchNode, FromNode, ToNode } from "./placing/node.ts";
+import { findFreePorts } from "../support/free-ports.ts";
 
 const [vms = 20_000, batch = 500, nodes = 1_000] = process.argv.slice(2).map(Number);
 const AT_ONCE = 4;
@@ -98,7 +98,7 @@ async function main(): Promise<void> {
 async function start(): Promise<void> {
   const ca = await createCa({ clusterId: "bench", nowMs: Date.now(), serial: newSecret(16) });
   const ids = ["n1", "n2", "n3"];
-  const peers = await Promise.all(ids.map(async (nodeId, i) => ({ nodeId, peerId: i + 1, address: `127.0.0.1:${await freePort()}` })));
+  const peers = await Promise.all(ids.map(async (nodeId, i) => ({ nodeId, peerId: i + 1, address: `127.0.0.1:${await findFreePorts()}` })));
   const memoryMib = 1024 * Math.ceil((vms * 1_152 * 2) / nodes / 1024);
   for (const peer of peers) {
     const { keyPem, requestPem } = await createKeyAndRequest();
@@ -162,13 +162,4 @@ function say(node: Running, message: ToNode): void {
 
 async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise<void>((resolve) => (wake = resolve));
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const address = server.address();
-  await new Promise<void>((resolve) => void server.close(() => resolve()));
-  if (address === null || typeof address === "string") throw new Error("no port");
-  return address.port;
 }

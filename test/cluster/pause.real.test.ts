@@ -6,7 +6,8 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority } from "node:os";
 import t from "tap";
-import { BenchAgents, freePort } from "../support/real/bench-agents.ts";
+import { BenchAgents } from "../support/real/bench-agents.ts";
+import { findFreePorts } from "../support/free-ports.ts";
 
 // The binary takes no NODE_OPTIONS, and so no debugger.
 process.env["ROOST_LAB_AGENT"] = "source";
@@ -15,7 +16,7 @@ const PAUSE_MS = 2_000;
 t.setTimeout(600_000);
 
 const ports = new Map<string, number>();
-for (const name of ["n1", "n2", "n3"]) ports.set(name, await freePort());
+for (const name of ["n1", "n2", "n3"]) ports.set(name, await findFreePorts());
 // Through the debugger the main thread can be held up from outside, as a long garbage collection would. The keeper finds the port
 // taken, and goes on without.
 const agents = await BenchAgents.create((name) => ({ NODE_OPTIONS: `--inspect=127.0.0.1:${ports.get(name)}` }));

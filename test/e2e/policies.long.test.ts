@@ -4,10 +4,10 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { chmod, mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import t from "tap";
 import { waitFor } from "../../scripts/lab/lab.ts";
+import { findFreePorts } from "../support/free-ports.ts";
 
 const MAIN = join(import.meta.dirname, "../../src/main.ts");
 const SOON_MS = 60_000;
@@ -66,30 +66,9 @@ async function placed(name: string, more = ""): Promise<string | null> {
   return (await vm(name)).node;
 }
 
-/** Three ports beside each other that nobody has: of the API, of the peers and of the web page. */
-async function freePort(): Promise<number> {
-  for (;;) {
-    const servers = [createServer(), createServer(), createServer()];
-    const listen = (server: (typeof servers)[number], port: number): Promise<number> =>
-      new Promise((resolve, reject) =>
-        server.once("error", reject).listen(port, "127.0.0.1", () => resolve((server.address() as AddressInfo).port)),
-      );
-    try {
-      const port = await listen(servers[0]!, 0);
-      await listen(servers[1]!, port + 1);
-      await listen(servers[2]!, port + 2);
-      return port;
-    } catch {
-      // The one after it is taken: another pair.
-    } finally {
-      await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-    }
-  }
-}
-
 async function startNode(name: string, zone: string, token: string | null): Promise<void> {
   const data = join(folder, name);
-  const port = await freePort();
+  const port = await findFreePorts();
   const options = ["--data", data, "--name", name, "--zone", zone, "--listen", `127.0.0.1:${port}`, "--driver", "simulated"];
   const shape = ["--guardian", "none", "--memory", "2048", "--simulated-cpus", "8/2", "--foreground"];
   const agent = spawn(process.execPath, [MAIN, ...(token === null ? ["up"] : ["join"]), ...options, ...shape], {

@@ -1,6 +1,5 @@
 /** Real replicas in one test process: each with its consensus thread, LevelDB folders and mutual TLS on loopback. */
 import { mkdtemp, rm } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Worker } from "node:worker_threads";
@@ -21,6 +20,7 @@ import { initialMembership } from "../../../src/model/cluster/membership.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
 import { readCheckpointFile } from "../../../src/raft/transport/checkpoint-file.ts";
 import type { Peer } from "../../../src/raft/transport/links.ts";
+import { findFreePorts } from "../free-ports.ts";
 
 export interface TestNode {
   id: string;
@@ -65,7 +65,7 @@ export class TestCluster {
       name: "n1",
       id: newId(),
       peerId: 1,
-      address: `127.0.0.1:${await freePort()}`,
+      address: `127.0.0.1:${await findFreePorts()}`,
       peers: [],
       bootstrap: true,
     });
@@ -89,7 +89,7 @@ export class TestCluster {
     const name = `n${this.nodes.length + 1}`;
     const first = this.nodes[0]!.replica;
     const id = newId();
-    const address = `127.0.0.1:${await freePort()}`;
+    const address = `127.0.0.1:${await findFreePorts()}`;
     const token = newId();
     await first.propose({ type: "token.create", id: token, secretHash: "hash", ttlMs: 60_000, uses: 1 }, { actor: "test" });
     const { peerId } = await first.propose(
@@ -247,15 +247,6 @@ export function until(replica: Replica, condition: () => boolean, limitMs = 15_0
     const unsubscribe = replica.subscribe(look);
     look();
   });
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const address = server.address();
-  await new Promise<void>((resolve) => void server.close(() => resolve()));
-  if (address === null || typeof address === "string") throw new Error("no port");
-  return address.port;
 }
 
 function nodeInfo(): NodeInfo {

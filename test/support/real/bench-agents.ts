@@ -2,7 +2,6 @@
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { openSync } from "node:fs";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
@@ -10,8 +9,9 @@ import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { listDirProcesses } from "../../../scripts/lab/processes.ts";
-import { waitFor } from "../../../scripts/lab/wait.ts";
+import { AbortWaitError, waitFor } from "../../../scripts/lab/wait.ts";
 import { serviceDefinition } from "../../../src/base/rpc/rpc.ts";
+import { findFreePorts } from "../free-ports.ts";
 
 const run = promisify(execFile);
 
@@ -47,17 +47,23 @@ export class BenchAgents {
   static async create(extra: (name: string) => Record<string, string> = () => ({}), backup?: string): Promise<BenchAgents> {
     const agents = new BenchAgents(await mkdtemp(join(tmpdir(), "roost-bench-agents-")), extra);
     try {
-      const place = ["--name", "n1", "--listen", `127.0.0.1:${await freePort()}`];
+      const place = ["--name", "n1", "--listen", `127.0.0.1:${await findFreePorts()}`];
       if (backup !== undefined) await agents.cli("n1", "state", "restore", backup, ...place, "--yes");
       agents.start("n1", "up", ...place);
       await waitFor("n1", async () => (await agents.cli("n1", "node", "list").catch(() => "")).includes("ready"), 90_000);
       await agents.cli("n1", "settings", "set", "bench.enabled", "true");
       for (const name of ["n2", "n3"]) {
         const { token } = JSON.parse(await agents.cli("n1", "token", "create", "--voter", "-o", "json")) as { token: string };
-        await writeFile(join(agents.root, "token"), token, { mode: 0o600 });
-        agents.start(name, "join", "--token-file", join(agents.root, "token"), "--name", name, "--listen", `127.0.0.1:${await freePort()}`);
+        // Each has its own file, because the previous agent may not have read its token yet.
+        const tokenFile = join(agents.root, `${name}.token`);
+        await writeFile(tokenFile, token, { mode: 0o600 });
+        agents.start(name, "join", "--token-file", tokenFile, "--name", name, "--listen", `127.0.0.1:${await findFreePorts()}`);
       }
-      const voters = async (): Promise<boolean> => (await agents.cli("n1", "node", "list")).match(/ready.*(leader|voter)/g)?.length === 3;
+      const voters = async (): Promise<boolean> => {
+        for (const [name, { exitCode }] of agents.#agents)
+          if (exitCode !== null) throw new AbortWaitError(`${name} exited: ${await agents.logOf(name)}`);
+        return (await agents.cli("n1", "node", "list")).match(/ready.*(leader|voter)/g)?.length === 3;
+      };
       await waitFor("three voters", voters, 120_000);
       return agents;
     } catch (thrown) {
@@ -143,13 +149,4 @@ export class BenchAgents {
       ROOST_GUARDIAN: "none",
     };
   }
-}
-
-export async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const address = server.address();
-  await new Promise<void>((resolve) => void server.close(() => resolve()));
-  if (address === null || typeof address === "string") throw new Error("no port");
-  return address.port;
 }

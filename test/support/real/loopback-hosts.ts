@@ -1,11 +1,11 @@
 /** Nodes as processes of their own on loopback, without namespaces: what survives kill -9 is what is on disk. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { mkdtemp, readdir, readFile, readlink, rm, writeFile } from "node:fs/promises";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { roostCommand } from "../../../scripts/lab/agent.ts";
 import { daemonEnvironment } from "../../../src/base/process/environment.ts";
+import { findFreePorts } from "../free-ports.ts";
 
 const START_LIMIT_MS = 60_000;
 
@@ -205,20 +205,4 @@ export class Host {
       return (await this.roost("--stale", "cluster", "show", "--timeout", "2s")).code === 0;
     });
   }
-}
-
-/** The first of three consecutive ports: API, peers and web. */
-async function findFreePorts(): Promise<number> {
-  for (;;) {
-    const port = 20_000 + Math.floor(Math.random() * 4_000) * 3;
-    if ((await isFree(port)) && (await isFree(port + 1)) && (await isFree(port + 2))) return port;
-  }
-}
-
-function isFree(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer();
-    server.once("error", () => resolve(false));
-    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
-  });
 }
