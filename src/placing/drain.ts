@@ -11,7 +11,7 @@ import { findEdgeBlocker } from "../model/network/edge-info.ts";
 import { formatEdge, listNodeEdges } from "../model/network/edge.ts";
 import { type Drain, type DrainBlock, isResponsive, type Node } from "../model/node/node.ts";
 import { findLocalPool } from "../model/placement/constraints.ts";
-import { checkStorageCanSpare } from "../model/storage/ceph-safety.ts";
+import { checkStorageDrained } from "../model/storage/ceph-safety.ts";
 import { localPoolHint } from "../model/storage/disk-move.ts";
 import { isLiveMigratable } from "../model/placement/migration-blockers.ts";
 import type { View } from "../model/view.ts";
@@ -168,7 +168,7 @@ export function drainService(store: Store, effects: { clock: Clock; nodeId: stri
       if (why !== null) blocked.push({ vmId: edge.id, name: formatEdge(edge), reasons: [why] });
     }
     const isEmpty = steps.length + edges.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
-    const done = isEmpty && (drain.done || checkStorageCanSpare(store.view(), node.id) === null);
+    const done = isEmpty && (drain.done || checkStorageDrained(store.view(), node.id) === null);
     const report = { done, blocked, restarting: [...new Set(restarting)] };
     const before = { done: drain.done, blocked: drain.blocked, restarting: drain.restarting };
     // Record the VMs before they are shut down, so that a later leader starts them again.

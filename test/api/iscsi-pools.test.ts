@@ -1,5 +1,10 @@
 /** The rules for iSCSI pools and SAN LUNs in the API. */
 import t from "tap";
+import { checkStorageDrained } from "../../src/model/storage/ceph-safety.ts";
+import type { View } from "../../src/model/view.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
+import { diskIn } from "../state/log.ts";
+import { testVm } from "../support/cluster/builders.ts";
 import { catchError, LIMITS, openTestApi } from "../support/api/users.ts";
 
 await t.test("iSCSI pools", async (t) => {
@@ -16,6 +21,15 @@ await t.test("iSCSI pools", async (t) => {
   const { pool } = await create("luns", "iscsi", { backing: "data", node });
   t.match(pool, { shared: true, findings: [{ nodes: [node], message: /single point of failure/ }] });
   t.match(await catchError(root.call("ResourceService", "DeletePool", { name: "data" }, LIMITS)), { reason: /pool luns/ });
+  t.match(await catchError(root.call("NodeService", "RemoveNode", { node }, LIMITS)), { reason: /storage node of pool luns/ });
+
+  const user = testVm("v1", { name: "web1", disks: [diskIn("luns")] });
+  const withUser = (claim: Vm["claim"]): View =>
+    Object.create(store.view(), { vms: { value: new Map([["v1", { ...user, claim }]]) } }) as View;
+  const running = withUser({ nodeId: nodeIds[1]! } as Vm["claim"]);
+  t.match(checkStorageDrained(running, nodeIds[0]!), /serves pool luns to web1/, "a drain waits for the pool's VMs on other nodes");
+  t.equal(checkStorageDrained(running, nodeIds[1]!), null);
+  t.equal(checkStorageDrained(withUser(null), nodeIds[0]!), null);
 
   const request = { poolId: pool!.id, operation: "delete", params: JSON.stringify({ name: "x.raw", stamp: null }) };
   const follower = client(await cluster.identity({ kind: "node", nodeId: nodeIds[1]! }));

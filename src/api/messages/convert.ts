@@ -25,7 +25,7 @@ import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMess
 import { formatDurationExact } from "../../base/units.ts";
 import { getBackupTimes } from "../../model/backup/backup.ts";
 import { describeBackupUse, listRestoringDisks } from "../../model/storage/backup-dependencies.ts";
-import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
+import { checkStorageCanSpare, checkStorageDrained } from "../../model/storage/ceph-safety.ts";
 import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { toDiskReplica } from "./disk-replica.ts";
@@ -168,7 +168,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     witness: node.witness === true,
     nonVoter: node.nonVoter === true,
     ...(node.drain === undefined ? {} : { drain: toDrain(view, node.drain) }),
-    storageWait: checkStorageCanSpare(view, node.id) ?? "",
+    storageWait: (node.state === "draining" ? checkStorageDrained : checkStorageCanSpare)(view, node.id) ?? "",
     parkedUntilMs: node.parkedMs > 0 ? (node.parkedUntilMs ?? 0) : 0,
     removing: node.removing !== undefined && node.state !== "removed",
     leader: node.id === leaderId,

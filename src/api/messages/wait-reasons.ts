@@ -3,7 +3,7 @@ import { formatDuration } from "../../base/units.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import type { Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
+import { checkStorageDrained } from "../../model/storage/ceph-safety.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
@@ -22,7 +22,7 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
     const goOn = notReady?.blind === true ? "; its VMs keep running, and you can still force stop or delete them" : "";
     return `its hypervisor to recover (${notReady?.why ?? node.stateWhy}); the node then becomes ready automatically${goOn}`;
   }
-  const storage = node.state === "draining" ? checkStorageCanSpare(view, node.id) : null;
+  const storage = node.state === "draining" ? checkStorageDrained(view, node.id) : null;
   if (storage !== null) return `storage: ${storage}`;
   if (node.state === "fenced") return "its agent to clean up and reconnect; no VMs are placed on it until then";
   return node.state === "joining" ? "its agent to connect for the first time" : "";

@@ -6,6 +6,7 @@ import { formatBytes } from "../../base/units.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
+import { checkLunsInUse } from "./iscsi.ts";
 import { listEligibleHosts, listStorageHosts } from "./ceph-layout.ts";
 import { type CephDisk, type CephStatus, findCeph, listNodeDisks } from "./ceph.ts";
 import { DEFAULT_REPLICAS, listDataPools } from "./storage-policy.ts";
@@ -66,6 +67,11 @@ export function checkStorageCanSpare(view: Pick<View, "ceph" | "cephDisks" | "no
   if (status.unsettled === true) return "the cluster storage is checking its replicas after a change";
   if (status.recovery !== null) return `the cluster storage is restoring replicas (${formatBytes(status.recovery.leftBytes)} left)`;
   return "the cluster storage would be left with too few replicas or monitors to serve I/O";
+}
+
+/** Why a drain must not finish yet, or null. */
+export function checkStorageDrained(view: View, nodeId: string): string | null {
+  return checkLunsInUse(view, nodeId) ?? checkStorageCanSpare(view, nodeId);
 }
 
 /** Of two hosts that are shutting down, the one that joined first goes first. */

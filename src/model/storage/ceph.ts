@@ -10,7 +10,6 @@ import type { View } from "../view.ts";
 
 /** The pool that `roost storage init` creates. */
 export const CLUSTER_POOL = "cluster";
-export { CEPH_POOL } from "./storage-policy.ts";
 /** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */
 export const CEPH_CLIENT = "roost";
 export const MONITOR_PORT = 3300;

@@ -81,7 +81,9 @@ export function checkReplicable(view: View, definition: VmDefinition): string | 
 export function checkReplicaAvailable(view: View, { point }: DiskReplica): string | null {
   if (point === null) return "its replica has not completed its first sync";
   const node = view.nodes.get(point.nodeId);
-  return node !== undefined && isResponsive(node) ? null : `its replica is on ${nodeName(view, point.nodeId)}, which is down`;
+  const where = `its replica is on ${nodeName(view, point.nodeId)}`;
+  if (node === undefined || !isResponsive(node)) return `${where}, which is down`;
+  return node.removing === undefined ? null : `${where}, which is being removed`;
 }
 
 /**

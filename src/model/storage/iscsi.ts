@@ -1,5 +1,6 @@
 /** What the state says about iSCSI pools (docs/design/043-iscsi.md). Pure. */
 import { invalid } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
 import type { Node } from "../node/node.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
@@ -41,6 +42,19 @@ export function listSingleNodePools(view: PoolRows & Pick<View, "nodes">, vm: Vm
     const why = `it uses pool ${pool.name}, whose storage node ${name} is a single point of failure`;
     return { nodeId: findStorageNode(view, pool)?.id ?? "", why };
   });
+}
+
+/** Why the host must stay up for VMs on other nodes, or null. */
+export function checkLunsInUse(view: PoolRows & Pick<View, "nodes" | "vms">, nodeId: string): string | null {
+  for (const pool of view.pools.values()) {
+    if (findStorageNode(view, pool)?.id !== nodeId) continue;
+    const users = [...view.vms.values()].filter(
+      (vm) => vm.claim !== null && listDefinitions(vm).flatMap(listRequiredPools).includes(pool.name),
+    );
+    const names = formatList(users.map(({ definition }) => definition.name).toSorted());
+    if (users.length > 0) return `it serves pool ${pool.name} to ${names}; stop those VMs, or move their disks to another pool`;
+  }
+  return null;
 }
 
 /** Throws unless a new pool's settings name a backing pool that it can use. */

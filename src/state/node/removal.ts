@@ -6,6 +6,7 @@ import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatEdge, listNodeEdges } from "../../model/network/edge.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
+import { getStorageNodeName } from "../../model/storage/iscsi.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -67,6 +68,12 @@ function checkLiveRemoval(tx: Transaction, node: Node): void {
       "wait for it to come back, or pass `--dead` if it has failed permanently",
     );
   }
+  const [served] = tx.rows("pools", (pool) => getStorageNodeName(pool) === node.name);
+  if (served !== undefined)
+    throw new RoostError(
+      { kind: "precondition", reason: `node ${node.name} is the storage node of pool ${served.name}` },
+      `move its volumes to another pool, then run \`roost pool delete ${served.name}\``,
+    );
   const running = tx.listNodeVms(node.id);
   const bound = listNodeBoundVms(tx, node).filter((vm) => vm.claim === null);
   if (running.length + bound.length === 0) {

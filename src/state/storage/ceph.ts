@@ -6,16 +6,8 @@ import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { formatDisk } from "../../model/storage/ceph-progress.ts";
 import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp, requireCapacity } from "../../model/storage/ceph-safety.ts";
-import {
-  type Ceph,
-  CEPH_CLIENT,
-  CEPH_POOL,
-  type CephDisk,
-  CLUSTER_POOL,
-  formatMonitorHosts,
-  type NewCephDisk,
-} from "../../model/storage/ceph.ts";
-import { DEFAULT_REPLICAS } from "../../model/storage/storage-policy.ts";
+import { type Ceph, CEPH_CLIENT, type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk } from "../../model/storage/ceph.ts";
+import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/storage/storage-policy.ts";
 import { requireSealedText } from "../cluster/secrets.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";

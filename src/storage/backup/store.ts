@@ -129,15 +129,7 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
   return {
     id,
     async write(disks, call) {
-      const plain = disks.map(({ target, volumeId, sizeBytes, address, dataRanges, base }) => ({
-        target,
-        volumeId,
-        sizeBytes,
-        address,
-        dataRanges,
-        base,
-      }));
-      const handle = await run("write", call, plain);
+      const handle = await run("write", call, disks);
       return { commit: (description) => run("commit", {}, handle, description), abort: () => run("abort", {}, handle).catch(() => {}) };
     },
     list: (call = {}) => run("list", call),

@@ -39,6 +39,15 @@ await t.test("a store that is unmounted while it is open does not look empty, an
   t.same(await readdir(path), []);
 });
 
+await t.test("blocks outside a disk's data ranges are not read", async (t) => {
+  const dir = await createTempDir(t);
+  const store = await openBackupStore({ location: { kind: "dir", path: join(dir, "store") }, key: null }, CREATE);
+  t.teardown(() => store.close());
+  const disk = await serveBuffer(t, dir, createPattern("data", 32 * MIB));
+  const { readBytes } = await backUp(store, "b1", { ...disk, dataRanges: [{ offset: 8 * MIB, length: 4 * MIB }] });
+  t.equal(readBytes, 4 * MIB);
+});
+
 await t.test("several clients can read more than the cache holds", async (t) => {
   const dir = await createTempDir(t);
   const store = await openBackupStore({ location: { kind: "dir", path: join(dir, "store") }, key: null }, CREATE);

@@ -64,7 +64,7 @@ function describeAttachment(view: View, { id, vmId }: Volume): Pick<VolumeMessag
 function parseNewReference(reference: string): { pool: string; file: string } {
   const { pool, file } = parseVolumeReference(reference);
   checkVolumeName(file);
-  if (isGeneratedFileName(file) || isLunFileName(file))
+  if (isGeneratedFileName(file.replace(/\.sync[01]$/, "")) || isLunFileName(file))
     throw invalid("name", `names like ${file} are reserved for VM disks`, "choose another name");
   return { pool, file };
 }
