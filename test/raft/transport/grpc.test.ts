@@ -10,7 +10,7 @@ import { type Ca, buildChain, createCa, createKeyAndRequest, issueCertificate, N
 import { proveGeneration } from "../../../src/raft/transport/generation.ts";
 import { openGrpcLinks } from "../../../src/raft/transport/grpc.ts";
 import type { CheckpointRequest, Peer, PeerLinks, WireChunk } from "../../../src/raft/transport/links.ts";
-import { freePort } from "../../support/real/bench-agents.ts";
+import { findFreePorts } from "../../support/free-ports.ts";
 
 t.setTimeout(120_000);
 
@@ -61,7 +61,7 @@ class Proxy {
         setTimeout(() => target.resume(), (data.length * 1_000) / proxy.backBytesPerS);
       });
     });
-    proxy.port = at ?? (await freePort());
+    proxy.port = at ?? (await findFreePorts());
     await new Promise<void>((resolve) => server.listen(proxy.port, "127.0.0.1", resolve));
     proxy.#close = () => server.close();
     return proxy;
@@ -100,7 +100,7 @@ async function two(
 ): Promise<{ a: End; b: End; proxy: Proxy }> {
   const ends: End[] = [];
   for (const [i, nodeId] of ["a", "b"].entries()) {
-    const port = await freePort();
+    const port = await findFreePorts();
     const peer = { peerId: i + 1, nodeId, address: `127.0.0.1:${port}` };
     const counts = { broken: 0, gone: 0, outdated: [], warnings: [] };
     const end: End = { peer, port, links: null as never, frames: [], ...counts, chunks: () => [] as never };
