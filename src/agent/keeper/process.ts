@@ -4,6 +4,7 @@ import { createConnection } from "node:net";
 import { join } from "node:path";
 import { type DetachedProcess, startDetached } from "../../base/process/detached.ts";
 import { NO_EXTRA_CAS } from "../../base/process/environment.ts";
+import { withHighPriority } from "../../base/process/priority.ts";
 import { readStartTicks } from "../../base/process/start-time.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -72,6 +73,12 @@ export function killStaleKeeper(dataDir: string, log: Logger): void {
   }
 }
 
+/**
+ * How long a keeper that has already missed a request gets to answer. Together they cover a stall of 2 s, from which it recovers sooner than a
+ * new one would start on a busy host. A hung one is still replaced before its deadline.
+ */
+const PATIENCE_MS = 1_500;
+
 /** One malloc arena and a small thread pool save megabytes. Four threads suffice even if two hang. */
 const LOW_MEMORY_ENV = { MALLOC_ARENA_MAX: "1", UV_THREADPOOL_SIZE: "4", ...NO_EXTRA_CAS };
 
@@ -95,13 +102,13 @@ export interface SpawnOptions {
  */
 export async function ensureKeeper(options: SpawnOptions): Promise<"kept" | "started"> {
   const { dataDir, log } = options;
-  if (await pingKeeper(dataDir, Math.min(1_000, options.timeoutMs))) return "kept";
+  if (await pingKeeper(dataDir, Math.min(PATIENCE_MS, options.timeoutMs))) return "kept";
   killStaleKeeper(dataDir, log);
   const paths = keeperPaths(dataDir);
   mkdirSync(paths.runDir, { recursive: true, mode: 0o700 });
   const { asService, command } = options;
-  const keeper = await (asService?.(command, LOW_MEMORY_ENV) ??
-    startDetached(command, { logPath: paths.log, env: { ...process.env, ...LOW_MEMORY_ENV } }));
+  const keeper = await (asService?.(withHighPriority(command), LOW_MEMORY_ENV) ??
+    startDetached(withHighPriority(command), { logPath: paths.log, env: { ...process.env, ...LOW_MEMORY_ENV } }));
   const endMs = performance.now() + options.timeoutMs;
   while (performance.now() < endMs && keeper.exitReason() === null) {
     if (await pingKeeper(dataDir, 500)) return "started";

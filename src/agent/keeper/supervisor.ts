@@ -65,7 +65,8 @@ export class KeeperSupervisor {
         if ((status.version ?? 0) < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
         return status;
       } catch {
-        this.#restoring = this.#restore().finally(() => {
+        // Concurrent checks fail together, and two new keepers would compete for the socket.
+        this.#restoring ??= this.#restore().finally(() => {
           this.#restoring = null;
         });
       }

@@ -23,6 +23,11 @@ export function raiseThreadPriority(): void {
   setPriority(0, HIGH_PRIORITY);
 }
 
+/** Gives a program that priority from its first instruction, so that a busy host does not delay its start. */
+export function withHighPriority(command: readonly [string, ...string[]]): readonly [string, ...string[]] {
+  return process.getuid?.() === 0 ? ["nice", `--adjustment=${HIGH_PRIORITY}`, ...command] : command;
+}
+
 /** Deprioritizes V8's helper threads. Their work can wait, while the thread that they displace may be serving a request. */
 export function lowerHelperPriority(): void {
   const nice = Math.min(getPriority(0) + HELPER_NICE, constants.priority.PRIORITY_LOW);
