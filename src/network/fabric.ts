@@ -61,7 +61,7 @@ export interface LocalForward extends ForwardedPort {
   from: IngressRule["from"];
 }
 
-/** What a VM's NIC may use besides its own addresses. A range is a single address or `FIRST-LAST`. */
+/** What a VM's NIC may use besides its own addresses. A range is a single address, `FIRST-LAST`, or an IPv6 block. */
 export interface ExtraAddresses {
   /** Ranges that count as its own, so it may also answer ARP for them. */
   onLink: readonly string[];

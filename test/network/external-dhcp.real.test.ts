@@ -6,7 +6,7 @@ import { silentLogger } from "../../src/base/log.ts";
 import { NO_RANGE } from "../../src/model/network/network.ts";
 import { listVmAddresses } from "../../src/model/network/vm-addresses.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
-import { arrives, forgePing } from "./probe.ts";
+import { arrives, sendFrom } from "./probe.ts";
 import { INNER, Site } from "./site.ts";
 
 const ROUTER = NetnsHosts.outside;
@@ -65,7 +65,7 @@ t.test("a LAN with its own DHCP server", async (t) => {
     await site.serve(t, "db", 5_432);
     t.equal(await site.ask("web", "10.99.0.52", 5_432), "db");
     t.equal(await site.ask("h2", "10.99.0.52", 5_432), "db", "its own node passes the firewall, as for `roost vm ssh`");
-    t.notOk(await arrives(site, { at: "db", match: "ip protocol icmp" }, () => site.sh("lan", forgePing(ROUTER, "10.99.0.52"))));
+    t.notOk(await arrives(site, { at: "db", match: "udp dport 9" }, () => site.sh("lan", sendFrom(ROUTER, "10.99.0.52"))));
   });
 
   const reachesLan = (match: string, script: string): Promise<boolean> =>
@@ -76,7 +76,7 @@ t.test("a LAN with its own DHCP server", async (t) => {
       ["10.99.0.70", true],
       ["10.200.0.1", false],
     ] as const)
-      t.equal(await reachesLan(`ip saddr ${source}`, forgePing(source, ROUTER)), isAllowed, source);
+      t.equal(await reachesLan(`ip saddr ${source}`, sendFrom(source, ROUTER)), isAllowed, source);
   });
 
   t.test("it cannot be a DHCP server, ask for another client's lease, or forge a MAC address", async (t) => {
@@ -84,7 +84,7 @@ t.test("a LAN with its own DHCP server", async (t) => {
     t.ok(await reachesLan("udp dport 69", send(69)));
     t.notOk(await reachesLan("udp dport { 67, 68 }", `${send(67)}; ${send(68)}`));
     const forged = "52:54:00:00:00:77";
-    t.notOk(await reachesLan(`ether saddr ${forged}`, `ip link set eth0 address ${forged}; ${forgePing("10.99.0.51", ROUTER)}`));
+    t.notOk(await reachesLan(`ether saddr ${forged}`, `ip link set eth0 address ${forged}; ${sendFrom("10.99.0.51", ROUTER)}`));
   });
 
   t.test("nothing is left", async (t) => {

@@ -1,18 +1,20 @@
 /** Allowed address ranges and floating IPs in a virtual network, with real packets. */
 import t from "tap";
-import { ipToMac } from "../../src/model/network/network.ts";
+import { ipToMac, toIpv6 } from "../../src/model/network/network.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
-import { arrives, forgePing } from "./probe.ts";
+import { arrives, sendForged, sendFrom, takeAddress } from "./probe.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.255.254";
 const NODE_1 = "10.200.255.253";
+const VIP = "10.200.0.100";
+const DUAL_STACK = { ...INNER, subnet6: "fd00:1::/64" };
 
 t.setTimeout(600_000);
 t.test("addresses besides a NIC's own", async (t) => {
   const site = await Site.make(t, { isPlain: true });
   const { hosts, log } = site;
-  log.ok({ type: "network.create", network: INNER });
+  log.ok({ type: "network.create", network: DUAL_STACK });
   const a = await site.guest("a", 1, { network: "inner" });
   const b = await site.guest("b", 2, { network: "inner" });
   const client = await site.guest("client", 1, { network: "inner" });
@@ -24,7 +26,7 @@ t.test("addresses besides a NIC's own", async (t) => {
     t.same(await site.apply(), []);
   };
   const reachesClient = (source: string): Promise<boolean> =>
-    arrives(site, { at: "client", match: `ip saddr ${source} ip protocol icmp` }, () => site.sh("b", forgePing(source, client)));
+    arrives(site, { at: "client", match: `ip saddr ${source} udp dport 9` }, () => site.sh("b", sendFrom(source, client)));
 
   t.test("a router forwards for the range behind it", async (t) => {
     await site.sh(
@@ -46,7 +48,7 @@ t.test("addresses besides a NIC's own", async (t) => {
     await allow(["0.0.0.0/0"]);
     t.ok(await reachesClient("198.51.100.1"));
     for (const source of [GATEWAY, NODE_1, a]) t.notOk(await reachesClient(source), source);
-    const claim = "ip address add 10.244.9.9/32 dev eth0; timeout 0.1 busybox arping -U -c1 -I eth0 10.244.9.9";
+    const claim = takeAddress("10.244.9.9/32");
     t.notOk(await arrives(site, { at: "client", match: "arp saddr ip 10.244.9.9" }, () => site.sh("b", claim)), "no ARP");
   });
 
@@ -54,12 +56,48 @@ t.test("addresses besides a NIC's own", async (t) => {
     await hosts.ip("b", `route add default via ${GATEWAY}`);
     await site.reach("b", NetnsHosts.outside);
     const match = "ip saddr 10.244.0.2";
-    t.notOk(await arrives(site, { at: "lan", device: "u2", match }, () => site.sh("b", forgePing("10.244.0.2", NetnsHosts.outside))));
+    t.notOk(await arrives(site, { at: "lan", device: "u2", match }, () => site.sh("b", sendFrom("10.244.0.2", NetnsHosts.outside))));
     for (const mac of [ipToMac(NODE_1), "ff:ff:ff:ff:ff:ff"]) {
-      const send = `ip neigh replace ${NODE_1} dev eth0 lladdr ${mac}; ${forgePing("10.244.0.2", NODE_1)}`;
+      const send = `ip neigh replace ${NODE_1} dev eth0 lladdr ${mac}; ${sendFrom("10.244.0.2", NODE_1)}`;
       t.notOk(await arrives(site, { at: "h1", device: "roost1-ip", match }, () => site.sh("b", send)), mac);
     }
     await allow([]);
     t.notOk(await reachesClient("10.244.0.2"), "the range is revoked at once");
+  });
+
+  t.test("the same holds for an IPv6 range", async (t) => {
+    await allow(["fd00:244::/56"]);
+    await hosts.ip("b", "address add fd00:244::2/128 dev eth0 nodad");
+    const send = (mac: string) => (): Promise<string> =>
+      site.sh("b", `ip route replace fd00:1::9 dev eth0; ip neigh replace fd00:1::9 dev eth0 lladdr ${mac}; ${sendFrom("fd00:244::2", "fd00:1::9")}`);
+    const match = "ip6 saddr fd00:244::2 udp dport 9";
+    t.ok(await arrives(site, { at: "client", match }, send(ipToMac(client))));
+    t.notOk(await arrives(site, { at: "h2", device: "roost1", match }, send(ipToMac(GATEWAY))));
+    await allow([]);
+  });
+
+  t.test("a floating IP moves on a gratuitous ARP, within its group only", async (t) => {
+    const spec = { id: "vip", name: "vip", vdc: "default", networkId: "inner", ip: VIP, vms: ["a", "b"], labels: {} };
+    log.ok({ type: "resource.create", kind: "floating-ip", spec });
+    log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["b"], labels: {}, allow: ["tcp/80", "icmp"] } });
+    t.same(await site.apply(), []);
+    const take = (name: string): Promise<string> =>
+      site.sh(name, takeAddress(`${VIP}/16`));
+    for (const name of ["a", "b"]) await site.serve(t, name, 80);
+    await take("a");
+    for (const from of ["client", "h2"]) t.equal(await site.ask(from, VIP, 80), "a", from);
+    await take("b");
+    for (const from of ["client", "h2"]) t.equal(await site.ask(from, VIP, 80), "b", from);
+    await take("client");
+    t.equal(await site.ask("h2", VIP, 80), "b", "a VM outside the group cannot take it");
+    const vip6 = toIpv6(DUAL_STACK, VIP)!;
+    await hosts.ip("a", `address add ${vip6}/64 dev eth0 nodad`);
+    await site.reach("h2", vip6);
+  });
+
+  t.test("VRRP passes a firewall from the group, and from nobody else", async (t) => {
+    const advertise = (name: string) => (): Promise<string> => site.sh(name, `ip route add 224.0.0.0/4 dev eth0; ${sendForged("224.0.0.18", "ip protocol set 112")}`);
+    t.ok(await arrives(site, { at: "b", match: "ip protocol 112" }, advertise("a")));
+    t.notOk(await arrives(site, { at: "a", match: "ip protocol 112" }, advertise("client")));
   });
 });

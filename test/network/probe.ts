@@ -1,4 +1,4 @@
-/** Checks whether single packets arrive, without waiting for a timeout. */
+/** Checks whether single packets arrive, without waiting for a connection to time out. */
 import type { Site } from "./site.ts";
 
 /** Runs `send` in one namespace, and returns whether a frame that matches the nftables expression has reached `eth0` of another. */
@@ -14,8 +14,22 @@ export async function arrives(
   return !(await site.sh(at, "nft list table netdev probe; nft delete table netdev probe")).includes("packets 0 ");
 }
 
-/** A command that sends one ping from any source address. The neighbor must be known, or else answer ARP at once. */
-export function forgePing(source: string, to: string): string {
-  const rule = `add chain ip forge out { type filter hook output priority 0; }; add rule ip forge out icmp type echo-request ip saddr set ${source}`;
-  return `nft 'add table ip forge; ${rule}'; timeout 0.1 busybox ping -c1 ${to}; nft delete table ip forge`;
+/**
+ * A command that sends one UDP packet to port 9, and returns at once.
+ * @param rewrite an nftables statement that changes the packet on its way out, such as `ip saddr set 192.0.2.1`
+ */
+export function sendForged(to: string, rewrite: string): string {
+  const rule = `add chain inet forge out { type filter hook output priority 0; }; add rule inet forge out udp dport 9 ${rewrite}`;
+  return `nft 'add table inet forge; ${rule}'; bash -c 'echo > /dev/udp/${to}/9'; nft delete table inet forge`;
+}
+
+/** A command that sends one UDP packet from any source address. */
+export function sendFrom(source: string, to: string): string {
+  return sendForged(to, `${source.includes(":") ? "ip6" : "ip"} saddr set ${source}`);
+}
+
+/** A command that adds an address, and makes the kernel announce it with a gratuitous ARP. */
+export function takeAddress(cidr: string): string {
+  const announce = "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify; ip link set eth0 address $(cat /sys/class/net/eth0/address)";
+  return `ip address add ${cidr} dev eth0; ${announce}`;
 }

@@ -1,8 +1,8 @@
 /** Computes which addresses a NIC may use besides its leased one. Pure. */
 import { getVdcName } from "../../model/access/vdc.ts";
-import { ANY_ADDRESS, canForwardIn, listProtectedRanges, parseBlock, subtractRanges } from "../../model/network/allowed-addresses.ts";
+import { ANY_ADDRESS, canForwardIn, checkBlock6, listProtectedRanges, parseBlock, subtractRanges } from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
-import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway } from "../../model/network/network.ts";
+import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";
 import { listSharedAddresses } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
@@ -24,7 +24,7 @@ export function findExtraAddresses(
   view: View,
   { vm, nic, network }: { vm: Vm; nic: NicDefinition; network: Network },
   hosts: readonly Node[],
-): Pick<GuestNic, "extra"> {
+): Pick<GuestNic, "extra" | "sources"> {
   const vdc = getVdcName(vm.definition);
   if (hasExternalDhcp(network)) {
     const onLink = subtractRanges(parseBlocks([ANY_ADDRESS]), listProtectedRanges(view, network, vdc));
@@ -32,28 +32,32 @@ export function findExtraAddresses(
   }
   const isTrusted = canForwardIn(network, vdc);
   const shared = listSharedAddresses(view, vm, network.id);
-  const blocks = isTrusted ? parseBlocks(nic.allowedAddresses) : [];
-  if (shared.length === 0 && blocks.length === 0) return {};
+  const allowed = (isTrusted && nic.allowedAddresses) || [];
+  if (shared.length === 0 && allowed.length === 0) return {};
+  const blocks = parseBlocks(allowed);
+  const blocks6 = allowed.filter((block) => checkBlock6(view, network, block) === null);
   const subnet = subnetRange(network);
   const removed = blocks.length === 0 ? [] : listProtectedRanges(view, network, vdc);
   // ARP is for ranges within the subnet only. Otherwise a router with 0.0.0.0/0 could answer for its neighbors.
   const inSubnet = blocks.filter(({ first, last }) => first >= subnet.first && last <= subnet.last);
-  const forwarded = subtractRanges(blocks, [...removed, subnet]);
+  const forwarded = [...subtractRanges(blocks, [...removed, subnet]), ...blocks6];
   return {
+    // The IPv6 rules check these, after the RA guard.
+    sources: [...blocks6, ...shared.flatMap((ip) => toIpv6(network, ip) ?? [])],
     extra: {
       ...NONE,
       onLink: [...shared, ...subtractRanges(inSubnet, removed)],
       forwarded,
       serviceMacs: forwarded.length === 0 ? [] : listServiceMacs(view, network, hosts),
       vrrpPeers: listVrrpPeers(view, network, shared),
-      isVrrpClosed: blocks.length === 0,
+      isVrrpClosed: allowed.length === 0,
       // Any router of a LAN, and any other tenant of a shared network, may use the same virtual MAC address.
       hasVirtualMac: isTrusted && network.lan === undefined,
     },
   };
 }
 
-function parseBlocks(blocks: readonly string[] = []): IpRange[] {
+function parseBlocks(blocks: readonly string[]): IpRange[] {
   return blocks.flatMap((block) => parseBlock(block) ?? []);
 }
 

@@ -4,6 +4,7 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { listInfrastructureHosts } from "./infrastructure.ts";
 import { formatIp, type IpRange, parseCidr, parseIp, rangesOverlap } from "./ipv4.ts";
+import { cidrsOverlap6, isIpv6, normalizeCidr6 } from "./ipv6.ts";
 import { getGateway, hasExternalDhcp, leaseRange, type Network, subnetRange } from "./network.ts";
 import { getNetworkVdc } from "./tenancy.ts";
 
@@ -14,6 +15,8 @@ const MAX_ALLOWED_ADDRESSES = 16;
 
 /** "This network", loopback, link-local (which roost's own services use), multicast and reserved (RFC 6890). */
 const SPECIAL_BLOCKS = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/3"];
+
+const SPECIAL_BLOCKS_6 = ["::/8", "fe80::/10", "ff00::/8"];
 
 interface ProtectedRange extends IpRange {
   /** For error messages. It names nothing that belongs to another vdc. */
@@ -73,7 +76,9 @@ export function checkAllowedAddresses(view: View, network: Network, vdc: string,
     return `requires a virtual network that belongs to vdc ${vdc}; create one with \`roost network create\`, or use a floating IP`;
   if (blocks.length > MAX_ALLOWED_ADDRESSES) return `expected at most ${MAX_ALLOWED_ADDRESSES} ranges, not ${blocks.length}`;
   const ranges = listProtectedRanges(view, network, vdc);
-  for (const block of blocks) {
+  const refusal = blocks.filter(isIpv6).map((block) => checkBlock6(view, network, block)).find((one) => one !== null);
+  if (refusal !== undefined) return refusal;
+  for (const block of blocks.filter((one) => !isIpv6(one))) {
     const range = parseBlock(block);
     if (range === null)
       return `expected an IPv4 address, or a CIDR block without host bits such as 10.244.0.0/16, not ${JSON.stringify(block.slice(0, 80))}`;
@@ -82,6 +87,15 @@ export function checkAllowedAddresses(view: View, network: Network, vdc: string,
       return `${block} overlaps ${other.holder}; choose a smaller range, or ${ANY_ADDRESS} for all addresses that are not protected`;
   }
   return null;
+}
+
+/** Why a NIC cannot send from this IPv6 block, or null. */
+export function checkBlock6(view: View, network: Network, block: string): string | null {
+  if (network.subnet6 === undefined) return `network ${network.name} has no IPv6`;
+  if (normalizeCidr6(block) !== block)
+    return `expected an IPv6 CIDR block in its shortest form, such as fd00:10:244::/56, not ${JSON.stringify(block.slice(0, 80))}`;
+  const taken = [...SPECIAL_BLOCKS_6, ...[...view.networks.values()].flatMap(({ subnet6 }) => subnet6 ?? [])];
+  return taken.some((other) => cidrsOverlap6(block, other)) ? `${block} overlaps a network's subnet or a special-purpose block` : null;
 }
 
 /** What is left of the blocks without the given ranges, each as `FIRST-LAST` or a single address. */

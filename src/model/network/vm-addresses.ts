@@ -1,11 +1,13 @@
 /** The addresses of a VM that the cluster vouches for. What a guest agent reports is not among them. Pure. */
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import { findHeldAddress, mayUseFloatingIp } from "./nat.ts";
 import { findNetworkByName, hasExternalDhcp, type Lease, type Network } from "./network.ts";
 
 /** The floating IPs in this virtual network that the VM may configure on its NIC. */
-export function listSharedAddresses(_view: View, _vm: Vm, _networkId: string): string[] {
-  return [];
+export function listSharedAddresses(view: View, { definition }: Vm, networkId: string): string[] {
+  const rows = [...view.floatingIps.values()].filter((row) => row.networkId === networkId && mayUseFloatingIp(row, definition));
+  return rows.map(({ id, ip }) => ip ?? findHeldAddress(view, id, networkId)).toSorted();
 }
 
 /** Its leases, the leases that it got from a LAN's DHCP server, and its floating IPs in virtual networks. */

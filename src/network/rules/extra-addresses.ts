@@ -1,6 +1,6 @@
 /** Anti-spoofing for NICs that use more than their leased address: floating IPs, allowed ranges, and addresses from a LAN's DHCP server. Pure. */
 import type { GuestNic } from "../fabric.ts";
-import { quote } from "./syntax.ts";
+import { IPV4, IPV6, quote } from "./syntax.ts";
 
 const VRRP = "ip protocol 112";
 
@@ -30,6 +30,7 @@ function extraAddressChain({ port, mac, ip, extra }: GuestNic): string {
   const { onLink, forwarded, serviceMacs, hasVirtualMac, isDhcpClient } = extra;
   const addresses = `{ ${[ip, ...onLink].join(", ")} }`;
   const toGuest = `ether daddr & 01:00:00:00:00:00 == 00:00:00:00:00:00${serviceMacs.length === 0 ? "" : ` ether daddr != { ${serviceMacs.join(", ")} }`}`;
+  const forwarded4 = IPV4.pick(forwarded);
   const rules = [
     `ether saddr != ${mac}${hasVirtualMac ? ` ${VIRTUAL_MAC.replace("==", "!=")}` : ""} drop`,
     "ether type { 0x8100, 0x88a8 } drop",
@@ -39,7 +40,8 @@ function extraAddressChain({ port, mac, ip, extra }: GuestNic): string {
     `arp saddr ip ${addresses} accept`,
     `ip saddr ${addresses} accept`,
     // NAT, isolation and the rules that protect the hosts recognize guests by their subnets, so only other guests get to see these sources.
-    ...(forwarded.length === 0 ? [] : [`${toGuest} ip saddr { ${forwarded.join(", ")} } accept`]),
+    ...(forwarded4.length === 0 ? [] : [`${toGuest} ip saddr { ${forwarded4.join(", ")} } accept`]),
+    ...IPV6.pick(forwarded).flatMap((block) => [`${toGuest} ip6 saddr ${block} return`, `ip6 saddr ${block} drop`]),
   ];
   return `  chain extra_${port} {\n${rules.map((rule) => `    ${rule}\n`).join("")}  }\n`;
 }

@@ -1,4 +1,4 @@
-/** Keeps firewalls in step with the VMs that they name. */
+/** Keeps firewalls and floating IPs in step with the VMs that they name. */
 import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
 import type { Transaction } from "../transaction.ts";
 
@@ -8,5 +8,9 @@ export function onVmRenamed(tx: Transaction, before: string, after: string, vdc:
     const vms = [...new Set(firewall.vms.map((name) => (name === before ? after : name)))].toSorted();
     tx.put("firewalls", firewall.name, { ...firewall, vms, ...(tx.hasLevel(LEVEL_5) && { revision: tx.index }) });
     tx.emit("firewall.changed", firewall.name, firewall.name, `VM ${before} was renamed to ${after}`);
+  }
+  for (const row of tx.rows("floatingIps", (one) => one.vdc === vdc && one.vms.includes(before))) {
+    const vms = [...new Set(row.vms.map((name) => (name === before ? after : name)))].toSorted();
+    tx.put("floatingIps", row.id, { ...row, vms, revision: tx.index });
   }
 }

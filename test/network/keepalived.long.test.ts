@@ -1,0 +1,54 @@
+/** keepalived in two guests on different hosts moves a floating IP between them. Guests are network namespaces. */
+import { once } from "node:events";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import t from "tap";
+import { waitFor } from "../../scripts/lab/wait.ts";
+import { isInstalled } from "../../src/network/required-programs.ts";
+import { keepalivedConfig } from "./keepalived.ts";
+import { INNER, Site } from "./site.ts";
+
+const VIP = "10.200.0.100";
+
+t.setTimeout(600_000);
+t.test("keepalived", { skip: !isInstalled("keepalived") && "keepalived is not installed" }, async (t) => {
+  const site = await Site.make(t, { isPlain: true });
+  const { hosts, log } = site;
+  log.ok({ type: "network.create", network: INNER });
+  log.ok({ type: "network.create", network: { ...INNER, id: "other", name: "other", base: "10.201.0.0" } });
+  const spec = { id: "vip", name: "vip", vdc: "default", networkId: "inner", ip: VIP, vms: ["a", "b"], labels: {} };
+  log.ok({ type: "resource.create", kind: "floating-ip", spec });
+  log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["a", "b"], labels: {}, allow: ["tcp/80"] } });
+  for (const [name, host, network] of [["a", 1, "inner"], ["b", 2, "inner"], ["near", 1, "inner"], ["far", 2, "other"]] as const) {
+    await site.guest(name, host, { network });
+    await hosts.ip(name, `route add default via 10.${network === "inner" ? 200 : 201}.255.254`);
+  }
+  for (const name of ["a", "b"]) await site.serve(t, name, 80);
+  const holds = async (name: string): Promise<boolean> => (await site.sh(name, "ip -4 -o address")).includes(VIP);
+
+  for (const hasVirtualMac of [false, true])
+    await t.test(!hasVirtualMac ? "with the guests' own MAC addresses" : "with a virtual MAC address", async (t) => {
+      const start = async (name: string, priority: number): Promise<() => Promise<void>> => {
+        const path = join(site.folder, name);
+        await writeFile(`${path}.conf`, keepalivedConfig(VIP, priority, { hasVirtualMac }));
+        const child = hosts.start(name, ["keepalived", "-nPG", "-f", `${path}.conf`, "-p", `${path}.pid`, "-r", `${path}.vrrp.pid`]);
+        const exited = once(child, "exit");
+        const stop = async (): Promise<void> => {
+          child.kill();
+          await exited;
+        };
+        t.teardown(stop);
+        return stop;
+      };
+      const expectHolder = async (name: string, other: string): Promise<void> => {
+        await waitFor(`only ${name} to hold the address`, async () => (await holds(name)) && !(await holds(other)), 60_000);
+        for (const from of ["near", "far", "h1", "h2"]) t.equal(await site.ask(from, VIP, 80), name, `${from} reaches ${name}`);
+      };
+      await start("b", 100);
+      await expectHolder("b", "a");
+      const stopA = await start("a", 200);
+      await expectHolder("a", "b");
+      await stopA();
+      await expectHolder("b", "a");
+    });
+});
