@@ -16,10 +16,11 @@ const nics = (network: string, more: Partial<NicDefinition> = {}): NicDefinition
 function createLog(): CommandLog {
   const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3", "roost4"] });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
-  log.ok({ type: "resource.create", kind: "vdc", spec: { name: "acme", quota: {} } });
+  const vdc = { name: "acme", description: "", quota: {} };
+  log.ok({ type: "resource.create", kind: "vdc", spec: vdc });
   log.ok({ type: "network.create", network: OFFICE });
-  for (const [name, base, vdc] of [["shared", "10.1.0.0", "default"], ["own", "10.2.0.9", "acme"]] as const)
-    log.ok({ type: "network.create", network: { id: name, name, base, size: 100, prefix: 24, mtu: 1_450, vdc, sharedWith: ["*"] } });
+  for (const [name, base, owner] of [["shared", "10.1.0.0", "default"], ["own", "10.2.0.9", "acme"]] as const)
+    log.ok({ type: "network.create", network: { id: name, name, base, size: 100, prefix: 24, mtu: 1_450, vdc: owner, sharedWith: ["*"] } });
   return log;
 }
 

@@ -2,8 +2,9 @@
 import { getVdcName } from "../../model/access/vdc.ts";
 import { ANY_ADDRESS, canForwardIn, checkBlock6, listProtectedRanges, parseBlock, subtractRanges } from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
+import { type FloatingIp, mayUseFloatingIp } from "../../model/network/nat.ts";
 import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";
-import { listSharedAddresses } from "../../model/network/vm-addresses.ts";
+import { listSharedAddresses, listSharedIps } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
@@ -49,7 +50,7 @@ export function findExtraAddresses(
       onLink: [...shared, ...subtractRanges(inSubnet, removed)],
       forwarded,
       serviceMacs: forwarded.length === 0 ? [] : listServiceMacs(view, network, hosts),
-      vrrpPeers: listVrrpPeers(view, network, shared),
+      vrrpPeers: listVrrpPeers(view, network, listSharedIps(view, vm, network.id)),
       isVrrpClosed: allowed.length === 0,
       // Any router of a LAN, and any other tenant of a shared network, may use the same virtual MAC address.
       hasVirtualMac: isTrusted && network.lan === undefined,
@@ -69,8 +70,8 @@ function listServiceMacs(view: View, network: Network, hosts: readonly Node[]): 
 }
 
 /** The addresses of all NICs that may use one of these floating IPs. */
-function listVrrpPeers(view: View, network: Network, shared: readonly string[]): string[] {
+function listVrrpPeers(view: View, network: Network, shared: readonly FloatingIp[]): string[] {
   if (shared.length === 0) return [];
-  const members = [...view.vms.values()].filter((vm) => listSharedAddresses(view, vm, network.id).some((ip) => shared.includes(ip)));
+  const members = [...view.vms.values()].filter(({ definition }) => shared.some((row) => mayUseFloatingIp(row, definition)));
   return members.flatMap(({ definition }) => definition.nics.flatMap((nic) => (nic.network === network.name && nic.ip) || [])).toSorted();
 }

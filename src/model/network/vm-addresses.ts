@@ -1,20 +1,23 @@
 /** The addresses of a VM that the cluster vouches for. What a guest agent reports is not among them. Pure. */
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-import { findHeldAddress, mayUseFloatingIp } from "./nat.ts";
+import { findHeldAddress, type FloatingIp, mayUseFloatingIp } from "./nat.ts";
 import { findNetworkByName, hasExternalDhcp, type Lease, type Network } from "./network.ts";
 
 /** The floating IPs in this virtual network that the VM may configure on its NIC. */
-export function listSharedAddresses(view: View, { definition }: Vm, networkId: string): string[] {
-  const rows = [...view.floatingIps.values()].filter((row) => row.networkId === networkId && mayUseFloatingIp(row, definition));
-  return rows.map(({ id, ip }) => ip ?? findHeldAddress(view, id, networkId)).toSorted();
+export function listSharedIps(view: View, { definition }: Vm, networkId: string): FloatingIp[] {
+  return [...view.floatingIps.values()].filter((row) => row.networkId === networkId && mayUseFloatingIp(row, definition));
+}
+
+export function listSharedAddresses(view: View, vm: Vm, networkId: string): string[] {
+  return listSharedIps(view, vm, networkId).map(({ id, ip }) => ip ?? findHeldAddress(view, id, networkId)).toSorted();
 }
 
 /** Its leases, the leases that it got from a LAN's DHCP server, and its floating IPs in virtual networks. */
 export function listVmAddresses(view: View, vm: Vm): string[] {
   return vm.definition.nics.flatMap(({ network = "", ip, mac }) => {
-    const own = ip ?? findObservedAddress(vm, mac);
-    return own === undefined ? [] : [own, ...listSharedAddresses(view, vm, findNetworkByName(view, network)?.id ?? "")];
+    if (ip === undefined) return findObservedAddress(vm, mac) ?? [];
+    return [ip, ...listSharedAddresses(view, vm, findNetworkByName(view, network)?.id ?? "")];
   });
 }
 

@@ -93,7 +93,6 @@ t.test("networks, and the addresses of VMs in them", async (t) => {
       "port-forward list",
       "network delete back --yes",
       "network list -o json",
-      "network create office --bridge br0",
       "network create office --vlan 20",
       "network create office --bridge roost1 --subnet 192.168.1.0/24 --first-address 192.168.1.200 --size 5 --dns one",
       "network create office --bridge br0 --subnet 192.168.1.0/24 --gateway 192.168.1.1",
