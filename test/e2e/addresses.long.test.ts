@@ -64,7 +64,7 @@ t.test("guests with more than a leased address", { skip }, async (t) => {
       await answersAs(name, askVip);
     }
     await waitFor("b to give up the address", async () => !(await ssh("b", "ip address")).includes(VIP), 60_000, { everyMs: 2_000 });
-    await roost("vm stop a --force --wait");
+    await roost("vm stop a --force --yes --wait");
     await answersAs("b", askVip);
     t.match(await ssh("b", "ip address"), VIP);
   });

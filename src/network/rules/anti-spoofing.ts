@@ -1,14 +1,14 @@
 /** Anti-spoofing: a NIC may send only from its own addresses. Pure. */
 import type { GuestNic } from "../fabric.ts";
 import { extraAddressChains, extraAddressJump } from "./extra-addresses.ts";
-import { nftSet, quote } from "./syntax.ts";
+import { IPV4, nftSet, quote } from "./syntax.ts";
 
 /** The chain `from_guest` of the bridge table, with its sets. */
 export function antiSpoofingChain(nics: readonly GuestNic[]): string {
   const macs = nics.map(({ port, mac }) => `${quote(port)} . ${mac}`);
   const ips = nics.map(({ port, ip }) => `${quote(port)} . ${ip}`);
   const routers = nics.flatMap(({ port, sources = [] }) =>
-    sources.length === 0 ? [] : [`    iifname ${quote(port)} ip saddr { ${sources.join(", ")} } accept\n`],
+    IPV4.pick(sources).length === 0 ? [] : [`    iifname ${quote(port)} ip saddr { ${IPV4.pick(sources).join(", ")} } accept\n`],
   );
   return `${nftSet("guest_macs", "ifname . ether_addr", macs)}
 ${nftSet("guest_ips", "ifname . ipv4_addr", ips)}
