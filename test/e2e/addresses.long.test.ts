@@ -28,7 +28,10 @@ t.test("guests with more than a leased address", { skip }, async (t) => {
 
   // The kernel unpacks one archive after the other.
   const program = await withLibraries([["bin/keepalived", "/usr/sbin/keepalived"]], "/");
-  const configs = [100, 200].map((priority) => ({ path: `${priority}.conf`, content: keepalivedConfig(VIP, priority, { intervalSeconds: 2 }) }));
+  const configs = [100, 200].map((priority) => ({
+    path: `${priority}.conf`,
+    content: keepalivedConfig(VIP, priority, { intervalSeconds: 2 }),
+  }));
   const entries = [
     ...["lib/x86_64-linux-gnu", "run"].map((path) => ({ path, kind: "folder" as const })),
     ...program,
@@ -58,7 +61,10 @@ t.test("guests with more than a leased address", { skip }, async (t) => {
   t.test("keepalived moves a floating IP to the other node", async (t) => {
     const options = "-oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oConnectTimeout=15 -oBatchMode=yes";
     const askVip = (): Promise<string> => n1.must(`ssh -i ${key} ${options} root@${VIP} hostname`);
-    for (const [name, priority] of [["b", 100], ["a", 200]] as const) {
+    for (const [name, priority] of [
+      ["b", 100],
+      ["a", 200],
+    ] as const) {
       await answersAs(name, () => ssh(name, "hostname"));
       await ssh(name, `keepalived -PG -f /${priority}.conf`);
       await answersAs(name, askVip);

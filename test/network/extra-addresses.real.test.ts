@@ -2,7 +2,7 @@
 import t from "tap";
 import { ipToMac, toIpv6 } from "../../src/model/network/network.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
-import { arrives, sendForged, sendFrom, takeAddress } from "./probe.ts";
+import { arrives, sendFrom, takeAddress } from "./probe.ts";
 import { INNER, Site } from "./site.ts";
 
 const GATEWAY = "10.200.255.254";
@@ -69,7 +69,10 @@ t.test("addresses besides a NIC's own", async (t) => {
     await allow(["fd00:244::/56"]);
     await hosts.ip("b", "address add fd00:244::2/128 dev eth0 nodad");
     const send = (mac: string) => (): Promise<string> =>
-      site.sh("b", `ip route replace fd00:1::9 dev eth0; ip neigh replace fd00:1::9 dev eth0 lladdr ${mac}; ${sendFrom("fd00:244::2", "fd00:1::9")}`);
+      site.sh(
+        "b",
+        `ip route replace fd00:1::9 dev eth0; ip neigh replace fd00:1::9 dev eth0 lladdr ${mac}; ${sendFrom("fd00:244::2", "fd00:1::9")}`,
+      );
     const match = "ip6 saddr fd00:244::2 udp dport 9";
     t.ok(await arrives(site, { at: "client", match }, send(ipToMac(client))));
     t.notOk(await arrives(site, { at: "h2", device: "roost1", match }, send(ipToMac(GATEWAY))));
@@ -81,8 +84,7 @@ t.test("addresses besides a NIC's own", async (t) => {
     log.ok({ type: "resource.create", kind: "floating-ip", spec });
     log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["b"], labels: {}, allow: ["tcp/80", "icmp"] } });
     t.same(await site.apply(), []);
-    const take = (name: string): Promise<string> =>
-      site.sh(name, takeAddress(`${VIP}/16`));
+    const take = (name: string): Promise<string> => site.sh(name, takeAddress(`${VIP}/16`));
     for (const name of ["a", "b"]) await site.serve(t, name, 80);
     await take("a");
     for (const from of ["client", "h2"]) t.equal(await site.ask(from, VIP, 80), "a", from);
@@ -93,11 +95,5 @@ t.test("addresses besides a NIC's own", async (t) => {
     const vip6 = toIpv6(DUAL_STACK, VIP)!;
     await hosts.ip("a", `address add ${vip6}/64 dev eth0 nodad`);
     await site.reach("h2", vip6);
-  });
-
-  t.test("VRRP passes a firewall from the group, and from nobody else", async (t) => {
-    const advertise = (name: string) => (): Promise<string> => site.sh(name, `ip route add 224.0.0.0/4 dev eth0; ${sendForged("224.0.0.18", "ip protocol set 112")}`);
-    t.ok(await arrives(site, { at: "b", match: "ip protocol 112" }, advertise("a")));
-    t.notOk(await arrives(site, { at: "a", match: "ip protocol 112" }, advertise("client")));
   });
 });

@@ -6,6 +6,7 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { isInstalled } from "../../src/network/required-programs.ts";
 import { keepalivedConfig } from "./keepalived.ts";
+import { arrives } from "./probe.ts";
 import { INNER, Site } from "./site.ts";
 
 const VIP = "10.200.0.100";
@@ -18,8 +19,14 @@ t.test("keepalived", { skip: !isInstalled("keepalived") && "keepalived is not in
   log.ok({ type: "network.create", network: { ...INNER, id: "other", name: "other", base: "10.201.0.0" } });
   const spec = { id: "vip", name: "vip", vdc: "default", networkId: "inner", ip: VIP, vms: ["a", "b"], labels: {} };
   log.ok({ type: "resource.create", kind: "floating-ip", spec });
-  log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["a", "b"], labels: {}, allow: ["tcp/80"] } });
-  for (const [name, host, network] of [["a", 1, "inner"], ["b", 2, "inner"], ["near", 1, "inner"], ["far", 2, "other"]] as const) {
+  log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["a"], labels: {}, allow: ["tcp/80"] } });
+  for (const [name, host, network] of [
+    ["a", 1, "inner"],
+    ["b", 2, "inner"],
+    ["near", 1, "inner"],
+    ["rogue", 2, "inner"],
+    ["far", 2, "other"],
+  ] as const) {
     await site.guest(name, host, { network });
     await hosts.ip(name, `route add default via 10.${network === "inner" ? 200 : 201}.255.254`);
   }
@@ -44,11 +51,16 @@ t.test("keepalived", { skip: !isInstalled("keepalived") && "keepalived is not in
         await waitFor(`only ${name} to hold the address`, async () => (await holds(name)) && !(await holds(other)), 60_000);
         for (const from of ["near", "far", "h1", "h2"]) t.equal(await site.ask(from, VIP, 80), name, `${from} reaches ${name}`);
       };
+      // It is not in the group, so its higher priority must not count.
+      await start("rogue", 250);
+      await waitFor("the rogue to claim the address", () => holds("rogue"), 60_000);
       await start("b", 100);
       await expectHolder("b", "a");
       const stopA = await start("a", 200);
       await expectHolder("a", "b");
       await stopA();
       await expectHolder("b", "a");
+      const hearsVrrp = (): Promise<boolean> => arrives(site, { at: "a", match: "ip protocol 112" }, () => site.ask("near", VIP, 80));
+      await waitFor("VRRP to pass the firewall", hearsVrrp, 60_000);
     });
 });

@@ -1,6 +1,5 @@
 /** A keepalived configuration for tests. */
 
-
 export function keepalivedConfig(ip: string, priority: number, { intervalSeconds = 0.2, hasVirtualMac = false } = {}): string {
   return `global_defs {
   vrrp_version 3

@@ -14,18 +14,11 @@ export async function arrives(
   return !(await site.sh(at, "nft list table netdev probe; nft delete table netdev probe")).includes("packets 0 ");
 }
 
-/**
- * A command that sends one UDP packet to port 9, and returns at once.
- * @param rewrite an nftables statement that changes the packet on its way out, such as `ip saddr set 192.0.2.1`
- */
-export function sendForged(to: string, rewrite: string): string {
-  const rule = `add chain inet forge out { type filter hook output priority 0; }; add rule inet forge out udp dport 9 ${rewrite}`;
-  return `nft 'add table inet forge; ${rule}'; bash -c 'echo > /dev/udp/${to}/9'; nft delete table inet forge`;
-}
-
-/** A command that sends one UDP packet from any source address. */
+/** A command that sends one UDP packet to port 9 from any source address, and returns at once. */
 export function sendFrom(source: string, to: string): string {
-  return sendForged(to, `${source.includes(":") ? "ip6" : "ip"} saddr set ${source}`);
+  const chain = "add chain inet forge out { type filter hook output priority 0; }";
+  const rule = `add rule inet forge out udp dport 9 ${source.includes(":") ? "ip6" : "ip"} saddr set ${source}`;
+  return `nft 'add table inet forge; ${chain}; ${rule}'; bash -c 'echo > /dev/udp/${to}/9'; nft delete table inet forge`;
 }
 
 /** A command that adds an address, and makes the kernel announce it with a gratuitous ARP. */

@@ -11,7 +11,9 @@ import { CommandLog } from "./log.ts";
 
 const OFFICE: NewNetwork = { id: "office", name: "office", ...NO_RANGE, mtu: 1_500, lan: { bridge: "br0" } };
 
-const nics = (network: string, more: Partial<NicDefinition> = {}): NicDefinition[] => [{ network, bridge: "", mac: "", model: "virtio", ...more }];
+const nics = (network: string, more: Partial<NicDefinition> = {}): NicDefinition[] => [
+  { network, bridge: "", mac: "", model: "virtio", ...more },
+];
 
 function createLog(): CommandLog {
   const log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3", "roost4"] });
@@ -19,7 +21,10 @@ function createLog(): CommandLog {
   const vdc = { name: "acme", description: "", quota: {} };
   log.ok({ type: "resource.create", kind: "vdc", spec: vdc });
   log.ok({ type: "network.create", network: OFFICE });
-  for (const [name, base, owner] of [["shared", "10.1.0.0", "default"], ["own", "10.2.0.9", "acme"]] as const)
+  for (const [name, base, owner] of [
+    ["shared", "10.1.0.0", "default"],
+    ["own", "10.2.0.9", "acme"],
+  ] as const)
     log.ok({ type: "network.create", network: { id: name, name, base, size: 100, prefix: 24, mtu: 1_450, vdc: owner, sharedWith: ["*"] } });
   return log;
 }
@@ -40,7 +45,8 @@ t.test("subtracting ranges", async (t) => {
 
 t.test("a tenant has ranges only in its own network, and never another vdc's addresses", async (t) => {
   const log = createLog();
-  const check = (network: string, block: string): string | null => checkAllowedAddresses(log.state, log.state.networks.get(network)!, "acme", [block]);
+  const check = (network: string, block: string): string | null =>
+    checkAllowedAddresses(log.state, log.state.networks.get(network)!, "acme", [block]);
   t.match(check("shared", "192.0.2.0/24"), "requires a virtual network that belongs to vdc acme");
   t.match(check("own", "10.1.0.7"), "overlaps a network of another vdc");
   t.equal(check("own", "10.2.0.0/29"), null);

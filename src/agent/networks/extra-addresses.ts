@@ -1,6 +1,13 @@
 /** Computes which addresses a NIC may use besides its leased one. Pure. */
 import { getVdcName } from "../../model/access/vdc.ts";
-import { ANY_ADDRESS, canForwardIn, checkBlock6, listProtectedRanges, parseBlock, subtractRanges } from "../../model/network/allowed-addresses.ts";
+import {
+  ANY_ADDRESS,
+  canForwardIn,
+  checkBlock6,
+  listProtectedRanges,
+  parseBlock,
+  subtractRanges,
+} from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
 import { type FloatingIp, mayUseFloatingIp } from "../../model/network/nat.ts";
 import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";

@@ -76,7 +76,10 @@ export function checkAllowedAddresses(view: View, network: Network, vdc: string,
     return `requires a virtual network that belongs to vdc ${vdc}; create one with \`roost network create\`, or use a floating IP`;
   if (blocks.length > MAX_ALLOWED_ADDRESSES) return `expected at most ${MAX_ALLOWED_ADDRESSES} ranges, not ${blocks.length}`;
   const ranges = listProtectedRanges(view, network, vdc);
-  const refusal = blocks.filter(isIpv6).map((block) => checkBlock6(view, network, block)).find((one) => one !== null);
+  const refusal = blocks
+    .filter(isIpv6)
+    .map((block) => checkBlock6(view, network, block))
+    .find((one) => one !== null);
   if (refusal !== undefined) return refusal;
   for (const block of blocks.filter((one) => !isIpv6(one))) {
     const range = parseBlock(block);

@@ -10,7 +10,9 @@ export function listSharedIps(view: View, { definition }: Vm, networkId: string)
 }
 
 export function listSharedAddresses(view: View, vm: Vm, networkId: string): string[] {
-  return listSharedIps(view, vm, networkId).map(({ id, ip }) => ip ?? findHeldAddress(view, id, networkId)).toSorted();
+  return listSharedIps(view, vm, networkId)
+    .map(({ id, ip }) => ip ?? findHeldAddress(view, id, networkId))
+    .toSorted();
 }
 
 /** Its leases, the leases that it got from a LAN's DHCP server, and its floating IPs in virtual networks. */

@@ -215,7 +215,7 @@ export interface Nic__Output {
   model: string;
   /** A script in the nic-scripts directory of each node's data directory. It runs when the NIC comes up on that node. */
   script: string;
-  /** Further IPv4 addresses and CIDR blocks that the NIC may send from, as a router or a Kubernetes node does. 0.0.0.0/0 stands for all that are not protected. Changes apply immediately. */
+  /** Further addresses and CIDR blocks that the NIC may send from, as a router or a Kubernetes node does. 0.0.0.0/0 stands for all that are not protected. Changes apply immediately. */
   allowedAddresses: string[];
 }
 export type Nic = Sent<Nic__Output>;
