@@ -216,8 +216,13 @@ export class Agent {
     const ends = await this.#deps.isHostShuttingDown();
     const view = this.#deps.store.view();
     if (ends) this.#hypervisor.markHostShutdown(getSettings(view)["host.onShutdown"] === "migrate");
-    if (ends) this.#deps.edges?.leave();
+    if (ends) this.leaveEdges();
     return ends;
+  }
+
+  /** Stops and releases this node's edges, so that other nodes take them over at once. */
+  leaveEdges(): void {
+    this.#deps.edges?.leave();
   }
 
   /** Shuts down or destroys the local guests and returns their number. The cluster blames the host, so it restarts them. */

@@ -20,6 +20,7 @@ import { listAlarms } from "./services/cluster/state.ts";
 import { nodeName } from "./messages/convert.ts";
 import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
 import { replicaFindings } from "../model/health/disk-replicas.ts";
+import { edgeFindings } from "../model/health/edges.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -42,6 +43,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...stateBackupProblems(view, nowMs),
     ...backupFindings(view, nowMs),
     ...replicaFindings(view),
+    ...edgeFindings(view),
   ];
 }
 

@@ -120,7 +120,7 @@ export interface Hooks {
   /** Receives a VM from another node's agent. */
   receiveMigration: (from: string, stream: Duplex) => void;
   /** Parks this node's claims for `parkMs` (0: not at all) and resolves once committed. The agent stops after responding. */
-  stopAgent: (request: { parkMs: number; actor: string }) => Promise<void>;
+  stopAgent: (request: { parkMs: number; actor: string; releasesEdges?: true }) => Promise<void>;
   upgrades: UpgradesHook;
 }
 

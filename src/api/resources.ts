@@ -32,6 +32,7 @@ import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpos
 import { getHooks } from "./resource-hooks.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { inferVdc, isVisible, resourceOwner, unfiltered } from "./auth/vdc-scope.ts";
+import { waitForNodes } from "./wait-for-nodes.ts";
 
 interface ReadRequest {
   name: string;
@@ -120,6 +121,8 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
   getHooks(kind).authorize?.(row, row, view, context);
   const key = resourceKey(row);
   await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
+  // Its addresses stay leased until its node has withdrawn them, and the caller may want to use them again.
+  if (view.edges.has(key)) await waitForNodes(context, ({ id }) => context.store.view().edges.get(key)?.nodeId !== id);
   return {};
 }
 

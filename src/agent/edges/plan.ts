@@ -26,7 +26,7 @@ export interface EdgePlanInput {
   locals: ReadonlyMap<string, LocalEdge>;
   /** By edge id: the generation that this run has given up. It may have proposed the release, so it must never start it again. */
   ended: ReadonlyMap<string, { generation: number }>;
-  /** The host is shutting down. */
+  /** The host is shutting down, or the keeper is about to be stopped. */
   isLeaving: boolean;
 }
 

@@ -106,7 +106,7 @@ export class EdgeReconciler {
     await Promise.all([...this.#locals].map(([id, { generation }]) => this.#stop(id, generation)));
   }
 
-  /** Stops and releases all edges, because the host is shutting down. */
+  /** Stops and releases all edges, including any that are placed here later. */
   leave(): void {
     this.#isLeaving = true;
     this.requestReconcile();

@@ -7,6 +7,7 @@ import type { Inspection } from "../../model/health/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
+import { toEdgeId } from "../../model/network/edge.ts";
 
 export interface InspectDeps {
   nodeId: string;
@@ -28,7 +29,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = ""): Promise<Ins
   const sessions = driver?.sessions() ?? 0;
   const [domains, kept, stored, detached, leftovers] = await Promise.all([
     silence === null ? tryInspect([], "listing domains", () => listDomains(driver)) : { value: [], problem: silence },
-    tryInspect([], "querying the keeper", async () => (await keeper.list()).vms),
+    tryInspect([], "querying the keeper", async () => (await keeper.list()).vms.filter(({ vmId }) => toEdgeId(vmId) === null)),
     tryInspect({ volumes: [], missingPools: [] }, "listing volumes", async () => listVolumes(isFull ? await pools() : [])),
     tryInspect([], "checking disk files", () => listDetachedDisks(silence === null ? driver : null, onlyVmId)),
     tryInspect([], "checking for leftovers", async () => (isFull ? ((await deps.leftovers?.list()) ?? []) : [])),

@@ -29,6 +29,7 @@ import { checkStorageCanSpare, checkStorageDrained } from "../../model/storage/c
 import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { toDiskReplica } from "./disk-replica.ts";
+import { formatEdge, listNodeEdges } from "../../model/network/edge.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -213,6 +214,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),
     ...(info?.cpuUsedPercent === undefined ? {} : { cpuUsedPercent: info.cpuUsedPercent }),
     pinnedCpus: countPinnedCpus(view, node.id),
+    edges: whole ? listNodeEdges(view, node.id).map(formatEdge).toSorted() : [],
   };
 }
 

@@ -194,8 +194,9 @@ function createHooks(
     },
     syncReplica: (...call) => part.diskReplicas.receive(...call),
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
-    async stopAgent({ parkMs }) {
+    async stopAgent({ parkMs, releasesEdges }) {
       if (parkMs > 0) await agent.park(parkMs);
+      if (releasesEdges === true) agent.leaveEdges();
       await stopping.stopAfter(LINGER_MS);
     },
     upgrades: createUpgradesHook(context.config.data, releaseKeyDirectory(process.env)),

@@ -10,6 +10,7 @@ import { formatCount } from "../../base/text/plural.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import { QUORUM_TIMEOUT_MS } from "../../api/services/cluster/state.ts";
 import { type ComponentHealth, degraded, down, healthy } from "../../model/health/component.ts";
+import { toEdgeId } from "../../model/network/edge.ts";
 
 export async function checkRaft(replica: Replica): Promise<ComponentHealth> {
   if (replica.diskStuck) return down("writes to the Raft log are not completing");
@@ -24,7 +25,9 @@ export async function checkRaft(replica: Replica): Promise<ComponentHealth> {
 
 export async function checkKeeper(keeper: Pick<KeeperClient, "list">): Promise<ComponentHealth> {
   const { pid, vms, guardian } = await keeper.list();
-  return healthy(`pid ${pid}, guarding ${formatCount(vms.length, "VM")}, ${guardian === null ? "no guardian" : `guardian ${guardian}`}`);
+  const edges = vms.filter(({ vmId }) => toEdgeId(vmId) !== null).length;
+  const guarded = formatCount(vms.length - edges, "VM") + (edges === 0 ? "" : ` and ${formatCount(edges, "edge")}`);
+  return healthy(`pid ${pid}, guarding ${guarded}, ${guardian === null ? "no guardian" : `guardian ${guardian}`}`);
 }
 
 export async function checkHypervisor({ hypervisor }: Agent, driver: string): Promise<ComponentHealth> {

@@ -88,6 +88,7 @@ export type FindingCode =
   | "backup-test"
   | "restore-failed"
   | "replica"
+  | "edge"
   | "clock"
   | "same-mac"
   | "certificate"

@@ -31,6 +31,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   command: ({ where }) => `The cluster could not apply a change sent by ${where}`,
   "detached-disk": ({ name }) => `VM ${name} is at risk of losing data`,
   "disk-trouble": ({ name }) => `VM ${name} was paused because of a disk error`,
+  edge: ({ subject }) => `${capitalize(subject)} is not working`,
   "fence-options": ({ subject, where }) => `The ${subject} of ${where} has unsupported options`,
   "guest-quiesced": ({ name }) => `VM ${name} was left quiesced`,
   hypervisor: ({ where }) => `The hypervisor on ${where} is not working`,

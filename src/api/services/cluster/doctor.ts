@@ -24,6 +24,7 @@ import { auditOutcome } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
 import { replicaFindings } from "../../../model/health/disk-replicas.ts";
+import { edgeFindings } from "../../../model/health/edges.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -71,6 +72,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
     // These come from the state alone and need no confirmation.
+    findings.push(...edgeFindings(look.view));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));

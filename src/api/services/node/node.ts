@@ -28,6 +28,7 @@ import { addressMethods } from "./readdress.ts";
 import { logMethods } from "./log.ts";
 import { upgradeMethods } from "./upgrade.ts";
 import { sumLocalDiskBytes } from "../../../model/storage/disk-transfer.ts";
+import { listNodeEdges } from "../../../model/network/edge.ts";
 
 const DEFAULT_DRAIN_PARALLEL = 2;
 /** If another node must become a voter first, Raft needs about a second. */
@@ -239,7 +240,9 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
         "migrate them with `roost node drain`, or omit `--all` to leave the keeper running",
       );
     const quorumEnds = checkSafeToStop(context.store.view().nodes.values(), context.nodeId) !== null;
-    await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity) });
+    // The keeper would stay for them.
+    const releasesEdges = request.all && listNodeEdges(context.store.view(), context.nodeId).length > 0;
+    await context.hooks.stopAgent({ parkMs: parkedMs, actor: actorName(context.identity), ...(releasesEdges && { releasesEdges }) });
     return { parkedMs, losesQuorum: quorumEnds, haVms: keptVms };
   },
 };

@@ -128,6 +128,7 @@ function formatNode(io: Io, node: NodeWithUsage): string {
           : `${formatMib(node.memoryMib)}, ${formatMib(node.reserveMib)} reserved for the host, ${formatMib(node.memoryUsedMib)} allocated to VMs`,
       ],
       ["VMs", String(node.vms)],
+      ["Edges", node.edges.join(", ")],
       ["Drain", node.drain === null ? "" : formatDrain(node.drain, io.nowMs())],
       [
         "Guardian",

@@ -343,6 +343,7 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
     ["Hypervisor", node.hypervisor],
     ["Zone", node.zone],
     ["Labels", formatLabels(node).join(", ")],
+    ["Edges", node.edges.join(", ")],
     ...node.pools.map(
       (pool) =>
         [
