@@ -1,5 +1,5 @@
 /**
- * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover] [--long] [--jobs J] [--trace]`.
+ * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover|ha-edges] [--long] [--jobs J] [--trace]`.
  * The seed fully determines a run, so you can reproduce a failure with it. `--mutation NAME` (or `all`) breaks a rule and searches for the
  * first seed that detects it.
  */
@@ -12,6 +12,7 @@ import { runFencingSeed } from "../test/sim/ha/fencing.ts";
 import { runRecoverSeed } from "../test/sim/ha/recover.ts";
 import { MUTATIONS, runMutation } from "../test/sim/replica/mutations.ts";
 import { SimFailure, simulateRaft } from "../test/sim/replica/simulation.ts";
+import { runEdgeSeed } from "../test/sim/ha/edges.ts";
 
 interface Run {
   scenario: string;
@@ -30,6 +31,11 @@ const SCENARIOS: Record<string, (seed: number, run: Run) => object | Promise<obj
   },
   "ha-fencing": async (seed) => {
     const result = await runFencingSeed(seed);
+    if (result.fault !== null) throw new Error(result.fault);
+    return result;
+  },
+  "ha-edges": (seed) => {
+    const result = runEdgeSeed(seed);
     if (result.fault !== null) throw new Error(result.fault);
     return result;
   },

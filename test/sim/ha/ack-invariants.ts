@@ -3,6 +3,7 @@ import { deadlineMs, type KeeperState } from "../../../src/agent/keeper/machine.
 import type { Phase } from "../../../src/agent/keeper/protocol.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
 import type { View } from "../../../src/model/view.ts";
+import { listNodeEdges, toClaimId } from "../../../src/model/network/edge.ts";
 
 const PER_CLUSTER_GENERATION = 2 ** 32;
 
@@ -16,6 +17,7 @@ export function heldClaims(view: View, nodeId: string): HeldClaims {
   const claims = new Map<string, number>();
   for (const vmId of view.claimsByNode.get(nodeId) ?? [])
     claims.set(vmId, findClaim(view.vms.get(vmId) ?? { claim: null }, nodeId)?.generation ?? 0);
+  for (const { id, generation } of listNodeEdges(view, nodeId)) claims.set(toClaimId(id), generation);
   return { clusterGeneration: view.cluster?.generation ?? 1, claims };
 }
 

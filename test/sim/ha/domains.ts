@@ -5,6 +5,7 @@ import type { DomainStatus } from "../../../src/hypervisor/driver.ts";
 import type { SimHost } from "./node.ts";
 import type { Shared } from "./shared.ts";
 import { cutOff } from "./faults.ts";
+import { toEdgeId } from "../../../src/model/network/edge.ts";
 
 export interface Domain {
   vmId: string;
@@ -61,7 +62,14 @@ type Tell = (input: KeeperInput) => void;
 
 /** `tell` gives the keeper its answer, if the same keeper still is there. */
 export function actOnDomain(host: SimHost, shared: Shared, effect: KeeperEffect & { kind: "kill" | "freeze" | "thaw" }, tell: Tell): void {
-  if (effect.kind === "kill") end(host, shared, effect, tell);
+  const { vmId, generation } = effect;
+  const edgeId = toEdgeId(vmId);
+  if (edgeId !== null) {
+    const gone = (): void => tell({ kind: "killed", vmId, generation, gone: true });
+    // Like the real keeper, it deletes the ports only once.
+    if (host.keeper?.vms.get(vmId)?.phase === "gone") shared.world.after(0, gone);
+    else host.edges.withdraw(edgeId, gone);
+  } else if (effect.kind === "kill") end(host, shared, effect, tell);
   else if (shared.pool !== null) signal(host, shared, effect, tell);
   else if (effect.kind === "freeze") freeze(host, shared, effect, tell);
   else thaw(host, shared, effect, tell);

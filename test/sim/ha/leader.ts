@@ -148,7 +148,7 @@ export class Leader {
       accountedMs: mutation === "forget-what-others-granted" ? new Map() : accountedMs,
       expiring: mutation === "resume-while-expiring" ? new Set() : this.#expiring,
       electedMs: mutation === "new-leader-does-not-wait" ? this.#electedMs - 2 * CLAIM_MS : this.#electedMs,
-      deadlineHolders: new Set(holders.map(([nodeId]) => nodeId)),
+      deadlineHolders: new Set([...holders.map(([nodeId]) => nodeId), ...[...state.edges.values()].flatMap(({ nodeId }) => nodeId ?? [])]),
       longestGrantedMs: state.cluster?.longestClaimMs ?? CLAIM_MS,
       claimMs: settings?.["ha.claimMs"] ?? CLAIM_MS,
       marginMs: mutation === "skip-margin" ? 0 : (settings?.["ha.marginMs"] ?? 250),

@@ -1,5 +1,6 @@
 /** Where each mutation of HA_MUTATIONS is looked for. */
 import { runHaSeed } from "./simulation.ts";
+import { runEdgeSeed } from "./edges.ts";
 import { runFencingSeed } from "./fencing.ts";
 import { runHearingSeed } from "./one-way-links.ts";
 import type { Mutation } from "./mutations.ts";
@@ -22,6 +23,11 @@ export async function detectMutation(mutation: NonNullable<Mutation>, seed: numb
     case "come-back-as-it-was":
     case "thaw-after-recover":
       return runRecoverSeed(seed, mutation).fault;
+    case "keep-the-address":
+    case "activate-unconfirmed":
+    case "release-before-stop":
+    case "restart-released":
+      return runEdgeSeed(seed, mutation).fault;
     default: {
       const { ok, detail } = runHaSeed(seed, mutation);
       return ok ? null : detail;

@@ -42,6 +42,7 @@ export function nodeInfo(bootId: string, guarded = true): NodeInfo {
     guardian: guarded ? "file" : null,
     actions: ["migrate", "freeze"],
     pools: [],
-    bridges: [],
+    bridges: ["roost1"],
+    edgeKinds: ["load-balancer"],
   };
 }

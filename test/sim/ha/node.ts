@@ -19,6 +19,8 @@ import { deadlineRules } from "../../../src/model/ha/quorum-loss.ts";
 import type { Peer } from "./consensus.ts";
 import { act, afterFailure, type Failure } from "./actions.ts";
 import { actOnDomain, type Domain, domainState, newDomain } from "./domains.ts";
+import { SimEdges } from "./edge-host.ts";
+import { toEdgeId } from "../../../src/model/network/edge.ts";
 import { hostHello } from "./node-info.ts";
 import { watchSource } from "./migration.ts";
 import { PendingWrites } from "./pending-writes.ts";
@@ -54,6 +56,7 @@ export class SimHost {
   /** Kernel, hypervisor and guardian. */
   readonly hostProcess = new Process();
   readonly lastWrites: PendingWrites;
+  readonly edges: SimEdges;
   readonly #shared: Shared;
   keeper: KeeperState | null = null;
   feed: { bootId: string; feed: Feed } | null = null;
@@ -62,6 +65,7 @@ export class SimHost {
   resets = 0;
   /** Stands still as a whole, kernel and guests included; `held` are the VMs whose disks it has locked through it. */
   frozen = false;
+  stalledUntilMs = -Infinity;
   readonly held = new Set<string>();
   powered = true;
   /** False: it has no guardian, and says so. */
@@ -85,6 +89,7 @@ export class SimHost {
     this.#shared = shared;
     const { world } = shared;
     this.lastWrites = new PendingWrites(world, this.hostProcess, shared.mutation !== "forget-last-writes");
+    this.edges = new SimEdges(this, shared, (request, done) => this.#ask(request, done));
     this.rate = [1 - RATE_ERROR, 1, 1 + RATE_ERROR, 1 + world.between(-RATE_ERROR, RATE_ERROR)][world.random.below(4)] as number;
     this.#bootedAtMs = -world.between(10_000, 1_000_000);
   }
@@ -119,6 +124,7 @@ export class SimHost {
     this.killAgent();
     this.keeper = null;
     this.domains.clear();
+    this.edges.powerOff();
     this.lastWrites.forget();
     this.held.clear();
     this.frozen = false;
@@ -146,6 +152,7 @@ export class SimHost {
     world.after(lastsMs, () => {
       if (this.hostProcess.incarnation !== incarnation) return;
       this.frozen = false;
+      this.stalledUntilMs = world.nowMs;
       for (const one of all) if (one.process.incarnation === one.incarnation) one.process.unpause();
       // By then keeper or guardian have ended whatever ran out meanwhile.
       world.after(UNLOCK_MS, () => {
@@ -170,6 +177,7 @@ export class SimHost {
     this.#busy = new Map();
     this.#memory = this.#freshMemory();
     this.#runs++;
+    this.edges.startAgent();
     this.#keeperSilentMs = 0;
     this.#every(HEARTBEAT_MS, () => {
       this.#isPrompted = false;
@@ -375,7 +383,8 @@ export class SimHost {
     const { mutation } = this.#shared;
     if (keeper === null || !this.keeperProcess.works || peer.state.cluster === null) return;
     const clusterId = peer.state.cluster.id;
-    const registered = new Map<string, RegisteredVm>([...keeper.vms].map(([vmId, vm]) => [vmId, vm]));
+    const registered = new Map<string, RegisteredVm>([...keeper.vms].filter(([vmId]) => toEdgeId(vmId) === null));
+    const areEdgesGuarded = this.edges.look(keeper, this.#agentRun);
     const adoptsFrozen = mutation === "adopt-frozen";
     const domains = [...this.domains.values()].map((domain): DomainStatus => {
       const { vmId, generation } = domain;
@@ -414,6 +423,7 @@ export class SimHost {
       return held?.generation === domain.generation && registered.get(domain.vmId)?.generation === domain.generation;
     };
     if (!this.#fresh || (isWriting && mutation !== "settle-while-writing") || ![...this.domains.values()].every(known)) return;
+    if (!areEdgesGuarded) return;
     if (!keeper.settled) this.#ask({ op: "settled" }, () => {});
     if (peer.state.nodes.get(nodeId)?.state === "fenced") this.#needsHello = true;
     if (!this.#needsHello) return;

@@ -12,6 +12,12 @@ export interface Shared {
   moving: boolean;
   /** VMs are frozen at their deadline, as far as they can be; else all are killed. */
   freezes: boolean;
+  /** The cluster has edges. */
+  edges: boolean;
+  /** From then on, they neither fail nor hang. */
+  edgesCalmFromMs: number;
+  /** The checker: an edge's address comes up on a host. */
+  activated(ip: string, host: SimHost): void;
   /** Writes of a killed guest may still be under way. */
   lingers: boolean;
   /** Set if the disks are in a pool with a fence. VMs are then frozen by a signal alone. */

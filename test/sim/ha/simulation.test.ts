@@ -1,8 +1,9 @@
 // @lane background
 import t from "tap";
+import { runEdgeSeed } from "./edges.ts";
 import { runFencingSeed } from "./fencing.ts";
 import { LINK_FAULTS, runHearingSeed } from "./one-way-links.ts";
-import { FREEZE_MUTATIONS, HA_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
+import { EDGE_MUTATIONS, FREEZE_MUTATIONS, HA_MUTATIONS, POOL_MUTATIONS } from "./mutations.ts";
 import { detectMutation } from "./mutation-seeds.ts";
 import { runRecoverSeed } from "./recover.ts";
 import { runHaSeed } from "./simulation.ts";
@@ -12,6 +13,7 @@ const FIRST_SEED = Number(process.env["ROOST_SEED"] ?? 1);
 const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 150);
 const FENCING_SEEDS = 40;
 const RECOVER_SEEDS = 30;
+const EDGE_SEEDS = 16;
 
 t.setTimeout(3_600_000);
 t.test("no history runs a VM twice, and all of them heal", async (t) => {
@@ -77,10 +79,20 @@ t.test("no history in which somebody goes on without a quorum runs a VM twice, a
   t.ok(rejoined > RECOVER_SEEDS, `${rejoined} nodes rejoined`);
 });
 
+t.test("no history has an address on two nodes, and all of them heal", async (t) => {
+  let activations = 0;
+  for (let seed = 1; seed <= EDGE_SEEDS; seed++) {
+    const result = runEdgeSeed(seed);
+    if (result.fault !== null) t.fail(`seed ${seed}: ${result.fault}`);
+    activations += result.activations;
+  }
+  t.ok(activations > 10 * EDGE_SEEDS, `${activations} activations`);
+});
+
 /** The seed that found it last is tried first; a change of the product may have moved it. */
 const PATIENCE = 400;
 
-for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS, ...POOL_MUTATIONS]) {
+for (const { name, takes, seed: first } of [...HA_MUTATIONS, ...FREEZE_MUTATIONS, ...POOL_MUTATIONS, ...EDGE_MUTATIONS]) {
   t.test(`some seed notices that it lacks ${takes}`, async (t) => {
     let seed: number = first;
     let found = await detectMutation(name, seed);

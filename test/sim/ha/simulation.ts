@@ -45,6 +45,7 @@ export interface History {
   starts: number;
   migrations: number;
   thaws: number;
+  activations: number;
   pool: FencedPool | null;
   /** From its next start on the host's agent is of that consensus, and has nothing of the one before. */
   move: (host: SimHost, consensus: Consensus) => Peer;
@@ -56,6 +57,7 @@ interface Wish {
   freezes?: boolean;
   lingers?: boolean;
   fenced?: boolean;
+  edges?: boolean;
   witnesses: boolean;
   placesFromMs: number;
   /** Every other VM runs on without a quorum: no time ends its claim. */
@@ -79,13 +81,22 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     return host.peer;
   };
   const pool = wish.fenced === true ? new FencedPool(world, mutation, (what) => shared.broken(what)) : null;
-  const history: History = { world, consensus, leaders, hosts: [], violation: null, starts: 0, migrations: 0, thaws: 0, pool, move };
+  const history: History = { world, consensus, leaders, hosts: [], violation: null, starts: 0, migrations: 0, thaws: 0, activations: 0, pool, move };
   const shared: Shared = {
     world,
     mutation,
     moving: wish.moving,
     freezes: wish.freezes === true,
     lingers: wish.lingers === true,
+    edges: wish.edges === true,
+    edgesCalmFromMs: FAULT_PHASE_MS,
+    activated: (ip, host) => {
+      history.activations++;
+      // Nothing can withdraw an address from a host that stands still as a whole (assumption 5).
+      const hosts = history.hosts.filter((one) => !one.frozen && world.nowMs > one.stalledUntilMs + 200);
+      const other = hosts.find(({ edges }) => [...edges.ports.values()].some((port) => port.isUp && port.ip === ip));
+      if (other !== undefined && hosts.includes(host)) shared.broken(`${ip} is held twice: ${other.describe()} and now ${host.describe()}`);
+    },
     pool,
     placesFromMs: wish.placesFromMs,
     agentStarted: (host) => wish.agentStarted?.(history, host),
