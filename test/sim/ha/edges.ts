@@ -1,8 +1,8 @@
 /** An address is never held by two nodes, while edges are created, deleted and handed over, and everything else goes wrong too. */
-import type { LoadBalancer } from "../../../src/model/network/load-balancer.ts";
 import { planEdges } from "../../../src/placing/edges.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { createBalancer } from "../../support/cluster/edges.ts";
 import { FAULT_PHASE_MS, heal, injectFaults } from "./faults.ts";
 import type { Mutation } from "./mutations.ts";
 import { Operator } from "./operator.ts";
@@ -57,12 +57,6 @@ function lead(history: History): void {
     }
     for (const command of commands) consensus.propose(peer, command, { term }, () => {});
   }
-}
-
-function createBalancer(name: string): Command {
-  const members = { vms: ["vm0"], labels: {}, memberPort: 80, memberNetworkId: "net", checkPath: "", drainTimeoutMs: 0 };
-  const spec: LoadBalancer = { id: name, name, vdc: "default", protocol: "tcp", port: 80, algorithm: "round-robin", networkId: "net", ...members };
-  return { type: "resource.create", kind: "load-balancer", spec };
 }
 
 /** After healing, each edge is up where its claim is, and nothing else is up. */
