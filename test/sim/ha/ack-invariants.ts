@@ -2,8 +2,9 @@
 import { deadlineMs, type KeeperState } from "../../../src/agent/keeper/machine.ts";
 import type { Phase } from "../../../src/agent/keeper/protocol.ts";
 import { findClaim } from "../../../src/model/ha/claim.ts";
+import { REVISIONS_PER_GENERATION } from "../../../src/model/ha/heartbeat.ts";
 import type { View } from "../../../src/model/view.ts";
-import { listNodeEdges, toClaimId } from "../../../src/model/network/edge.ts";
+import { listNodeEdges, toClaimId, toEdgeId } from "../../../src/model/network/edge.ts";
 
 const PER_CLUSTER_GENERATION = 2 ** 32;
 
@@ -39,7 +40,9 @@ function mayRun(phase: Phase): boolean {
 /** What those before a recover gave, and the state of who acknowledges does not know, ends with its first acknowledgement (rule 15). */
 export function checkUnknownClaims(keeper: KeeperState, { clusterGeneration, claims }: HeldClaims): string | null {
   for (const { vmId, generation, phase } of keeper.vms.values()) {
-    const isOfBefore = generation < clusterGeneration * PER_CLUSTER_GENERATION;
+    // An edge's generation is a revision, and those of the first cluster generation start at 0.
+    const firstRevision = clusterGeneration === 1 ? 0 : clusterGeneration * REVISIONS_PER_GENERATION;
+    const isOfBefore = generation < (toEdgeId(vmId) === null ? clusterGeneration * PER_CLUSTER_GENERATION : firstRevision);
     if (isOfBefore && (mayRun(phase) || phase === "frozen") && claims.get(vmId) !== generation) return vmId;
   }
   return null;

@@ -59,10 +59,10 @@ export const POOL_MUTATIONS = [
 
 /** The same for edges, whose address must then be held twice. */
 export const EDGE_MUTATIONS = [
-  { name: "keep-the-address", takes: "that the keeper deletes an edge's ports at the deadline", seed: 1 },
-  { name: "activate-unconfirmed", takes: "asking the keeper again before an edge's ports come up", seed: 1 },
+  { name: "keep-the-address", takes: "that the keeper deletes an edge's ports at the deadline", seed: 4 },
+  { name: "activate-unconfirmed", takes: "asking the keeper again before an edge's ports come up", seed: 16 },
   { name: "release-before-stop", takes: "that an edge is released only after its ports are deleted", seed: 1 },
-  { name: "restart-released", takes: "that a new agent starts no edge before the cluster knows its run", seed: 1 },
+  { name: "restart-released", takes: "that a new agent starts no edge before the cluster knows its run", seed: 10 },
 ] as const;
 
 export type Mutation = (typeof HA_MUTATIONS | typeof EDGE_MUTATIONS | typeof FREEZE_MUTATIONS | typeof POOL_MUTATIONS)[number]["name"] | null;

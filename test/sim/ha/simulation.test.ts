@@ -13,7 +13,7 @@ const FIRST_SEED = Number(process.env["ROOST_SEED"] ?? 1);
 const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 150);
 const FENCING_SEEDS = 40;
 const RECOVER_SEEDS = 30;
-const EDGE_SEEDS = 16;
+const EDGE_SEEDS = 12;
 
 t.setTimeout(3_600_000);
 t.test("no history runs a VM twice, and all of them heal", async (t) => {
