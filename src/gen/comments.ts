@@ -889,6 +889,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Node.cpuModels": "The CPU models and features available to guests. Only set by GetNode.",
   "Node.cpuTopology": "Null if the agent could not determine it.",
   "Node.drain": "Set while the node is draining or in maintenance.",
+  "Node.edges": "The load balancers, NAT gateways, floating IPs and VPNs whose addresses the node holds, such as \"load balancer web\".",
   "Node.firmwares": "The firmware available besides BIOS: uefi, uefi-secure. Only set by GetNode.",
   "Node.foreign": "Unmanaged libvirt VMs. Running ones count toward cpus_used and memory_used_mib.",
   "Node.freeMemoryMib": "Measured free memory, rounded. Unset if it is not measured.",

@@ -35,7 +35,9 @@ t.test("an edge fails over", { skip: isInstalled("haproxy") ? await labSkipReaso
     await node.must(
       `ip link add name br0 up type bridge; ip address flush dev eth0; ip link set eth0 master br0; ip address add ${node.ip}/24 dev br0; ip route replace default via ${lab.subnet}.254`,
     );
-  await roost(`network create office --bridge br0 --subnet ${lab.subnet}.0/24 --gateway ${lab.subnet}.254 --fixed ${address},${lab.subnet}.201`);
+  await roost(
+    `network create office --bridge br0 --subnet ${lab.subnet}.0/24 --gateway ${lab.subnet}.254 --fixed ${address},${lab.subnet}.201`,
+  );
   const { key, definition } = await loginGuest(lab);
   await cluster.must(["vm", "create", "-f", "-", "--node", "n3", "--wait"], { input: `${definition("web")}ha: {enabled: false}\n` });
   await roost("port-forward create ssh --port 2222 --vm web --vm-port 22");
@@ -69,11 +71,15 @@ t.test("an edge fails over", { skip: isInstalled("haproxy") ? await labSkipReaso
     await fail(holder);
     const startedMs = performance.now();
     await waitFor(`an answer after ${what}`, async () => hasPort(other(holder)) && (await isAnswering(address)), SOON_MS, { everyMs: 20 });
-    t.notOk(hasPort(holder), `${what}${wasLeader ? " (the leader)" : ""}: it answers again after ${Math.round(performance.now() - startedMs)} ms`);
+    t.notOk(
+      hasPort(holder),
+      `${what}${wasLeader ? " (the leader)" : ""}: it answers again after ${Math.round(performance.now() - startedMs)} ms`,
+    );
     return holder;
   };
 
   await roost(`lb create ssh --port 22 --vms web --network office --address ${address}`);
+  await roost("nat-gateway create out --network default --lan office");
   const first = await settle();
   t.match(await roost(`node show ${first.name}`), /Edges.*load balancer ssh/);
   const readIndex = (): Promise<string> => first.must(`cat /sys/class/net/${tapName(address)}/ifindex`);
@@ -93,19 +99,25 @@ t.test("an edge fails over", { skip: isInstalled("haproxy") ? await labSkipReaso
   await roost(`node undrain ${(await failOver("a drain", ({ name }) => roost(`node drain ${name}`))).name}`);
 
   await settle();
+  await waitFor("the NAT gateway", async () => (await roost("nat-gateway list")).includes("active"), SOON_MS);
   const { apiAddress } = (await cluster.nodes()).find(({ name }) => name === "n3")!;
   await Promise.all([n1.pause("agent"), n2.pause("agent")]);
   await waitFor("the address to be withdrawn without a quorum", () => !hasPort(n1) && !hasPort(n2), SOON_MS);
   const options = ["-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oBatchMode=yes", "-p2222"];
   const ping = await tryRun(["ssh", "-i", key, ...options, `root@${n3.ip}`, `ping -c1 -W20 ${lab.subnet}.254`], { timeoutMs: SOON_MS });
-  t.match(ping.stdout, "1 packets received", "without a quorum, a running VM keeps outbound access");
+  t.match(ping.stdout, "1 packets received", "without a quorum, a running VM keeps outbound access, although its NAT gateway is down");
   const page = await tryRun(["curl", "-sk", "--noproxy", "*", `https://${webAddress(apiAddress)}/`]);
   t.match(page.stdout, /<!doctype html>/i, "and the web UI answers at a node's own address");
   await Promise.all([n1.resume("agent"), n2.resume("agent")]);
 
   const dead = await failOver("a power failure", (holder) => holder.kill("all"));
   await roost("lb delete ssh --yes");
-  await waitFor("the deleted edge to go", async () => (await other(dead).exec("pgrep -x 'haproxy|sleep'")).stdout === "" && !hasPort(other(dead)), SOON_MS);
+  await roost("nat-gateway delete out --yes");
+  await waitFor(
+    "the deleted edge to go",
+    async () => (await other(dead).exec("pgrep -x 'haproxy|sleep'")).stdout === "" && !hasPort(other(dead)),
+    SOON_MS,
+  );
   t.equal(overlaps, 0, "two nodes never had the address");
   t.comment(await roost("events"));
 });

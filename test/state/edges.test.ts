@@ -79,7 +79,9 @@ t.test("an edge moves only with a proof", async (t) => {
   log.suspect("n1");
   t.strictSame(lead(log), []);
   t.match(describeEdge(log.state, "web"), { state: "pending", problem: "node n1 is unreachable" });
-  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: true, proof: null }), { reason: /may still be running load balancer web/ });
+  t.match(log.refused({ type: "node.remove", nodeId: "n1", dead: true, proof: null }), {
+    reason: /may still be running load balancer web/,
+  });
   const node = log.state.nodes.get("n1")!;
   const unguarded = { ...node, info: { ...node.info!, guardian: null } };
   t.strictSame(listVmsAwaitingFence(unguarded, { view: log.state, settings: defaultSettings() }), ["load balancer web"]);

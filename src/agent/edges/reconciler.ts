@@ -51,6 +51,8 @@ interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["
 
 const CLAIM_FILE = "claim.json";
 const POLL_MS = 1_000;
+/** Services see changes to other objects this much later at most, so that a busy cluster does not keep them configuring. */
+const COALESCE_MS = 50;
 /** `start` is repeated this often, to repair ports that other software has changed. */
 const RESYNC_MS = 30_000;
 /** An edge whose service has been down for this long tries another node. */
@@ -71,7 +73,7 @@ export class EdgeReconciler {
   #isRunning = false;
   #isLeaving = false;
   #unsubscribe = (): void => {};
-  #cancelPoll = (): void => {};
+  #timer: { atMs: number; cancel: () => void } | null = null;
 
   constructor(deps: EdgeReconcilerDeps) {
     this.#deps = deps;
@@ -88,7 +90,10 @@ export class EdgeReconciler {
 
   start(): void {
     this.#isRunning = true;
-    this.#unsubscribe = this.#deps.store.subscribe(() => this.requestReconcile());
+    this.#unsubscribe = this.#deps.store.subscribe(({ changedIds }) => {
+      if ([this.#deps.nodeId, ...this.#locals.keys()].some((id) => changedIds.has(id))) this.requestReconcile();
+      else if (this.#locals.size > 0) this.#reconcileWithin(COALESCE_MS);
+    });
     this.requestReconcile();
   }
 
@@ -96,7 +101,7 @@ export class EdgeReconciler {
   async stop(): Promise<void> {
     this.#isRunning = false;
     this.#unsubscribe();
-    this.#cancelPoll();
+    this.#timer?.cancel();
     await this.#pass;
     await Promise.all([...this.#busy.values()].flatMap(({ step, done }) => (step === "release" ? [] : [done])));
   }
@@ -122,6 +127,18 @@ export class EdgeReconciler {
     if (this.#isRunning) this.#pass ??= this.#reconcileLoop();
   }
 
+  #reconcileWithin(delayMs: number): void {
+    const { clock } = this.#deps;
+    const atMs = clock.monotonicMs() + delayMs;
+    if (atMs >= (this.#timer?.atMs ?? Infinity)) return;
+    this.#timer?.cancel();
+    const cancel = clock.after(delayMs, () => {
+      this.#timer = null;
+      this.requestReconcile();
+    });
+    this.#timer = { atMs, cancel };
+  }
+
   async #reconcileLoop(): Promise<void> {
     do {
       this.#dirty = false;
@@ -131,12 +148,11 @@ export class EdgeReconciler {
   }
 
   async #reconcileOnce(): Promise<void> {
-    const { nodeId, run, store, clock } = this.#deps;
+    const { nodeId, run, store } = this.#deps;
     const ids = new Set([...this.#locals.keys(), ...listNodeEdges(store.view(), nodeId).map(({ id }) => id)]);
     for (const id of this.#ended.keys()) if (!ids.has(id)) this.#ended.delete(id);
     if (ids.size === 0 && !this.#mayBeRegistered) return;
-    this.#cancelPoll();
-    this.#cancelPoll = clock.after(POLL_MS, () => this.requestReconcile());
+    this.#reconcileWithin(POLL_MS);
     // The keeper's answer may not reflect a step that is in progress.
     const busy = new Map(this.#busy);
     const keeper = await this.#deps.keeper.list();

@@ -288,7 +288,8 @@ class Keeper {
           generation: effect.generation,
           guardian: this.#guardian.name ?? "none: nothing will reset this host",
         });
-        if (toEdgeId(effect.vmId) === null) this.#runs.record({ op: "overdue", vmId: effect.vmId, generation: effect.generation, ...this.#now() });
+        if (toEdgeId(effect.vmId) === null)
+          this.#runs.record({ op: "overdue", vmId: effect.vmId, generation: effect.generation, ...this.#now() });
         return;
       case "exit":
         setImmediate(() => this.close());

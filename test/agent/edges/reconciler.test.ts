@@ -64,7 +64,8 @@ async function setUp(t: Test) {
   t.teardown(() => rm(dir, { recursive: true }));
   const edge = () => log.state.edges.get("web");
   /** The clock advances by `stepMs` at each check. */
-  const until = (what: string, isDone: () => boolean, stepMs = 0) => waitFor(what, () => (clock.advance(stepMs), isDone()), 30_000, { everyMs: 2 });
+  const until = (what: string, isDone: () => boolean, stepMs = 0) =>
+    waitFor(what, () => (clock.advance(stepMs), isDone()), 30_000, { everyMs: 2 });
   return { store, clock, calls, hooks, open, edge, until, status, restartKeeper: () => void (keeper = newKeeper()) };
 }
 

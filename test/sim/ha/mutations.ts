@@ -61,8 +61,10 @@ export const POOL_MUTATIONS = [
 export const EDGE_MUTATIONS = [
   { name: "keep-the-address", takes: "that the keeper deletes an edge's ports at the deadline", seed: 4 },
   { name: "activate-unconfirmed", takes: "asking the keeper again before an edge's ports come up", seed: 16 },
-  { name: "release-before-stop", takes: "that an edge is released only after its ports are deleted", seed: 1 },
+  { name: "release-before-stop", takes: "that an edge is released only after its ports are deleted", seed: 49 },
   { name: "restart-released", takes: "that a new agent starts no edge before the cluster knows its run", seed: 10 },
 ] as const;
 
-export type Mutation = (typeof HA_MUTATIONS | typeof EDGE_MUTATIONS | typeof FREEZE_MUTATIONS | typeof POOL_MUTATIONS)[number]["name"] | null;
+export type Mutation =
+  | (typeof HA_MUTATIONS | typeof EDGE_MUTATIONS | typeof FREEZE_MUTATIONS | typeof POOL_MUTATIONS)[number]["name"]
+  | null;

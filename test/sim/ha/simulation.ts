@@ -81,7 +81,19 @@ export function beginHistory(seed: number, mutation: Mutation, wish: Wish): Hist
     return host.peer;
   };
   const pool = wish.fenced === true ? new FencedPool(world, mutation, (what) => shared.broken(what)) : null;
-  const history: History = { world, consensus, leaders, hosts: [], violation: null, starts: 0, migrations: 0, thaws: 0, activations: 0, pool, move };
+  const history: History = {
+    world,
+    consensus,
+    leaders,
+    hosts: [],
+    violation: null,
+    starts: 0,
+    migrations: 0,
+    thaws: 0,
+    activations: 0,
+    pool,
+    move,
+  };
   const shared: Shared = {
     world,
     mutation,

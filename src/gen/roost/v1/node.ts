@@ -123,6 +123,8 @@ export interface Node__Output {
   parkedUntilMs: number;
   /** Unmanaged libvirt VMs. Running ones count toward cpus_used and memory_used_mib. */
   foreign: ForeignVm__Output[];
+  /** The load balancers, NAT gateways, floating IPs and VPNs whose addresses the node holds, such as "load balancer web". */
+  edges: string[];
 }
 export type Node = Sent<Node__Output>;
 
