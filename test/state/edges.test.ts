@@ -70,7 +70,7 @@ t.test("a follower can neither take an edge nor speak for its holder, and a hold
   log.refused({ type: "edge.report", ...claim, status: { ...status, problem: "x".repeat(501) } }, { origin: "n1" });
   log.refused({ type: "edge.report", ...claim, status: { ...status, members: { a: "x".repeat(161) } } }, { origin: "n1" });
   release(log);
-  log.refused({ type: "edge.place", ...claim, nodeId: "n2" }, { origin: "n2" });
+  t.match(log.refused({ type: "edge.place", ...claim, nodeId: "n2" }, { origin: "n2" }), { reason: /is not a voter/ });
 });
 
 t.test("an edge moves only with a proof", async (t) => {
