@@ -244,6 +244,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   },
   NetworkService: {
     ListLeases: view("network", "GET /leases"),
+    GetVpnSecrets: { right: null, about: "network", nodes: "all" },
   },
   ResourceService: Object.fromEntries(RESOURCE_KINDS.flatMap(listResourceRules)) as Record<MethodName<"ResourceService">, MethodRule>,
   PolicyService: {

@@ -12,6 +12,7 @@ import { validatePoolSettings } from "../storage/drivers.ts";
 import { findDueTime, validateCrons } from "../tasks/cron.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
+import { addPeerKey, addVpnKeys, revealPeerKey } from "./vpn-keys.ts";
 import { waitForNodes } from "./wait-for-nodes.ts";
 
 interface Hooks<Row> {
@@ -67,6 +68,8 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       if (shared) await waitForNodes(context, (node) => hasPool(node, id));
     },
   },
+  vpnPeers: { complete: addPeerKey, reveal: revealPeerKey },
+  vpns: { complete: addVpnKeys },
 };
 
 export function getHooks(kind: ResourceKind): Hooks<ResourceRow> {

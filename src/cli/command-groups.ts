@@ -68,6 +68,7 @@ const ROOT: Overview = {
         ip: "Manage floating IPs",
         "nat-gateway": "Manage NAT gateways for outbound traffic",
         lb: "Manage load balancers",
+        vpn: "Manage WireGuard VPNs and their peers",
         lease: "List the IP addresses assigned to VMs",
       },
     },

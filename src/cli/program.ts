@@ -74,6 +74,9 @@ const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: R
   pool: addPoolVerbs,
   receiver: addReceiverVerbs,
   subscription: addSubscriptionVerbs,
+  "vpn-peer": (group) => {
+    for (const command of group.commands) command.aliases({ create: ["add"], delete: ["remove"] }[command.name()] ?? []);
+  },
 };
 
 export function buildProgram(options: ProgramOptions, dryRun = new DryRun(options.io, options.handlers)): Command {

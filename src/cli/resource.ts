@@ -189,17 +189,14 @@ async function set(session: Session, kind: ResourceKind, name: string, options: 
 export async function save(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values, done?: string): Promise<void> {
   const { io, format } = session;
   const { resource, warnings } = await writeResource(session, kind, verb, request);
-  if (isHumanFormat(format)) io.out(`${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`);
+  const secret = verb === "Create" ? kind.shownOnce?.(resource) : null;
+  const status = `${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`;
+  if (isHumanFormat(format)) io.out(secret?.isFile === true ? secret.value : status);
   else await printValue(io, format, session.json(apiNames(kind).type)(resource));
   printWarnings(io, warnings);
-  printShownOnce(session, kind, resource);
-}
-
-/** Structured output already contains the secret. */
-function printShownOnce({ io, format }: Session, kind: ResourceKind, resource: ResourceMessage): void {
-  const secret = kind.shownOnce?.(resource);
-  if (secret === undefined || secret === null) return;
-  if (isHumanFormat(format)) io.out(`\n${secret.label}: ${secret.value}\n\n`);
+  if (!secret) return;
+  // Structured output already contains the secret.
+  if (isHumanFormat(format) && secret.isFile !== true) io.out(`\n${secret.label}: ${secret.value}\n\n`);
   printWarnings(io, [secret.warning]);
 }
 

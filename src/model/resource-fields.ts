@@ -10,6 +10,7 @@ export type PickSource =
   | "zones"
   | "networks"
   | "vdcs"
+  | "vpns"
   | "pools"
   | "pool-drivers"
   | "backup-stores"

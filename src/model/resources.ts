@@ -14,6 +14,7 @@ import { PORT_FORWARD } from "./resources/port-forward.ts";
 import { RECEIVER } from "./resources/receiver.ts";
 import { SUBSCRIPTION } from "./resources/subscription.ts";
 import { VDC } from "./resources/vdc.ts";
+import { VPN, VPN_PEER } from "./resources/vpn.ts";
 import type { View } from "./view.ts";
 
 /** By table name, which is the plural in camel case. `roost apply` follows this order, so a kind comes after those that it refers to. */
@@ -27,6 +28,8 @@ export const RESOURCES = {
   loadBalancers: LOAD_BALANCER,
   floatingIps: FLOATING_IP,
   natGateways: NAT_GATEWAY,
+  vpns: VPN,
+  vpnPeers: VPN_PEER,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
   backupStores: BACKUP_STORE,

@@ -1,5 +1,5 @@
 /** Encrypts VXLAN traffic with WireGuard, for untrusted networks. See wg(8) for its settings. */
-import { createPrivateKey, generateKeyPairSync } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync, type KeyObject } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { type RoostError, precondition } from "../base/errors.ts";
@@ -13,6 +13,12 @@ import { isInstalled } from "./required-programs.ts";
 
 /** 169.254.64.0/19, just below the addresses of DHCP servers (interface-names.ts). */
 const TUNNEL_SUBNET = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
+
+/** In base64, as wg prints them. */
+interface Keys {
+  privateKey: string;
+  publicKey: string;
+}
 
 type Run = (command: readonly string[], input?: string) => Promise<string>;
 
@@ -29,7 +35,7 @@ function tunnelAddress({ peerId }: { peerId: number }): string {
 export class Wireguard {
   readonly #keyPath: string;
   readonly #run: Run;
-  #keys: { secret: string; public: string } | undefined;
+  #keys: Keys | undefined;
 
   /** @param keyPath stores the private key across agent restarts. wg's config file is written next to it. */
   constructor(keyPath: string, run: Run) {
@@ -38,42 +44,31 @@ export class Wireguard {
   }
 
   get publicKey(): string | undefined {
-    return this.#keys?.public;
+    return this.#keys?.publicKey;
   }
 
   /** Generates the node's key if the host has WireGuard. Publishing it early lets all nodes switch to the tunnel at once. */
   async prepare(): Promise<void> {
     if (this.#keys !== undefined || !isInstalled("wg")) return;
     const pem = await readFile(this.#keyPath, "utf8").catch(() => this.#newKey());
-    const { d = "", x = "" } = createPrivateKey(pem).export({ format: "jwk" });
-    this.#keys = { secret: Buffer.from(d, "base64url").toString("base64"), public: Buffer.from(x, "base64url").toString("base64") };
+    this.#keys = formatKeys(createPrivateKey(pem));
   }
 
   /** @param mtu the largest MTU of the networks. WireGuard fragments oversized packets, so VMs can keep theirs. */
   async connect(tunnel: Tunnel, mtu: number, links: readonly Link[]): Promise<void> {
     if (this.#keys === undefined) throw notInstalledError("wireguard-tools");
     const found = links.find(({ ifname }) => ifname === TUNNEL_INTERFACE);
-    if (found === undefined) await this.#addInterface();
+    if (found === undefined) await addWireguardInterface(TUNNEL_INTERFACE, this.#run);
     const peers = tunnel.peers.map(
       (peer) => `[Peer]\nPublicKey = ${peer.key}\nEndpoint = ${peer.host}:${WIREGUARD_PORT}\nAllowedIPs = ${tunnelAddress(peer)}/32\n`,
     );
     const path = `${this.#keyPath}.conf`;
-    await writeFile(path, `[Interface]\nPrivateKey = ${this.#keys.secret}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`, {
+    await writeFile(path, `[Interface]\nPrivateKey = ${this.#keys.privateKey}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`, {
       mode: 0o600,
     });
     await this.#run(["wg", "syncconf", TUNNEL_INTERFACE, path]);
     const steps = tunnelSteps(found, `${tunnelAddress(tunnel)}/${TUNNEL_SUBNET.prefix}`, mtu + VXLAN_OVERHEAD_BYTES);
     if (steps.length > 0) await this.#run(["ip", "-batch", "-"], `${steps.join("\n")}\n`);
-  }
-
-  async #addInterface(): Promise<void> {
-    try {
-      await this.#run(["ip", "link", "add", "name", TUNNEL_INTERFACE, "type", "wireguard"]);
-    } catch {
-      if (!isInstalled("wireguard-go")) throw notInstalledError("wireguard-go");
-      // For kernels without WireGuard. In its own session it outlives the agent, and it exits when its interface is deleted.
-      await this.#run(["setsid", "--fork", "--wait", "wireguard-go", TUNNEL_INTERFACE]);
-    }
   }
 
   async #newKey(): Promise<string> {
@@ -83,6 +78,25 @@ export class Wireguard {
     await rename(`${this.#keyPath}.new`, this.#keyPath);
     return pem;
   }
+}
+
+export async function addWireguardInterface(name: string, run: Run): Promise<void> {
+  try {
+    await run(["ip", "link", "add", "name", name, "type", "wireguard"]);
+  } catch {
+    if (!isInstalled("wireguard-go")) throw notInstalledError("wireguard-go");
+    // For kernels without WireGuard. In its own session it outlives the agent, and it exits when its interface is deleted.
+    await run(["setsid", "--fork", "--wait", "wireguard-go", name]);
+  }
+}
+
+export function generateKeys(): Keys {
+  return formatKeys(generateKeyPairSync("x25519").privateKey);
+}
+
+function formatKeys(key: KeyObject): Keys {
+  const { d = "", x = "" } = key.export({ format: "jwk" });
+  return { privateKey: Buffer.from(d, "base64url").toString("base64"), publicKey: Buffer.from(x, "base64url").toString("base64") };
 }
 
 function notInstalledError(name: string): RoostError {

@@ -20,6 +20,8 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   loadBalancers: [{ port: 80, vms: ["web1"] }, { checkPath: "/healthz" }],
   floatingIps: [{ network: "default" }, { vms: ["web1"] }],
   natGateways: [{ network: "default", lan: "lan" }],
+  vpns: [{}, { endpoint: "vpn.example.org:443" }],
+  vpnPeers: [{ vpn: "office" }, { subnets: ["192.168.10.0/24"] }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],
@@ -40,6 +42,7 @@ store.subscribe(({ view }) => {
 });
 await call("CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
 await call("CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9, gateway: "10.40.0.1" });
+await call("CreateVpn", { name: "office" });
 await call("CreateBackupStore", { name: "nas", path: "/mnt/nas" });
 await root.call("VmService", "CreateVm", { definitions: [vm("web1", "hidden")], stopped: true }, LIMITS);
 
@@ -68,7 +71,8 @@ for (const kind of RESOURCE_KINDS) {
 
     const request = { ...fields, name: "one", requestId: `${kind.name}@${Date.now()}` };
     const created = await call(`Create${type}`, request);
-    t.same((await call(`Create${type}`, request))[field], created[field], "a repeated request returns the same resource");
+    const withoutKey = (message: unknown): string => JSON.stringify(message).replace(/PrivateKey = [^\\]*/, "");
+    t.equal(withoutKey((await call(`Create${type}`, request))[field]), withoutKey(created[field]), "a repeated request returns the same resource");
     t.match(await catchError(call(`Create${type}`, { ...fields, name: "one" })), { kind: "exists" });
     t.notMatch(JSON.stringify(await call(`List${typePlural}`, {})), /example.org\/token/);
 
@@ -115,7 +119,7 @@ await t.test("a mask clears fields, and immutable fields can only repeat their v
 await t.test("a resource that is built in or in use is not deleted", async (t) => {
   t.match(await catchError(call("DeleteVdc", { name: "default" })), { kind: "precondition", reason: /built in/ });
   t.match(await catchError(call("DeleteVdc", { name: "hidden" })), { reason: "vdc hidden is used by VM web1" });
-  t.match(await catchError(call("DeleteNetwork", { name: "default" })), { reason: "network default is used by VM web1" });
+  t.match(await catchError(call("DeleteNetwork", { name: "default" })), { reason: /^network default is used by VM web1/ });
 });
 
 await t.test("a pool's path must be absolute and normalized", async (t) => {

@@ -24,7 +24,7 @@ export async function startEdge(
   const { edges } = site.log.state;
   edges.write(id, { ...edges.get(id)!, nodeId: `n${host}`, generation: edges.get(id)!.generation + 1 });
   const namespace = new EdgeNamespace(join(site.folder, `h${host}`, "edges", id), site.hosts.enterNetwork(`h${host}`));
-  const service = create({ namespace, clock: systemClock, log: silentLogger });
+  const service = create({ namespace, clock: systemClock, log: silentLogger, readVpnKey: async (_view, { privateKey }) => privateKey });
   const stop = async (): Promise<void> => {
     await service.stop();
     await namespace.remove();

@@ -2,8 +2,6 @@
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
-import { systemClock } from "../../src/base/clock.ts";
-import { silentLogger } from "../../src/base/log.ts";
 import { isInstalled } from "../../src/network/required-programs.ts";
 import { BalancerSite } from "./load-balancer.ts";
 
@@ -34,11 +32,11 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
   await t.test("a new agent adopts the process, and restarts it after a crash", async (t) => {
     const pid = await listProcesses();
     const { state } = site.log;
-    const service = new LoadBalancerService({ namespace: edge.namespace, clock: systemClock, log: silentLogger });
+    const service = new LoadBalancerService({ namespace: edge.namespace });
     await service.configure(state, { id: "web" });
     t.equal(await listProcesses(), pid);
     process.kill(Number(pid), "SIGKILL");
-    await waitFor("the crash to be reported", async () => (await service.readStatus()).problem !== "", 30_000);
+    await waitFor("the crash to be reported", () => service.readStatus().then(() => false, () => true), 30_000);
     await service.configure(state, { id: "web" });
     t.same(await lb.listAnswers(), ["web1", "web2"]);
   });

@@ -11,7 +11,7 @@ export class LoadBalancerService implements EdgeService {
   /** VM names by server address. It includes former members, so that they keep their names while they drain. */
   readonly #names = new Map<string, string>();
 
-  constructor({ namespace }: EdgeContext) {
+  constructor({ namespace }: Pick<EdgeContext, "namespace">) {
     this.#haproxy = new Haproxy(namespace);
   }
 

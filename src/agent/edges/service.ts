@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Edge, EdgeStatus } from "../../model/network/edge.ts";
 import { getGateway, networkBridgeName } from "../../model/network/network.ts";
+import type { Vpn } from "../../model/network/vpn.ts";
 import type { View } from "../../model/view.ts";
 import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
 
@@ -10,6 +11,8 @@ export interface EdgeContext {
   namespace: EdgeNamespace;
   clock: Clock;
   log: Logger;
+  /** Decrypts the private key of a VPN that this node holds, or asks a voter for it. */
+  readVpnKey: (view: View, vpn: Vpn) => Promise<string>;
 }
 
 /** One generation of an edge on this node. Calls never overlap. */

@@ -4,11 +4,13 @@ import { isInstalled } from "../../network/required-programs.ts";
 import { LoadBalancerService } from "./load-balancer.ts";
 import { NatService } from "./nat.ts";
 import type { EdgeContext, EdgeService } from "./service.ts";
+import { VpnService } from "./vpn.ts";
 
 export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {
   "floating-ip": (context) => new NatService(context),
   "nat-gateway": (context) => new NatService(context),
   "load-balancer": (context) => new LoadBalancerService(context),
+  vpn: (context) => new VpnService(context),
 };
 
 /** The kinds whose programs are installed on this host. */

@@ -17,6 +17,7 @@ import {
   toIpv6,
 } from "../../model/network/network.ts";
 import { findObservedAddress, listVmAddresses } from "../../model/network/vm-addresses.ts";
+import { WIREGUARD_KEY } from "../../model/network/vpn.ts";
 import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { listResources, sortedRows } from "../../model/resource.ts";
@@ -80,9 +81,6 @@ function findLocalPortConflict(view: View, nodeId: string, forward: ForwardedPor
   const node = view.nodes.get(nodeId);
   return findPortConflict(forward, node === undefined ? [] : [node], view.ceph.size > 0);
 }
-
-/** 32 bytes in base64. Keys are written to a config file, so nothing else is accepted. */
-const WIREGUARD_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/;
 
 function buildTunnel(me: Node, hosts: readonly Node[]): Tunnel {
   const all = hosts.map(({ peerId, peerAddress, info }) => ({ peerId, host: stripPort(peerAddress), key: info?.wireguardKey ?? "" }));

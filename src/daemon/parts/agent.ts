@@ -43,6 +43,7 @@ import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
+import { readVpnKey } from "../../cluster/secrets/vpn-secrets.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { readStoreId } from "../../storage/backup/header.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
@@ -208,7 +209,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;
   };
   const run = newId();
-  const edges = await openEdges(context, { replica, networks, run, keeper: keeper.client, onChange: () => agent.requestReconcile() });
+  const edges = await openEdges(context, { readVpnKey: (view, vpn) => readVpnKey(vault, certificate.tls, view, vpn), replica, networks, run, keeper: keeper.client, onChange: () => agent.requestReconcile() });
   const agent: Agent = new Agent(
     { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
     {

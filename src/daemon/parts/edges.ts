@@ -1,6 +1,7 @@
 /** The edges that this node holds. */
 import { join } from "node:path";
 import { EdgeReconciler, type EdgeReconcilerDeps } from "../../agent/edges/reconciler.ts";
+import type { EdgeContext } from "../../agent/edges/service.ts";
 import { EDGE_SERVICES } from "../../agent/edges/services.ts";
 import type { NetworkReconciler } from "../../agent/networks/networks.ts";
 import type { Replica } from "../../cluster/replica.ts";
@@ -10,10 +11,11 @@ import { type PartContext, publicDir } from "./context.ts";
 
 interface EdgesPartDeps extends Pick<EdgeReconcilerDeps, "run" | "keeper" | "onChange"> {
   replica: Replica;
+  readVpnKey: EdgeContext["readVpnKey"];
   networks: NetworkReconciler;
 }
 
-export async function openEdges(context: PartContext, { replica, networks, ...deps }: EdgesPartDeps): Promise<EdgeReconciler> {
+export async function openEdges(context: PartContext, { replica, networks, readVpnKey, ...deps }: EdgesPartDeps): Promise<EdgeReconciler> {
   const { identity, stopping, clock } = context;
   const { nodeId } = identity;
   const log = context.log.child("edges");
@@ -25,7 +27,7 @@ export async function openEdges(context: PartContext, { replica, networks, ...de
     applyNetworks: () => networks.applied(),
     open(dir, kind) {
       const namespace = new EdgeNamespace(dir);
-      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log }) };
+      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log, readVpnKey }) };
     },
     clock,
     log,

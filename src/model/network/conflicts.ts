@@ -9,6 +9,8 @@ import type { View } from "../view.ts";
 import { checkRoutedMode } from "./nat.ts";
 import { parseCidr, rangesOverlap } from "./ipv4.ts";
 import { checkLeasable, formatSubnet, hasExternalDhcp, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
+import { getNetworkVdc } from "./tenancy.ts";
+import { blocksOverlap, listTunnelBlocks } from "./vpn.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
 export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {
@@ -31,6 +33,10 @@ function checkOverlap(network: NewNetwork, view: View): void {
       `${formatSubnet(network)} overlaps the storage network (${storage}), which guests must not reach`,
       "choose another subnet",
     );
+  // A VPN reaches only the networks of its vdc, so its ranges do not keep other vdcs from using them.
+  const tunnels = sortedRows(view.vpns).flatMap((vpn) => (vpn.vdc === getNetworkVdc(network) ? listTunnelBlocks(view, vpn) : []));
+  const tunnel = tunnels.find(({ block }) => blocksOverlap(block, formatSubnet(network)));
+  if (tunnel !== undefined) throw precondition(`${formatSubnet(network)} overlaps ${tunnel.holder} (${tunnel.block})`, "choose another subnet");
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");

@@ -43,8 +43,9 @@ export const LOAD_BALANCER: ResourceKind<LoadBalancer, LoadBalancer__Output, Spe
       help: "use the VMs that have all these labels as members",
       flag: "-l, --label",
       example: "role=web",
+      refersToVms: true,
     },
-    vms: { type: "list", picks: "vms", label: "VMs", help: "names of VMs to use as members", example: "web1, web2" },
+    vms: { type: "list", picks: "vms", label: "VMs", help: "names of VMs to use as members", example: "web1, web2", refersToVms: true },
     memberPort: { type: "integer", label: "Member port", help: "port on the members; defaults to the load balancer's port" },
     checkPath: { type: "text", label: "Health check path", help: "check this HTTP path instead of only the TCP port", example: "/healthz" },
     network: {

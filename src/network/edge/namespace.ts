@@ -85,11 +85,11 @@ export class EdgeNamespace {
   async remove(): Promise<void> {
     this.#pid = (await this.#findHolder()) ?? 0;
     if (this.#pid !== 0) {
-      // The kernel would delete them with the namespace, but only some time later.
-      const links = JSON.parse(await this.run(["ip", "-json", "link", "show", "type", "veth"])) as { ifname?: string }[];
+      // The kernel would delete them with the namespace, but only some time later, and never while wireguard-go runs inside.
+      const links = JSON.parse(await this.run(["ip", "-json", "link"])) as { ifname: string }[];
       await this.run(
         ["ip", "-batch", "-"],
-        links.map(({ ifname }) => (ifname === undefined ? "" : `link delete dev ${ifname}\n`)).join(""),
+        links.map(({ ifname }) => (/^(eth|wg)/.test(ifname) ? `link delete dev ${ifname}\n` : "")).join(""),
       );
     }
     await killStaleProcess(this.#pidPath);

@@ -2,7 +2,7 @@
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type {
   ListBackupStoresResponse__Output,
-  ListNetworksResponse__Output,
+  ListNetworksResponse__Output, ListVpnsResponse__Output,
   ListPoolsResponse__Output,
   ListVdcsResponse__Output,
 } from "../../gen/roost/v1/resource.ts";
@@ -107,6 +107,7 @@ const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => stri
   networks: { noun: "network", load: async () => (await read<ListNetworksResponse__Output>("/networks")).networks.map(({ name }) => name) },
   vdcs: { noun: "vdc", load: async () => (await read<ListVdcsResponse__Output>("/vdcs")).vdcs.map(({ name }) => name) },
   pools: { noun: "pool", load: async () => (await read<ListPoolsResponse__Output>("/pools")).pools.map(({ name }) => name) },
+  vpns: { noun: "VPN", load: async () => (await read<ListVpnsResponse__Output>("/vpns")).vpns.map(({ name }) => name) },
   "pool-drivers": {
     noun: "driver",
     load: async () => (await send<ListPoolDriversResponse__Output>("GET", "/pool-drivers")).drivers.map(({ name }) => name),

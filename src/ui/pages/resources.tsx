@@ -16,7 +16,7 @@ import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../client/api.ts";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
-import { canViewCluster, findOperatedVdc, useLoader } from "../client/store.ts";
+import { canViewCluster, findOperatedVdc, PERIODIC, useLoader } from "../client/store.ts";
 import { formatTime } from "../format/text.ts";
 
 interface SectionProps<Resource> {
@@ -124,7 +124,9 @@ export function Networks(): JSX.Element {
       <ResourceSection kind="nat-gateway" refreshOn={["edge"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
       <ResourceSection kind="firewall" />
-      <ResourceSection kind="load-balancer" refreshOn={["vm", "edge", "firewall"]} />
+      <ResourceSection kind="load-balancer" refreshOn={["edge", PERIODIC]} />
+      <ResourceSection kind="vpn" refreshOn={["edge", PERIODIC]} />
+      <ResourceSection kind="vpn-peer" refreshOn={[PERIODIC]} />
     </>
   );
 }

@@ -1,0 +1,62 @@
+/** `roost lb` and `roost vpn`, word for word. ROOST_GOLDEN=write rewrites test/golden/cli/lb-vpn.txt; read the difference first. */
+import t from "tap";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { cliHost } from "../../support/api/cli.ts";
+import { nodeInfo } from "../../support/api/cluster.ts";
+import { golden, transcript } from "../../support/api/golden.ts";
+
+const KEY = `${"k".repeat(42)}A=`;
+
+t.test("load balancers and VPNs", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const { store, nodeIds } = host.cluster;
+  const { state } = store;
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, level: PROGRAM_LEVEL } });
+  store.subscribe(({ view }) => {
+    const node = view.nodes.get(nodeIds[0]!)!;
+    const networks = [...view.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
+    const info = nodeInfo({ ...node.info, networks, bridges: ["roost1", "roost2", "roost3"] });
+    state.write({ table: "nodes", key: node.id, row: { ...node, info } });
+  });
+  const report = (name: string, members: Record<string, string>): void => {
+    const edge = [...state.edges.values()].find((one) => one.name === name)!;
+    state.write({ table: "edges", key: edge.id, row: { ...edge, nodeId: nodeIds[0]!, status: { problem: "", members } } });
+  };
+  await transcript(host, ["network create default --subnet 10.20.0.0/24", "network create back --subnet 10.21.0.0/24"]);
+  for (const [name, network] of Object.entries({ web1: "back", web2: "back", web3: "default" })) {
+    host.files.set("vm.yaml", `name: ${name}\ncpus: 1\nmemory: 128MiB\nlabels: {role: web}\nnics: [{network: ${network}}]\n`);
+    await transcript(host, ["vm create -f vm.yaml --stopped"]);
+  }
+  let text = await transcript(host, [
+    "vpn create office",
+    "network create lan --bridge br0 --subnet 192.168.1.0/24 --first-address 192.168.1.200 --size 9",
+    "firewall create shut --vms web2 --allow tcp/22",
+    "lb create web --port 80 -l role=web",
+    "lb create shop --port 80 --vms web1 --network lan --address 192.168.1.205 --protocol http --check-path /healthz",
+    "lb create twin --port 80 -l role=shop --network lan --address 192.168.1.205",
+    "lb create empty --port 80 -l role=none",
+    "lb create bad --port 70000 --check-path healthz --network back --member-network default",
+    "vpn create office --endpoint vpn.example.org:51820",
+    "vpn create bad --network back --subnet 10.20.0.0/24 --endpoint nowhere",
+    "vpn peer add laptop",
+    `vpn peer add branch --public-key ${KEY} --subnets 192.168.10.0/24`,
+    `vpn peer add twin --public-key ${KEY}`,
+    "vpn peer add other --subnets 192.168.10.128/25",
+    "vpn peer add other --subnets 10.21.0.0/16 0.0.0.0/0 192.168.7.1/24",
+    "network create clash --subnet 192.168.10.0/24",
+  ]);
+  report("web", { web1: "healthy", web2: "unhealthy", web0: "draining" });
+  report("office", { laptop: "connected" });
+  text += await transcript(host, [
+    "lb list",
+    "lb show web",
+    "vpn show office",
+    "vpn peer list",
+    "vpn peer show laptop",
+    "vpn delete office --yes",
+    "vpn peer remove laptop branch --yes",
+    "vpn delete office --yes",
+  ]);
+  golden(t, "lb-vpn", text.replaceAll(/[A-Za-z0-9+/]{43}=/g, "<key>"));
+});
