@@ -4,6 +4,8 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface NetworkService {
   ListLeases: Rpc<ListLeasesRequest__Output, ListLeasesResponse__Output>;
+  /** Returns a VPN's private key to the agent of the node that holds it. No user can call it. */
+  GetVpnSecrets: Rpc<GetVpnSecretsRequest__Output, GetVpnSecretsResponse__Output>;
 }
 
 /** A virtual network, the same on every node. */
@@ -110,6 +112,16 @@ export interface Firewall__Output {
   vdc: string;
 }
 export type Firewall = Sent<Firewall__Output>;
+
+export interface GetVpnSecretsRequest__Output {
+  vpnId: string;
+}
+export type GetVpnSecretsRequest = Sent<GetVpnSecretsRequest__Output>;
+
+export interface GetVpnSecretsResponse__Output {
+  secrets: { [key: string]: string };
+}
+export type GetVpnSecretsResponse = Sent<GetVpnSecretsResponse__Output>;
 
 export interface ListLeasesRequest__Output {
   /** Empty for all networks. */

@@ -10,6 +10,7 @@ import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
 import type { Subscription__Output } from "./subscription.ts";
 import type { Vdc__Output } from "./vdc.ts";
+import type { VpnPeer__Output, Vpn__Output } from "./vpn.ts";
 
 export interface ResourceService {
   /** Lists vdcs, sorted by name. */
@@ -102,6 +103,26 @@ export interface ResourceService {
   UpdateNatGateway: Rpc<UpdateNatGatewayRequest__Output, UpdateNatGatewayResponse__Output>;
   /** Deletes a NAT gateway. Open outbound connections will break. New ones will use the address of each VM's node. */
   DeleteNatGateway: Rpc<DeleteNatGatewayRequest__Output, DeleteNatGatewayResponse__Output>;
+  /** Lists VPNs, sorted by name. */
+  ListVpns: Rpc<ListVpnsRequest__Output, ListVpnsResponse__Output>;
+  /** Returns one VPN. */
+  GetVpn: Rpc<GetVpnRequest__Output, GetVpnResponse__Output>;
+  /** Creates a VPN. VPNs let laptops and other sites reach the VMs of one vdc through WireGuard. */
+  CreateVpn: Rpc<CreateVpnRequest__Output, CreateVpnResponse__Output>;
+  /** Updates the given fields of a VPN. */
+  UpdateVpn: Rpc<UpdateVpnRequest__Output, UpdateVpnResponse__Output>;
+  /** Deletes a VPN. Its key will be erased and its addresses released. */
+  DeleteVpn: Rpc<DeleteVpnRequest__Output, DeleteVpnResponse__Output>;
+  /** Lists VPN peers, sorted by name. */
+  ListVpnPeers: Rpc<ListVpnPeersRequest__Output, ListVpnPeersResponse__Output>;
+  /** Returns one VPN peer. */
+  GetVpnPeer: Rpc<GetVpnPeerRequest__Output, GetVpnPeerResponse__Output>;
+  /** Creates a VPN peer. VPN peers are the laptops and sites that may connect to a VPN. Each has its own key. */
+  CreateVpnPeer: Rpc<CreateVpnPeerRequest__Output, CreateVpnPeerResponse__Output>;
+  /** Updates the given fields of a VPN peer. */
+  UpdateVpnPeer: Rpc<UpdateVpnPeerRequest__Output, UpdateVpnPeerResponse__Output>;
+  /** Deletes a VPN peer. It will be disconnected immediately, and its configuration will stop working. */
+  DeleteVpnPeer: Rpc<DeleteVpnPeerRequest__Output, DeleteVpnPeerResponse__Output>;
   /** Lists receivers, sorted by name. */
   ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
   /** Returns one receiver. */
@@ -1131,6 +1152,206 @@ export type DeleteNatGatewayRequest = Sent<DeleteNatGatewayRequest__Output>;
 
 export type DeleteNatGatewayResponse__Output = Record<never, never>;
 export type DeleteNatGatewayResponse = Sent<DeleteNatGatewayResponse__Output>;
+
+export interface ListVpnsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListVpnsRequest = Sent<ListVpnsRequest__Output>;
+
+export interface ListVpnsResponse__Output {
+  vpns: Vpn__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListVpnsResponse = Sent<ListVpnsResponse__Output>;
+
+export interface GetVpnRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetVpnRequest = Sent<GetVpnRequest__Output>;
+
+export interface GetVpnResponse__Output {
+  vpn: Vpn__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetVpnResponse = Sent<GetVpnResponse__Output>;
+
+export interface CreateVpnRequest__Output {
+  /** Required. */
+  name: string;
+  /** The LAN that `address` is in. Can be omitted if the vdc can use only one. */
+  network: string;
+  /** Defaults to any free address. */
+  address: string;
+  /** The UDP port. Defaults to 51820. */
+  port: number;
+  /** The HOST:PORT that peers connect to, if a router forwards it to `address` and `port`. */
+  endpoint: string;
+  /** The virtual network that it is attached to. Defaults to the vdc's first network. */
+  innerNetwork: string;
+  /** The peers' addresses, in CIDR notation. If empty on create, roost chooses an unused /24. */
+  subnet: string;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateVpnRequest = Sent<CreateVpnRequest__Output>;
+
+export interface CreateVpnResponse__Output {
+  vpn: Vpn__Output | null;
+  warnings: string[];
+}
+export type CreateVpnResponse = Sent<CreateVpnResponse__Output>;
+
+export interface UpdateVpnRequest__Output {
+  /** Required. */
+  name: string;
+  /** The LAN that `address` is in. Can be omitted if the vdc can use only one. */
+  network: string;
+  /** Defaults to any free address. */
+  address: string;
+  /** The UDP port. Defaults to 51820. */
+  port: number;
+  /** The HOST:PORT that peers connect to, if a router forwards it to `address` and `port`. */
+  endpoint: string;
+  /** The virtual network that it is attached to. Defaults to the vdc's first network. */
+  innerNetwork: string;
+  /** The peers' addresses, in CIDR notation. If empty on create, roost chooses an unused /24. */
+  subnet: string;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateVpnRequest = Sent<UpdateVpnRequest__Output>;
+
+export interface UpdateVpnResponse__Output {
+  vpn: Vpn__Output | null;
+  warnings: string[];
+}
+export type UpdateVpnResponse = Sent<UpdateVpnResponse__Output>;
+
+export interface DeleteVpnRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteVpnRequest = Sent<DeleteVpnRequest__Output>;
+
+export type DeleteVpnResponse__Output = Record<never, never>;
+export type DeleteVpnResponse = Sent<DeleteVpnResponse__Output>;
+
+export interface ListVpnPeersRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListVpnPeersRequest = Sent<ListVpnPeersRequest__Output>;
+
+export interface ListVpnPeersResponse__Output {
+  vpnPeers: VpnPeer__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListVpnPeersResponse = Sent<ListVpnPeersResponse__Output>;
+
+export interface GetVpnPeerRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetVpnPeerRequest = Sent<GetVpnPeerRequest__Output>;
+
+export interface GetVpnPeerResponse__Output {
+  vpnPeer: VpnPeer__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetVpnPeerResponse = Sent<GetVpnPeerResponse__Output>;
+
+export interface CreateVpnPeerRequest__Output {
+  /** Required. */
+  name: string;
+  /** The VPN's name. Can be omitted if the vdc has only one. */
+  vpn: string;
+  /** In base64. If empty on create, roost generates a key pair. */
+  publicKey: string;
+  /** For a site: the subnets behind the peer, in CIDR notation. */
+  subnets: string[];
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateVpnPeerRequest = Sent<CreateVpnPeerRequest__Output>;
+
+export interface CreateVpnPeerResponse__Output {
+  vpnPeer: VpnPeer__Output | null;
+  warnings: string[];
+}
+export type CreateVpnPeerResponse = Sent<CreateVpnPeerResponse__Output>;
+
+export interface UpdateVpnPeerRequest__Output {
+  /** Required. */
+  name: string;
+  /** The VPN's name. Can be omitted if the vdc has only one. */
+  vpn: string;
+  /** In base64. If empty on create, roost generates a key pair. */
+  publicKey: string;
+  /** For a site: the subnets behind the peer, in CIDR notation. */
+  subnets: string[];
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateVpnPeerRequest = Sent<UpdateVpnPeerRequest__Output>;
+
+export interface UpdateVpnPeerResponse__Output {
+  vpnPeer: VpnPeer__Output | null;
+  warnings: string[];
+}
+export type UpdateVpnPeerResponse = Sent<UpdateVpnPeerResponse__Output>;
+
+export interface DeleteVpnPeerRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteVpnPeerRequest = Sent<DeleteVpnPeerRequest__Output>;
+
+export type DeleteVpnPeerResponse__Output = Record<never, never>;
+export type DeleteVpnPeerResponse = Sent<DeleteVpnPeerResponse__Output>;
 
 export interface ListReceiversRequest__Output {
   consistency: Consistency;
