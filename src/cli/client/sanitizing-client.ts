@@ -4,7 +4,7 @@ import type { RpcClient } from "../../base/rpc/client.ts";
 import { type Format, isHumanFormat } from "../output/format.ts";
 
 /** Multi-line fields that roost generates itself. */
-const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["summary", "certificate", "caCertificate"]);
+const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["summary", "certificate", "caCertificate", "config"]);
 /** Definition fields that keep their newlines and tabs, because `vm set`, `edit` and `export` pass them on. No table prints them verbatim. */
 const VERBATIM_FIELDS = /\.(?:definition|nextDefinition)\.(?:description$|context\.userData$|context\.files\.)/;
 

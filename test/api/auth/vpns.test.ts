@@ -19,8 +19,10 @@ await create(root, "alice", "admin");
 await create(root, "olga", "", { web: "operator" });
 await create(root, "dan", "", { db: "operator", web: "viewer" });
 const [olga, dan] = [await certified("olga"), await certified("dan")];
-await call(root, "CreateNetwork", { name: "default", subnet: "10.20.0.0/24", sharedWith: ["*"] });
-await call(root, "CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9, sharedWith: ["web"] });
+await call(root, "CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
+await call(root, "CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9 });
+for (const row of [...store.state.networks.values()])
+  store.state.write({ table: "networks", key: row.id, row: { ...row, sharedWith: row.name === "lan" ? ["web"] : ["*"] } });
 const definitions = [vm("web1", "web"), vm("db1", "db")].map((one) => ({ ...one, labels: { role: "app" } }));
 await root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS);
 
