@@ -26,7 +26,17 @@ const ARCHITECTURES: Readonly<Record<string, { deb: string; qemu: string }>> = {
 
 /** What a host needs to run VMs. libvirt-daemon-system brings virtlogd, without which the logs of serial consoles grow without bound. */
 const DEPENDS = ["libvirt-daemon-system", "libvirt-clients", "qemu-utils", "dnsmasq-base", "nftables", "iproute2", "kmod", "curl"];
-const RECOMMENDS = ["systemd-container", "ovmf", "swtpm", "swtpm-tools", "qemu-block-extra", "gpgv", "ubuntu-cloud-keyring", "haproxy", "wireguard-tools"];
+const RECOMMENDS = [
+  "systemd-container",
+  "ovmf",
+  "swtpm",
+  "swtpm-tools",
+  "qemu-block-extra",
+  "gpgv",
+  "ubuntu-cloud-keyring",
+  "haproxy",
+  "wireguard-tools",
+];
 /** Ceph takes over 200 MB, and `roost storage init` says how to install it. */
 const SUGGESTS = ["tgt", "tgt-rbd", "ceph-mon", "ceph-mgr", "ceph-osd", "fence-agents", "chrony", "tpm2-tools"];
 

@@ -72,7 +72,11 @@ for (const kind of RESOURCE_KINDS) {
     const request = { ...fields, name: "one", requestId: `${kind.name}@${Date.now()}` };
     const created = await call(`Create${type}`, request);
     const withoutKey = (message: unknown): string => JSON.stringify(message).replace(/PrivateKey = [^\\]*/, "");
-    t.equal(withoutKey((await call(`Create${type}`, request))[field]), withoutKey(created[field]), "a repeated request returns the same resource");
+    t.equal(
+      withoutKey((await call(`Create${type}`, request))[field]),
+      withoutKey(created[field]),
+      "a repeated request returns the same resource",
+    );
     t.match(await catchError(call(`Create${type}`, { ...fields, name: "one" })), { kind: "exists" });
     t.notMatch(JSON.stringify(await call(`List${typePlural}`, {})), /example.org\/token/);
 

@@ -36,7 +36,15 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     await service.configure(state, { id: "web" });
     t.equal(await listProcesses(), pid);
     process.kill(Number(pid), "SIGKILL");
-    await waitFor("the crash to be reported", () => service.readStatus().then(() => false, () => true), 30_000);
+    await waitFor(
+      "the crash to be reported",
+      () =>
+        service.readStatus().then(
+          () => false,
+          () => true,
+        ),
+      30_000,
+    );
     await service.configure(state, { id: "web" });
     t.same(await lb.listAnswers(), ["web1", "web2"]);
   });

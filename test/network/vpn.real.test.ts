@@ -41,7 +41,15 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
   await hosts.plug("theirs", "h1", bridge, { ip: theirs, mac });
 
   const { publicKey, privateKey } = generateKeys();
-  const peer: VpnPeer = { id: "p", name: "laptop", vdc: "default", vpnId: "office", publicKey, ip: "10.255.0.2", subnets: ["192.168.10.0/24"] };
+  const peer: VpnPeer = {
+    id: "p",
+    name: "laptop",
+    vdc: "default",
+    vpnId: "office",
+    publicKey,
+    ip: "10.255.0.2",
+    subnets: ["192.168.10.0/24"],
+  };
   log.ok({ type: "resource.create", kind: "vpn", spec: VPN });
   log.ok({ type: "resource.create", kind: "vpn-peer", spec: peer });
   const start = (host: number) => startEdge(t, site, { id: "office", host }, (context) => new VpnService(context));
@@ -91,7 +99,11 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
 
   await t.test("a removed peer is cut off, also by a new agent that cannot reach a voter", async (t) => {
     log.ok({ type: "resource.delete", kind: "vpn-peer", key: "p" });
-    const service = new VpnService({ namespace: edge.namespace, clock: systemClock, readVpnKey: () => Promise.reject(new Error("no voter")) });
+    const service = new VpnService({
+      namespace: edge.namespace,
+      clock: systemClock,
+      readVpnKey: () => Promise.reject(new Error("no voter")),
+    });
     await service.configure(log.state, log.state.edges.get("office")!);
     t.notOk(await hosts.canReach("laptop", web));
     t.notMatch(await edge.namespace.run(["ip", "route"]), "192.168.10.0");

@@ -36,7 +36,9 @@ export class VpnService implements EdgeService {
     );
     const routes = [
       ...[vpn.subnet, ...this.#peers.flatMap(({ subnets }) => subnets)].map((block) => `${block} dev ${device}`),
-      ...listReachableNetworks(view, vpn).flatMap((network) => (network === inner ? [] : `${formatSubnet(network)} via ${gateway} dev eth1`)),
+      ...listReachableNetworks(view, vpn).flatMap((network) =>
+        network === inner ? [] : `${formatSubnet(network)} via ${gateway} dev eth1`,
+      ),
     ];
     const mtu = lan.mtu - WIREGUARD_OVERHEAD_BYTES;
     const wanted = JSON.stringify([rules, peers, routes, mtu]);

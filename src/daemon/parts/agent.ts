@@ -209,7 +209,14 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;
   };
   const run = newId();
-  const edges = await openEdges(context, { readVpnKey: (view, vpn) => readVpnKey(vault, certificate.tls, view, vpn), replica, networks, run, keeper: keeper.client, onChange: () => agent.requestReconcile() });
+  const edges = await openEdges(context, {
+    readVpnKey: (view, vpn) => readVpnKey(vault, certificate.tls, view, vpn),
+    replica,
+    networks,
+    run,
+    keeper: keeper.client,
+    onChange: () => agent.requestReconcile(),
+  });
   const agent: Agent = new Agent(
     { nodeId, apiAddress, peerAddress, run, parallel: MAX_CONCURRENT_PLANS },
     {

@@ -36,7 +36,8 @@ function checkOverlap(network: NewNetwork, view: View): void {
   // A VPN reaches only the networks of its vdc, so its ranges do not keep other vdcs from using them.
   const tunnels = sortedRows(view.vpns).flatMap((vpn) => (vpn.vdc === getNetworkVdc(network) ? listTunnelBlocks(view, vpn) : []));
   const tunnel = tunnels.find(({ block }) => blocksOverlap(block, formatSubnet(network)));
-  if (tunnel !== undefined) throw precondition(`${formatSubnet(network)} overlaps ${tunnel.holder} (${tunnel.block})`, "choose another subnet");
+  if (tunnel !== undefined)
+    throw precondition(`${formatSubnet(network)} overlaps ${tunnel.holder} (${tunnel.block})`, "choose another subnet");
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
   throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");

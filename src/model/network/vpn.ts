@@ -96,7 +96,9 @@ export function validateBlock(view: View, vdc: string, block: string, field: str
 
 /** The blocks that a VPN routes into its tunnel, with what each belongs to. */
 export function listTunnelBlocks(view: Pick<View, "vpnPeers">, vpn: Vpn): { id: string; block: string; holder: string }[] {
-  const sites = listPeers(view, vpn.id).flatMap(({ id, name, subnets }) => subnets.map((block) => ({ id, block, holder: `VPN peer ${name}` })));
+  const sites = listPeers(view, vpn.id).flatMap(({ id, name, subnets }) =>
+    subnets.map((block) => ({ id, block, holder: `VPN peer ${name}` })),
+  );
   return [{ id: vpn.id, block: vpn.subnet, holder: `VPN ${vpn.name}` }, ...sites];
 }
 

@@ -246,7 +246,8 @@ export const VPN_PEER: ResourceKind<VpnPeer, VpnPeer__Output, PeerSpec> = {
 function chooseVpn(view: View, { vpn: name, vdc }: VpnPeer__Output): Vpn {
   const vpns = [...view.vpns.values()].filter((vpn) => (name === "" ? vpn.vdc === vdc : vpn.name === name));
   if (vpns.length === 1) return vpns[0]!;
-  const why = name === "" ? `is required, because vdc ${vdc} has ${vpns.length === 0 ? "no VPN" : "several VPNs"}` : `VPN ${name} not found`;
+  const why =
+    name === "" ? `is required, because vdc ${vdc} has ${vpns.length === 0 ? "no VPN" : "several VPNs"}` : `VPN ${name} not found`;
   throw invalid("vpn", why, "list the VPNs with `roost vpn list`");
 }
 

@@ -176,7 +176,11 @@ function requireFree(tx: Transaction, network: Network, ip: string, { field, vdc
   if (why !== null) throw invalid(field, why);
   const holder = tx.get("leases", ip);
   if (holder !== undefined)
-    throw invalid(field, `${ip} is already used by ${describeHolder(tx, holder, vdc)}`, `omit \`${field.split(".").at(-1)}\` to have a free address assigned`);
+    throw invalid(
+      field,
+      `${ip} is already used by ${describeHolder(tx, holder, vdc)}`,
+      `omit \`${field.split(".").at(-1)}\` to have a free address assigned`,
+    );
   return ip;
 }
 

@@ -2,7 +2,8 @@
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
 import type {
   ListBackupStoresResponse__Output,
-  ListNetworksResponse__Output, ListVpnsResponse__Output,
+  ListNetworksResponse__Output,
+  ListVpnsResponse__Output,
   ListPoolsResponse__Output,
   ListVdcsResponse__Output,
 } from "../../gen/roost/v1/resource.ts";

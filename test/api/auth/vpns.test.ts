@@ -25,6 +25,8 @@ for (const row of [...store.state.networks.values()])
   store.state.write({ table: "networks", key: row.id, row: { ...row, sharedWith: row.name === "lan" ? ["web"] : ["*"] } });
 const definitions = [vm("web1", "web"), vm("db1", "db")].map((one) => ({ ...one, labels: { role: "app" } }));
 await root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS);
+const { vpn } = await call(olga, "CreateVpn", { name: "office" });
+const vpnId = vpn!["id"]!;
 
 /** The PKCS #8 header of an X25519 key. */
 const KEY_HEADER = Buffer.from("302e020100300506032b656e04220420", "hex");
@@ -44,9 +46,6 @@ await t.test("a load balancer has only its own vdc's VMs and networks", async (t
     t.match(await catchError(call(olga, "UpdateLoadBalancer", { name: "app", checkPath })), { violations: [{ field: "checkPath" }] });
   await call(olga, "DeleteLoadBalancer", { name: "app" });
 });
-
-const { vpn } = await call(olga, "CreateVpn", { name: "office" });
-const vpnId = vpn!["id"]!;
 
 await t.test("a VPN on a shared network reaches only its own vdc's addresses", async (t) => {
   const { state } = store;
