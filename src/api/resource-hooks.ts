@@ -10,6 +10,7 @@ import type { View } from "../model/view.ts";
 import { lint, findPolicyViolations } from "../scheduler/policy-lint.ts";
 import { validatePoolSettings } from "../storage/drivers.ts";
 import { findDueTime, validateCrons } from "../tasks/cron.ts";
+import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./vpn-keys.ts";
@@ -42,6 +43,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   },
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
   networks: {
+    authorize: authorizeNetwork,
     settle: ({ id }, context) => waitForNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
   },
   policies: {

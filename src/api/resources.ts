@@ -5,6 +5,7 @@ import { didYouMean } from "../base/text/suggest.ts";
 import { sealSecret } from "../cluster/secrets/vault.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
+import { hasRole } from "../model/access/rbac.ts";
 import { LEVEL_5 } from "../model/cluster/feature-level.ts";
 import { isUnset, listFields, type Values } from "../model/resource-fields.ts";
 import {
@@ -217,6 +218,7 @@ export function newSpecContext(view: View, { identity, newId }: CallContext): Sp
     before: undefined,
     updated: new Set(),
     owner: resourceOwner(identity),
+    isAdmin: identity.kind === "user" && hasRole(identity.grants, "admin", null),
     newId,
     findVm: (name) => findVm(view, name),
     findNode: (name) => findNode(view, name),

@@ -69,6 +69,7 @@ const ROOT: Overview = {
         "nat-gateway": "Manage NAT gateways for outbound traffic",
         lb: "Manage load balancers",
         vpn: "Manage WireGuard VPNs and their peers",
+        peering: "Allow routing between two vdcs",
         lease: "List the IP addresses assigned to VMs",
       },
     },

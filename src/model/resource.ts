@@ -59,6 +59,8 @@ export interface SpecContext<Row> {
   updated: ReadonlySet<string>;
   /** The caller's username. */
   owner: string;
+  /** Whether the caller is an admin of the whole cluster. */
+  isAdmin: boolean;
   newId: () => string;
   findVm: (name: string) => { id: string };
   findNode: (name: string) => { id: string };
@@ -90,7 +92,7 @@ export interface ResourceKind<
   /** The most that a cluster can have, or with the scope `owner`, a user. */
   limit: number;
   scope: Scope<Spec>;
-  /** The role needed to create, update and delete. `recentLogin`: an old web session may delete, but not create or update. */
+  /** The role needed to create, update and delete. `recentLogin`: an old web session may delete, but not create or update. `nodesList`: a node's certificate is enough to list them. */
   permissions: { write: Role; recentLogin?: true; nodesList?: true };
   /** The fields of the message that callers can set, besides `name`. All others are output only. */
   fields: { readonly [Name in keyof Message]?: Field };

@@ -8,6 +8,7 @@ import { LOAD_BALANCER } from "./resources/load-balancer.ts";
 import { FLOATING_IP } from "./resources/floating-ip.ts";
 import { NAT_GATEWAY } from "./resources/nat-gateway.ts";
 import { NETWORK } from "./resources/network.ts";
+import { PEERING } from "./resources/peering.ts";
 import { POLICY } from "./resources/policy.ts";
 import { POOL } from "./resources/pool.ts";
 import { PORT_FORWARD } from "./resources/port-forward.ts";
@@ -19,9 +20,10 @@ import type { View } from "./view.ts";
 
 /** By table name, which is the plural in camel case. `roost apply` follows this order, so a kind comes after those that it refers to. */
 export const RESOURCES = {
-  vdcs: VDC,
   pools: POOL,
+  vdcs: VDC,
   networks: NETWORK,
+  peerings: PEERING,
   firewalls: FIREWALL,
   policies: POLICY,
   portForwards: PORT_FORWARD,

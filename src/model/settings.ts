@@ -43,6 +43,7 @@ export interface Settings {
   "network.allowToNodes": string;
   "network.allowToPoolServers": string;
   "network.allowToPowerDevices": string;
+  "network.tenantRange": string;
   "node.certificateMs": number;
   "vm.bootTimeoutMs": number;
   "vm.shutdownTimeoutMs": number;
@@ -336,6 +337,12 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
   "network.allowToNodes": defineAllowSetting("the nodes (DHCP and DNS are always allowed)", "tcp/7712@app=monitoring"),
   "network.allowToPoolServers": defineAllowSetting("storage pool servers", "tcp/445"),
   "network.allowToPowerDevices": defineAllowSetting("fence devices (BMCs)", "tcp/443@10.200.0.5"),
+  "network.tenantRange": {
+    kind: "cidr",
+    initial: "10.160.0.0/12",
+    level: LEVEL_5,
+    about: "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
+  },
   "node.certificateMs": {
     kind: "number",
     initial: 31_536_000_000,

@@ -50,6 +50,7 @@ import { recordHistory } from "./history.ts";
 import type { CommandResult, Event, Outcome } from "./outcome.ts";
 import { eventKey } from "./events.ts";
 import { isKnownCommand, requireSupportedLevel, unknownCommandError, checkCommandLevel } from "./feature-levels.ts";
+import { requireGrants } from "./access/grants.ts";
 import { requireQuotas } from "./access/quotas.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests/deduplication.ts";
@@ -285,6 +286,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     settleStorage(tx);
     diskReplicas.settleDiskReplicas(tx);
     requireValidDataPools(tx);
+    requireGrants(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

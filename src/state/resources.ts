@@ -23,6 +23,7 @@ import { forgetReceiver } from "./cluster/alerts.ts";
 import { syncEdge } from "./network/edges.ts";
 import { forgetPoolVolumes } from "./storage/pools.ts";
 import { requireSealedText } from "./cluster/secrets.ts";
+import { revokePoolGrants, revokeVdcGrants } from "./access/grants.ts";
 import { requireVdc } from "./access/quotas.ts";
 import { revokeVdcRoles } from "./access/vdcs.ts";
 import type { Command } from "./commands.ts";
@@ -32,9 +33,15 @@ import type { Transaction } from "./transaction.ts";
 /** Cleans up the rows of other tables that refer to a deleted resource. It may throw to refuse the delete. */
 const ON_DELETE: { [Table in ResourceTable]?: (tx: Transaction, row: ResourceRows[Table]) => void } = {
   backupStores: forgetStore,
-  pools: forgetPoolVolumes,
+  pools(tx, pool) {
+    forgetPoolVolumes(tx, pool);
+    revokePoolGrants(tx, pool);
+  },
   receivers: forgetReceiver,
-  vdcs: revokeVdcRoles,
+  vdcs(tx, vdc) {
+    revokeVdcRoles(tx, vdc);
+    revokeVdcGrants(tx, vdc);
+  },
 };
 
 export function createResource(tx: Transaction, { kind: name, spec }: Pick<Command<"resource.create">, "kind" | "spec">): CommandResult {

@@ -397,13 +397,15 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 
 /**
  * roost does not filter host bridges, so a VM there can spoof any address, including another tenant's. Virtual networks have anti-spoofing
- * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN.
+ * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN, so a tenant needs an explicit grant and
+ * cannot choose one.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
-  for (const { network, bridge, script } of nics) {
+  for (const { network, bridge, script, mac } of nics) {
     if (script !== undefined)
       requireRole(identity, view, { right: "operator", scope: null, what: "setting a NIC script (which runs on the hosts)" });
-    if (network !== undefined && findNetworkByName(view, network)?.lan === undefined) continue;
+    const row = findNetworkByName(view, network ?? "");
+    if (network !== undefined && (row?.lan === undefined || (row.sharedWith !== undefined && mac === ""))) continue;
     const what = network === undefined ? `attaching a NIC to host bridge ${bridge}` : `attaching a NIC to LAN network ${network}`;
     requireRole(identity, view, { right: "operator", scope: null, what });
   }

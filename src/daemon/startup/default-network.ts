@@ -17,7 +17,7 @@ export async function buildDefaultNetwork(peerAddress: string, log: Logger): Pro
     );
     return null;
   }
-  return { id: newId(), name: DEFAULT_NETWORK, ...range, mtu: await overlayMtu(splitListen(peerAddress).host) };
+  return { id: newId(), name: DEFAULT_NETWORK, ...range, sharedWith: [], mtu: await overlayMtu(splitListen(peerAddress).host) };
 }
 
 /** The MTU of the interface with this address, minus the VXLAN overhead. */

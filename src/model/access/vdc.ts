@@ -12,8 +12,10 @@ export interface Vdc {
   name: string;
   description?: string;
   quota: Quota;
-  /** The vdcs that it agrees to route to and from. Routing starts once they agree too. */
-  peers?: string[];
+  /** The pools that may hold its volumes. Absent in `default` and in vdcs from before feature level 5, which may use all. */
+  pools?: string[];
+  /** The same for the named partitions that its VMs may run in. */
+  partitions?: string[];
   createdAtMs: number;
   revision: number;
 }
@@ -86,6 +88,18 @@ export const ZERO_USAGE: VdcUsage = {
 
 export function getVdcName({ vdc }: Pick<VmDefinition, "vdc">): string {
   return vdc ?? DEFAULT_VDC;
+}
+
+export function vdcExists({ vdcs }: { vdcs: ReadonlyMap<string, Vdc> }, name: string): boolean {
+  return name === DEFAULT_VDC || vdcs.has(name);
+}
+
+/** In a list of grants, stands for every name. */
+export const GRANT_ALL = "*";
+
+/** @param granted absent: all */
+export function isGranted(granted: readonly string[] | undefined, name: string): boolean {
+  return granted === undefined || granted.includes(name) || granted.includes(GRANT_ALL);
 }
 
 export function applyQuotaChanges(quota: Quota, changes: QuotaChanges): Quota {

@@ -12,6 +12,7 @@ import { formatPoolSpace, getSpaceLevel, type Pool } from "../storage/pool.ts";
 import { isGeneratedFileName, vmFileName } from "../storage/volume-names.ts";
 import { findAttachedVolume, volumeNodeId, type Volume, listVmsWithTrashed } from "../storage/volume.ts";
 import { FINISHED_STATES, type Job, type Task } from "../task/task.ts";
+import { listOpenGrants } from "./tenancy.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
@@ -76,6 +77,7 @@ export type FindingCode =
   | "no-guardian"
   | "web"
   | "network"
+  | "open-access"
   | "vm-failed"
   | "not-protected"
   | "no-backup"
@@ -138,6 +140,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...fencingFindings(view),
     ...webFindings(view),
     ...networkFindings(view),
+    ...listOpenGrants(view),
     ...macFindings(view),
     ...volumeFindings(view, inspections),
     ...taskFindings(view),

@@ -39,6 +39,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   keeper: ({ where }) => `The keeper on ${where} is not responding`,
   "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,
   "lost-volume": ({ name }) => `A disk of VM ${name} is missing`,
+  "open-access": ({ subject }) => `Access is not restricted for ${subject}`,
   network: ({ name, where }) => `Network ${name} is not working on ${where}`,
   "no-backup": () => "Some VMs have no backup",
   "no-guardian": ({ where }) => `VMs on ${where} cannot fail over automatically`,

@@ -2,6 +2,7 @@
 import { invalid, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
+import { requireNetworkUsersKept } from "../access/grants.ts";
 import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import { findCeph } from "../storage/ceph.ts";
@@ -9,14 +10,15 @@ import type { View } from "../view.ts";
 import { checkRoutedMode } from "./nat.ts";
 import { parseCidr, rangesOverlap } from "./ipv4.ts";
 import { checkLeasable, formatSubnet, hasExternalDhcp, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
-import { getNetworkVdc } from "./tenancy.ts";
+import { canUseNetwork, getNetworkVdc } from "./tenancy.ts";
 import { blocksOverlap, listTunnelBlocks } from "./vpn.ts";
 
 /** @param before the network as it is now, if this is an update @throws RoostError `invalid` or `precondition` */
 export function checkNetworkConflicts(network: NewNetwork, view: View, before: NewNetwork | undefined): void {
+  if (before !== undefined) requireNetworkUsersKept(network, view);
   if (hasExternalDhcp(network)) return;
   const nodes = sortedRows(view.nodes).filter(({ state }) => state !== "removed");
-  if (before === undefined) checkOverlap(network, view);
+  if (before === undefined) checkOverlap(network, view, (other) => canUseNetwork(other, getNetworkVdc(network)));
   else if (formatSubnet(network) !== formatSubnet(before)) throw invalid("fixed", `expected addresses in ${formatSubnet(before)}`);
   checkOverlap6(network, view);
   if (network.lan !== undefined) checkNodeAddresses(network, nodes);
@@ -25,7 +27,8 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
   if (network.routed === true) checkRoutedMode(network, view);
 }
 
-function checkOverlap(network: NewNetwork, view: View): void {
+/** @param isVisible whether the error may name the other network */
+export function checkOverlap(network: NewNetwork, view: View, isVisible: (other: NewNetwork) => boolean): void {
   const storage = findCeph(view)?.network ?? "";
   const storageRange = parseCidr(storage);
   if (storageRange !== null && rangesOverlap(storageRange, subnetRange(network)))
@@ -40,7 +43,8 @@ function checkOverlap(network: NewNetwork, view: View): void {
     throw precondition(`${formatSubnet(network)} overlaps ${tunnel.holder} (${tunnel.block})`, "choose another subnet");
   const other = sortedRows(view.networks).find((row) => rangesOverlap(subnetRange(row), subnetRange(network)));
   if (other === undefined) return;
-  throw precondition(`${formatSubnet(network)} overlaps network ${other.name} (${formatSubnet(other)})`, "choose another subnet");
+  const holder = isVisible(other) ? `network ${other.name}` : "a network of another vdc";
+  throw precondition(`${formatSubnet(network)} overlaps ${holder} (${formatSubnet(other)})`, "choose another subnet");
 }
 
 function checkOverlap6({ id, subnet6 }: NewNetwork, view: View): void {

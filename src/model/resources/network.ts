@@ -1,5 +1,5 @@
 /** The resource kind `network`. */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { denied, invalid, RoostError, type Violation } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/network.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
@@ -31,9 +31,13 @@ import {
 } from "../network/network.ts";
 import { checkNetworkConflicts } from "../network/conflicts.ts";
 import { validateNetwork } from "../network/validate.ts";
-import { listResources, type ResourceKind, spellKind } from "../resource.ts";
+import { vdcExists } from "../access/vdc.ts";
+import { ALL_VDCS, findTenantSubnet, getNetworkVdc, listNetworkVdcs } from "../network/tenancy.ts";
+import { VDC_FIELD } from "../resource-fields.ts";
+import { listResources, type ResourceKind, type SpecContext, spellKind } from "../resource.ts";
+import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
-import { listDefinitions } from "../vm/vm.ts";
+import { DEFAULT_VDC, listDefinitions } from "../vm/vm.ts";
 
 const NOT_CREATED = "not created yet";
 
@@ -43,13 +47,14 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   description: "Virtual networks connect VMs across all nodes. With a host bridge, the VMs join that bridge's LAN instead.",
   table: { prefix: "34", readByScheduler: true },
   limit: 4_000,
-  scope: "shared",
-  permissions: { write: "admin" },
+  scope: { vdc: getNetworkVdc, sharedWith: listNetworkVdcs },
+  // src/api/auth/network-access.ts has what needs an admin.
+  permissions: { write: "operator", nodesList: true },
   fields: {
     subnet: {
       type: "text",
       label: "Subnet",
-      help: "subnet in CIDR notation; defaults to an unused /16, or with a host bridge to the LAN's own DHCP",
+      help: "subnet in CIDR notation; defaults to an unused /16 (/22 for a tenant), or with a host bridge to the LAN's own DHCP",
       immutable: true,
       example: "192.168.50.0/24",
     },
@@ -91,8 +96,10 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       help: "maximum packet size; defaults to the MTU of the `default` network, or 1500 on a LAN",
       immutable: true,
     },
+    vdc: VDC_FIELD,
+    sharedWith: { type: "list", picks: "vdcs", label: "Shared with", help: "other vdcs that may use it, or * for all; their VMs can reach each other there" },
   },
-  advancedFields: ["subnet6", "first", "size", "fixed", "vlan", "gateway", "routed", "dns", "mtu"],
+  advancedFields: ["sharedWith", "subnet6", "first", "size", "fixed", "vlan", "gateway", "routed", "dns", "mtu"],
   columns: [
     { label: "Subnet", cell: ({ subnet }) => subnet },
     { label: "IPv6 subnet", cell: ({ subnet6 }) => subnet6, wide: true },
@@ -103,6 +110,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     { label: "DNS", cell: ({ dns, gateway }) => dns.join(", ") || gateway, wide: true },
     { label: "MTU", cell: ({ mtu }) => String(mtu), numeric: true, wide: true },
     { label: "Bridge", cell: ({ bridge }) => bridge, wide: true },
+    { label: "VDC", cell: ({ vdc, sharedWith }) => (sharedWith.length === 0 ? vdc : `${vdc}, shared with ${sharedWith.join(",")}`) },
     { label: "Problem", cell: summarizeProblems },
   ],
   details: ({ routed, fixed, gateway6, domain, nodes }) => [
@@ -116,10 +124,15 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   deleteWarning: "Its bridge will be removed from all nodes.",
 
   schema: newNetworkSchema,
-  toSpec(input, { view, before, updated, newId }) {
+  toSpec(input, context) {
+    const { before, updated, newId } = context;
+    const sharedWith = [...new Set(input.sharedWith)].filter((vdc) => vdc !== input.vdc).toSorted();
     const dns = input.dns.length > 0 && { dns: input.dns };
     const routed = input.routed && { routed: true };
     const subnet6 = readSubnet6(input, updated, newId);
+    // The hosts may use any subnet that roost has not chosen at random.
+    if (!context.isAdmin && input.subnet6 !== "" && input.subnet6 !== before?.subnet6)
+      throw denied("choosing an IPv6 subnet requires the admin role in the cluster", "use `--ipv6` to have one assigned");
     if (before !== undefined) {
       const {
         routed: _routed,
@@ -130,15 +143,17 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
         subnet6: _subnet6,
         ...spec
       } = before;
-      return { ...spec, ...resize(input, before, updated), ...dns, ...subnet6, ...routed };
+      return { ...spec, ...resize(input, before, updated), ...(updated.has("sharedWith") && { sharedWith }), ...dns, ...subnet6, ...routed };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
     if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN requires a host bridge", "add `--bridge br0`");
     return {
       id: newId(),
       name,
-      ...readRange(input, view),
-      mtu: mtu || (bridge === "" ? overlayMtu(view) : MTU.lan),
+      vdc: input.vdc,
+      sharedWith,
+      ...readRange({ ...input, subnet: input.subnet || chooseTenantSubnet(input, context) }, context.unfilteredView),
+      mtu: mtu || (bridge === "" ? overlayMtu(context.unfilteredView) : MTU.lan),
       ...(bridge !== "" && { lan: vlan === 0 ? { bridge } : { bridge, vlan } }),
       ...(gateway !== "" && { gateway }),
       ...dns,
@@ -151,6 +166,8 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     const { first, last } = leaseRange(network);
     return {
       ...fields,
+      vdc: getNetworkVdc(network),
+      sharedWith: network.sharedWith ?? [ALL_VDCS],
       dns: network.dns ?? [],
       routed: network.routed === true,
       subnet: formatSubnet(network),
@@ -182,7 +199,11 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       : []),
   ],
   validate: (network, view) => validateNetwork(network, clusterLevel(view) >= LEVEL_5),
-  checkConflicts: checkNetworkConflicts,
+  checkConflicts(network, view, before) {
+    const unknown = network.sharedWith?.find((vdc) => vdc !== ALL_VDCS && !vdcExists(view, vdc));
+    if (unknown !== undefined) throw invalid("sharedWith", `vdc ${JSON.stringify(unknown)} not found`, "list vdcs with `roost vdc list`");
+    checkNetworkConflicts(network, view, before);
+  },
   init(view) {
     const taken = new Set(listResources(NETWORK, view).map(({ number }) => number));
     let number = 1;
@@ -240,6 +261,15 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
   }
   const reserved = Math.min(Math.max((block.last - block.first + 1) / 8, RESERVED_ADDRESSES.min), RESERVED_ADDRESSES.max);
   return { base: formatIp(start - 1), size: size || Math.max(1, block.last - reserved - start + 1), prefix };
+}
+
+/** Empty if the network is not a tenant's, or its addresses are given in another way. */
+function chooseTenantSubnet({ vdc, hostBridge, first, fixed }: Network__Output, { isAdmin, unfilteredView: view }: SpecContext<Network>): string {
+  if ((isAdmin && vdc === DEFAULT_VDC) || hostBridge !== "" || first !== "" || fixed.length > 0) return "";
+  const range = resolveSettings(view.cluster)["network.tenantRange"];
+  const subnet = findTenantSubnet(range, listResources(NETWORK, view).map(subnetRange));
+  if (subnet !== null) return subnet;
+  throw invalid("subnet", `no subnet is free in network.tenantRange (${range || "not set"})`, "ask an admin to change that setting");
 }
 
 function parseSubnet(subnet: string): { prefix: number; block: { first: number; last: number } } {

@@ -1,14 +1,17 @@
 /** The resource kind `vdc`. Quotas are enforced in src/state/access/quotas.ts. */
-import { objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
+import { list, objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import { capitalize } from "../../base/text/case.ts";
 import type { Vdc__Output } from "../../gen/roost/v1/vdc.ts";
 import type { Field } from "../resource-fields.ts";
 import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
-import { COUNTED_TABLES, mapCountedTables, type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
+import { type GrantField, requireGrantsKept } from "../access/grants.ts";
+import { preferredPool } from "../storage/pool.ts";
+import { isValidName } from "../vm/validate.ts";
+import { COUNTED_TABLES, GRANT_ALL, mapCountedTables, type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
 
-type Spec = Pick<Vdc, "name" | "description" | "quota">;
+type Spec = Pick<Vdc, "name" | "description" | "quota" | GrantField>;
 
 const MAX_DESCRIPTION_LENGTH = 200;
 
@@ -73,9 +76,11 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       example: "1MiB",
     },
     ...COUNT_FIELDS,
+    pools: { type: "list", picks: "pools", label: "Pools", help: "pools that may hold its disks, or * for all; defaults to the pool for new disks" },
+    partitions: { type: "list", label: "Partitions", help: "named partitions that its VMs may run in, or * for all" },
     description: { type: "text", label: "Description", help: "owner or purpose of the vdc" },
   },
-  advancedFields: ["maxIps", "maxDefinitionBytes", ...COUNTED_KEYS.map((key) => QUOTA_FIELDS[key])],
+  advancedFields: ["partitions", "maxIps", "maxDefinitionBytes", ...COUNTED_KEYS.map((key) => QUOTA_FIELDS[key])],
   columns: [
     usageColumn("VMs", "vms"),
     usageColumn("CPUs", "cpus"),
@@ -86,12 +91,18 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     ...COUNTED_KEYS.map((key) => ({ ...usageColumn(capitalize(COUNTED_TABLES[key]), key), wide: true as const })),
     { label: "Description", cell: ({ description }) => description },
   ],
+  details: ({ pools, partitions }) => [
+    ["Pools", pools.join(", ") || "none"],
+    ["Partitions", partitions.join(", ")],
+  ],
   example: "shop --max-vms 20 --max-cpus 40 --max-memory 128GiB --max-disk 2TiB",
   deleteWarning: "Users will lose their roles in it.",
 
   schema: objectSchema<Spec>({
     name: text,
     description: optional(text),
+    pools: optional(list(text)),
+    partitions: optional(list(text)),
     quota: objectSchema<Quota>({
       vms: limit,
       cpus: limit,
@@ -102,20 +113,35 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       ...mapCountedTables(() => limit),
     }),
   }),
-  toSpec(input) {
+  toSpec(input, { view, before, updated }) {
     const limits = USAGE_KEYS.flatMap((key) => (input[QUOTA_FIELDS[key]] === undefined ? [] : [[key, input[QUOTA_FIELDS[key]]] as const]));
-    return { name: input.name, ...(input.description !== "" && { description: input.description }), quota: Object.fromEntries(limits) };
+    const [pools, partitions] = (["pools", "partitions"] as const).map((field) =>
+      before === undefined || updated.has(field) ? [...new Set(input[field])].toSorted() : before[field],
+    );
+    if (before === undefined && pools?.length === 0) pools.push(...[preferredPool(view) ?? []].flat());
+    return {
+      name: input.name,
+      ...(input.description !== "" && { description: input.description }),
+      quota: Object.fromEntries(limits),
+      ...(pools !== undefined && { pools }),
+      ...(partitions !== undefined && { partitions }),
+    };
   },
-  toMessage({ name, description = "", quota, createdAtMs, revision }, view) {
+  toMessage({ name, description = "", quota, pools = [GRANT_ALL], partitions = [GRANT_ALL], createdAtMs, revision }, view) {
     const limits = Object.fromEntries(USAGE_KEYS.map((key) => [QUOTA_FIELDS[key], quota[key]]));
-    return { name, description, ...limits, used: view.vdcUsage(name), createdAtMs, revision };
+    return { name, description, ...limits, pools, partitions, used: view.vdcUsage(name), createdAtMs, revision };
   },
-  validate: ({ description = "", quota }) => [
+  validate: ({ description = "", quota, pools = [], partitions = [] }, view) => [
+    ...pools.filter((pool) => pool !== GRANT_ALL && !view.poolIdByName.has(pool)).map((pool) => ({ field: "pools", message: `pool ${JSON.stringify(pool)} not found` })),
+    ...partitions.filter((name) => name !== GRANT_ALL && !isValidName(name)).map((name) => ({ field: "partitions", message: `expected a partition name, not ${JSON.stringify(name)}` })),
     ...(description.length > MAX_DESCRIPTION_LENGTH
       ? [{ field: "description", message: `expected at most ${MAX_DESCRIPTION_LENGTH} characters` }]
       : []),
     ...USAGE_KEYS.filter((key) => (quota[key] ?? 0) < 0).map((key) => ({ field: QUOTA_FIELDS[key], message: "expected 0 or more" })),
   ],
+  checkConflicts(vdc, view, before) {
+    if (before !== undefined) requireGrantsKept(vdc, before, view);
+  },
   usedBy({ name }, { vmBackups, backupStores, backupSchedules, vms, trash, volumes, snapshots }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);

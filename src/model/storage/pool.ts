@@ -1,4 +1,6 @@
 /** A place where volumes are stored. */
+import { isGranted, type Vdc } from "../access/vdc.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
 import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { View } from "../view.ts";
@@ -36,8 +38,11 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 }
 
 /** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
-export function preferredPool({ pools }: { pools: ReadonlyMap<string, Pool> }): string | null {
-  const all = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
+export function preferredPool({ pools, vdcs }: { pools: ReadonlyMap<string, Pool>; vdcs?: ReadonlyMap<string, Vdc> }, vdc = ""): string | null {
+  const usable = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
+  const granted = usable.filter(({ name }) => isGranted(vdcs?.get(vdc || DEFAULT_VDC)?.pools, name));
+  // Without any grant, the refusal names the pool to ask for.
+  const all = granted.length > 0 ? granted : usable;
   const managed = all.find((pool) => pool.managed === true);
   if (managed !== undefined) return managed.name;
   const shared = all.filter((pool) => pool.shared);

@@ -2,6 +2,7 @@
 import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
+import { formatNetworkHint } from "../access/grants.ts";
 import { fits, getNodeLimits } from "../placement/capacity.ts";
 import { splitReference } from "./validate.ts";
 import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
@@ -87,7 +88,8 @@ function validateNetworkRefs(definition: VmDefinition, view: View): Violation[] 
     const network = findNetworkByName(view, name);
     if (network === null) {
       const names = [...view.networkIdByName.keys()].toSorted();
-      const known = names.length === 0 ? "create one with `roost network create`" : `available: ${names.slice(0, 20).join(", ")}`;
+      const create = vdc === undefined ? "create one with `roost network create`" : formatNetworkHint(name, vdc);
+      const known = names.length === 0 ? create : `available: ${names.slice(0, 20).join(", ")}`;
       return [{ field: `nics[${i}].network`, message: `network ${JSON.stringify(name)} not found${didYouMean(name, names)}; ${known}` }];
     }
     const why = ip === undefined ? null : checkLeasable(network, ip);

@@ -19,6 +19,7 @@ import { LEVEL_5, listNodesBelowLevel } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { newNode } from "../node/node.ts";
+import { closeUnsharedNetworks } from "../access/grants.ts";
 import { moveForwardsOutOfLeases } from "../network/leases.ts";
 import { createResource } from "../resources.ts";
 import type { Command } from "../commands.ts";
@@ -156,6 +157,7 @@ export function raiseLevel(tx: Transaction, command: Command<"level.raise">): Co
   if (level < LEVEL_5 && command.level >= LEVEL_5) {
     bindLegacyDisks(tx);
     moveForwardsOutOfLeases(tx);
+    closeUnsharedNetworks(tx);
   }
   // Older levels never gave HA back to a running VM, and counted a read-only image as a local disk.
   if (level < LEVEL_5 && command.level >= LEVEL_5)

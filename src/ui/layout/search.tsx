@@ -49,6 +49,7 @@ const ACTIONS: readonly SearchAction[] = [
   { name: "Import image", href: "/images", isAllowed: isAdmin },
   { name: "Create network", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("network") },
   { name: "Create firewall", href: "/networks", isAllowed: isOperator, form: (forms) => forms.createResource("firewall") },
+  { name: "Create peering", href: "/networks", isAllowed: isOperator, form: (forms) => forms.createResource("peering") },
   { name: "Create port forward", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("port-forward") },
   { name: "Create storage pool", href: "/storage", isAllowed: isAdmin, form: (forms) => forms.createPool() },
   { name: "Create backup store", href: "/backup-stores", isAllowed: isAdmin, form: (forms) => forms.createResource("backup-store") },

@@ -127,6 +127,7 @@ export function Networks(): JSX.Element {
       <ResourceSection kind="load-balancer" refreshOn={["edge", PERIODIC]} />
       <ResourceSection kind="vpn" refreshOn={["edge", PERIODIC]} />
       <ResourceSection kind="vpn-peer" refreshOn={[PERIODIC]} />
+      <ResourceSection kind="peering" />
     </>
   );
 }

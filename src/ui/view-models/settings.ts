@@ -94,6 +94,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "network.encryption": { ...networking, label: "Encryption between nodes", choices: { none: "None", wireguard: "WireGuard" } },
   "network.allowToNodes": { ...networking, advanced, label: "VM access to nodes" },
   "network.allowToPoolServers": { ...networking, advanced, label: "VM access to storage servers" },
+  "network.tenantRange": { ...networking, advanced, label: "Address range for tenant networks" },
   "network.allowToPowerDevices": { ...networking, advanced, label: "VM access to fence devices" },
 
   "raft.voters": { ...cluster, label: "Number of voters", choices: { 1: "1", 3: "3", 5: "5", 7: "7" } },

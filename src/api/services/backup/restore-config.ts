@@ -5,11 +5,12 @@ import { validateSchema } from "../../../base/schema.ts";
 import { isPortable } from "../../../hypervisor/libvirt/xml/host-specific.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import type { VmBackup } from "../../../model/backup/backup.ts";
-import { checkLeasable, defaultNetwork, findNetworkByName, withBridges } from "../../../model/network/network.ts";
+import { checkLeasable, findNetworkByName, withBridges } from "../../../model/network/network.ts";
 import { preferredPool } from "../../../model/storage/pool.ts";
 import { type VmConfig, vmConfigSchema } from "../../../model/storage/snapshot.ts";
 import { volumeReference } from "../../../model/storage/volume.ts";
 import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
 import type { View } from "../../../model/view.ts";
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
 import { isValidLayout } from "../../../model/vm/machine-layout.ts";
@@ -144,7 +145,7 @@ class Adapter {
     const { poolMap } = this.#request;
     if (Object.hasOwn(poolMap, name)) return poolMap[name] ?? name;
     if (this.#view.poolIdByName.has(name)) return name;
-    const pool = this.#request.pool ?? preferredPool(this.#view);
+    const pool = this.#request.pool ?? preferredPool(this.#view, this.#chooseVdc());
     if (pool === null)
       throw precondition(`pool ${name} does not exist`, `choose another one with \`--pool\` or \`--map-pool ${name}=POOL\``);
     this.warnings.add(`pool ${name} does not exist, so the VM uses pool ${pool}`);
@@ -222,7 +223,7 @@ class Adapter {
     if (network !== undefined && this.#view.networkIdByName.has(network)) return { network, bridge: "" };
     const hasBridge = [...this.#view.nodes.values()].some(({ state, info }) => state !== "removed" && info?.bridges.includes(bridge));
     if (network === undefined && hasBridge) return { bridge };
-    const fallback = defaultNetwork(this.#view);
+    const fallback = findDefaultNetwork(this.#view, this.#chooseVdc());
     const outcome = fallback === null ? "its NIC was removed" : `its NIC is in network ${fallback}`;
     this.warnings.add(`${network === undefined ? "bridge" : "network"} ${name} does not exist, so ${outcome}`);
     return fallback === null ? null : { network: fallback, bridge: "" };

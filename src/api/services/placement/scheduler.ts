@@ -2,7 +2,8 @@
 import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
-import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
+import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
+import { withBridges } from "../../../model/network/network.ts";
 import { imageSources } from "../../../model/storage/image.ts";
 import { findPoolByName, preferredPool } from "../../../model/storage/pool.ts";
 import { explainVm } from "../../../placing/explain.ts";
@@ -61,9 +62,9 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       const checked = validateDefinition(input, {
         vmId: context.newId(),
         arch: context.arch,
-        network: defaultNetwork(view),
+        network: findDefaultNetwork(view, input.vdc),
         images: imageSources(view),
-        pool: preferredPool(view),
+        pool: preferredPool(view, input.vdc),
         findPool: (name) => findPoolByName(view, name),
       });
       if (checked.ok) return [withBridges(view, checked.definition)];

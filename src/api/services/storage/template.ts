@@ -4,7 +4,7 @@ import { type ServiceMethods, withDefaults } from "../../../base/rpc/rpc.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import type { ImportTemplateRequest__Output, Template } from "../../../gen/roost/v1/snapshot.ts";
-import { defaultNetwork } from "../../../model/network/network.ts";
+import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
 import { groupImageCopies } from "../../../model/storage/image.ts";
 import { isTpmState, listNvramDisks } from "../../../model/storage/nvram.ts";
 import type { Snapshot } from "../../../model/storage/snapshot.ts";
@@ -51,13 +51,13 @@ function findCreated(context: CallContext, { ids = [] }: CommandResult): { templ
 /**
  * An archive may come from anyone. Its author must not choose which files, networks, nodes or firewalls the new VMs get, so only these fields are kept.
  */
-function sanitizeDefinition(view: View, received: ReceivedDefinition, pool: string): { input: DefinitionInput; ignored: string[] } {
+function sanitizeDefinition(view: View, received: ReceivedDefinition, pool: string, vdc: string): { input: DefinitionInput; ignored: string[] } {
   const { cpus, sockets, memoryMib, arch, context, clock, firmware, machineType, tpm, os, watchdog, cpu, restart } = received;
   const hardware = { cpus, sockets, memoryMib, arch, context, clock, firmware, machineType, tpm, os, watchdog, cpu, restart };
   const own = received.disks.filter(({ source, image, volumeId }) => source + image + volumeId === "");
   // The real size is known once the disk has been imported.
   const disks = own.map(({ target, bus, format, cache, readonly }) => ({ target, bus, format, cache, readonly, pool, sizeBytes: 512 }));
-  const network = defaultNetwork(view);
+  const network = findDefaultNetwork(view, vdc);
   const nics = network === null ? [] : received.nics.map(({ model }) => ({ network, model }));
   const bootOrder = received.bootOrder.filter((entry) => own.some(({ target }) => target === entry));
   const { boot, labels, partition, requirements, rank, cpuPinning } = received;
@@ -74,7 +74,7 @@ function validateImport(context: CallContext, view: View, request: ImportTemplat
   requireCreatable({ state: asState(view) }, { name, kind: "template", description }, "");
   if (vdc !== "" && vdc !== DEFAULT_VDC && !view.vdcs.has(vdc)) throw invalid("vdc", `vdc ${JSON.stringify(vdc)} not found`);
   if (request.definition === null) throw invalid("definition", "required");
-  const { input, ignored } = sanitizeDefinition(view, request.definition, pool);
+  const { input, ignored } = sanitizeDefinition(view, request.definition, pool, request.vdc);
   const checked = validateDefinition(withDefaults<ReceivedDefinition>("VmDefinition", { ...input, vdc }), {
     vmId: "",
     arch: context.arch,

@@ -104,7 +104,7 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
     changeVolume(context, requestId, (view) => {
       if (name.includes("/"))
         throw invalid("name", "cannot contain a slash", "choose the pool with `--pool`, or use `roost volume import`");
-      const pool = poolName || preferredPool(view);
+      const pool = poolName || preferredPool(view, vdc);
       if (pool === null) throw invalid("pool", "is required, because the cluster has several pools", "list them with `roost pool list`");
       const nodeId = node === "" ? null : findNode(view, node).id;
       const fields = { id: context.newId(), name, vdc: vdc || DEFAULT_VDC, pool, nodeId, sizeBytes: Math.max(0, sizeBytes) };

@@ -5,7 +5,8 @@ import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../../gen/roo
 import { validateDefinition, isImageCopy } from "../../../model/vm/validate.ts";
 import { createViewValidator } from "../../../model/vm/validate-in-cluster.ts";
 import { diffFirstBootFields } from "../../../model/vm/cloud-init.ts";
-import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
+import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
+import { withBridges } from "../../../model/network/network.ts";
 import { imageSources } from "../../../model/storage/image.ts";
 import { findPoolByName, preferredPool } from "../../../model/storage/pool.ts";
 import { inheritVolumeIds, type Volume } from "../../../model/storage/volume.ts";
@@ -96,7 +97,7 @@ async function validateNewDisks(context: CallContext, view: View, vm: Vm, defini
 /** Reports all validation errors at once, as for a new VM. */
 function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDefinition {
   const present = vm.nextDefinition ?? vm.definition;
-  const network = defaultNetwork(view);
+  const network = findDefaultNetwork(view, present.vdc);
   const images = imageSources(
     view,
     present.disks.map(({ source }) => source),
@@ -116,7 +117,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
     network,
     images,
     existingTargets: keptTargets,
-    pool: preferredPool(view),
+    pool: preferredPool(view, present.vdc),
     findPool: (name) => findPoolByName(view, name),
     findVolume,
   });

@@ -32,11 +32,12 @@ import {
   warnUnknownBridges,
 } from "../../vm/admission.ts";
 import { describeVmWait } from "../../messages/wait-reasons.ts";
-import { requireInVdcs } from "../../auth/vdc-scope.ts";
+import { requireInVdcs, unfiltered } from "../../auth/vdc-scope.ts";
 import { runPacedOnce } from "../../time-slicing.ts";
 import { watchChanges } from "../../watch.ts";
 import { formatVmState, isStoppedBySignal, type VmAction } from "../../../model/vm/lifecycle.ts";
-import { defaultNetwork, withBridges } from "../../../model/network/network.ts";
+import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
+import { withBridges } from "../../../model/network/network.ts";
 import { findLocalPool } from "../../../model/placement/constraints.ts";
 import { localPoolHint } from "../../../model/storage/disk-move.ts";
 import { imageSources } from "../../../model/storage/image.ts";
@@ -69,7 +70,6 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
   const firstWithName = new Map<string, number>();
   const localViolations = createViewValidator(view, only);
   const images = imageSources(view);
-  const pool = preferredPool(view);
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
       violations.push({
@@ -85,9 +85,9 @@ function validateAll(request: CreateVmRequest__Output, view: View, only: Node | 
     const checked = validateDefinition(input, {
       vmId: id,
       arch: only?.info?.arch ?? context.arch,
-      network: defaultNetwork(view),
+      network: findDefaultNetwork(unfiltered(view), input.vdc),
       images,
-      pool,
+      pool: preferredPool(view, input.vdc),
       findPool: (name) => findPoolByName(view, name),
       findVolume: (text) => tryFindVolume(view, text),
     });

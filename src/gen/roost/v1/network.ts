@@ -41,6 +41,10 @@ export interface Network__Output {
   /** Instead of a range: the only addresses for VMs, each as IP or IP=MAC. */
   fixed: string[];
   revision: number;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** The other vdcs that may use it, or `*` for all. Their VMs can reach each other there. */
+  sharedWith: string[];
   /** Whether VMs also get IPv6 addresses. Without `subnet6`, roost chooses a unique local subnet. */
   ipv6: boolean;
   /** A /64 in CIDR notation. Outbound traffic uses NAT from a unique local subnet (fd00::/8), and is routed from a global one. */

@@ -9,20 +9,10 @@ import type { Firewall__Output, Network__Output, PortForward__Output } from "./n
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
 import type { Subscription__Output } from "./subscription.ts";
-import type { Vdc__Output } from "./vdc.ts";
+import type { Peering__Output, Vdc__Output } from "./vdc.ts";
 import type { VpnPeer__Output, Vpn__Output } from "./vpn.ts";
 
 export interface ResourceService {
-  /** Lists vdcs, sorted by name. */
-  ListVdcs: Rpc<ListVdcsRequest__Output, ListVdcsResponse__Output>;
-  /** Returns one vdc. */
-  GetVdc: Rpc<GetVdcRequest__Output, GetVdcResponse__Output>;
-  /** Creates a vdc. Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs. */
-  CreateVdc: Rpc<CreateVdcRequest__Output, CreateVdcResponse__Output>;
-  /** Updates the given fields of a vdc. */
-  UpdateVdc: Rpc<UpdateVdcRequest__Output, UpdateVdcResponse__Output>;
-  /** Deletes a vdc. Users will lose their roles in it. */
-  DeleteVdc: Rpc<DeleteVdcRequest__Output, DeleteVdcResponse__Output>;
   /** Lists pools, sorted by name. */
   ListPools: Rpc<ListPoolsRequest__Output, ListPoolsResponse__Output>;
   /** Returns one pool. */
@@ -33,6 +23,16 @@ export interface ResourceService {
   UpdatePool: Rpc<UpdatePoolRequest__Output, UpdatePoolResponse__Output>;
   /** Deletes a pool. The pool and its images will be removed from roost. Their files will not be deleted. */
   DeletePool: Rpc<DeletePoolRequest__Output, DeletePoolResponse__Output>;
+  /** Lists vdcs, sorted by name. */
+  ListVdcs: Rpc<ListVdcsRequest__Output, ListVdcsResponse__Output>;
+  /** Returns one vdc. */
+  GetVdc: Rpc<GetVdcRequest__Output, GetVdcResponse__Output>;
+  /** Creates a vdc. Virtual datacenters are groups of VMs with their own users and quotas. Lowering a quota does not affect existing VMs. */
+  CreateVdc: Rpc<CreateVdcRequest__Output, CreateVdcResponse__Output>;
+  /** Updates the given fields of a vdc. */
+  UpdateVdc: Rpc<UpdateVdcRequest__Output, UpdateVdcResponse__Output>;
+  /** Deletes a vdc. Users will lose their roles in it. */
+  DeleteVdc: Rpc<DeleteVdcRequest__Output, DeleteVdcResponse__Output>;
   /** Lists networks, sorted by name. */
   ListNetworks: Rpc<ListNetworksRequest__Output, ListNetworksResponse__Output>;
   /** Returns one network. */
@@ -43,6 +43,16 @@ export interface ResourceService {
   UpdateNetwork: Rpc<UpdateNetworkRequest__Output, UpdateNetworkResponse__Output>;
   /** Deletes a network. Its bridge will be removed from all nodes. */
   DeleteNetwork: Rpc<DeleteNetworkRequest__Output, DeleteNetworkResponse__Output>;
+  /** Lists peerings, sorted by name. */
+  ListPeerings: Rpc<ListPeeringsRequest__Output, ListPeeringsResponse__Output>;
+  /** Returns one peering. */
+  GetPeering: Rpc<GetPeeringRequest__Output, GetPeeringResponse__Output>;
+  /** Creates a peering. Peerings allow routing between the networks of two vdcs. Each of the two must create one that names the other. */
+  CreatePeering: Rpc<CreatePeeringRequest__Output, CreatePeeringResponse__Output>;
+  /** Updates the given fields of a peering. */
+  UpdatePeering: Rpc<UpdatePeeringRequest__Output, UpdatePeeringResponse__Output>;
+  /** Deletes a peering. Traffic between the two vdcs will stop, including established connections. */
+  DeletePeering: Rpc<DeletePeeringRequest__Output, DeletePeeringResponse__Output>;
   /** Lists firewalls, sorted by name. */
   ListFirewalls: Rpc<ListFirewallsRequest__Output, ListFirewallsResponse__Output>;
   /** Returns one firewall. */
@@ -165,134 +175,6 @@ export interface ResourceService {
   DeleteBackupSchedule: Rpc<DeleteBackupScheduleRequest__Output, DeleteBackupScheduleResponse__Output>;
 }
 
-export interface ListVdcsRequest__Output {
-  consistency: Consistency;
-  pageSize: number;
-  pageToken: string;
-}
-export type ListVdcsRequest = Sent<ListVdcsRequest__Output>;
-
-export interface ListVdcsResponse__Output {
-  vdcs: Vdc__Output[];
-  read: ReadInfo__Output | null;
-  nextPageToken: string;
-}
-export type ListVdcsResponse = Sent<ListVdcsResponse__Output>;
-
-export interface GetVdcRequest__Output {
-  name: string;
-  consistency: Consistency;
-}
-export type GetVdcRequest = Sent<GetVdcRequest__Output>;
-
-export interface GetVdcResponse__Output {
-  vdc: Vdc__Output | null;
-  read: ReadInfo__Output | null;
-}
-export type GetVdcResponse = Sent<GetVdcResponse__Output>;
-
-export interface CreateVdcRequest__Output {
-  /** Required. */
-  name: string;
-  maxVms?: number | undefined;
-  _maxVms?: "maxVms" | undefined;
-  maxCpus?: number | undefined;
-  _maxCpus?: "maxCpus" | undefined;
-  maxMemoryMib?: number | undefined;
-  _maxMemoryMib?: "maxMemoryMib" | undefined;
-  maxDiskBytes?: number | undefined;
-  _maxDiskBytes?: "maxDiskBytes" | undefined;
-  maxIps?: number | undefined;
-  _maxIps?: "maxIps" | undefined;
-  maxDefinitionBytes?: number | undefined;
-  _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
-  maxNetworks?: number | undefined;
-  _maxNetworks?: "maxNetworks" | undefined;
-  maxFirewalls?: number | undefined;
-  _maxFirewalls?: "maxFirewalls" | undefined;
-  maxFloatingIps?: number | undefined;
-  _maxFloatingIps?: "maxFloatingIps" | undefined;
-  maxLoadBalancers?: number | undefined;
-  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
-  maxNatGateways?: number | undefined;
-  _maxNatGateways?: "maxNatGateways" | undefined;
-  maxVpns?: number | undefined;
-  _maxVpns?: "maxVpns" | undefined;
-  description: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-}
-export type CreateVdcRequest = Sent<CreateVdcRequest__Output>;
-
-export interface CreateVdcResponse__Output {
-  vdc: Vdc__Output | null;
-  warnings: string[];
-}
-export type CreateVdcResponse = Sent<CreateVdcResponse__Output>;
-
-export interface UpdateVdcRequest__Output {
-  /** Required. */
-  name: string;
-  maxVms?: number | undefined;
-  _maxVms?: "maxVms" | undefined;
-  maxCpus?: number | undefined;
-  _maxCpus?: "maxCpus" | undefined;
-  maxMemoryMib?: number | undefined;
-  _maxMemoryMib?: "maxMemoryMib" | undefined;
-  maxDiskBytes?: number | undefined;
-  _maxDiskBytes?: "maxDiskBytes" | undefined;
-  maxIps?: number | undefined;
-  _maxIps?: "maxIps" | undefined;
-  maxDefinitionBytes?: number | undefined;
-  _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
-  maxNetworks?: number | undefined;
-  _maxNetworks?: "maxNetworks" | undefined;
-  maxFirewalls?: number | undefined;
-  _maxFirewalls?: "maxFirewalls" | undefined;
-  maxFloatingIps?: number | undefined;
-  _maxFloatingIps?: "maxFloatingIps" | undefined;
-  maxLoadBalancers?: number | undefined;
-  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
-  maxNatGateways?: number | undefined;
-  _maxNatGateways?: "maxNatGateways" | undefined;
-  maxVpns?: number | undefined;
-  _maxVpns?: "maxVpns" | undefined;
-  description: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-  /** Fail with CONFLICT unless the resource is at this revision. */
-  ifRevision?: number | undefined;
-  _ifRevision?: "ifRevision" | undefined;
-  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
-  updateMask: string[];
-}
-export type UpdateVdcRequest = Sent<UpdateVdcRequest__Output>;
-
-export interface UpdateVdcResponse__Output {
-  vdc: Vdc__Output | null;
-  warnings: string[];
-}
-export type UpdateVdcResponse = Sent<UpdateVdcResponse__Output>;
-
-export interface DeleteVdcRequest__Output {
-  name: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-  /** Fail with CONFLICT unless the resource is at this revision. */
-  ifRevision?: number | undefined;
-  _ifRevision?: "ifRevision" | undefined;
-}
-export type DeleteVdcRequest = Sent<DeleteVdcRequest__Output>;
-
-export type DeleteVdcResponse__Output = Record<never, never>;
-export type DeleteVdcResponse = Sent<DeleteVdcResponse__Output>;
-
 export interface ListPoolsRequest__Output {
   consistency: Consistency;
   pageSize: number;
@@ -395,10 +277,148 @@ export type DeletePoolRequest = Sent<DeletePoolRequest__Output>;
 export type DeletePoolResponse__Output = Record<never, never>;
 export type DeletePoolResponse = Sent<DeletePoolResponse__Output>;
 
+export interface ListVdcsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+}
+export type ListVdcsRequest = Sent<ListVdcsRequest__Output>;
+
+export interface ListVdcsResponse__Output {
+  vdcs: Vdc__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListVdcsResponse = Sent<ListVdcsResponse__Output>;
+
+export interface GetVdcRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetVdcRequest = Sent<GetVdcRequest__Output>;
+
+export interface GetVdcResponse__Output {
+  vdc: Vdc__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetVdcResponse = Sent<GetVdcResponse__Output>;
+
+export interface CreateVdcRequest__Output {
+  /** Required. */
+  name: string;
+  maxVms?: number | undefined;
+  _maxVms?: "maxVms" | undefined;
+  maxCpus?: number | undefined;
+  _maxCpus?: "maxCpus" | undefined;
+  maxMemoryMib?: number | undefined;
+  _maxMemoryMib?: "maxMemoryMib" | undefined;
+  maxDiskBytes?: number | undefined;
+  _maxDiskBytes?: "maxDiskBytes" | undefined;
+  maxIps?: number | undefined;
+  _maxIps?: "maxIps" | undefined;
+  maxDefinitionBytes?: number | undefined;
+  _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
+  maxNetworks?: number | undefined;
+  _maxNetworks?: "maxNetworks" | undefined;
+  maxFirewalls?: number | undefined;
+  _maxFirewalls?: "maxFirewalls" | undefined;
+  maxFloatingIps?: number | undefined;
+  _maxFloatingIps?: "maxFloatingIps" | undefined;
+  maxLoadBalancers?: number | undefined;
+  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
+  maxNatGateways?: number | undefined;
+  _maxNatGateways?: "maxNatGateways" | undefined;
+  maxVpns?: number | undefined;
+  _maxVpns?: "maxVpns" | undefined;
+  /** The pools that may hold its volumes, or `*` for all. If empty on create, the pool that new disks go to by default. */
+  pools: string[];
+  /** The partitions that its VMs may run in besides the unnamed one, or `*` for all. */
+  partitions: string[];
+  description: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateVdcRequest = Sent<CreateVdcRequest__Output>;
+
+export interface CreateVdcResponse__Output {
+  vdc: Vdc__Output | null;
+  warnings: string[];
+}
+export type CreateVdcResponse = Sent<CreateVdcResponse__Output>;
+
+export interface UpdateVdcRequest__Output {
+  /** Required. */
+  name: string;
+  maxVms?: number | undefined;
+  _maxVms?: "maxVms" | undefined;
+  maxCpus?: number | undefined;
+  _maxCpus?: "maxCpus" | undefined;
+  maxMemoryMib?: number | undefined;
+  _maxMemoryMib?: "maxMemoryMib" | undefined;
+  maxDiskBytes?: number | undefined;
+  _maxDiskBytes?: "maxDiskBytes" | undefined;
+  maxIps?: number | undefined;
+  _maxIps?: "maxIps" | undefined;
+  maxDefinitionBytes?: number | undefined;
+  _maxDefinitionBytes?: "maxDefinitionBytes" | undefined;
+  maxNetworks?: number | undefined;
+  _maxNetworks?: "maxNetworks" | undefined;
+  maxFirewalls?: number | undefined;
+  _maxFirewalls?: "maxFirewalls" | undefined;
+  maxFloatingIps?: number | undefined;
+  _maxFloatingIps?: "maxFloatingIps" | undefined;
+  maxLoadBalancers?: number | undefined;
+  _maxLoadBalancers?: "maxLoadBalancers" | undefined;
+  maxNatGateways?: number | undefined;
+  _maxNatGateways?: "maxNatGateways" | undefined;
+  maxVpns?: number | undefined;
+  _maxVpns?: "maxVpns" | undefined;
+  /** The pools that may hold its volumes, or `*` for all. If empty on create, the pool that new disks go to by default. */
+  pools: string[];
+  /** The partitions that its VMs may run in besides the unnamed one, or `*` for all. */
+  partitions: string[];
+  description: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateVdcRequest = Sent<UpdateVdcRequest__Output>;
+
+export interface UpdateVdcResponse__Output {
+  vdc: Vdc__Output | null;
+  warnings: string[];
+}
+export type UpdateVdcResponse = Sent<UpdateVdcResponse__Output>;
+
+export interface DeleteVdcRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteVdcRequest = Sent<DeleteVdcRequest__Output>;
+
+export type DeleteVdcResponse__Output = Record<never, never>;
+export type DeleteVdcResponse = Sent<DeleteVdcResponse__Output>;
+
 export interface ListNetworksRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
 }
 export type ListNetworksRequest = Sent<ListNetworksRequest__Output>;
 
@@ -449,6 +469,10 @@ export interface CreateNetworkRequest__Output {
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
   mtu: number;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** The other vdcs that may use it, or `*` for all. Their VMs can reach each other there. */
+  sharedWith: string[];
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -490,6 +514,10 @@ export interface UpdateNetworkRequest__Output {
   dns: string[];
   /** In bytes. Defaults to that of the network `default`, or 1500 on a LAN. */
   mtu: number;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** The other vdcs that may use it, or `*` for all. Their VMs can reach each other there. */
+  sharedWith: string[];
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -522,6 +550,94 @@ export type DeleteNetworkRequest = Sent<DeleteNetworkRequest__Output>;
 
 export type DeleteNetworkResponse__Output = Record<never, never>;
 export type DeleteNetworkResponse = Sent<DeleteNetworkResponse__Output>;
+
+export interface ListPeeringsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListPeeringsRequest = Sent<ListPeeringsRequest__Output>;
+
+export interface ListPeeringsResponse__Output {
+  peerings: Peering__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListPeeringsResponse = Sent<ListPeeringsResponse__Output>;
+
+export interface GetPeeringRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetPeeringRequest = Sent<GetPeeringRequest__Output>;
+
+export interface GetPeeringResponse__Output {
+  peering: Peering__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetPeeringResponse = Sent<GetPeeringResponse__Output>;
+
+export interface CreatePeeringRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. The other vdc. */
+  peer: string;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreatePeeringRequest = Sent<CreatePeeringRequest__Output>;
+
+export interface CreatePeeringResponse__Output {
+  peering: Peering__Output | null;
+  warnings: string[];
+}
+export type CreatePeeringResponse = Sent<CreatePeeringResponse__Output>;
+
+export interface UpdatePeeringRequest__Output {
+  /** Required. */
+  name: string;
+  /** The other vdc. */
+  peer: string;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdatePeeringRequest = Sent<UpdatePeeringRequest__Output>;
+
+export interface UpdatePeeringResponse__Output {
+  peering: Peering__Output | null;
+  warnings: string[];
+}
+export type UpdatePeeringResponse = Sent<UpdatePeeringResponse__Output>;
+
+export interface DeletePeeringRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeletePeeringRequest = Sent<DeletePeeringRequest__Output>;
+
+export type DeletePeeringResponse__Output = Record<never, never>;
+export type DeletePeeringResponse = Sent<DeletePeeringResponse__Output>;
 
 export interface ListFirewallsRequest__Output {
   consistency: Consistency;

@@ -32,6 +32,10 @@ export interface Vdc__Output {
   _maxNatGateways?: "maxNatGateways" | undefined;
   maxVpns?: number | undefined;
   _maxVpns?: "maxVpns" | undefined;
+  /** The pools that may hold its volumes, or `*` for all. If empty on create, the pool that new disks go to by default. */
+  pools: string[];
+  /** The partitions that its VMs may run in besides the unnamed one, or `*` for all. */
+  partitions: string[];
 }
 export type Vdc = Sent<Vdc__Output>;
 
@@ -54,3 +58,16 @@ export interface VdcUsage__Output {
   vpns: number;
 }
 export type VdcUsage = Sent<VdcUsage__Output>;
+
+/** One vdc's consent to routing with another. It takes effect once the other vdc has one too. */
+export interface Peering__Output {
+  name: string;
+  /** The vdc that owns it. */
+  vdc: string;
+  /** The other vdc. */
+  peer: string;
+  /** Whether the other vdc has consented too. */
+  active: boolean;
+  revision: number;
+}
+export type Peering = Sent<Peering__Output>;
