@@ -6,7 +6,7 @@ import type { Logger } from "../base/log.ts";
 import { killStaleProcess, SupervisedProcess } from "../base/process/supervised.ts";
 import { formatCount } from "../base/text/plural.ts";
 import { type ComponentHealth, degraded, down, healthy } from "../model/health/component.ts";
-import { type ServerFiles, buildServerFiles } from "./dnsmasq.ts";
+import { buildResolverFiles, buildServerFiles, type ServerFiles } from "./dnsmasq.ts";
 import type { LocalNetwork } from "./fabric.ts";
 import { GUARD_DIRECTORY } from "./flush-guard.ts";
 import { interfaceNames } from "./interface-names.ts";
@@ -25,10 +25,18 @@ interface Server {
   given: Map<string, string>;
 }
 
+interface WantedServer {
+  /** The name of its directory. */
+  key: string;
+  what: string;
+  files: ServerFiles;
+  hosts: LocalNetwork["hosts"];
+}
+
 export class DhcpServers {
   readonly #dir: string;
   readonly #effects: DhcpEffects;
-  /** By the bridge that they serve. */
+  /** By the bridge that they serve, followed by the vdc for a resolver. */
   readonly #servers = new Map<string, Server>();
 
   /** @param dir the servers read their files there, as a non-root user */
@@ -39,31 +47,43 @@ export class DhcpServers {
 
   /** Runs a server for exactly these networks. */
   async serve(networks: readonly LocalNetwork[]): Promise<void> {
-    const wanted = new Set(networks.map((network) => interfaceNames(network).bridge));
-    for (const bridge of await this.#listBridges()) if (!wanted.has(bridge) && bridge !== GUARD_DIRECTORY) await this.#stop(bridge);
-    for (const network of networks) await this.#serveOne(network);
+    const wanted = new Map(networks.flatMap((network) => this.#listServers(network)).map((server) => [server.key, server]));
+    for (const key of await this.#listKeys()) if (!wanted.has(key) && key !== GUARD_DIRECTORY) await this.#stop(key);
+    for (const server of wanted.values()) await this.#serveOne(server);
   }
 
   /** Returns why the network has no DHCP and DNS, or null. */
   getProblem(network: LocalNetwork): string | null {
-    return this.#servers.get(interfaceNames(network).bridge)?.program.problem ?? null;
+    const keys = [undefined, ...(network.resolvers ?? [])].map((resolver) => getServerKey(network, resolver));
+    return keys.flatMap((key) => this.#servers.get(key)?.program.problem ?? [])[0] ?? null;
   }
 
   check(): ComponentHealth | null {
     const { size } = this.#servers;
     if (size === 0) return null;
     const problems = [...this.#servers.values()].flatMap(({ program }) => program.problem ?? []);
-    if (problems.length === 0) return healthy(`dnsmasq is serving ${formatCount(size, "network")}`);
+    const networks = [...this.#servers.keys()].filter((key) => !key.includes("-")).length;
+    if (problems.length === 0) return healthy(`dnsmasq is serving ${formatCount(networks, "network")}`);
     return problems.length === size ? down(problems.join("; ")) : degraded(problems.join("; "));
   }
 
-  async #serveOne(network: LocalNetwork): Promise<void> {
-    const { bridge } = interfaceNames(network);
-    const dir = join(this.#dir, bridge);
-    const files = buildServerFiles(network, dir);
-    const server = this.#servers.get(bridge);
-    if (server !== undefined && !needsRestart(server, files, network)) {
-      for (const { ip, mac } of network.hosts) server.given.set(ip, mac);
+  #listServers(network: LocalNetwork): WantedServer[] {
+    const { name, hosts, resolvers = [] } = network;
+    const bridge = getServerKey(network);
+    return [
+      { key: bridge, what: `the DHCP and DNS server of network ${name}`, files: buildServerFiles(network, join(this.#dir, bridge)), hosts },
+      ...resolvers.map((resolver) => {
+        const key = getServerKey(network, resolver);
+        return { key, what: `a DNS server of network ${name}`, files: buildResolverFiles(network, resolver, join(this.#dir, key)), hosts: [] };
+      }),
+    ];
+  }
+
+  async #serveOne({ key, what, files, hosts }: WantedServer): Promise<void> {
+    const dir = join(this.#dir, key);
+    const server = this.#servers.get(key);
+    if (server !== undefined && !needsRestart(server, files, hosts)) {
+      for (const { ip, mac } of hosts) server.given.set(ip, mac);
       if (server.files.leases === files.leases && server.files.names === files.names) return;
       await writeFiles(dir, files);
       server.files = files;
@@ -72,36 +92,40 @@ export class DhcpServers {
     await server?.program.stop();
     await mkdir(dir, { recursive: true, mode: 0o755 });
     await writeFiles(dir, files);
-    const program = this.#createProcess(bridge, network.name);
-    this.#servers.set(bridge, { program, files, given: new Map(network.hosts.map(({ ip, mac }) => [ip, mac])) });
+    const program = this.#createProcess(key, what);
+    this.#servers.set(key, { program, files, given: new Map(hosts.map(({ ip, mac }) => [ip, mac])) });
     await program.start();
   }
 
-  async #stop(bridge: string): Promise<void> {
-    await this.#servers.get(bridge)?.program.stop();
-    this.#servers.delete(bridge);
+  async #stop(key: string): Promise<void> {
+    await this.#servers.get(key)?.program.stop();
+    this.#servers.delete(key);
     // Left by a previous agent.
-    await killStaleProcess(pidFilePath(join(this.#dir, bridge)));
-    await rm(join(this.#dir, bridge), { recursive: true, force: true });
+    await killStaleProcess(pidFilePath(join(this.#dir, key)));
+    await rm(join(this.#dir, key), { recursive: true, force: true });
   }
 
-  #createProcess(bridge: string, name: string): SupervisedProcess {
-    const dir = join(this.#dir, bridge);
+  #createProcess(key: string, what: string): SupervisedProcess {
+    const dir = join(this.#dir, key);
     const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${dir}/options`];
     return new SupervisedProcess(
-      { what: `the DHCP and DNS server of network ${name}`, program, args, pidPath: pidFilePath(dir) },
+      { what, program, args, pidPath: pidFilePath(dir) },
       this.#effects,
     );
   }
 
-  /** Bridges that have a server, including one left by a previous agent. */
-  async #listBridges(): Promise<string[]> {
+  /** The keys of all servers, including those left by a previous agent. */
+  async #listKeys(): Promise<string[]> {
     return [...new Set([...this.#servers.keys(), ...(await readdir(this.#dir).catch(() => []))])];
   }
 }
 
+function getServerKey(network: LocalNetwork, resolver?: { vdc: string }): string {
+  return interfaceNames(network).bridge + (resolver === undefined ? "" : `-${resolver.vdc}`);
+}
+
 /** dnsmasq reads its options only at startup. It also remembers leases, and would not reassign an address to another MAC address. */
-function needsRestart({ files, given }: Server, { options }: ServerFiles, { hosts }: LocalNetwork): boolean {
+function needsRestart({ files, given }: Server, { options }: ServerFiles, hosts: WantedServer["hosts"]): boolean {
   return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
 }
 

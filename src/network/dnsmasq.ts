@@ -4,7 +4,7 @@
  */
 import { formatIp } from "../model/network/ipv4.ts";
 import { DNS_DOMAIN, toIpv6 } from "../model/network/network.ts";
-import type { LocalNetwork } from "./fabric.ts";
+import type { DnsRecord, LocalNetwork, VdcResolver } from "./fabric.ts";
 import { interfaceNames } from "./interface-names.ts";
 
 export interface ServerFiles {
@@ -21,20 +21,13 @@ const LEASE_TIME_6 = "10m";
 
 /** Returns the contents of the server's files in `dir`. Pure. */
 export function buildServerFiles(network: LocalNetwork, dir: string): ServerFiles {
-  const { bridge } = interfaceNames(network);
   const { gateway, subnet, mtu, hosts } = network;
   const options = [
-    // The parent already knows the pid.
-    "pid-file=",
-    `interface=${bridge}`,
-    "except-interface=lo",
-    "bind-interfaces",
+    ...commonOptions(network),
     // Leases never expire, because an address belongs to its VM. Unknown MAC addresses get no reply.
     `dhcp-range=${subnet.split("/")[0]},static,${formatNetmask(network)},infinite`,
     `dhcp-hostsfile=${dir}/leases`,
     "dhcp-ignore=tag:!known",
-    // Otherwise the host's log would get lines for every VM created in the cluster. The agent logs its last output if it exits.
-    "log-facility=-",
     "quiet-dhcp",
     // Ignore earlier leases, because the cluster state is authoritative.
     "leasefile-ro",
@@ -51,14 +44,42 @@ export function buildServerFiles(network: LocalNetwork, dir: string): ServerFile
       ...hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
       ...(network.subnet6 === undefined ? [] : hosts.map(({ mac, ip }) => `${mac},[${toIpv6(network, ip)}],${LEASE_TIME_6}`)),
     ]),
-    names: joinLines(hosts.flatMap(({ ip, name }) => [ip, toIpv6(network, ip) ?? []].flat().map((address) => `${address} ${name}`))),
+    names: formatRecords(
+      network.records ?? hosts.flatMap(({ ip, name }) => [ip, toIpv6(network, ip) ?? []].flat().map((address) => ({ name, ip: address }))),
+    ),
   };
 }
 
-function routedOptions({ gateway, dns }: LocalNetwork, dir: string): string[] {
+/** The same for a vdc's DNS server on a shared network. */
+export function buildResolverFiles(network: LocalNetwork, { port, records }: VdcResolver, dir: string): ServerFiles {
+  return { options: joinLines([...commonOptions(network), `port=${port}`, ...dnsOptions(network, dir)]), leases: "", names: formatRecords(records) };
+}
+
+function commonOptions(network: LocalNetwork): string[] {
   return [
-    "dhcp-authoritative",
-    `dhcp-option=option:dns-server,${gateway}`,
+    // The parent already knows the pid.
+    "pid-file=",
+    `interface=${interfaceNames(network).bridge}`,
+    "except-interface=lo",
+    "bind-interfaces",
+    // Otherwise the host's log would get lines for every VM created in the cluster. The agent logs its last output if it exits.
+    "log-facility=-",
+  ];
+}
+
+/** dnsmasq adds the domain only to names without a dot. */
+function formatRecords(records: readonly DnsRecord[]): string {
+  return joinLines(records.map(({ ip, name }) => `${ip} ${name.includes(".") ? `${name}.${DNS_DOMAIN} ` : ""}${name}`));
+}
+
+function routedOptions(network: LocalNetwork, dir: string): string[] {
+  // On a shared network this server must not answer, because it knows every DHCP client's name.
+  const dns = network.resolvers === undefined ? dnsOptions(network, dir) : ["port=0", `domain=${DNS_DOMAIN}`];
+  return ["dhcp-authoritative", `dhcp-option=option:dns-server,${network.gateway}`, ...dns];
+}
+
+function dnsOptions({ dns }: LocalNetwork, dir: string): string[] {
+  return [
     "no-hosts",
     `addn-hosts=${dir}/names`,
     `domain=${DNS_DOMAIN}`,

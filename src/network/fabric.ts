@@ -35,6 +35,38 @@ export interface LocalNetwork {
   own: string | null;
   /** All VMs in the network, on any node, for DHCP and DNS. Sorted by address. */
   hosts: readonly LocalHost[];
+  /** Absent on a LAN. */
+  zone?: Zone;
+  /** It belongs to a vdc other than `default`, so the node routes no new connections into it from outside. */
+  isTenantOwned?: true;
+  /** What DNS answers. Absent: the names of `hosts`. */
+  records?: readonly DnsRecord[];
+  /** Set on a shared network, where each vdc that has a NIC on this node gets its own DNS server instead. */
+  resolvers?: readonly VdcResolver[];
+}
+
+/** The networks that the same vdcs may use. The node routes within a zone, and to its peers. */
+export interface Zone {
+  name: string;
+  peers: readonly string[];
+}
+
+export interface DnsRecord {
+  /** Without the domain. */
+  name: string;
+  /** Of either IP version. */
+  ip: string;
+}
+
+/** Above Linux's ephemeral range, with room for every vdc. */
+export const RESOLVER_PORTS = { first: 61_000, count: 1_024 } as const;
+
+export interface VdcResolver {
+  vdc: string;
+  /** At the gateway's address. Queries from `clients` to port 53 are redirected to it. */
+  port: number;
+  clients: readonly string[];
+  records: readonly DnsRecord[];
 }
 
 interface LocalHost {

@@ -4,6 +4,7 @@
  */
 import { VXLAN_PORT, WIREGUARD_PORT } from "../model/network/port-forward.ts";
 import { DEFAULT_API_PORT, iscsiPort } from "../base/host-port.ts";
+import { RESOLVER_PORTS } from "./fabric.ts";
 
 export interface BlockingFirewall {
   what: string;
@@ -12,6 +13,7 @@ export interface BlockingFirewall {
 
 /** From the API port to the iSCSI portal. */
 const TCP_PORTS = [DEFAULT_API_PORT, iscsiPort(DEFAULT_API_PORT)];
+const RESOLVERS = [RESOLVER_PORTS.first, RESOLVER_PORTS.first + RESOLVER_PORTS.count - 1];
 const UDP_PORTS = [VXLAN_PORT, WIREGUARD_PORT];
 
 /** @param nft runs nft with these arguments, and returns its output */
@@ -50,17 +52,17 @@ function openPortsHint(
   if (rules.includes("chain ufw-user-input"))
     return [
       "ufw",
-      `ufw allow ${tcp}/tcp; ufw allow ${udp}/udp; ufw allow in on roost+ to any port 53; ufw allow in on roost+ to any port 67`,
+      `ufw allow ${tcp}/tcp; ufw allow ${udp}/udp; ufw allow in on roost+ to any port 53; ufw allow in on roost+ to any port 67; ${["udp", "tcp"].map((protocol) => `ufw allow in on roost+ to any port ${RESOLVERS.join(":")} proto ${protocol}`).join("; ")}`,
     ];
   if (table === "ip filter" && dropping.some(({ chain }) => chain === "INPUT")) {
-    const passes = [`-p tcp --dport ${tcp}`, `-p udp -m multiport --dports ${udp}`, "-i roost+ -p udp -m multiport --dports 53,67"];
-    const commands = [...passes, "-i roost+ -p tcp --dport 53"].map((pass) => `iptables -I INPUT ${pass} -j ACCEPT`);
+    const passes = [`-p tcp --dport ${tcp}`, `-p udp -m multiport --dports ${udp}`, `-i roost+ -p udp -m multiport --dports 53,67,${RESOLVERS.join(":")}`];
+    const commands = [...passes, `-i roost+ -p tcp -m multiport --dports 53,${RESOLVERS.join(":")}`].map((pass) => `iptables -I INPUT ${pass} -j ACCEPT`);
     return ["iptables", `${commands.join("; ")}   # and save them for the next boot`];
   }
   const input = [
     `tcp dport ${TCP_PORTS.join("-")}`,
     `udp dport { ${udp} }`,
-    'iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67 }',
+    `iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67, ${RESOLVERS.join("-")} }`,
   ];
   const lines = dropping.flatMap(({ chain, hook }) =>
     (hook === "input" ? input : ['iifname "roost*"', 'oifname "roost*"']).map((pass) => `insert rule ${table} ${chain} ${pass} accept`),

@@ -96,7 +96,7 @@ export class LinuxFabric implements Fabric {
   async apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>> {
     this.#isSnooping = wanted.nics.some(({ extra }) => extra?.isDhcpClient === true);
     // VMs on other nodes affect only DHCP and DNS.
-    const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" ? undefined : value));
+    const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" || key === "records" ? undefined : value));
     try {
       if (fullResync || this.#applied?.text !== text) {
         this.#applied = null;

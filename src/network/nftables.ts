@@ -9,6 +9,7 @@ import { ipTable } from "./rules/host.ts";
 import { ip6Table } from "./rules/ipv6.ts";
 import { steeringTable } from "./rules/steering.ts";
 import { DROP_UNBRIDGED, FILTERED_MARK } from "./rules/syntax.ts";
+import { VDC_TABLE, vdcTable } from "./rules/vdcs.ts";
 
 export const GUARD_TABLE = "bridge roost_guard";
 
@@ -29,7 +30,7 @@ export const GUARD_RULES = [
 ].join("; ");
 
 /** Each family of nftables has tables of its own. */
-export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost"] as const;
+export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost", VDC_TABLE] as const;
 
 export function buildRuleset(wanted: NodeNetworks): string {
   // "add" makes "delete" succeed where there was no table.
@@ -37,5 +38,5 @@ export function buildRuleset(wanted: NodeNetworks): string {
     NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("") +
     dhcpSnoopingTable(wanted.nics) +
     steeringTable(wanted);
-  return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}`;
+  return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}${vdcTable(wanted)}`;
 }

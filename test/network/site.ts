@@ -18,7 +18,7 @@ export const INNER: NewNetwork = { id: "inner", name: "inner", base: "10.200.0.0
 
 /** Node n1 is on host h1, at 10.99.0.1. */
 export class Site {
-  readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3"] });
+  readonly log = CommandLog.withNodes(2, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2", "roost3", "roost4"] });
   readonly hosts: NetnsHosts;
   readonly fabrics: LinuxFabric[];
   /** Programs in it go before the machine's own. */

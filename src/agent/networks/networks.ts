@@ -12,6 +12,8 @@ import { networkBridgeName } from "../../model/network/network.ts";
 import type { NetworkStatus } from "../../model/node/node.ts";
 import { FIREWALL } from "../../model/resources/firewall.ts";
 import { NETWORK } from "../../model/resources/network.ts";
+import { PEERING } from "../../model/resources/peering.ts";
+import { VDC } from "../../model/resources/vdc.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
 import type { Fabric, NodeNetworks } from "../../network/fabric.ts";
@@ -35,7 +37,7 @@ const RETRY_MS = 2_000;
 const FIRST_LOOKUP_MS = 1_000;
 
 /** Any event of these resource kinds, and the events below, may change what the node's networks should be. */
-const RELEVANT_KINDS = [FIREWALL, NETWORK, POOL, PORT_FORWARD]
+const RELEVANT_KINDS = [FIREWALL, NETWORK, PEERING, POOL, PORT_FORWARD, VDC]
   .map(({ name }) => name)
   .concat("edge", EDGE_KINDS)
   .map((name) => `${name}.`);

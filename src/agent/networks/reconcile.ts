@@ -28,6 +28,7 @@ import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 import { findExtraAddresses } from "./extra-addresses.ts";
 import { listNatEdges } from "./nat-edges.ts";
+import { separateVdcs } from "./vdcs.ts";
 
 /** `underlay` holds the nodes' addresses as configured, so it may contain host names. */
 export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
@@ -39,7 +40,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
   const isEncrypted = me !== undefined && networks.length > 0 && resolveSettings(view.cluster)["network.encryption"] === "wireguard";
   const natEdges = listNatEdges(view);
   const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
-  return {
+  return separateVdcs(view, {
     networks: networks.map((network) =>
       buildLocalNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
     ),
@@ -51,7 +52,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
       own: stripPort(me?.peerAddress ?? ""),
       others: hosts.flatMap(({ id, peerAddress }) => (id === nodeId ? [] : [stripPort(peerAddress)])).toSorted(),
     },
-  };
+  });
 }
 
 /** The addresses may still be host names. */

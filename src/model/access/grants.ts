@@ -3,7 +3,7 @@ import { precondition, type RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import type { Network, NewNetwork } from "../network/network.ts";
 import { canUseNetwork } from "../network/tenancy.ts";
-import { sortedRows } from "../resource.ts";
+import { sortedRows, spellKind } from "../resource.ts";
 import type { Volume } from "../storage/volume.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
@@ -45,7 +45,7 @@ export function listNetworkUsers(view: View, network: Pick<Network, "id" | "name
   const holders = sortedRows(view.leases).flatMap(({ networkId, holder }) => (networkId === network.id ? (holder ?? []) : []));
   return [
     ...vms.map(({ definition }) => ({ vdc: getVdcName(definition), name: `VM ${definition.name}` })),
-    ...holders.map(({ kind, name, vdc }) => ({ vdc, name: `${kind.replaceAll("-", " ")} ${name}` })),
+    ...holders.map(({ kind, name, vdc }) => ({ vdc, name: `${spellKind(kind)} ${name}` })),
   ];
 }
 

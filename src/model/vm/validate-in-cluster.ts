@@ -88,6 +88,7 @@ function validateNetworkRefs(definition: VmDefinition, view: View): Violation[] 
     const network = findNetworkByName(view, name);
     if (network === null) {
       const names = [...view.networkIdByName.keys()].toSorted();
+      const { vdc } = definition;
       const create = vdc === undefined ? "create one with `roost network create`" : formatNetworkHint(name, vdc);
       const known = names.length === 0 ? create : `available: ${names.slice(0, 20).join(", ")}`;
       return [{ field: `nics[${i}].network`, message: `network ${JSON.stringify(name)} not found${didYouMean(name, names)}; ${known}` }];

@@ -99,6 +99,8 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
     ip daddr 255.255.255.255 udp dport 67 accept
     iifname . ip daddr @resolvers udp dport { 53, 67 } accept
     iifname . ip daddr @resolvers tcp dport 53 accept
+    # DNS that was redirected to a vdc's own server.
+    iifname . ip daddr @resolvers ct status dnat accept
     goto guest_to_nodes
   }
   chain forward {

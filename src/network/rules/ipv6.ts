@@ -43,6 +43,7 @@ ${restrictedGroupChains(restricted, IPV6)}  chain output {
     ip6 daddr ff02::1:2 udp dport 547 accept
     iifname . ip6 daddr @resolvers udp dport { 53, 547 } accept
     iifname . ip6 daddr @resolvers tcp dport 53 accept
+    iifname . ip6 daddr @resolvers ct status dnat accept
     ip6 daddr ff00::/8 drop
     goto guest_to_nodes
   }

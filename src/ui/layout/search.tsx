@@ -41,15 +41,15 @@ interface SearchAction extends Omit<Hit, "kind"> {
 
 const isAdmin = (): boolean => hasRole("admin", null);
 const isOperator = (): boolean => hasRole("operator", null);
-const canCreateVm = (): boolean => hasRoleAnywhere("operator");
+const isOperatorAnywhere = (): boolean => hasRoleAnywhere("operator");
 
 const ACTIONS: readonly SearchAction[] = [
-  { name: "Create VM", href: "/create", isAllowed: canCreateVm },
+  { name: "Create VM", href: "/create", isAllowed: isOperatorAnywhere },
   { name: "Add node", href: "/nodes", isAllowed: isAdmin, form: (forms) => forms.addNode() },
   { name: "Import image", href: "/images", isAllowed: isAdmin },
-  { name: "Create network", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("network") },
-  { name: "Create firewall", href: "/networks", isAllowed: isOperator, form: (forms) => forms.createResource("firewall") },
-  { name: "Create peering", href: "/networks", isAllowed: isOperator, form: (forms) => forms.createResource("peering") },
+  { name: "Create network", href: "/networks", isAllowed: isOperatorAnywhere, form: (forms) => forms.createResource("network") },
+  { name: "Create firewall", href: "/networks", isAllowed: isOperatorAnywhere, form: (forms) => forms.createResource("firewall") },
+  { name: "Create peering", href: "/networks", isAllowed: isOperatorAnywhere, form: (forms) => forms.createResource("peering") },
   { name: "Create port forward", href: "/networks", isAllowed: isAdmin, form: (forms) => forms.createResource("port-forward") },
   { name: "Create storage pool", href: "/storage", isAllowed: isAdmin, form: (forms) => forms.createPool() },
   { name: "Create backup store", href: "/backup-stores", isAllowed: isAdmin, form: (forms) => forms.createResource("backup-store") },

@@ -1,11 +1,19 @@
 /** What a vdc owns, who manages it, and what it has been granted (docs/design/046-vdc-networks.md). */
 import t from "tap";
+import { listOpenGrants } from "../../../src/model/health/tenancy.ts";
+import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
 
 const { root, cluster, certified } = await openTestApi(t);
 const { store } = cluster;
 const call = async (by: typeof root, method: string, request: object) =>
   (await by.call("ResourceService", method as never, request as never, LIMITS)) as Record<string, never>;
+// The test node never reports a new network, and the API would wait 3 s for that.
+store.subscribe(({ view }) => {
+  const node = view.nodes.get(cluster.nodeIds[0]!)!;
+  const networks = [...view.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
+  store.state.write({ table: "nodes", key: node.id, row: { ...node, info: nodeInfo({ ...node.info, networks }) } });
+});
 await create(root, "alice", "admin");
 await create(root, "olga", "", { web: "operator" });
 await create(root, "dan", "", { db: "operator" });
@@ -28,4 +36,77 @@ await t.test("only a vdc's operators manage its resources", async (t) => {
   t.match(await catchError(call(root, "DeleteVdc", { name: "web" })), { reason: /firewall own/ });
   await call(olga, "DeleteFirewall", { name: "own" });
   t.equal(store.state.vdcUsage("web").firewalls, 0);
+});
+
+const createVm = (by: typeof root, definition: object) =>
+  by.call("VmService", "CreateVm", { definitions: [definition], stopped: true }, LIMITS);
+
+await t.test("a vdc's first VM gets its network, or the command that creates one", async (t) => {
+  await call(root, "CreateNetwork", { name: "default" });
+  const command = "`roost network create web --vdc web`";
+  await t.rejects(createVm(root, vm("web2", "web")), { hint: command });
+  await t.rejects(createVm(olga, vm("web2", "web")), { message: command });
+  t.match(await call(olga, "CreateNetwork", { name: "web" }), { network: { vdc: "web", subnet: "10.160.0.0/22" } });
+  t.match(await call(dan, "CreateNetwork", { name: "secret" }), { network: { subnet: "10.160.4.0/22" } });
+  t.match(await createVm(olga, vm("web2", "web")), { vms: [{ definition: { nics: [{ network: "web" }] } }] });
+  t.match(await call(olga, "ListNetworks", {}), { networks: { length: 1 } });
+  t.match(await catchError(createVm(olga, { ...vm("web3", "web"), nics: [{ network: "secret" }] })), { kind: "invalid" });
+});
+
+await t.test("a tenant's network captures nobody else's traffic", async (t) => {
+  const forbidden = [
+    { subnet: "8.8.8.0/24" },
+    { subnet: "192.168.1.0/24" },
+    { subnet: "10.168.0.0/16" },
+    { fixed: ["192.168.1.5"] },
+    { subnet6: "fd00::/64" },
+    { subnet: "10.161.0.0/24", hostBridge: "br0", first: "10.161.0.10", size: 5 },
+    { sharedWith: ["db"] },
+    { dns: ["127.0.0.53"] },
+    { dns: ["10.160.4.1"] },
+  ];
+  for (const fields of forbidden)
+    t.match(await catchError(call(olga, "CreateNetwork", { name: "x", ...fields })), { kind: "denied" }, JSON.stringify(fields));
+  await call(olga, "UpdateNetwork", { name: "web", dns: ["9.9.9.9", "10.160.0.7"], ipv6: true });
+  const overlap = { name: "x", vdc: "web", subnet: "10.160.4.0/24" };
+  t.match(await catchError(call(olga, "CreateNetwork", overlap)), { reason: /overlaps a network of another vdc/ });
+  t.match(await catchError(call(root, "CreateNetwork", overlap)), { reason: /overlaps network secret/ });
+});
+
+await t.test("a shared network is granted, and not revoked while it is in use", async (t) => {
+  await call(root, "UpdateNetwork", { name: "default", sharedWith: ["web", "hidden"] });
+  await createVm(olga, { ...vm("web3", "web"), nics: [{ network: "default" }] });
+  t.match(await catchError(call(olga, "DeleteNetwork", { name: "default" })), { kind: "denied" });
+  t.match(await catchError(call(root, "UpdateNetwork", { name: "default", sharedWith: ["hidden"] })), { reason: /VM web3 in vdc web/ });
+  await call(olga, "CreatePeering", { name: "p", peer: "hidden" });
+  await call(root, "DeleteVdc", { name: "hidden" });
+  t.same((await call(root, "GetNetwork", { name: "default" }))["network"]!["sharedWith"], ["web"], "a later vdc inherits no grant");
+  t.equal(store.state.peerings.size, 0);
+});
+
+await t.test("pools and partitions are granted, and not revoked while they are in use", async (t) => {
+  for (const name of ["slow", "fast"]) await call(root, "CreatePool", { name, path: `/srv/${name}` });
+  await call(root, "CreateVdc", { name: "shop", pools: ["slow"] });
+  const createVolume = (name: string, pool: string) =>
+    root.call("VolumeService", "CreateVolume", { name, pool, vdc: "shop", sizeBytes: 2 ** 20 }, LIMITS);
+  await t.rejects(createVolume("data", "fast"), { hint: "`roost vdc set shop --pools slow,fast`" });
+  const definition = { ...vm("shop1", "shop"), noNics: true, partition: "gpu", disks: [{ sizeBytes: 2 ** 20 }] };
+  await t.rejects(createVm(root, definition), { hint: "`roost vdc set shop --partitions gpu`" });
+  await call(root, "UpdateVdc", { name: "shop", partitions: ["gpu"] });
+  t.match(await createVm(root, definition), { vms: [{ definition: { disks: [{ pool: "slow" }] } }] });
+  t.match(await catchError(call(root, "UpdateVdc", { name: "shop", pools: ["fast"] })), { reason: "pool slow is used by VM shop1" });
+  t.match(await catchError(call(root, "UpdateVdc", { name: "shop", updateMask: ["partitions"] })), { reason: /gpu is used by VM shop1/ });
+});
+
+await t.test("doctor reports what predates grants, until its command has been run", async (t) => {
+  const network = { id: "old", name: "old", base: "10.9.0.0", size: 100, prefix: 24, mtu: 1_450 };
+  await store.propose({ type: "network.create", network }, { actor: "test" });
+  await createVm(dan, { ...vm("db2", "db"), nics: [{ network: "old" }] });
+  await call(root, "UpdateNetwork", { name: "old", size: 101 });
+  const listCommands = (): unknown[] => listOpenGrants(store.state).map((finding) => /`(.*)`/.exec(finding.do)?.[1]);
+  const closeDb = "roost vdc set db --pools none --partitions none";
+  t.same(listCommands(), ["roost network set old --shared-with db", closeDb, "roost vdc set web --pools none --partitions none"]);
+  await call(root, "UpdateNetwork", { name: "old", sharedWith: ["db"] });
+  await call(root, "UpdateVdc", { name: "web", updateMask: ["pools", "partitions"] });
+  t.same(listCommands(), [closeDb]);
 });

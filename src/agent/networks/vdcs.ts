@@ -1,0 +1,81 @@
+/** Adds to a node's desired networks what keeps vdcs apart: the routing zones, and the names that each vdc may resolve. Pure. */
+import { getVdcName } from "../../model/access/vdc.ts";
+import { type Lease, type Network, toIpv6 } from "../../model/network/network.ts";
+import { canConnectVdcs, getNetworkVdc, indexPeers, listNetworkVdcs } from "../../model/network/tenancy.ts";
+import type { View } from "../../model/view.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import { type DnsRecord, type LocalNetwork, type NodeNetworks, RESOLVER_PORTS, type VdcResolver, type Zone } from "../../network/fabric.ts";
+
+export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
+  const zones = buildZones(view);
+  const getLeaseVdc = ({ holder, vmId }: Lease): string => holder?.vdc ?? getVdcName(view.vms.get(vmId)?.definition ?? {});
+  const leases = Map.groupBy(view.leases.values(), getLeaseVdc);
+  const localLeases = Map.groupBy(
+    wanted.nics.flatMap(({ ip }) => view.leases.get(ip) ?? []),
+    ({ networkId }) => networkId,
+  );
+  const networks = wanted.networks.map((local): LocalNetwork => {
+    const network = view.networks.get(local.id);
+    if (network === undefined || network.lan !== undefined) return local;
+    const vdcs = listNetworkVdcs(network);
+    const owner = getNetworkVdc(network);
+    const isolated = { ...local, zone: zones.get(vdcs.join())!, ...(owner !== DEFAULT_VDC && { isTenantOwned: true as const }) };
+    // A network from before feature level 5 keeps answering for all of its VMs.
+    if (network.sharedWith === undefined) return isolated;
+    const clients = Map.groupBy(localLeases.get(network.id) ?? [], getLeaseVdc);
+    const listRecords = (vdc: string): DnsRecord[] => buildRecords(view, network, leases.get(vdc) ?? []);
+    if (vdcs.join() === owner) return clients.size === 0 ? isolated : { ...isolated, records: listRecords(owner) };
+    const resolvers: VdcResolver[] = [];
+    for (const [vdc, own] of [...clients].toSorted(([a], [b]) => (a < b ? -1 : 1)))
+      resolvers.push({ vdc, port: choosePort(vdc, resolvers), clients: own.map(({ ip }) => ip), records: listRecords(vdc) });
+    return { ...isolated, resolvers };
+  });
+  return { ...wanted, networks };
+}
+
+/** By zone name. */
+function buildZones(view: View): Map<string, Zone> {
+  const virtual = [...view.networks.values()].filter(({ lan }) => lan === undefined);
+  const members = new Map(virtual.map(listNetworkVdcs).map((vdcs) => [vdcs.join(), vdcs]));
+  const byVdc = Map.groupBy(
+    [...members].flatMap(([name, vdcs]) => vdcs.map((vdc) => ({ vdc, name }))),
+    ({ vdc }) => vdc,
+  );
+  const peers = indexPeers(view);
+  return new Map(
+    [...members].map(([name, vdcs]) => {
+      // Another zone can consist only of the first vdc and its peers, which avoids comparing all pairs.
+      const related = [vdcs[0]!, ...(peers.get(vdcs[0]!) ?? [])].flatMap((vdc) => byVdc.get(vdc) ?? []).map((zone) => zone.name);
+      const reached = [...new Set(related)].filter((other) => other !== name && canConnectVdcs(peers, vdcs, members.get(other)!));
+      return [name, { name, peers: reached.toSorted() }];
+    }),
+  );
+}
+
+/**
+ * `web1` is the VM's address in the asking network if it has one, or else in its network with the lowest number. Its other addresses are
+ * `web1.NETWORK`, so that each has a reverse lookup.
+ */
+function buildRecords(view: View, asking: Network, leases: readonly Lease[]): DnsRecord[] {
+  const rank = (network: Network): number => (network.id === asking.id ? 0 : network.number);
+  const named = leases.flatMap(({ ip, networkId, holder, vmId }) => {
+    const [network, name] = [view.networks.get(networkId), holder?.name ?? view.vms.get(vmId)?.definition.name];
+    return network === undefined || name === undefined ? [] : [{ ip, name, network }];
+  });
+  const nearest = new Map<string, Network>();
+  return named
+    .toSorted((a, b) => rank(a.network) - rank(b.network) || (a.ip < b.ip ? -1 : 1))
+    .flatMap(({ ip, name, network }) => {
+      if (!nearest.has(name)) nearest.set(name, network);
+      const label = nearest.get(name) === network ? name : `${name}.${network.name}`;
+      return [ip, toIpv6(network, ip) ?? []].flat().map((address) => ({ name: label, ip: address }));
+    });
+}
+
+/** Derived from the name, so that a vdc's resolver rarely has to restart when other vdcs come and go. */
+function choosePort(vdc: string, others: readonly VdcResolver[]): number {
+  const { first, count } = RESOLVER_PORTS;
+  let slot = [...vdc].reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % count, 0);
+  while (others.some(({ port }) => port === first + slot)) slot = (slot + 1) % count;
+  return first + slot;
+}
