@@ -341,7 +341,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "cidr",
     initial: "10.160.0.0/12",
     level: LEVEL_5,
-    about: "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
+    about:
+      "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
   },
   "node.certificateMs": {
     kind: "number",

@@ -74,7 +74,12 @@ export class DhcpServers {
       { key: bridge, what: `the DHCP and DNS server of network ${name}`, files: buildServerFiles(network, join(this.#dir, bridge)), hosts },
       ...resolvers.map((resolver) => {
         const key = getServerKey(network, resolver);
-        return { key, what: `a DNS server of network ${name}`, files: buildResolverFiles(network, resolver, join(this.#dir, key)), hosts: [] };
+        return {
+          key,
+          what: `a DNS server of network ${name}`,
+          files: buildResolverFiles(network, resolver, join(this.#dir, key)),
+          hosts: [],
+        };
       }),
     ];
   }
@@ -108,10 +113,7 @@ export class DhcpServers {
   #createProcess(key: string, what: string): SupervisedProcess {
     const dir = join(this.#dir, key);
     const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${dir}/options`];
-    return new SupervisedProcess(
-      { what, program, args, pidPath: pidFilePath(dir) },
-      this.#effects,
-    );
+    return new SupervisedProcess({ what, program, args, pidPath: pidFilePath(dir) }, this.#effects);
   }
 
   /** The keys of all servers, including those left by a previous agent. */

@@ -52,7 +52,11 @@ export function buildServerFiles(network: LocalNetwork, dir: string): ServerFile
 
 /** The same for a vdc's DNS server on a shared network. */
 export function buildResolverFiles(network: LocalNetwork, { port, records }: VdcResolver, dir: string): ServerFiles {
-  return { options: joinLines([...commonOptions(network), `port=${port}`, ...dnsOptions(network, dir)]), leases: "", names: formatRecords(records) };
+  return {
+    options: joinLines([...commonOptions(network), `port=${port}`, ...dnsOptions(network, dir)]),
+    leases: "",
+    names: formatRecords(records),
+  };
 }
 
 function commonOptions(network: LocalNetwork): string[] {

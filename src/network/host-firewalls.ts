@@ -55,8 +55,14 @@ function openPortsHint(
       `ufw allow ${tcp}/tcp; ufw allow ${udp}/udp; ufw allow in on roost+ to any port 53; ufw allow in on roost+ to any port 67; ${["udp", "tcp"].map((protocol) => `ufw allow in on roost+ to any port ${RESOLVERS.join(":")} proto ${protocol}`).join("; ")}`,
     ];
   if (table === "ip filter" && dropping.some(({ chain }) => chain === "INPUT")) {
-    const passes = [`-p tcp --dport ${tcp}`, `-p udp -m multiport --dports ${udp}`, `-i roost+ -p udp -m multiport --dports 53,67,${RESOLVERS.join(":")}`];
-    const commands = [...passes, `-i roost+ -p tcp -m multiport --dports 53,${RESOLVERS.join(":")}`].map((pass) => `iptables -I INPUT ${pass} -j ACCEPT`);
+    const passes = [
+      `-p tcp --dport ${tcp}`,
+      `-p udp -m multiport --dports ${udp}`,
+      `-i roost+ -p udp -m multiport --dports 53,67,${RESOLVERS.join(":")}`,
+    ];
+    const commands = [...passes, `-i roost+ -p tcp -m multiport --dports 53,${RESOLVERS.join(":")}`].map(
+      (pass) => `iptables -I INPUT ${pass} -j ACCEPT`,
+    );
     return ["iptables", `${commands.join("; ")}   # and save them for the next boot`];
   }
   const input = [

@@ -38,5 +38,7 @@ export function buildRuleset(wanted: NodeNetworks): string {
     NFT_TABLES.map((table) => `add table ${table}\ndelete table ${table}\n`).join("") +
     dhcpSnoopingTable(wanted.nics) +
     steeringTable(wanted);
-  return wanted.networks.length === 0 ? without : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}${vdcTable(wanted)}`;
+  return wanted.networks.length === 0
+    ? without
+    : `${without}${bridgeTable(wanted)}${ipTable(wanted)}${ip6Table(wanted)}${vdcTable(wanted)}`;
 }

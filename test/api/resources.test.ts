@@ -41,6 +41,7 @@ store.subscribe(({ view }) => {
   const networks = [...view.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
   store.state.write({ table: "nodes", key: node.id, row: { ...node, info: nodeInfo({ ...node.info, networks, bridges: ["roost1"] }) } });
 });
+await call("CreateNetwork", { name: "default", subnet: "10.20.0.0/24", sharedWith: ["*"] });
 await call("CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9, gateway: "10.40.0.1" });
 await call("CreateVpn", { name: "office" });
 await call("CreateBackupStore", { name: "nas", path: "/mnt/nas" });

@@ -153,6 +153,7 @@ t.test("placement, live", async (t) => {
     const spread = await placed("spread");
     t.not(spread, "n2", "the emptiest by rank");
     await must(["vdc", "create", "packed"]);
+    await must(["network", "set", "default", "--shared-with", "packed"]);
     await must(["settings", "set", "scheduler.rank", "usedMemoryMib", "--vdc", "packed"]);
     t.equal(await placed("full", "vdc: packed\n"), "n2", "the fullest, for this vdc alone");
     t.not(await placed("spread2"), "n2");

@@ -6,7 +6,18 @@ import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { Site } from "./site.ts";
 
 const define = (n: number, name: string, vdc: string, sharedWith: string[] = []): NewNetwork => {
-  return { id: name, name, base: `10.160.${n}.0`, size: 100, prefix: 24, mtu: 1_450, subnet6: `fd00:0:0:${n}::/64`, vdc, sharedWith, dns: [NetnsHosts.outside] };
+  return {
+    id: name,
+    name,
+    base: `10.160.${n}.0`,
+    size: 100,
+    prefix: 24,
+    mtu: 1_450,
+    subnet6: `fd00:0:0:${n}::/64`,
+    vdc,
+    sharedWith,
+    dns: [NetnsHosts.outside],
+  };
 };
 const NETWORKS = {
   front: define(1, "front", "shop"),
@@ -30,7 +41,8 @@ t.setTimeout(600_000);
 t.test("vdcs", async (t) => {
   const site = await Site.make(t, { isPlain: true });
   const { hosts, log } = site;
-  const create = (kind: string, spec: { name: string } & Record<string, unknown>): unknown => log.ok({ type: "resource.create", kind, spec });
+  const create = (kind: string, spec: { name: string } & Record<string, unknown>): unknown =>
+    log.ok({ type: "resource.create", kind, spec });
   for (const name of ["shop", "bank"]) create("vdc", { name, quota: {} });
   for (const network of Object.values(NETWORKS)) create("network", { ...network });
   for (const [name, [vdc, host, network]] of Object.entries(GUESTS))
@@ -54,8 +66,7 @@ t.test("vdcs", async (t) => {
     for (const address of addresses(to)) await site.reach(from, address);
     t.pass(`${from} reaches ${to}`);
   };
-  const countPings = (name: string): Promise<string> =>
-    site.sh(name, "nstat -asz IcmpInEchos Icmp6InEchos | awk '/Echos/ { print $2 }'");
+  const countPings = (name: string): Promise<string> => site.sh(name, "nstat -asz IcmpInEchos Icmp6InEchos | awk '/Echos/ { print $2 }'");
   /** Counts at the receiver, because a missing reply would also hide a leak in one direction. */
   const assertBlocked = async (from: string, to: string, targets: readonly string[] = addresses(to as Guest)): Promise<void> => {
     const before = await countPings(to);
@@ -69,13 +80,24 @@ t.test("vdcs", async (t) => {
   await t.test("networks are routed within a vdc, and not between vdcs", async () => {
     await reach("web", "db");
     await reach("vault", "teller");
-    for (const [from, to] of [["web", "teller"], ["teller", "web"], ["web", "vault"], ["vault", "web"]] as const) await assertBlocked(from, to);
+    for (const [from, to] of [
+      ["web", "teller"],
+      ["teller", "web"],
+      ["web", "vault"],
+      ["vault", "web"],
+    ] as const)
+      await assertBlocked(from, to);
     await site.reach("web", NetnsHosts.outside);
   });
 
   await t.test("a shared network connects its own guests, and leads into no private network", async () => {
     await reach("kiosk", "atm");
-    for (const [from, to] of [["atm", "web"], ["kiosk", "web"], ["db", "atm"]] as const) await assertBlocked(from, to);
+    for (const [from, to] of [
+      ["atm", "web"],
+      ["kiosk", "web"],
+      ["db", "atm"],
+    ] as const)
+      await assertBlocked(from, to);
   });
 
   await t.test("the nodes are no way around it", async (t) => {
@@ -95,7 +117,11 @@ t.test("vdcs", async (t) => {
 
   await t.test("DNS answers for all of the guest's vdc, and for no other", async (t) => {
     t.match(await site.dhcp("atm"), `dns ${gateways("atm")[0]}`);
-    const cases = [["web", "db", "atm"], ["kiosk", "web", "atm"], ["atm", "vault", "kiosk"]] as const;
+    const cases = [
+      ["web", "db", "atm"],
+      ["kiosk", "web", "atm"],
+      ["atm", "vault", "kiosk"],
+    ] as const;
     for (const [from, own, other] of cases)
       for (const [i, server] of gateways(from).entries()) {
         const isAnswered = async (): Promise<boolean> => (await lookUp(from, `${own}.roost.internal`, server)).includes(addresses(own)[i]!);

@@ -10,14 +10,23 @@ import type { CallContext } from "../context.ts";
 import { requireRole } from "./authorize.ts";
 import { unfiltered } from "./vdc-scope.ts";
 
-const NON_PUBLIC = ["0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12", "192.168.0.0/16", "224.0.0.0/3"];
+const NON_PUBLIC = [
+  "0.0.0.0/8",
+  "10.0.0.0/8",
+  "100.64.0.0/10",
+  "127.0.0.0/8",
+  "169.254.0.0/16",
+  "172.16.0.0/12",
+  "192.168.0.0/16",
+  "224.0.0.0/3",
+];
 
 /** @param network the same as `before` for a delete */
 export function authorizeNetwork(network: Network, before: Network | undefined, view: View, { identity }: CallContext): void {
   const what = findAdminAction(network, before, unfiltered(view));
   if (what !== null) requireRole(identity, view, { right: "admin", scope: null, what });
   // Unlike the applier, this knows which networks the caller may see, and so can name the holder.
-  if (before === undefined && !hasExternalDhcp(network)) checkOverlap(network, view, () => true);
+  if (!view.networkIdByName.has(network.name) && !hasExternalDhcp(network)) checkOverlap(network, view, () => true);
 }
 
 function findAdminAction(network: Network, before: Network | undefined, view: View): string | null {

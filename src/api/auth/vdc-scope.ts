@@ -7,7 +7,7 @@ import { formatList } from "../../base/text/format-list.ts";
 import type { Store } from "../../cluster/store.ts";
 import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { findNetworkByName } from "../../model/network/network.ts";
+import { findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
 import { ALL_VDCS } from "../../model/network/tenancy.ts";
 import { isRoot, rootUserName } from "../../model/access/user.ts";
 import {
@@ -398,14 +398,15 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
 /**
  * roost does not filter host bridges, so a VM there can spoof any address, including another tenant's. Virtual networks have anti-spoofing
  * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN, so a tenant needs an explicit grant and
- * cannot choose one.
+ * cannot choose one. On a LAN with its own DHCP server, a VM could take any IP address.
  */
 function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
   for (const { network, bridge, script, mac } of nics) {
     if (script !== undefined)
       requireRole(identity, view, { right: "operator", scope: null, what: "setting a NIC script (which runs on the hosts)" });
     const row = findNetworkByName(view, network ?? "");
-    if (network !== undefined && (row?.lan === undefined || (row.sharedWith !== undefined && mac === ""))) continue;
+    if (network !== undefined && (row?.lan === undefined || (row.sharedWith !== undefined && mac === "" && !hasExternalDhcp(row))))
+      continue;
     const what = network === undefined ? `attaching a NIC to host bridge ${bridge}` : `attaching a NIC to LAN network ${network}`;
     requireRole(identity, view, { right: "operator", scope: null, what });
   }

@@ -97,7 +97,12 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       immutable: true,
     },
     vdc: VDC_FIELD,
-    sharedWith: { type: "list", picks: "vdcs", label: "Shared with", help: "other vdcs that may use it, or * for all; their VMs can reach each other there" },
+    sharedWith: {
+      type: "list",
+      picks: "vdcs",
+      label: "Shared with",
+      help: "other vdcs that may use it, or * for all; their VMs can reach each other there",
+    },
   },
   advancedFields: ["sharedWith", "subnet6", "first", "size", "fixed", "vlan", "gateway", "routed", "dns", "mtu"],
   columns: [
@@ -143,7 +148,14 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
         subnet6: _subnet6,
         ...spec
       } = before;
-      return { ...spec, ...resize(input, before, updated), ...(updated.has("sharedWith") && { sharedWith }), ...dns, ...subnet6, ...routed };
+      return {
+        ...spec,
+        ...resize(input, before, updated),
+        ...(updated.has("sharedWith") && { sharedWith }),
+        ...dns,
+        ...subnet6,
+        ...routed,
+      };
     }
     const { name, hostBridge: bridge, vlan = 0, gateway, mtu } = input;
     if (vlan !== 0 && bridge === "") throw invalid("vlan", "a VLAN requires a host bridge", "add `--bridge br0`");
@@ -264,7 +276,10 @@ function readRange({ subnet, first, size, fixed, hostBridge }: Network__Output, 
 }
 
 /** Empty if the network is not a tenant's, or its addresses are given in another way. */
-function chooseTenantSubnet({ vdc, hostBridge, first, fixed }: Network__Output, { isAdmin, unfilteredView: view }: SpecContext<Network>): string {
+function chooseTenantSubnet(
+  { vdc, hostBridge, first, fixed }: Network__Output,
+  { isAdmin, unfilteredView: view }: SpecContext<Network>,
+): string {
   if ((isAdmin && vdc === DEFAULT_VDC) || hostBridge !== "" || first !== "" || fixed.length > 0) return "";
   const range = resolveSettings(view.cluster)["network.tenantRange"];
   const subnet = findTenantSubnet(range, listResources(NETWORK, view).map(subnetRange));

@@ -44,7 +44,9 @@ export const PEERING: ResourceKind<Peering, Peering__Output, Spec> = {
   toSpec: ({ name, vdc, peer }) => ({ name, vdc, peer }),
   toMessage: ({ name, vdc, peer, revision = 0 }, view) => ({ name, vdc, peer, active: arePeers(view, vdc, peer), revision }),
   warnings: ({ active, vdc, peer }) =>
-    active ? [] : [`nothing is routed until an operator of ${peer} runs \`roost peering create ${peer}-${vdc} --vdc ${peer} --peer ${vdc}\``],
+    active
+      ? []
+      : [`nothing is routed until an operator of ${peer} runs \`roost peering create ${peer}-${vdc} --vdc ${peer} --peer ${vdc}\``],
   validate: ({ vdc, peer }) => (vdc === peer ? [{ field: "peer", message: `expected a vdc other than ${vdc}` }] : []),
   checkConflicts({ name, vdc, peer }, view) {
     if (!vdcExists(view, peer)) throw invalid("peer", `vdc ${JSON.stringify(peer)} not found`);

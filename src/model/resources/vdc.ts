@@ -76,7 +76,12 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       example: "1MiB",
     },
     ...COUNT_FIELDS,
-    pools: { type: "list", picks: "pools", label: "Pools", help: "pools that may hold its disks, or * for all; defaults to the pool for new disks" },
+    pools: {
+      type: "list",
+      picks: "pools",
+      label: "Pools",
+      help: "pools that may hold its disks, or * for all; defaults to the pool for new disks",
+    },
     partitions: { type: "list", label: "Partitions", help: "named partitions that its VMs may run in, or * for all" },
     description: { type: "text", label: "Description", help: "owner or purpose of the vdc" },
   },
@@ -132,8 +137,12 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     return { name, description, ...limits, pools, partitions, used: view.vdcUsage(name), createdAtMs, revision };
   },
   validate: ({ description = "", quota, pools = [], partitions = [] }, view) => [
-    ...pools.filter((pool) => pool !== GRANT_ALL && !view.poolIdByName.has(pool)).map((pool) => ({ field: "pools", message: `pool ${JSON.stringify(pool)} not found` })),
-    ...partitions.filter((name) => name !== GRANT_ALL && !isValidName(name)).map((name) => ({ field: "partitions", message: `expected a partition name, not ${JSON.stringify(name)}` })),
+    ...pools
+      .filter((pool) => pool !== GRANT_ALL && !view.poolIdByName.has(pool))
+      .map((pool) => ({ field: "pools", message: `pool ${JSON.stringify(pool)} not found` })),
+    ...partitions
+      .filter((name) => name !== GRANT_ALL && !isValidName(name))
+      .map((name) => ({ field: "partitions", message: `expected a partition name, not ${JSON.stringify(name)}` })),
     ...(description.length > MAX_DESCRIPTION_LENGTH
       ? [{ field: "description", message: `expected at most ${MAX_DESCRIPTION_LENGTH} characters` }]
       : []),

@@ -38,7 +38,10 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 }
 
 /** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
-export function preferredPool({ pools, vdcs }: { pools: ReadonlyMap<string, Pool>; vdcs?: ReadonlyMap<string, Vdc> }, vdc = ""): string | null {
+export function preferredPool(
+  { pools, vdcs }: { pools: ReadonlyMap<string, Pool>; vdcs?: ReadonlyMap<string, Vdc> },
+  vdc = "",
+): string | null {
   const usable = [...pools.values()].filter(({ kind }) => kind !== "iscsi-san");
   const granted = usable.filter(({ name }) => isGranted(vdcs?.get(vdc || DEFAULT_VDC)?.pools, name));
   // Without any grant, the refusal names the pool to ask for.

@@ -31,16 +31,25 @@ function zoneChains(networks: readonly LocalNetwork[]): string {
   const chains = [...zones].map(([name, members]) => {
     const reached = [name, ...(members[0]!.zone?.peers ?? [])].flatMap((zone) => ids.get(zone) ?? []);
     // The node's own addresses in these networks.
-    const local = [IPV4, IPV6].flatMap(({ ip, subnet }) => members.flatMap((network) => subnet(network) ?? []).map((cidr) => `${ip} daddr ${cidr}`));
+    const local = [IPV4, IPV6].flatMap(({ ip, subnet }) =>
+      members.flatMap((network) => subnet(network) ?? []).map((cidr) => `${ip} daddr ${cidr}`),
+    );
     return `${nftSet(ids.get(name)!, "ifname", members.flatMap(listInterfaces))}
   chain from_${ids.get(name)} {
 ${[...reached.map((id) => `oifname @${id}`), ...local].map((match) => `    ${match} accept\n`).join("")}    drop
   }
 `;
   });
-  const jumps = networks.flatMap((network) => listInterfaces(network).map((name) => `${name} : goto from_${ids.get(network.zone?.name ?? "")}`));
+  const jumps = networks.flatMap((network) =>
+    listInterfaces(network).map((name) => `${name} : goto from_${ids.get(network.zone?.name ?? "")}`),
+  );
   const subnets = [IPV4, IPV6].map(({ ip, type, subnet }) =>
-    nftSet(`subnets_${ip}`, type, networks.flatMap((network) => subnet(network) ?? []), " flags interval;"),
+    nftSet(
+      `subnets_${ip}`,
+      type,
+      networks.flatMap((network) => subnet(network) ?? []),
+      " flags interval;",
+    ),
   );
   return `${subnets.join("\n")}
 ${chains.join("")}  map zones { type ifname : verdict; elements = { ${jumps.join(", ")} } }

@@ -1,5 +1,6 @@
 /** What a vdc owns, who manages it, and what it has been granted (docs/design/046-vdc-networks.md). */
 import t from "tap";
+import type { RoostError } from "../../../src/base/errors.ts";
 import { listOpenGrants } from "../../../src/model/health/tenancy.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
@@ -38,14 +39,15 @@ await t.test("only a vdc's operators manage its resources", async (t) => {
   t.equal(store.state.vdcUsage("web").firewalls, 0);
 });
 
+const getHint = (request: Promise<unknown>): Promise<unknown> => request.catch((error: RoostError) => error.hint);
 const createVm = (by: typeof root, definition: object) =>
   by.call("VmService", "CreateVm", { definitions: [definition], stopped: true }, LIMITS);
 
 await t.test("a vdc's first VM gets its network, or the command that creates one", async (t) => {
   await call(root, "CreateNetwork", { name: "default" });
   const command = "`roost network create web --vdc web`";
-  await t.rejects(createVm(root, vm("web2", "web")), { hint: command });
-  await t.rejects(createVm(olga, vm("web2", "web")), { message: command });
+  t.match(await getHint(createVm(root, vm("web2", "web"))), command);
+  t.match(await catchError(createVm(olga, vm("web2", "web"))), { violations: [{ message: command }] });
   t.match(await call(olga, "CreateNetwork", { name: "web" }), { network: { vdc: "web", subnet: "10.160.0.0/22" } });
   t.match(await call(dan, "CreateNetwork", { name: "secret" }), { network: { subnet: "10.160.4.0/22" } });
   t.match(await createVm(olga, vm("web2", "web")), { vms: [{ definition: { nics: [{ network: "web" }] } }] });
@@ -87,12 +89,13 @@ await t.test("a shared network is granted, and not revoked while it is in use", 
 await t.test("pools and partitions are granted, and not revoked while they are in use", async (t) => {
   for (const name of ["slow", "fast"]) await call(root, "CreatePool", { name, path: `/srv/${name}` });
   await call(root, "CreateVdc", { name: "shop", pools: ["slow"] });
-  const createVolume = (name: string, pool: string) =>
-    root.call("VolumeService", "CreateVolume", { name, pool, vdc: "shop", sizeBytes: 2 ** 20 }, LIMITS);
-  await t.rejects(createVolume("data", "fast"), { hint: "`roost vdc set shop --pools slow,fast`" });
   const definition = { ...vm("shop1", "shop"), noNics: true, partition: "gpu", disks: [{ sizeBytes: 2 ** 20 }] };
-  await t.rejects(createVm(root, definition), { hint: "`roost vdc set shop --partitions gpu`" });
+  t.match(await getHint(createVm(root, definition)), "`roost vdc set shop --partitions gpu`");
   await call(root, "UpdateVdc", { name: "shop", partitions: ["gpu"] });
+  t.match(
+    await getHint(createVm(root, { ...definition, disks: [{ sizeBytes: 2 ** 20, pool: "fast" }] })),
+    "`roost vdc set shop --pools slow,fast`",
+  );
   t.match(await createVm(root, definition), { vms: [{ definition: { disks: [{ pool: "slow" }] } }] });
   t.match(await catchError(call(root, "UpdateVdc", { name: "shop", pools: ["fast"] })), { reason: "pool slow is used by VM shop1" });
   t.match(await catchError(call(root, "UpdateVdc", { name: "shop", updateMask: ["partitions"] })), { reason: /gpu is used by VM shop1/ });

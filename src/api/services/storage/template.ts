@@ -51,7 +51,12 @@ function findCreated(context: CallContext, { ids = [] }: CommandResult): { templ
 /**
  * An archive may come from anyone. Its author must not choose which files, networks, nodes or firewalls the new VMs get, so only these fields are kept.
  */
-function sanitizeDefinition(view: View, received: ReceivedDefinition, pool: string, vdc: string): { input: DefinitionInput; ignored: string[] } {
+function sanitizeDefinition(
+  view: View,
+  received: ReceivedDefinition,
+  pool: string,
+  vdc: string,
+): { input: DefinitionInput; ignored: string[] } {
   const { cpus, sockets, memoryMib, arch, context, clock, firmware, machineType, tpm, os, watchdog, cpu, restart } = received;
   const hardware = { cpus, sockets, memoryMib, arch, context, clock, firmware, machineType, tpm, os, watchdog, cpu, restart };
   const own = received.disks.filter(({ source, image, volumeId }) => source + image + volumeId === "");
