@@ -4,7 +4,7 @@ import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { parseKeyLines } from "../base/crypto/authorized-keys.ts";
 import { checkRank, formatExpressionError } from "./expression/check.ts";
 import { validateSshKeys } from "./vm/cloud-init.ts";
-import { parseFirewallRule, splitRules } from "./network/firewall.ts";
+import { isBasicRule, splitRules } from "./network/firewall-rule.ts";
 import { parseCidr } from "./network/ipv4.ts";
 import { SETTING_KEYS, SETTING_RULES, type SettingKey, type Settings } from "./settings.ts";
 
@@ -32,7 +32,7 @@ export function parseSetting(
   }
   if (rule.kind === "rules") {
     const rules = splitRules(text);
-    const isValid = rules.length <= MAX_RULES && rules.every((one) => parseFirewallRule(one) !== null);
+    const isValid = rules.length <= MAX_RULES && rules.every(isBasicRule);
     return isValid ? { ok: true, key: known, value: rules.join(" ") } : { ok: false, expected: describeAllowedValues(known) };
   }
   if (rule.kind === "cidr") {

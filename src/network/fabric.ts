@@ -3,6 +3,7 @@
  * applies the difference. So calls are idempotent, and a call without networks leaves nothing behind.
  */
 import type { ComponentHealth } from "../model/health/component.ts";
+import type { FirewallPolicy } from "../model/network/firewall-policy.ts";
 import type { ForwardedPort } from "../model/network/port-forward.ts";
 import type { InfrastructureGroup } from "../model/network/infrastructure.ts";
 import type { Lan } from "../model/network/network.ts";
@@ -89,8 +90,8 @@ export interface RestrictedHosts {
 export interface LocalForward extends ForwardedPort {
   /** Of the VM, wherever it runs. */
   ip: string;
-  /** The sources that the VM's firewalls allow on that port. Its own node cannot check this, because it only sees the forwarding node. */
-  from: IngressRule["from"];
+  /** The VM's inbound rules. Its own node cannot check them, because it only sees the forwarding node. Absent: no firewall applies. */
+  filter?: FirewallPolicy["inbound"];
 }
 
 /** What a VM's NIC may use besides its own addresses. A range is a single address, `FIRST-LAST`, or an IPv6 block. */
@@ -131,13 +132,13 @@ export interface GuestNic {
   ip6?: string;
   /** Further addresses that it may send from, as CIDR blocks. */
   sources?: readonly string[];
-  /** Allowed inbound connections; null allows all. */
-  allow: readonly IngressRule[] | null;
+  /** Absent: no firewall applies. `forwarded` is what the nodes may send on behalf of port forwards. */
+  firewall?: { policy: FirewallPolicy; forwarded: readonly IngressRule[] };
 }
 
-/** Inbound traffic that may reach a VM. */
+/** Inbound traffic that is allowed as an exception. */
 export interface IngressRule {
-  protocol: "tcp" | "udp" | "icmp" | "any";
+  protocol: string;
   /** First and last port; null: all. */
   ports: readonly [first: number, last: number] | null;
   /** Addresses and CIDR blocks; null for any source. */
@@ -166,6 +167,8 @@ export interface NodeNetworks {
   /** The IPv6 subnets that the host is attached to. The fabric finds them itself. */
   hostSubnets6?: readonly string[];
   natEdges?: readonly NatEdge[];
+  /** The keys of all firewall rules in the cluster. This node keeps its hit counters for these. */
+  firewallRules?: readonly string[];
   /** If absent, VXLAN traffic between nodes is unencrypted. */
   tunnel?: Tunnel;
 }
@@ -194,6 +197,8 @@ export interface Fabric {
   /** The leases that were seen and not yet forgotten, from oldest to newest. */
   listObservedLeases?(): Promise<ObservedLease[]>;
   forgetObservedLeases?(leases: readonly ObservedLease[]): Promise<void>;
+  /** Returns the packets that each firewall rule has matched on this node, by `getCounterName`. */
+  readFirewallHits?(): Promise<ReadonlyMap<string, number>>;
   /** The health of the DHCP and DNS servers; null if the node runs none. */
   checkDhcp?(): ComponentHealth | null;
 }

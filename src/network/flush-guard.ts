@@ -10,6 +10,7 @@ import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
 import { killStaleProcess, SupervisedProcess } from "../base/process/supervised.ts";
 import { GUARD_RULES, GUARD_TABLE } from "./nftables.ts";
+import { FIREWALL_TABLE } from "./rules/firewall.ts";
 
 /** Inside the directory of the DHCP servers. An older version stops every unknown process there, so a rollback does not cut the guests off. */
 export const GUARD_DIRECTORY = "guard";
@@ -78,6 +79,8 @@ export async function watchRules(lines: AsyncIterable<string>, clock: Clock, cha
   let [areGone, isOthers, isWaiting] = [false, false, false];
   for await (const line of lines) {
     const [, verb, table] = /^(add|delete) chain \S+ (\S+)/.exec(line) ?? [];
+    // These chains come and go with the firewalls, and a flush deletes the others too.
+    if (table === FIREWALL_TABLE) continue;
     // roost's own transactions delete its chains, too, and then add them again.
     if (table === "roost") areGone = verb === "delete";
     // Any other line means that events were lost.

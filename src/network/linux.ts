@@ -13,6 +13,7 @@ import { formatList } from "../base/text/format-list.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
 import { formatPort } from "../model/network/port-forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks, ObservedLease } from "./fabric.ts";
+import { FirewallLoader } from "./firewall-loader.ts";
 import { FlushGuard, watchRules } from "./flush-guard.ts";
 import { findBlockingFirewalls } from "./host-firewalls.ts";
 import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
@@ -58,14 +59,13 @@ export class LinuxFabric implements Fabric {
   readonly #enter: readonly string[];
   readonly #servers: DhcpServers;
   readonly #guard: FlushGuard;
+  readonly #firewalls = new FirewallLoader((args, input) => this.#run(["nft", ...args], input));
   readonly #wireguard: Wireguard;
   readonly #savedSettingsPath: string;
   readonly #log: Logger;
   readonly #clock: Clock;
   /** The last ruleset that nftables accepted. */
   #rules = "";
-  /** The NICs that these rules are for, each as JSON. */
-  #filteredNics = new Set<string>();
   /** Whether a NIC here gets its address from a LAN's own DHCP server. */
   #isSnooping = false;
   /** Warnings about the host's own firewall; empty if there are none. */
@@ -87,6 +87,10 @@ export class LinuxFabric implements Fabric {
 
   get wireguardKey(): string | undefined {
     return this.#wireguard.publicKey;
+  }
+
+  readFirewallHits(): Promise<ReadonlyMap<string, number>> {
+    return this.#firewalls.readHits();
   }
 
   checkDhcp(): ComponentHealth | null {
@@ -245,21 +249,16 @@ export class LinuxFabric implements Fabric {
 
   async #setRules(wanted: NodeNetworks): Promise<void> {
     const rules = buildRuleset(wanted);
-    if (rules === this.#rules) {
-      const tables = await this.#run(["nft", "list", "tables"]);
-      // Host firewalls may flush all rules when they start.
-      const areThere = NFT_TABLES.every((table) => !rules.includes(`table ${table} {`) || tables.includes(`table ${table}\n`));
-      if (areThere || wanted.networks.length === 0) return;
-      this.#filteredNics.clear();
-    }
-    await this.#run(["nft", "-f", "-"], rules);
+    const listed = await this.#run(["nft", "list", "tables"]);
+    // Host firewalls may flush all rules when they start.
+    if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table}\n`))) this.#rules = "";
+    await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules, listed);
     this.#rules = rules;
-    this.#filteredNics = new Set(wanted.nics.map((nic) => JSON.stringify(nic)));
   }
 
   /** Detaches NICs whose firewall rules are not installed, because older rules may be more permissive. `planLinks` reattaches them. */
   async #detachUnfiltered({ nics }: NodeNetworks, areThere: ReadonlySet<string>): Promise<void> {
-    const open = nics.filter((nic) => nic.allow !== null && areThere.has(nic.port) && !this.#filteredNics.has(JSON.stringify(nic)));
+    const open = nics.filter((nic) => nic.firewall !== undefined && areThere.has(nic.port) && !this.#firewalls.isEnforced(nic));
     await this.#runBatch({ ip: open.map(({ port }) => `link set dev ${port} nomaster`), bridge: [] });
   }
 

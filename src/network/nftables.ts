@@ -21,8 +21,8 @@ export const GUARD_RULES = [
     ["postrouting", "oifname"],
   ].flatMap(([hook, port]) => [
     `add chain ${GUARD_TABLE} ${hook} { type filter hook ${hook} priority -298; }`,
-    `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark != ${FILTERED_MARK} drop`,
-    `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" meta mark set 0`,
+    `add rule ${GUARD_TABLE} ${hook} meta mark ${FILTERED_MARK} meta mark set 0 accept`,
+    `add rule ${GUARD_TABLE} ${hook} ${port} "rg*" drop`,
   ]),
   "add table inet roost_guard { flags owner; }",
   "add chain inet roost_guard prerouting { type filter hook prerouting priority -298; }",

@@ -1,5 +1,5 @@
 /** Describes a change's effect on each VM by comparing the states before and after, so it works for every command. Pure. */
-import { listAllowedSources, listFirewallRules } from "../model/network/firewall.ts";
+import { combineFirewalls, describeFilter, type Direction, listAllowedSources, listVmFirewalls } from "../model/network/firewall.ts";
 import { describeConnectionLoss } from "../model/network/nat.ts";
 import { formatPort } from "../model/network/port-forward.ts";
 import { listResources } from "../model/resource.ts";
@@ -47,7 +47,7 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
       row.migration && !vm.migration ? describeConnectionLoss(after, row) : null,
       haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
-      ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is)] : []),
+      ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is, "inbound"), describeFirewall(was, is, "outbound")] : []),
       ...(forwardsByVm.get(vm.id) ?? []).map((forward) => describeBlockedForward(was, is, oldForwards.get(forward.name), forward)),
     ];
     return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
@@ -135,16 +135,17 @@ function describePolicies(was: VmInState, is: VmInState): string[] {
   ];
 }
 
-function describeFirewall(was: VmInState, is: VmInState): string | null {
-  const [before, after] = [was, is].map(({ state, vm }) => listFirewallRules(state, vm.definition)?.join(", "));
+function describeFirewall(was: VmInState, is: VmInState, direction: Direction): string | null {
+  const [before, after] = [was, is].map(({ state, vm }) => describeFilter(combineFirewalls(listVmFirewalls(state, vm.definition), direction)));
   if (before === after) return null;
-  return after === undefined ? "accept all inbound connections" : after === "" ? "accept no inbound connections" : `accept only ${after}`;
+  const connections = after === "nothing" ? `no ${direction} connections` : after === "all traffic" ? `all ${direction} connections` : after;
+  return `${direction === "inbound" ? "accept" : "be allowed to open"} ${connections}`;
 }
 
 /** Reports a port forward that a firewall would newly block or restrict, whether the firewall, the VM or the forward changes. */
 function describeBlockedForward(was: VmInState, is: VmInState, old: PortForward | undefined, forward: PortForward): string | null {
   const listSources = ({ state, vm }: VmInState, { protocol, vmPort }: PortForward): string[] | null =>
-    listAllowedSources(listFirewallRules(state, vm.definition), protocol, vmPort);
+    listAllowedSources(listVmFirewalls(state, vm.definition), protocol, vmPort);
   const isNew = old?.vmId !== forward.vmId;
   const [before, after] = [isNew ? null : listSources(was, old), listSources(is, forward)];
   if (after === null || before?.every((source) => after.includes(source)) === true) return null;

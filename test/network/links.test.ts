@@ -96,7 +96,7 @@ t.test("a node that reports 0.0.0.0 or this node's address gets no flood entry",
 });
 
 t.test("VMs whose bridge was taken away are put on the new one", async (t) => {
-  const nics = [{ port: "rg0a000007", number: 2, mac: "02:00:0a:00:00:07", ip: "10.0.0.7", allow: null }];
+  const nics = [{ port: "rg0a000007", number: 2, mac: "02:00:0a:00:00:07", ip: "10.0.0.7" }];
   const links = [...without("roost2"), { ifname: "rg0a000007", mtu: 1_450, flags: UP }];
   const { ip } = planLinks({ ...wanted, nics }, links, FDB);
   t.match(ip[0], /^link add name roost2 /);

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
+import type { ResolvedRule } from "../../src/model/network/firewall-policy.ts";
 import { ipToMac, tapName } from "../../src/model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "../../src/network/fabric.ts";
 import { LinuxFabric } from "../../src/network/linux.ts";
@@ -16,8 +17,12 @@ const GATEWAY = "10.200.255.254";
 const guest = (ip: string) => ({ ip, mac: ipToMac(ip) });
 const GUESTS = { g1: guest("10.200.0.1"), g2: guest("10.200.0.2"), g3: guest("10.200.0.3") } as const;
 
+function allowOnly(allow: ResolvedRule[]): NonNullable<GuestNic["firewall"]> {
+  return { policy: { inbound: { deny: [], layers: [{ closedBy: ["f"], allow }] }, outbound: { deny: [], layers: [] } }, forwarded: [] };
+}
+
 /** @param on the guests on this host @param allow what may come to them */
-function wanted(host: number, on: readonly (keyof typeof GUESTS)[], allow: GuestNic["allow"] = null): NodeNetworks {
+function wanted(host: number, on: readonly (keyof typeof GUESTS)[], allow?: ResolvedRule[]): NodeNetworks {
   const network: LocalNetwork = {
     id: "net",
     name: "default",
@@ -32,7 +37,7 @@ function wanted(host: number, on: readonly (keyof typeof GUESTS)[], allow: Guest
   const addresses = HOSTS.map((_, i) => `10.99.0.${i + 1}`);
   return {
     networks: [network],
-    nics: on.map((name) => ({ ...GUESTS[name], port: tapName(GUESTS[name].ip), number: 1, allow })),
+    nics: on.map((name) => ({ ...GUESTS[name], port: tapName(GUESTS[name].ip), number: 1, ...(allow && { firewall: allowOnly(allow) }) })),
     underlay: { own: addresses[host - 1] ?? "", others: addresses.filter((_, i) => i !== host - 1) },
   };
 }
@@ -99,10 +104,11 @@ t.test("guests on three hosts", async (t) => {
   });
 
   t.test("behind a firewall get what it allows, and answers to what they ask", async (t) => {
-    const tcp = (port: number, from: readonly string[] | null): NonNullable<GuestNic["allow"]>[number] => ({
+    const tcp = (port: number, peers: readonly string[] | null): ResolvedRule => ({
+ firewall: "f", direction: "inbound", action: "allow", rule: `tcp/${port}`,
       protocol: "tcp",
       ports: [port, port],
-      from,
+      peers,
     });
     await fabrics[0]?.apply(wanted(1, ["g1"], [tcp(80, null), tcp(81, [GUESTS.g2.ip])]), false);
     const servers = [80, 81, 82].map((port) => hosts.start("g1", ["busybox", "nc", "-ll", "-p", String(port), "-e", "/bin/echo", "hello"]));

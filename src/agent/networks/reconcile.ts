@@ -1,6 +1,8 @@
 /** Computes this node's desired networks from the cluster state. Pure. */
 import { parseIp } from "../../model/network/ipv4.ts";
-import { type FirewallRule, listParsedRules, parseFirewallRule, splitRules } from "../../model/network/firewall.ts";
+import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
+import { type FirewallPolicy, PolicyResolver } from "../../model/network/firewall-policy.ts";
+import { coversService, getProtocolNumbers, parseFirewallRule, splitRules } from "../../model/network/firewall-rule.ts";
 import { findPortConflict, type ForwardedPort } from "../../model/network/port-forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
 import {
@@ -23,7 +25,6 @@ import { resolveSettings } from "../../model/settings.ts";
 import { listResources, sortedRows } from "../../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forward.ts";
 import type { View } from "../../model/view.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
 import { findExtraAddresses } from "./extra-addresses.ts";
@@ -47,6 +48,7 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
     nics: networks.length === 0 ? [] : withIp6([...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)], networks),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
     ...(natEdges.length > 0 && { natEdges }),
+    ...(networks.length === 0 || view.firewalls.size === 0 ? {} : { firewallRules: sortedRows(view.firewalls).flatMap(listRules).map(formatRuleKey) }),
     ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
       own: stripPort(me?.peerAddress ?? ""),
@@ -58,10 +60,11 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
 /** The addresses may still be host names. */
 function listRestrictedHosts(view: View): RestrictedHosts[] {
   const settings = resolveSettings(view.cluster);
+  const resolver = new PolicyResolver(view);
   return (Object.entries(listInfrastructureHosts(view)) as [InfrastructureGroup, string[]][]).map(([group, addresses]) => {
     const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseFirewallRule(rule) ?? []);
     // Tenants choose their own labels, so only labels in the default vdc count.
-    return { group, addresses, allow: rules.map((rule) => toIngressRule(view, rule, DEFAULT_VDC)) };
+    return { group, addresses, allow: rules.map((rule) => ({ protocol: rule.protocol, ports: rule.ports, from: resolver.resolvePeer(rule, DEFAULT_VDC) })) };
   });
 }
 
@@ -142,19 +145,16 @@ function groupForwardsByIp(view: View): Map<string, PortForward[]> {
 function listPortForwards(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly ForwardedPort[] | undefined): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined) return [];
-  const allow = listIngressRules(view, vm);
+  const filter = new PolicyResolver(view).getPolicy(vm)?.inbound;
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
-  return usable.map((forward) => {
-    const sources = allow?.filter((rule) => allowsForward(rule, forward)).map(({ from }) => from) ?? [null];
-    const { protocol, port, vmPort } = forward;
-    return { protocol, port, vmPort, ip, from: sources.includes(null) ? null : [...new Set(sources.flatMap((from) => from ?? []))] };
-  });
+  return usable.map(({ protocol, port, vmPort }) => ({ protocol, port, vmPort, ip, ...(filter !== undefined && { filter }) }));
 }
 
-function allowsForward({ protocol, ports }: IngressRule, forward: ForwardedPort): boolean {
-  return (
-    (protocol === "any" || protocol === forward.protocol) && (ports === null || (ports[0] <= forward.vmPort && forward.vmPort <= ports[1]))
-  );
+/** Whether the firewalls let any source use the port forward. */
+function allowsForward({ inbound }: FirewallPolicy, { protocol, vmPort }: ForwardedPort): boolean {
+  const [number = 0] = getProtocolNumbers(protocol) ?? [];
+  const isDenied = inbound.deny.some((rule) => rule.peers === null && coversService(rule, number, vmPort));
+  return !isDenied && inbound.layers.every(({ allow }) => allow.some((rule) => coversService(rule, number, vmPort)));
 }
 
 /** The NICs of all VMs that are running on or moving to this node. */
@@ -162,8 +162,9 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
   const forwardsByIp = groupForwardsByIp(view);
+  const resolver = new PolicyResolver(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
-    const allow = listIngressRules(view, vm);
+    const policy = resolver.getPolicy(vm);
     // Include NICs that are about to be added, so that they are never without rules.
     const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nicPortName(nic), nic])));
     return [...nics.values()].flatMap((nic) => {
@@ -172,7 +173,7 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
       if (network === undefined) return [];
       // Forwarded traffic comes from a node, which has already checked the original sender.
       const forwarded = (forwardsByIp.get(ip) ?? [])
-        .filter((forward) => allow?.some((rule) => allowsForward(rule, forward)) === true)
+        .filter((forward) => policy !== undefined && allowsForward(policy, forward))
         .map(({ protocol, vmPort }): IngressRule => ({
           protocol,
           ports: [vmPort, vmPort],
@@ -185,7 +186,7 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
           number: network.number,
           mac,
           ip,
-          allow: allow === null ? null : [...allow, ...forwarded],
+          ...(policy !== undefined && { firewall: { policy, forwarded } }),
         },
       ];
     });
@@ -205,24 +206,8 @@ function listEdgePorts(view: View, nodeId: string): GuestNic[] {
   const ports = sortedRows(view.edges).flatMap((edge) => (edge.nodeId === nodeId ? edge.ports : []));
   return ports.flatMap(({ networkId, ip, mac, sources }) => {
     const network = view.networks.get(networkId);
-    return network === undefined ? [] : [{ port: tapName(ip), number: network.number, mac, ip, sources, allow: null }];
+    return network === undefined ? [] : [{ port: tapName(ip), number: network.number, mac, ip, sources }];
   });
-}
-
-/** Null if no firewall applies to the VM. */
-function listIngressRules(view: View, { definition }: Vm): IngressRule[] | null {
-  return listParsedRules(view, definition)?.map((allowed) => toIngressRule(view, allowed, getVdcName(definition))) ?? null;
-}
-
-/** Resolves labels to the current addresses of matching VMs. Other tenants' VMs do not count, because tenants choose their own labels. */
-function toIngressRule(view: View, { protocol, ports, from }: FirewallRule, vdc: string): IngressRule {
-  if (from === null) return { protocol, ports, from };
-  if ("block" in from) return { protocol, ports, from: [from.block] };
-  const [key, value] = from.label;
-  const vms = [...view.vms.values()].filter(
-    ({ definition }) => definition.labels[key] === value && [vdc, DEFAULT_VDC].includes(getVdcName(definition)),
-  );
-  return { protocol, ports, from: vms.flatMap((vm) => listVmAddresses(view, vm)).toSorted() };
 }
 
 /** `host:port` without the port. */

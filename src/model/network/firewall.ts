@@ -1,25 +1,28 @@
-/**
- * Firewalls restrict inbound connections to VMs; a VM without one accepts all. Rules are stored as written: `tcp/80`, `udp/5000-5010`, `icmp` or
- * `any`, optionally with a source: `tcp/22@10.0.0.0/8`, `tcp/5432@app=web`. Pure.
- */
+/** Firewalls restrict the traffic of VMs; a VM without one is unrestricted. Rules are stored as written (firewall-rule.ts). Pure. */
 import type { Violation } from "../../base/errors.ts";
 import { objectSchema, list, optional, record, text } from "../../base/schema.ts";
-import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";
 import { getVdcName } from "../access/vdc.ts";
+import { isValidName, validateLabels, NAME_RULE } from "../vm/validate.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
-import { parseCidr } from "./ipv4.ts";
+import { coversService, getProtocolNumbers, isBasicRule, parseFirewallRule } from "./firewall-rule.ts";
 
 export interface Firewall {
   /** Also the row's key. */
   name: string;
   /** It applies only to this vdc's VMs. Absent: to those of all vdcs, and tenants can neither see nor change it. */
   vdc?: string;
-  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. */
+  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. `*` stands for every name. */
   vms: string[];
   labels: Record<string, string>;
   /** Inbound rules. */
   allow: string[];
+  deny?: string[];
+  allowOutbound?: string[];
+  denyOutbound?: string[];
+  /** `allow` or `deny`, for traffic that no rule matches. Absent: inbound traffic is denied, and outbound traffic is allowed. */
+  defaultInbound?: string;
+  defaultOutbound?: string;
 }
 
 export const firewallSchema = objectSchema<Firewall>({
@@ -28,93 +31,142 @@ export const firewallSchema = objectSchema<Firewall>({
   vms: list(text),
   labels: record(text),
   allow: list(text),
+  deny: optional(list(text)),
+  allowOutbound: optional(list(text)),
+  denyOutbound: optional(list(text)),
+  defaultInbound: optional(text),
+  defaultOutbound: optional(text),
 });
 
-export interface FirewallRule {
-  protocol: "tcp" | "udp" | "icmp" | "any";
-  /** First and last port; null: all. */
-  ports: readonly [first: number, last: number] | null;
-  /** The source: a CIDR block, VMs with a label, or null for any. */
-  from: { block: string } | { label: readonly [key: string, value: string] } | null;
+export const ALL_VMS = "*";
+export const ACTIONS = ["allow", "deny"] as const;
+
+export type Direction = "inbound" | "outbound";
+
+/** The fields that hold rules, in the order of evaluation. */
+export const RULE_LISTS = [
+  { field: "deny", direction: "inbound", action: "deny" },
+  { field: "allow", direction: "inbound", action: "allow" },
+  { field: "denyOutbound", direction: "outbound", action: "deny" },
+  { field: "allowOutbound", direction: "outbound", action: "allow" },
+] as const;
+
+/** Identifies a rule in the cluster. */
+export interface RuleRef {
+  firewall: string;
+  direction: Direction;
+  action: (typeof ACTIONS)[number];
+  rule: string;
 }
 
-const LIMITS = { vms: 1_000, allow: 64 } as const;
-const MAX_PORT = 65_535;
+const LIMITS = { vms: 1_000, rules: 64 } as const;
 
-/** Null for anything but a rule as described above. */
-export function parseFirewallRule(rule: string): FirewallRule | null {
-  const [, protocol = "", first, last = first, source] = /^(tcp|udp|icmp|any)(?:\/(\d{1,5})(?:-(\d{1,5}))?)?(?:@(.+))?$/.exec(rule) ?? [];
-  const hasPorts = protocol === "tcp" || protocol === "udp";
-  if (protocol === "" || (first !== undefined && !hasPorts)) return null;
-  const ports = first === undefined ? null : ([Number(first), Number(last)] as const);
-  if (ports !== null && (ports[0] < 1 || ports[0] > ports[1] || ports[1] > MAX_PORT)) return null;
-  const from = source === undefined ? null : parseSource(source);
-  return from === undefined ? null : { protocol: protocol as FirewallRule["protocol"], ports, from };
-}
-
-/** Splits a list of rules at spaces and commas. */
-export function splitRules(rules: string): string[] {
-  return rules.split(/[\s,]+/).filter((rule) => rule !== "");
-}
-
-function parseSource(source: string): FirewallRule["from"] | undefined {
-  const at = source.indexOf("=");
-  if (at > 0) return { label: [source.slice(0, at), source.slice(at + 1)] };
-  const block = source.includes("/") ? source : `${source}/32`;
-  return parseCidr(block) === null ? undefined : { block };
-}
-
-export function validateFirewall({ name, vms, labels, allow }: Firewall): Violation[] {
+/** @param isLevel4 accept only what feature level 4 did */
+export function validateFirewall(firewall: Firewall, isLevel4 = false): Violation[] {
+  const { name, vms, labels } = firewall;
   const violations: Violation[] = validateLabels(labels, "labels");
   if (!isValidName(name)) violations.push({ field: "name", message: `expected ${NAME_RULE}` });
   if (vms.length === 0 && Object.keys(labels).length === 0) violations.push({ field: "vms", message: "expected VM names or labels" });
   if (vms.length > LIMITS.vms)
     violations.push({ field: "vms", message: `expected at most ${LIMITS.vms} names; use a label to select more VMs` });
-  if (allow.length > LIMITS.allow) violations.push({ field: "allow", message: `expected at most ${LIMITS.allow} rules` });
-  for (const [i, vm] of vms.entries()) if (!isValidName(vm)) violations.push({ field: `vms[${i}]`, message: "expected a VM name" });
-  for (const [i, rule] of allow.entries()) {
-    if (parseFirewallRule(rule) !== null) continue;
-    const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;
-    violations.push({ field: `allow[${i}]`, message });
-  }
+  for (const { field } of RULE_LISTS)
+    if ((firewall[field] ?? []).length > LIMITS.rules) violations.push({ field, message: `expected at most ${LIMITS.rules} rules` });
+  for (const [i, vm] of vms.entries())
+    if (!isValidName(vm) && (isLevel4 || vm !== ALL_VMS)) violations.push({ field: `vms[${i}]`, message: "expected a VM name" });
+  for (const { field } of RULE_LISTS)
+    for (const [i, rule] of (firewall[field] ?? []).entries()) {
+      if (isLevel4 ? isBasicRule(rule) : parseFirewallRule(rule) !== null) continue;
+      const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;
+      violations.push({ field: `${field}[${i}]`, message });
+    }
+  for (const field of ["defaultInbound", "defaultOutbound"] as const)
+    if (!ACTIONS.some((action) => action === (firewall[field] ?? action))) violations.push({ field, message: "expected allow or deny" });
   return violations;
 }
 
-export function firewallAppliesTo({ vdc, vms, labels }: Firewall, definition: Pick<VmDefinition, "name" | "labels" | "vdc">): boolean {
+type VmIdentity = Pick<VmDefinition, "name" | "labels" | "vdc">;
+
+export function firewallAppliesTo({ vdc, vms, labels }: Firewall, definition: VmIdentity): boolean {
   if (vdc !== undefined && vdc !== getVdcName(definition)) return false;
-  if (vms.includes(definition.name)) return true;
+  if (vms.includes(definition.name) || vms.includes(ALL_VMS)) return true;
   const wanted = Object.entries(labels);
   return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
 }
 
-/** The rules of all firewalls that apply to the VM, or null if none applies and all traffic is allowed. */
-export function listFirewallRules(
-  view: Pick<View, "firewalls">,
-  definition: Pick<VmDefinition, "name" | "labels" | "vdc">,
-): string[] | null {
-  const firewalls = [...view.firewalls.values()].filter((firewall) => firewallAppliesTo(firewall, definition));
-  return firewalls.length === 0 ? null : [...new Set(firewalls.flatMap(({ allow }) => allow))].toSorted();
+/** The firewalls that apply to a VM, by name. */
+export function listVmFirewalls(view: Pick<View, "firewalls">, definition: VmIdentity): Firewall[] {
+  return [...view.firewalls.values()].filter((one) => firewallAppliesTo(one, definition)).toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
-/** The same, parsed. */
-export function listParsedRules(
-  view: Pick<View, "firewalls">,
-  definition: Pick<VmDefinition, "name" | "labels" | "vdc">,
-): FirewallRule[] | null {
-  return listFirewallRules(view, definition)?.flatMap((rule) => parseFirewallRule(rule) ?? []) ?? null;
+export function listRules(firewall: Firewall): RuleRef[] {
+  return RULE_LISTS.flatMap(({ field, direction, action }) =>
+    [...new Set(firewall[field])].map((rule) => ({ firewall: firewall.name, direction, action, rule })),
+  );
 }
 
-/**
- * Returns the sources that may connect to a port: null for all, and an empty list for none.
- * @param rules as returned by `listFirewallRules`
- */
-export function listAllowedSources(rules: readonly string[] | null, protocol: string, port: number): string[] | null {
-  if (rules === null) return null;
-  const matching = rules
-    .flatMap((rule) => parseFirewallRule(rule) ?? [])
-    .filter(
-      (rule) => [protocol, "any"].includes(rule.protocol) && (rule.ports === null || (rule.ports[0] <= port && port <= rule.ports[1])),
-    );
-  const sources = matching.flatMap(({ from }) => (from === null ? [] : "block" in from ? from.block : from.label.join("=")));
-  return sources.length < matching.length ? null : [...new Set(sources)].toSorted();
+export function formatRuleKey({ firewall, direction, action, rule }: RuleRef): string {
+  return `${firewall} ${direction} ${action} ${rule}`;
+}
+
+export function deniesByDefault({ defaultInbound, defaultOutbound }: Firewall, direction: Direction): boolean {
+  return direction === "inbound" ? defaultInbound !== "allow" : defaultOutbound === "deny";
+}
+
+/** Traffic must be allowed by each layer in which a firewall denies by default, so that a vdc's firewalls cannot widen the cluster-wide ones. */
+export interface Layer<Rule> {
+  /** The firewalls that deny by default. */
+  closedBy: string[];
+  allow: Rule[];
+}
+
+/** What a VM's firewalls say about one direction. Deny rules win. */
+export interface Filter<Rule> {
+  deny: Rule[];
+  /** The cluster-wide layer comes first. Empty if all other traffic is allowed. */
+  layers: Layer<Rule>[];
+}
+
+export function combineFirewalls(firewalls: readonly Firewall[], direction: Direction): Filter<RuleRef> {
+  const pickRules = (from: readonly Firewall[], action: RuleRef["action"]): RuleRef[] =>
+    from.flatMap(listRules).filter((rule) => rule.direction === direction && rule.action === action);
+  const layers = [firewalls.filter(({ vdc }) => !vdc), firewalls.filter(({ vdc }) => vdc)].map((layer) => ({
+    closedBy: layer.filter((firewall) => deniesByDefault(firewall, direction)).map(({ name }) => name),
+    allow: pickRules(layer, "allow"),
+  }));
+  return { deny: pickRules(firewalls, "deny"), layers: layers.filter(({ closedBy }) => closedBy.length > 0) };
+}
+
+/** `only tcp/80, tcp/443 except any@10.0.0.5`, `all traffic` or `nothing`. */
+export function describeFilter({ deny, layers }: Filter<RuleRef>): string {
+  const format = (rules: readonly RuleRef[]): string => [...new Set(rules.map(({ rule }) => rule))].toSorted().join(", ");
+  if (layers.some(({ allow }) => allow.length === 0)) return "nothing";
+  const allowed = layers.length === 0 ? "all traffic" : `only ${layers.map(({ allow }) => format(allow)).join(", and of that only ")}`;
+  return deny.length === 0 ? allowed : `${allowed} except ${format(deny)}`;
+}
+
+/** What one firewall allows by itself. */
+export function describeDirection(firewall: Firewall, direction: Direction): string {
+  return describeFilter(combineFirewalls([firewall], direction)).replace(/^only /, "");
+}
+
+export function describeFirewall(firewall: Firewall): string {
+  const outbound = describeDirection(firewall, "outbound");
+  return `allows ${describeDirection(firewall, "inbound")}${outbound === "all traffic" ? "" : `; outbound: ${outbound}`}`;
+}
+
+/** Describes the sources that may connect to a port of a VM with these firewalls: null for all, and an empty list for none. */
+export function listAllowedSources(firewalls: readonly Firewall[], protocol: string, port: number): string[] | null {
+  const [number = 0] = getProtocolNumbers(protocol) ?? [];
+  const listSources = (rules: readonly RuleRef[]): string[] | null => {
+    const matching = rules.flatMap(({ rule }) => parseFirewallRule(rule) ?? []).filter((rule) => coversService(rule, number, port));
+    const sources = matching.flatMap(({ peer }) => (peer === null ? [] : "block" in peer ? peer.block : peer.label.join("=")));
+    return sources.length < matching.length ? null : [...new Set(sources)].toSorted();
+  };
+  const { deny, layers } = combineFirewalls(firewalls, "inbound");
+  const denied = listSources(deny);
+  const [allowed, within] = layers.map(({ allow }) => listSources(allow)).filter((sources) => sources !== null);
+  if (denied === null || within?.length === 0) return [];
+  if (allowed === undefined && denied.length === 0) return null;
+  const limits = `${within ? ` within ${within.join(" or ")}` : ""}${denied.length > 0 ? ` except ${denied.join(" and ")}` : ""}`;
+  return (allowed ?? ["anywhere"]).map((source) => source + limits);
 }

@@ -6,7 +6,7 @@ import { formatDurationExact } from "../../base/units.ts";
 import type { LoadBalancer__Output, LoadBalancerMember__Output } from "../../gen/roost/v1/load_balancer.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { describeEdge, EDGE_COLUMNS, edgeDetails } from "../network/edge-info.ts";
-import { listAllowedSources, listFirewallRules } from "../network/firewall.ts";
+import { listAllowedSources, listVmFirewalls } from "../network/firewall.ts";
 import { isInCidr } from "../network/ipv4.ts";
 import { ALGORITHMS, listMembers, type LoadBalancer, type Member, selectVms } from "../network/load-balancer.ts";
 import { DEFAULT_NETWORK, DNS_DOMAIN, toIpv6 } from "../network/network.ts";
@@ -228,7 +228,7 @@ function listWarnings(view: View, balancer: LoadBalancer, members: readonly Memb
   const source = findEdgeAddress(view, id, memberNetworkId);
   const detached = members.filter(({ ip }) => ip === null).map((member) => member.name);
   const blocked = selectVms(view, balancer).flatMap(({ definition }) => {
-    const allowed = listAllowedSources(listFirewallRules(view, definition), "tcp", memberPort);
+    const allowed = listAllowedSources(listVmFirewalls(view, definition), "tcp", memberPort);
     return allowed === null || allowed.some((block) => isInCidr(source, block)) ? [] : definition.name;
   });
   const namesake = view.vms.get(view.vmIdByName.get(name) ?? "");

@@ -5,8 +5,7 @@ import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interfac
 import { antiSpoofingChain } from "./anti-spoofing.ts";
 import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
 import { extraAddressExceptions } from "./extra-addresses.ts";
-import { FIRST_EPHEMERAL_PORT, guestChain, trackUdpRule } from "./firewall.ts";
-import { FILTERED_MARK, HOST_MARK, nftSet, quote } from "./syntax.ts";
+import { FILTERED_MARK, nftSet, quote } from "./syntax.ts";
 
 /** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
 const WIREGUARD_OVERHEAD_BYTES = 80;
@@ -14,7 +13,7 @@ const TCP_IP_BYTES = 40;
 const IPV6_EXTRA_BYTES = 20;
 
 export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
-  const closed = nics.filter(({ allow }) => allow !== null);
+  const senders = nics.map(({ port, mac, ip }) => `${quote(port)} . ${mac} . ${ip}`);
   const routed = networks.filter(({ lan }) => lan === undefined);
   const lans = networks.filter(({ lan }) => lan !== undefined);
   const vxlans = routed.map((network) => quote(interfaceNames(network).vxlan));
@@ -32,15 +31,18 @@ ${nftSet("gateway_macs", "ether_addr", gateways.map(ipToMac))}
 ${nftSet("uplinks", "ifname", uplinks)}
 ${nftSet("dhcp_uplinks", "ifname", dhcpUplinks)}
 ${nftSet("lan_guests", "ifname", lanGuests)}
+${nftSet("senders", "ifname . ether_addr . ipv4_addr", senders)}
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
-    iifname "rg*" jump from_guest
+    ether type ip meta l4proto tcp jump ipv4_tcp
+    iifname "rg*" meta mark set ${FILTERED_MARK} jump from_guest
     iifname @vxlans jump from_nodes
     iifname @uplinks jump lan_border
   }
-  chain mark_from_guest {
-    type filter hook prerouting priority -299; policy accept;
-    iifname "rg*" meta mark set ${FILTERED_MARK}${closed.map(trackUdpRule).join("")}
+  # A shortcut for most of the traffic. It accepts only what the other chains would.
+  chain ipv4_tcp {
+    iifname . ether saddr . ip saddr @senders meta mark set ${FILTERED_MARK} accept
+    iifname != "rg*" ether saddr != @gateway_macs accept
   }
   chain mark_to_guest {
     type filter hook postrouting priority -299; policy accept;
@@ -72,17 +74,7 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
   chain forward {
     type filter hook forward priority 0; policy accept;
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
-${extraAddressExceptions(nics)}    oifname @vxlans ether daddr @gateway_macs drop${closed.map(({ port }) => `\n    oifname ${quote(port)} jump to_${port}`).join("")}
-  }
-${closed.map(guestChain).join("")}  # Always accept replies and established traffic. Not every kernel has bridge conntrack, so the rules are stateless: only a bare SYN
-  # opens a TCP connection, and UDP replies go to ephemeral ports.
-  chain answers {
-    meta mark ${HOST_MARK} accept
-    ether type arp accept
-    ip frag-off & 0x1fff != 0 accept
-    tcp flags & (syn | ack) != syn accept
-    udp dport ${FIRST_EPHEMERAL_PORT}-65535 accept
-    icmp type { echo-reply, destination-unreachable, time-exceeded, parameter-problem } accept
+${extraAddressExceptions(nics)}    ether daddr @gateway_macs oifname @vxlans drop
   }
   chain output {
     type filter hook output priority 0; policy accept;

@@ -5,11 +5,10 @@ import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
 import { ruleMatch } from "./firewall.ts";
 import { forwardChains, outboundChains } from "./nat.ts";
-import { DROP_UNBRIDGED, HOST_MARK, type IpFamily, IPV4, nftSet, quote } from "./syntax.ts";
+import { DROP_UNBRIDGED, type IpFamily, IPV4, nftSet, quote } from "./syntax.ts";
 
 export function ipTable(wanted: NodeNetworks): string {
-  const { networks, nics, underlay, tunnel, restricted = [] } = wanted;
-  const closed = nics.filter(({ allow }) => allow !== null).map(({ ip }) => ip);
+  const { networks, underlay, tunnel, restricted = [] } = wanted;
   const ids = networks.map((network) => String(vxlanId(network))).join(", ");
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
   const bridges = networks.map((network) => quote(interfaceNames(network).bridge));
@@ -24,27 +23,23 @@ ${nftSet("owns", "ifname", owns)}
 ${nftSet("bridge_macs", "ether_addr", bridgeMacs)}
 ${nftSet("uplinks", "ifname", uplinks)}
 ${nftSet("nodes", "ipv4_addr", underlay.others)}
-${nftSet("closed", "ipv4_addr", closed)}
 ${nftSet(
   "resolvers",
   "ifname . ipv4_addr",
   networks.map((network) => `${quote(interfaceNames(network).bridge)} . ${bridgeAddress(network)}`),
 )}
-${restrictionChains(restricted)}  chain output {
-    type filter hook output priority 300; policy accept;
-    ip daddr @closed meta mark set ${HOST_MARK}
-  }
-  chain prerouting {
+${restrictionChains(restricted)}  chain prerouting {
     type filter hook prerouting priority -300; policy accept;
+    # With br_netfilter, which Docker loads, a routed packet passes here again as it crosses the bridge. NAT would treat it
+    # as a new connection and rewrite its port.
+    iifname @bridges ether daddr != @bridge_macs notrack accept
+    iifname != "r*" accept
     ${DROP_UNBRIDGED}
     # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes trust.
     iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
     iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
     # Otherwise the node would receive the LAN's broadcasts twice when a VLAN is used.
     iifname @uplinks drop
-    # With br_netfilter, which Docker loads, a routed packet passes here again as it crosses the bridge. NAT would treat it
-    # as a new connection and rewrite its port.
-    iifname @bridges ether daddr != @bridge_macs notrack
   }
   chain input {
     type filter hook input priority -10; policy accept;
@@ -85,7 +80,7 @@ export function restrictedGroupChains(restricted: readonly RestrictedHosts[], { 
     ct direction reply accept
     ct state related accept
     ${icmp} type echo-request accept
-${exceptions.join("").replaceAll("ip protocol icmp", `meta l4proto ${icmp}`)}    meta l4proto tcp reject with tcp reset
+${exceptions.join("")}    meta l4proto tcp reject with tcp reset
     reject with ${icmp} type admin-prohibited
   }
 `;
@@ -105,11 +100,14 @@ function restrictionChains(restricted: readonly RestrictedHosts[]): string {
   }
   chain forward {
     type filter hook forward priority -10; policy accept;
+    ip daddr != @subnets ip saddr @subnets jump guest_to_outside
+  }
+  chain guest_to_outside {
     # With br_netfilter, frames on their way to an edge pass here too. The steering table checks those.
     ether daddr @nat_macs accept
     # In routed mode, a connection to a VM may have come in through another node, so this one has not tracked it.
     ip saddr @routed tcp flags & (syn | ack) != syn accept
     ip saddr @routed icmp type { echo-reply, destination-unreachable, time-exceeded } accept
-${RESTRICTED_GROUPS.map((group) => `    ip saddr @subnets ip daddr != @subnets ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
+${RESTRICTED_GROUPS.map((group) => `    ip daddr @restricted_${group} goto guest_to_${group}\n`).join("")}  }
 `;
 }

@@ -4,16 +4,15 @@ import { ipToMac } from "../../model/network/network.ts";
 import type { NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { restrictedGroupChains } from "./host.ts";
-import { DROP_UNBRIDGED, HOST_MARK, IPV6, nftSet, quote } from "./syntax.ts";
+import { DROP_UNBRIDGED, IPV6, nftSet, quote } from "./syntax.ts";
 
-export function ip6Table({ networks: all, nics, restricted = [], hostSubnets6 = [] }: NodeNetworks): string {
+export function ip6Table({ networks: all, restricted = [], hostSubnets6 = [] }: NodeNetworks): string {
   const networks = all.filter(({ subnet6 }) => subnet6 !== undefined);
   if (networks.length === 0) return "";
   const subnets = networks.flatMap(({ subnet6 }) => subnet6 ?? []);
   const bridges = networks.map((network) => quote(interfaceNames(network).bridge));
   const owns = networks.map((network) => quote(interfaceNames(network).own));
   const bridgeMacs = networks.map((network) => ipToMac(bridgeAddress(network)));
-  const closed = nics.flatMap(({ allow, ip6 }) => (allow === null ? [] : (ip6 ?? [])));
   const resolvers = networks.flatMap((network, i) => listBridgeAddresses6(network).map((ip) => `${bridges[i]} . ${ip}`));
   return `table ip6 roost {
 ${nftSet("subnets", "ipv6_addr", subnets, " flags interval;")}
@@ -22,13 +21,8 @@ ${nftSet("nearby", "ipv6_addr", ["fc00::/7", ...hostSubnets6], " flags interval;
 ${nftSet("bridges", "ifname", bridges)}
 ${nftSet("owns", "ifname", owns)}
 ${nftSet("bridge_macs", "ether_addr", bridgeMacs)}
-${nftSet("closed", "ipv6_addr", closed)}
 ${nftSet("resolvers", "ifname . ipv6_addr", resolvers)}
-${restrictedGroupChains(restricted, IPV6)}  chain output {
-    type filter hook output priority 300; policy accept;
-    ip6 daddr @closed meta mark set ${HOST_MARK}
-  }
-  chain prerouting {
+${restrictedGroupChains(restricted, IPV6)}  chain prerouting {
     type filter hook prerouting priority -300; policy accept;
     ${DROP_UNBRIDGED}
     iifname @bridges ether daddr != @bridge_macs notrack

@@ -1,6 +1,5 @@
 /** Outbound NAT and port forwards, in the IP table. Pure. */
 import type { LocalForward, NodeNetworks } from "../fabric.ts";
-import { ruleMatch } from "./firewall.ts";
 import { nftSet, rule } from "./syntax.ts";
 
 export function outboundChains({ networks, natEdges = [] }: NodeNetworks): string {
@@ -39,9 +38,7 @@ function waitForEdgeChain(sources: readonly string[]): string {
 
 /** For connections to any address of the host, also from the host itself and from VMs. */
 export function forwardChains(forwards: readonly LocalForward[]): string {
-  const rules = forwards
-    .filter(({ from }) => from === null || from.length > 0)
-    .map(({ protocol, port, from, ip, vmPort }) => `    ${ruleMatch({ protocol, ports: [port, port], from })}dnat to ${ip}:${vmPort}\n`);
+  const rules = forwards.map(({ protocol, port, ip, vmPort }) => `    ${protocol} dport ${port} dnat to ${ip}:${vmPort}\n`);
   const hooks = ["prerouting", "output"].map(
     (hook) => `  chain forwards_${hook} {
     type nat hook ${hook} priority -100; policy accept;

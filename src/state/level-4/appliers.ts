@@ -33,7 +33,7 @@ import { revokeVdcRoles } from "../access/vdcs.ts";
 export const LEVEL_4_APPLIERS: { [T in keyof typeof LEVEL_4_COMMANDS]: (tx: Transaction, command: Command<T>) => CommandResult } = {
   "firewall.set"(tx, { firewall }) {
     const { name, vms, labels, allow } = firewall;
-    throwIfInvalid(validateFirewall(firewall));
+    throwIfInvalid(validateFirewall({ name, vms, labels, allow }, true));
     if (!tx.state.firewalls.has(name) && tx.state.firewalls.size >= 1_000)
       throwExhausted("firewall limit reached (1000)", "use a label to apply one firewall to many VMs");
     tx.put("firewalls", name, { name, vms: vms.toSorted(), labels, allow });

@@ -1,5 +1,5 @@
 /** Converts between a firewall rule (`tcp/22@10.0.0.0/8`) and the columns in which the web UI shows it. */
-import { splitRules } from "../../model/network/firewall.ts";
+import { splitRules } from "../../model/network/firewall-rule.ts";
 
 export interface RuleRow {
   protocol: string;

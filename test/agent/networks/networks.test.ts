@@ -40,11 +40,11 @@ t.test("what a node shall have", async (t) => {
   });
   t.same(
     wanted.nics,
-    [{ port: "rg0a000001", number: 1, mac: "02:00:0a:00:00:01", ip: "10.0.0.1", allow: null }],
+    [{ port: "rg0a000001", number: 1, mac: "02:00:0a:00:00:01", ip: "10.0.0.1" }],
     "rules for its own VMs only",
   );
   log.ok({ type: "firewall.set", firewall: { name: "x", vms: ["here"], labels: {}, allow: ["tcp/80@app=web"] } });
-  const from = () => desiredNetworks(log.state, "n1").nics[0]?.allow?.[0]?.from;
+  const from = () => desiredNetworks(log.state, "n1").nics[0]?.firewall?.policy.inbound.layers[0]?.allow[0]?.peers;
   t.same(from(), [], "nobody has the label yet");
   log.running("client", "n2", { nics: [onLan], labels: { app: "web" } });
   t.same(from(), ["10.0.0.3"], "a label stands for the VMs that have it");
@@ -177,7 +177,7 @@ t.test("networks follow the state, and a fault is told and tried again", async (
     const reconciled = new Promise<void>((resolve) => (onApply = resolve));
     await store.propose(command, { actor: "test" });
     await reconciled;
-    return applied.at(-1)?.networks[0]?.forwards?.map(({ from }) => from) ?? [];
+    return applied.at(-1)?.networks[0]?.forwards?.map(({ filter }) => filter?.layers[0]?.allow ?? null) ?? [];
   };
   await apply({ type: "vm.create", vms: [web] });
   t.same(await apply({ type: "resource.create", kind: "port-forward", spec: forward }), [null], "open to all");

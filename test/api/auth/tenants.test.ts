@@ -1,7 +1,7 @@
 /** An operator of one vdc tries to reach beyond it. users.test.ts has what he may see and do. */
 import tap from "tap";
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
-import { listParsedRules } from "../../../src/model/network/firewall.ts";
+import { listVmFirewalls } from "../../../src/model/network/firewall.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { nodeInfo, type TestCluster } from "../../support/api/cluster.ts";
 import { create, catchError, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
@@ -45,7 +45,7 @@ tap.test("he takes no name out of a firewall by giving it to his VM for a moment
   const rename = (by: RpcClient, from: string, to: string): Promise<unknown> =>
     catchError(by.call("VmService", "UpdateVm", { vm: from, definition: vm(to, "web") }, LIMITS));
   t.match(await rename(olga, "db1", "web1"), { kind: "denied", reason: /a name that a firewall refers to/ });
-  t.ok(listParsedRules(cluster.store.view(), { name: "db1", labels: {} }), "db1 is made later, or comes back from the trash");
+  t.ok(listVmFirewalls(cluster.store.view(), { name: "db1", labels: {} })[0], "db1 is made later, or comes back from the trash");
   t.equal(await rename(root, "db1", "web1"), null);
   await stopped(olga, vm("web2", "web"));
   t.equal(await rename(olga, "web2", "web3"), null);

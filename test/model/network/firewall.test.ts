@@ -1,14 +1,18 @@
 /** Firewalls: rules as people write them, and whom they are for. */
 import t from "tap";
-import { listParsedRules, type Firewall, validateFirewall, parseFirewallRule } from "../../../src/model/network/firewall.ts";
+import { combineFirewalls, describeFilter, type Firewall, listAllowedSources, listVmFirewalls, validateFirewall } from "../../../src/model/network/firewall.ts";
+import { parseFirewallRule } from "../../../src/model/network/firewall-rule.ts";
 
 t.test("rules are read, and what is none is refused", async (t) => {
-  t.same(parseFirewallRule("tcp/80"), { protocol: "tcp", ports: [80, 80], from: null });
-  t.same(parseFirewallRule("udp/5000-5010@10.0.0.0/8"), { protocol: "udp", ports: [5_000, 5_010], from: { block: "10.0.0.0/8" } });
-  t.same(parseFirewallRule("tcp/22@192.168.1.7"), { protocol: "tcp", ports: [22, 22], from: { block: "192.168.1.7/32" } });
-  t.same(parseFirewallRule("any@app=web"), { protocol: "any", ports: null, from: { label: ["app", "web"] } });
-  t.same(parseFirewallRule("icmp"), { protocol: "icmp", ports: null, from: null });
-  for (const rule of ["", "80", "tcp/0", "tcp/90-80", "tcp/70000", "icmp/8", "tcp/22@lan", "tcp/22@", "any }", "tcp/80; drop"])
+  t.same(parseFirewallRule("tcp/80"), { protocol: "tcp", ports: [80, 80], peer: null });
+  t.same(parseFirewallRule("udp/5000-5010@10.0.0.0/8"), { protocol: "udp", ports: [5_000, 5_010], peer: { block: "10.0.0.0/8" } });
+  t.same(parseFirewallRule("tcp/22@192.168.1.7"), { protocol: "tcp", ports: [22, 22], peer: { block: "192.168.1.7/32" } });
+  t.same(parseFirewallRule("any@app=web"), { protocol: "any", ports: null, peer: { label: ["app", "web"] } });
+  t.same(parseFirewallRule("icmp"), { protocol: "icmp", ports: null, peer: null });
+  t.same(parseFirewallRule("sctp/3868@FD00:0::1/64"), { protocol: "sctp", ports: [3_868, 3_868], peer: { block: "fd00::/64" } });
+  t.same(parseFirewallRule("112@fd00::1"), { protocol: "112", ports: null, peer: { block: "fd00::1/128" } });
+  t.same(parseFirewallRule("any@10.1.2.3/8/};flush")?.peer, { block: "10.0.0.0/8" }, "no typed text reaches nftables");
+  for (const rule of ["", "256", "vrrp/1", "constructor", "any@fd00::/129", "tcp/0", "tcp/90-80", "tcp/70000", "icmp/8", "tcp/22@lan", "tcp/22@", "any }", "tcp/80; drop"])
     t.equal(parseFirewallRule(rule), null, rule);
 });
 
@@ -18,15 +22,30 @@ t.test("a VM gets what any of its firewalls allows, and without one all is open"
     ["admin", { name: "admin", vms: ["db"], labels: { app: "web", tier: "front" }, allow: ["tcp/22", "tcp/80"] }],
     ["shut", { name: "shut", vms: ["safe"], labels: {}, allow: [] }],
   ]);
-  const portsOf = (name: string, labels: Record<string, string>) =>
-    listParsedRules({ firewalls }, { name, labels })?.map(({ ports }) => ports?.[0]) ?? null;
-  t.same(portsOf("a", { app: "web" }), [80]);
-  t.same(portsOf("b", { app: "web", tier: "front" }), [22, 80]);
-  t.same(portsOf("db", {}), [22, 80]);
-  t.same(portsOf("safe", {}), []);
-  t.equal(portsOf("other", { tier: "front" }), null);
+  const describe = (name: string, labels: Record<string, string>): string =>
+    describeFilter(combineFirewalls(listVmFirewalls({ firewalls }, { name, labels }), "inbound"));
+  t.equal(describe("a", { app: "web" }), "only tcp/80");
+  t.equal(describe("b", { app: "web", tier: "front" }), "only tcp/22, tcp/80");
+  t.equal(describe("db", {}), "only tcp/22, tcp/80");
+  t.equal(describe("safe", {}), "nothing");
+  t.equal(describe("other", { tier: "front" }), "all traffic");
 });
 
 t.test("a firewall for nobody is refused: it would look as if it did something", async (t) => {
   t.match(validateFirewall({ name: "x", vms: [], labels: {}, allow: ["tcp/80", "ssh"] }), [{ field: "vms" }, { field: "allow[1]" }]);
+});
+
+t.test("level 4 accepts only the rules that it knew", async (t) => {
+  const firewall = { name: "x", vms: ["*"], labels: {}, allow: ["vrrp", "6", "sctp/1", "tcp/22@fd00::/8", "tcp/22@10.0.0.0/8"] };
+  t.same(validateFirewall(firewall), []);
+  t.same(validateFirewall(firewall, true).map(({ field }) => field), ["vms[0]", "allow[0]", "allow[1]", "allow[2]", "allow[3]"]);
+});
+
+t.test("a vdc's firewall can narrow a cluster-wide one, but not widen it", async (t) => {
+  const admin = { name: "admin", vms: ["*"], labels: {}, allow: ["tcp/22@10.0.0.0/8", "tcp/80"], deny: ["any@10.6.6.6"] };
+  const tenant = { name: "tenant", vdc: "t", vms: ["*"], labels: {}, allow: ["tcp/22", "tcp/23"] };
+  t.same(listAllowedSources([admin, tenant], "tcp", 22), ["10.0.0.0/8 except 10.6.6.6/32"]);
+  t.same(listAllowedSources([admin, tenant], "tcp", 23), []);
+  t.same(listAllowedSources([admin, tenant], "tcp", 80), []);
+  t.same(listAllowedSources([{ ...admin, defaultInbound: "allow" }, tenant], "tcp", 23), ["anywhere except 10.6.6.6/32"]);
 });

@@ -1,7 +1,7 @@
 /** Changing a VM: what it takes at once, what waits for its next start, and what is refused. */
 import t from "tap";
 import { chooseMachineType, countSockets } from "../../../src/model/vm/machine-layout.ts";
-import { listParsedRules } from "../../../src/model/network/firewall.ts";
+import { listVmFirewalls } from "../../../src/model/network/firewall.ts";
 import type { Node } from "../../../src/model/node/node.ts";
 import { checkPlacement } from "../../../src/model/placement/constraints.ts";
 import { sumClaims, nodeUsage, computeUsage } from "../../../src/model/placement/capacity.ts";
@@ -73,7 +73,7 @@ t.test("a VM that gets another name stays behind the firewalls that name it", as
   log.running("v", "n1");
   log.ok({ type: "firewall.set", firewall: { name: "f", vms: ["a", "v"], labels: {}, allow: ["tcp/22"] } });
   log.ok(to(log, "v", { name: "web" }));
-  t.equal(listParsedRules(log.state, log.vm("v").definition)?.length, 1);
+  t.equal(listVmFirewalls(log.state, log.vm("v").definition).length, 1);
   t.same(log.state.firewalls.get("f")?.vms, ["a", "web"]);
 });
 

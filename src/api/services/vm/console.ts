@@ -8,7 +8,7 @@ import { asRoostError, invalid, precondition, RoostError, unavailable } from "..
 import { SharedIterator } from "../../../base/async/handover.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../../gen/roost/v1/console.ts";
-import { listParsedRules } from "../../../model/network/firewall.ts";
+import { listVmFirewalls } from "../../../model/network/firewall.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
 import type { View } from "../../../model/view.ts";
@@ -60,7 +60,7 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       case "tcp": {
         const { claim } = yield* waitForRunning(context, vm, target.waitMs);
         // Connecting from this node survives migrations. But a firewall admits only the VM's own node.
-        const isDirect = target.kind === "tcp" && !hasNoLease(vm) && listParsedRules(view, vm.definition) === null;
+        const isDirect = target.kind === "tcp" && !hasNoLease(vm) && listVmFirewalls(view, vm.definition).length === 0;
         const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
         return yield* streamFromNode(context, from, vm, { target, typed, signal: context.signal });
       }

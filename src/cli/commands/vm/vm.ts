@@ -5,6 +5,7 @@ import { formatBytes, formatDuration, formatGeneration, formatMib } from "../../
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import type { Nic__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
+import { describeFirewall } from "../../../model/network/firewall.ts";
 import { findKind } from "../../../model/resources.ts";
 import { listResources } from "../../resource.ts";
 import { describeChanges } from "../../../model/vm/definition-diff.ts";
@@ -154,7 +155,7 @@ function formatNetworkRules(vmName: string, { firewalls, forwards }: NetworkRule
   return [
     ...firewalls
       .filter(({ matchedVms }) => matchedVms.includes(vmName))
-      .map(({ name, allow }) => `Firewall ${name}: ${allow.length === 0 ? "allows nothing" : `allows ${allow.join(", ")}`}\n`),
+      .map((firewall) => `Firewall ${firewall.name}: ${describeFirewall(firewall)}\n`),
     ...forwards
       .filter(({ vm }) => vm === vmName)
       .map(({ name, protocol, port, ip, vmPort }) => `Port forward ${name}: ${protocol}/${port} → ${ip}:${vmPort}\n`),

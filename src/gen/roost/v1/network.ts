@@ -100,18 +100,28 @@ export interface Lease__Output {
 }
 export type Lease = Sent<Lease__Output>;
 
-/** Restricts inbound connections to some VMs. A VM without a firewall accepts all connections; one with several accepts what any of them allows. */
+/** Restricts the traffic of some VMs. Deny rules come first, then allow rules, then the default. Traffic must pass both the cluster-wide firewalls and those of the VM's vdc. A VM without a firewall is unrestricted. */
 export interface Firewall__Output {
   name: string;
-  /** It applies to the VMs with these names, including ones that are created later. */
+  /** It applies to the VMs with these names, including ones that are created later. `*` stands for all VMs. */
   vms: string[];
   /** It also applies to VMs that have all these labels. */
   labels: { [key: string]: string };
-  /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
+  /** Inbound traffic to allow, as PROTOCOL[/PORTS][@SOURCE]: tcp/80, udp/5000-5010, vrrp, any, tcp/22@10.0.0.0/8, tcp/5432@app=web. */
   allow: string[];
   /** The names of the VMs that it applies to now. */
   matchedVms: string[];
   revision: number;
+  /** Inbound traffic to drop, whatever any firewall allows. */
+  deny: string[];
+  /** Outbound traffic to allow. What follows `@` is the destination. */
+  allowOutbound: string[];
+  /** Outbound traffic to drop, whatever any firewall allows. */
+  denyOutbound: string[];
+  /** For inbound traffic that no rule matches. Defaults to deny. One of: allow, deny, or empty. */
+  defaultInbound: "allow" | "deny" | "";
+  /** For outbound traffic that no rule matches. Defaults to deny if there are outbound allow rules, and to allow otherwise. One of: allow, deny, or empty. */
+  defaultOutbound: "allow" | "deny" | "";
   /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
   vdc: string;
 }

@@ -57,11 +57,11 @@ export interface ResourceService {
   ListFirewalls: Rpc<ListFirewallsRequest__Output, ListFirewallsResponse__Output>;
   /** Returns one firewall. */
   GetFirewall: Rpc<GetFirewallRequest__Output, GetFirewallResponse__Output>;
-  /** Creates a firewall. Firewalls restrict inbound connections to VMs. A VM without a firewall accepts all connections. */
+  /** Creates a firewall. Firewalls restrict the inbound and outbound traffic of VMs. A VM without a firewall is unrestricted. */
   CreateFirewall: Rpc<CreateFirewallRequest__Output, CreateFirewallResponse__Output>;
   /** Updates the given fields of a firewall. */
   UpdateFirewall: Rpc<UpdateFirewallRequest__Output, UpdateFirewallResponse__Output>;
-  /** Deletes a firewall. Its VMs will accept all connections, unless another firewall applies to them. */
+  /** Deletes a firewall. Its VMs will be unrestricted, unless another firewall applies to them. */
   DeleteFirewall: Rpc<DeleteFirewallRequest__Output, DeleteFirewallResponse__Output>;
   /** Lists policies, sorted by name. */
   ListPolicies: Rpc<ListPoliciesRequest__Output, ListPoliciesResponse__Output>;
@@ -670,12 +670,22 @@ export type GetFirewallResponse = Sent<GetFirewallResponse__Output>;
 export interface CreateFirewallRequest__Output {
   /** Required. */
   name: string;
-  /** It applies to the VMs with these names, including ones that are created later. */
+  /** It applies to the VMs with these names, including ones that are created later. `*` stands for all VMs. */
   vms: string[];
   /** It also applies to VMs that have all these labels. */
   labels: { [key: string]: string };
-  /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
+  /** Inbound traffic to allow, as PROTOCOL[/PORTS][@SOURCE]: tcp/80, udp/5000-5010, vrrp, any, tcp/22@10.0.0.0/8, tcp/5432@app=web. */
   allow: string[];
+  /** Inbound traffic to drop, whatever any firewall allows. */
+  deny: string[];
+  /** Outbound traffic to allow. What follows `@` is the destination. */
+  allowOutbound: string[];
+  /** Outbound traffic to drop, whatever any firewall allows. */
+  denyOutbound: string[];
+  /** For inbound traffic that no rule matches. Defaults to deny. One of: allow, deny, or empty. */
+  defaultInbound: string;
+  /** For outbound traffic that no rule matches. Defaults to deny if there are outbound allow rules, and to allow otherwise. One of: allow, deny, or empty. */
+  defaultOutbound: string;
   /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
   vdc: string;
   /** Repeating a request with the same id returns the first response. */
@@ -694,12 +704,22 @@ export type CreateFirewallResponse = Sent<CreateFirewallResponse__Output>;
 export interface UpdateFirewallRequest__Output {
   /** Required. */
   name: string;
-  /** It applies to the VMs with these names, including ones that are created later. */
+  /** It applies to the VMs with these names, including ones that are created later. `*` stands for all VMs. */
   vms: string[];
   /** It also applies to VMs that have all these labels. */
   labels: { [key: string]: string };
-  /** tcp/80, udp/5000-5010, icmp or any, optionally from some sources only: tcp/22@10.0.0.0/8, tcp/5432@app=web. If empty, nothing is allowed. */
+  /** Inbound traffic to allow, as PROTOCOL[/PORTS][@SOURCE]: tcp/80, udp/5000-5010, vrrp, any, tcp/22@10.0.0.0/8, tcp/5432@app=web. */
   allow: string[];
+  /** Inbound traffic to drop, whatever any firewall allows. */
+  deny: string[];
+  /** Outbound traffic to allow. What follows `@` is the destination. */
+  allowOutbound: string[];
+  /** Outbound traffic to drop, whatever any firewall allows. */
+  denyOutbound: string[];
+  /** For inbound traffic that no rule matches. Defaults to deny. One of: allow, deny, or empty. */
+  defaultInbound: string;
+  /** For outbound traffic that no rule matches. Defaults to deny if there are outbound allow rules, and to allow otherwise. One of: allow, deny, or empty. */
+  defaultOutbound: string;
   /** The vdc that owns it, and to whose VMs it applies. If empty, it applies in all vdcs. */
   vdc: string;
   /** Repeating a request with the same id returns the first response. */

@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
-import { splitRules } from "../../../model/network/firewall.ts";
+import { splitRules } from "../../../model/network/firewall-rule.ts";
 import { splitPairs } from "../../forms/form.ts";
 import { fromRuleRow, hasPorts, PROTOCOLS, type RuleRow, toRuleRow } from "../../view-models/firewall-rules.ts";
 import { NamePicker } from "./name-picker.tsx";

@@ -103,7 +103,7 @@ function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
       <PortForwards
         vm={vm}
         forwards={forwards.rows.filter((forward) => forward.vm === vm.name)}
-        rules={applied.length === 0 ? null : applied.flatMap(({ allow }) => allow)}
+        firewalls={applied}
       />
     </>
   );
@@ -157,10 +157,9 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
   );
 }
 
-/** @param rules null if no firewall applies */
-function PortForwards({ vm, forwards, rules }: { vm: Vm; forwards: PortForward__Output[]; rules: string[] | null }): JSX.Element {
+function PortForwards({ vm, forwards, firewalls }: { vm: Vm; forwards: PortForward__Output[]; firewalls: Firewall__Output[] }): JSX.Element {
   const renderAccess = ({ protocol, vmPort }: PortForward__Output): JSX.Element | string => {
-    const sources = listAllowedSources(rules, protocol, vmPort);
+    const sources = listAllowedSources(firewalls, protocol, vmPort);
     if (sources === null) return "Anywhere";
     return sources.length === 0 ? <StatusBadge shape="wait">Blocked by firewall</StatusBadge> : formatNames(sources);
   };
