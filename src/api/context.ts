@@ -95,6 +95,8 @@ export interface Hooks {
   sendAlert: SendNotification;
   /** Resource usage of the serving node and its VMs. */
   usage: UsageSource;
+  /** The packets that each firewall rule has matched on the serving node, by `getCounterName`. */
+  readFirewallHits: () => Promise<ReadonlyMap<string, number>>;
   /** Runs the health checks of this node's internal services. */
   checkComponents: () => Promise<Component[]>;
   /** This node's run records. */

@@ -242,6 +242,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ImportTemplate: admin("template", "POST /templates/import"),
     DeleteTemplate: inVdc(operate("template", "DELETE /templates/{template}")),
   },
+  FirewallService: {
+    GetFirewallHits: inVdc(allowNodes(view("firewall", "GET /firewalls/{name}/hits"))),
+    ExplainConnection: inVdc(view("firewall", "GET /firewall-test")),
+  },
   NetworkService: {
     ListLeases: view("network", "GET /leases"),
     GetVpnSecrets: { right: null, about: "network", nodes: "all" },

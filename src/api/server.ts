@@ -39,6 +39,7 @@ import { usageService } from "./services/cluster/usage.ts";
 import { userService } from "./services/access/user.ts";
 import { resourceService } from "./resources.ts";
 import { vmService } from "./services/vm/vm.ts";
+import { firewallService } from "./services/firewall.ts";
 import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/storage/volume.ts";
 import { Health, serveHealth, serveReflection } from "./health-reflection.ts";
@@ -91,6 +92,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   GuestService: guestService,
   DoctorService: doctorService,
   DryRunService: createDryRunService((name) => SERVICES[name]),
+  FirewallService: firewallService,
   HaService: haService,
   ImageService: imageService,
   SnapshotService: snapshotService,

@@ -22,6 +22,7 @@ import { addSchedulerCommands } from "./commands/placement/scheduler.ts";
 import { addManifestCommands } from "./commands/apply.ts";
 import { addStorageCommands } from "./commands/storage/cluster.ts";
 import { addPoolVerbs } from "./commands/storage/pool.ts";
+import { addFirewallVerbs } from "./commands/network/firewall.ts";
 import { addFloatingIpVerbs } from "./commands/network/floating-ip.ts";
 import { addLeaseCommands, addNetworkVerbs } from "./commands/network/network.ts";
 import { addLoginCommands, addUiCommand } from "./commands/access/login.ts";
@@ -68,6 +69,7 @@ export interface ProgramOptions {
 /** Verbs of resource kinds beyond the standard ones. */
 const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
   "backup-store": addBackupStoreVerbs,
+  firewall: addFirewallVerbs,
   "floating-ip": addFloatingIpVerbs,
   network: addNetworkVerbs,
   policy: addPolicyVerbs,

@@ -14,6 +14,7 @@ import {
 } from "../model/resource.ts";
 import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
+import { describeHits } from "./commands/network/firewall.ts";
 import { readInput } from "./commands/vm/create.ts";
 import { FieldOption } from "./flag-names.ts";
 import { confirm, YES } from "./input/confirm.ts";
@@ -162,15 +163,24 @@ async function list(session: Session, kind: ResourceKind, filter: { vdc?: string
   await session.printList(apiNames(kind).type, await listResources(session, kind, filter), columns);
 }
 
+/** What `show` prints below the fields, from a further call. */
+const LIVE_DETAILS: Readonly<Record<string, (session: Session, name: string) => Promise<string>>> = { firewall: describeHits };
+
 function show(session: Session, kind: ResourceKind, names: string[]): Promise<void> {
+  const live = new Map<string, string | undefined>();
+  const find = async (name: string): Promise<ResourceMessage> => {
+    const resource = await getResource(session, kind, name);
+    if (!session.isStructured) live.set(resource.name, await LIVE_DETAILS[kind.name]?.(session, resource.name));
+    return resource;
+  };
   const text = (resource: ResourceMessage): string =>
     formatFields([
       ...listColumns(session.io, kind).map(({ header, cell }): [string, string] => [header, cell(resource)]),
       ...(kind.details?.(resource) ?? []),
       ["ID", resource.id ?? ""],
       ["Revision", String(resource.revision)],
-    ]);
-  return showEach(session, names, { find: (name) => getResource(session, kind, name), json: session.json(apiNames(kind).type), text });
+    ]) + (live.get(resource.name) ?? "");
+  return showEach(session, names, { find, json: session.json(apiNames(kind).type), text });
 }
 
 async function create(session: Session, kind: ResourceKind, name: string, options: Values): Promise<void> {

@@ -106,7 +106,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   });
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, guests });
+  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, guests, networks });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);
   startLogRotation(context);

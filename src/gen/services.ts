@@ -7,6 +7,7 @@ import type { ClusterService } from "./roost/v1/cluster.ts";
 import type { ConsoleService } from "./roost/v1/console.ts";
 import type { DoctorService } from "./roost/v1/doctor.ts";
 import type { DryRunService } from "./roost/v1/dry_run.ts";
+import type { FirewallService } from "./roost/v1/firewall.ts";
 import type { GuestService } from "./roost/v1/guest.ts";
 import type { HaService } from "./roost/v1/ha.ts";
 import type { ImageService } from "./roost/v1/image.ts";
@@ -38,6 +39,7 @@ export interface Services {
   ConsoleService: ConsoleService;
   DoctorService: DoctorService;
   DryRunService: DryRunService;
+  FirewallService: FirewallService;
   GuestService: GuestService;
   HaService: HaService;
   ImageService: ImageService;

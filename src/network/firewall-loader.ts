@@ -45,7 +45,10 @@ export class FirewallLoader {
 
   /** Whether the loaded rules for this NIC are the wanted ones. */
   isEnforced(nic: GuestNic): boolean {
-    return isDeepStrictEqual(nic, this.#loaded?.nics.find(({ port }) => port === nic.port));
+    return isDeepStrictEqual(
+      nic,
+      this.#loaded?.nics.find(({ port }) => port === nic.port),
+    );
   }
 
   /** Returns the packets that each rule has matched on this node, by `getCounterName`. */

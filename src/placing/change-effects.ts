@@ -136,9 +136,12 @@ function describePolicies(was: VmInState, is: VmInState): string[] {
 }
 
 function describeFirewall(was: VmInState, is: VmInState, direction: Direction): string | null {
-  const [before, after] = [was, is].map(({ state, vm }) => describeFilter(combineFirewalls(listVmFirewalls(state, vm.definition), direction)));
+  const [before, after] = [was, is].map(({ state, vm }) =>
+    describeFilter(combineFirewalls(listVmFirewalls(state, vm.definition), direction)),
+  );
   if (before === after) return null;
-  const connections = after === "nothing" ? `no ${direction} connections` : after === "all traffic" ? `all ${direction} connections` : after;
+  const connections =
+    after === "nothing" ? `no ${direction} connections` : after === "all traffic" ? `all ${direction} connections` : after;
   return `${direction === "inbound" ? "accept" : "be allowed to open"} ${connections}`;
 }
 

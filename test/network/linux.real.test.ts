@@ -105,7 +105,10 @@ t.test("guests on three hosts", async (t) => {
 
   t.test("behind a firewall get what it allows, and answers to what they ask", async (t) => {
     const tcp = (port: number, peers: readonly string[] | null): ResolvedRule => ({
- firewall: "f", direction: "inbound", action: "allow", rule: `tcp/${port}`,
+      firewall: "f",
+      direction: "inbound",
+      action: "allow",
+      rule: `tcp/${port}`,
       protocol: "tcp",
       ports: [port, port],
       peers,

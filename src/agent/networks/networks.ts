@@ -126,6 +126,10 @@ export class NetworkReconciler {
     return this.#ownKey;
   }
 
+  async readFirewallHits(): Promise<ReadonlyMap<string, number>> {
+    return (await this.#deps.fabric.readFirewallHits?.()) ?? new Map();
+  }
+
   /** Bridges of networks on which VMs can be started here. */
   bridges(): string[] {
     const { networks } = this.#deps.store.view();

@@ -18,8 +18,8 @@ import {
   tapName,
   toIpv6,
 } from "../../model/network/network.ts";
-import { findObservedAddress, listVmAddresses } from "../../model/network/vm-addresses.ts";
 import { WIREGUARD_KEY } from "../../model/network/vpn.ts";
+import { findObservedAddress } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { listResources, sortedRows } from "../../model/resource.ts";
@@ -48,7 +48,9 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
     nics: networks.length === 0 ? [] : withIp6([...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)], networks),
     ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
     ...(natEdges.length > 0 && { natEdges }),
-    ...(networks.length === 0 || view.firewalls.size === 0 ? {} : { firewallRules: sortedRows(view.firewalls).flatMap(listRules).map(formatRuleKey) }),
+    ...(networks.length === 0 || view.firewalls.size === 0
+      ? {}
+      : { firewallRules: sortedRows(view.firewalls).flatMap(listRules).map(formatRuleKey) }),
     ...(isEncrypted ? { tunnel: buildTunnel(me, hosts) } : {}),
     underlay: {
       own: stripPort(me?.peerAddress ?? ""),
@@ -64,7 +66,11 @@ function listRestrictedHosts(view: View): RestrictedHosts[] {
   return (Object.entries(listInfrastructureHosts(view)) as [InfrastructureGroup, string[]][]).map(([group, addresses]) => {
     const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseFirewallRule(rule) ?? []);
     // Tenants choose their own labels, so only labels in the default vdc count.
-    return { group, addresses, allow: rules.map((rule) => ({ protocol: rule.protocol, ports: rule.ports, from: resolver.resolvePeer(rule, DEFAULT_VDC) })) };
+    return {
+      group,
+      addresses,
+      allow: rules.map((rule) => ({ protocol: rule.protocol, ports: rule.ports, from: resolver.resolvePeer(rule, DEFAULT_VDC) })),
+    };
   });
 }
 

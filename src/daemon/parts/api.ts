@@ -9,6 +9,7 @@ import { inspectNode } from "../../agent/node/inspect.ts";
 import { Consoles } from "../../agent/vms/console/consoles.ts";
 import { checkDisks } from "../../agent/vms/disks/preflight.ts";
 import type { SerialLogs } from "../../agent/vms/console/serial-logs.ts";
+import type { NetworkReconciler } from "../../agent/networks/networks.ts";
 import type { Hooks, ServerContext } from "../../api/context.ts";
 import { startApi } from "../../api/server.ts";
 import { down } from "../../model/health/component.ts";
@@ -50,6 +51,7 @@ export interface ApiDeps {
   usage: UsageSource;
   guests: GuestManager | null;
   serialLogs: SerialLogs;
+  networks: NetworkReconciler;
 }
 
 /** Listens on the local socket, the API address and the web port. Returns the services' context for other parts to share. */
@@ -102,7 +104,7 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
 
 function createHooks(
   context: PartContext,
-  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests }: ApiDeps,
+  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests, networks }: ApiDeps,
 ): Omit<Hooks, "readdress"> {
   const { identity, certificate, stopping, components } = context;
   const { replica } = consensus;
@@ -175,6 +177,7 @@ function createHooks(
     nodeClient: (serverName, address) =>
       createClient({ endpoints: [address], tls: certificate.tls, serverName, connectMs: CONNECT_TIMEOUT_MS }),
     consoles,
+    readFirewallHits: () => networks.readFirewallHits(),
     checkComponents: () => components.check(),
     async *readFile({ pool: name, file, from }, signal) {
       const pool = (await pools.current()).get(name);

@@ -13,7 +13,19 @@ export interface FirewallRule {
 
 /** IANA protocol numbers. `icmp` includes ICMPv6. */
 export const IP_PROTOCOLS: ReadonlyMap<string, readonly number[]> = new Map(
-  Object.entries({ tcp: [6], udp: [17], icmp: [1, 58], sctp: [132], vrrp: [112], esp: [50], ah: [51], gre: [47], ipip: [4], ospf: [89], igmp: [2] }),
+  Object.entries({
+    tcp: [6],
+    udp: [17],
+    icmp: [1, 58],
+    sctp: [132],
+    vrrp: [112],
+    esp: [50],
+    ah: [51],
+    gre: [47],
+    ipip: [4],
+    ospf: [89],
+    igmp: [2],
+  }),
 );
 
 const MAX_PORT = 65_535;

@@ -1,6 +1,15 @@
 /** The resource kind `firewall`. */
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
-import { ACTIONS, deniesByDefault, describeDirection, describeFirewall, type Firewall, validateFirewall, firewallSchema, firewallAppliesTo } from "../network/firewall.ts";
+import {
+  ACTIONS,
+  deniesByDefault,
+  describeDirection,
+  describeFirewall,
+  type Firewall,
+  validateFirewall,
+  firewallSchema,
+  firewallAppliesTo,
+} from "../network/firewall.ts";
 import { formatSelector } from "../resource-fields.ts";
 import type { ResourceKind } from "../resource.ts";
 
@@ -37,8 +46,18 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
       label: "Allow outbound",
       help: "outbound traffic to allow; add @CIDR or @KEY=VALUE to restrict the destination",
     },
-    denyOutbound: { type: "list", picks: "firewall-rules", label: "Deny outbound", help: "outbound traffic to drop, whatever any firewall allows" },
-    defaultInbound: { type: "text", choices: ACTIONS, label: "Other inbound traffic", help: "action for inbound traffic that no rule matches; deny unless set" },
+    denyOutbound: {
+      type: "list",
+      picks: "firewall-rules",
+      label: "Deny outbound",
+      help: "outbound traffic to drop, whatever any firewall allows",
+    },
+    defaultInbound: {
+      type: "text",
+      choices: ACTIONS,
+      label: "Other inbound traffic",
+      help: "action for inbound traffic that no rule matches; deny unless set",
+    },
     defaultOutbound: {
       type: "text",
       choices: ACTIONS,
@@ -91,7 +110,9 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
   },
   warnings: (firewall) => [
     ...(firewall.matchedVms.length === 0 ? ["no VM matches this firewall yet"] : []),
-    ...(firewall.allow.length === 0 && firewall.defaultInbound === "" && firewall.deny.length + firewall.allowOutbound.length + firewall.denyOutbound.length > 0
+    ...(firewall.allow.length === 0 &&
+    firewall.defaultInbound === "" &&
+    firewall.deny.length + firewall.allowOutbound.length + firewall.denyOutbound.length > 0
       ? ["this firewall also denies all inbound connections; to apply only its rules, set `--default-inbound allow`"]
       : []),
     ...(firewall.allowOutbound.length > 0 && !deniesByDefault(firewall, "outbound")

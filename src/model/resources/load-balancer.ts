@@ -6,8 +6,7 @@ import { formatDurationExact } from "../../base/units.ts";
 import type { LoadBalancer__Output, LoadBalancerMember__Output } from "../../gen/roost/v1/load_balancer.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { describeEdge, EDGE_COLUMNS, edgeDetails } from "../network/edge-info.ts";
-import { listAllowedSources, listVmFirewalls } from "../network/firewall.ts";
-import { isInCidr } from "../network/ipv4.ts";
+import { judgePacket, PolicyResolver } from "../network/firewall-policy.ts";
 import { ALGORITHMS, listMembers, type LoadBalancer, type Member, selectVms } from "../network/load-balancer.ts";
 import { DEFAULT_NETWORK, DNS_DOMAIN, toIpv6 } from "../network/network.ts";
 import { findEdgeAddress, validateNetworkUse, validatePort } from "../network/service-networks.ts";
@@ -227,9 +226,10 @@ function listWarnings(view: View, balancer: LoadBalancer, members: readonly Memb
   const { id, name, vdc, memberPort, memberNetworkId } = balancer;
   const source = findEdgeAddress(view, id, memberNetworkId);
   const detached = members.filter(({ ip }) => ip === null).map((member) => member.name);
-  const blocked = selectVms(view, balancer).flatMap(({ definition }) => {
-    const allowed = listAllowedSources(listVmFirewalls(view, definition), "tcp", memberPort);
-    return allowed === null || allowed.some((block) => isInCidr(source, block)) ? [] : definition.name;
+  const resolver = new PolicyResolver(view);
+  const blocked = selectVms(view, balancer).flatMap((vm) => {
+    const filter = resolver.getPolicy(vm)?.inbound;
+    return filter === undefined || judgePacket(filter, { protocol: 6, port: memberPort, peer: source }).isAllowed ? [] : vm.definition.name;
   });
   const namesake = view.vms.get(view.vmIdByName.get(name) ?? "");
   return [

@@ -3,7 +3,7 @@
  * Not every kernel has bridge conntrack, and its state would not follow a migration. So TCP is filtered without state, and UDP flows are kept in sets.
  */
 import { type Direction, type Filter, formatRuleKey } from "../../model/network/firewall.ts";
-import type { FirewallPolicy, ResolvedRule } from "../../model/network/firewall-policy.ts";
+import { FIRST_EPHEMERAL_PORT, type FirewallPolicy, hasOpenHighPorts, type ResolvedRule } from "../../model/network/firewall-policy.ts";
 import { getProtocolNumbers } from "../../model/network/firewall-rule.ts";
 import { isUla } from "../../model/network/ipv6.ts";
 import type { GuestNic, IngressRule, LocalNetwork, NodeNetworks } from "../fabric.ts";
@@ -12,9 +12,6 @@ import { digest, NamedObjects } from "./named-objects.ts";
 import { HOST_MARK, type IpFamily, IPV4, IPV6, quote } from "./syntax.ts";
 
 export const FIREWALL_TABLE = "roost_firewall";
-
-/** Linux's ephemeral range starts here by default, and others at 49152 (RFC 6335). */
-const FIRST_EPHEMERAL_PORT = 32_768;
 
 const VRRP_GROUP = "224.0.0.18";
 const FAMILIES = [IPV4, IPV6];
@@ -72,7 +69,9 @@ abstract class FirewallTable {
       FAMILIES.flatMap(({ ip, type, pick }): [string, string][] => {
         const [first, ...rest] = new Set(pick(addresses));
         if (first === undefined) return [];
-        return [[ip, rest.length === 0 ? first : `@${this.objects.add("set", `type ${type}; elements = { ${[first, ...rest].join(", ")} }`)}`]];
+        return [
+          [ip, rest.length === 0 ? first : `@${this.objects.add("set", `type ${type}; elements = { ${[first, ...rest].join(", ")} }`)}`],
+        ];
       });
     this.#peerMatches.set(addresses, values);
     return values.map(([ip, value]) => `${ip} ${field} ${value} `);
@@ -174,7 +173,10 @@ class BridgeTable extends FirewallTable {
     const filter = policy[direction];
     const { plain = [], withPorts = [] } = Object.groupBy(filter.deny, ({ ports }) => (ports === null ? "plain" : "withPorts"));
     const isClosed = filter.layers.length > 0;
-    const fragments = this.objects.addChain([...DROP_TINY_FRAGMENTS, ...(isClosed ? this.#checkFollowUps(policy, direction, false) : ["accept"])]);
+    const fragments = this.objects.addChain([
+      ...DROP_TINY_FRAGMENTS,
+      ...(isClosed ? this.#checkFollowUps(policy, direction, false) : ["accept"]),
+    ]);
     // No rule matches a packet whose headers are cut short.
     const readable = ["meta l4proto != { tcp, udp, sctp } return", "th dport 0-65535 return", "drop"];
     const replies = isClosed ? this.objects.addChain(this.#checkFollowUps(policy, direction, true)) : null;
@@ -237,18 +239,15 @@ class BridgeTable extends FirewallTable {
   #learnHostAddresses(): string {
     const learn = (family: IpFamily, match: string): string => `${match} update @${this.#addHostSet(family)} { ${family.ip} saddr }`;
     return this.objects.addChain(
-      FAMILIES.flatMap((family) => ["tcp flags & (syn | ack) == syn", `${family.icmp} type echo-request`].map((match) => learn(family, match))),
+      FAMILIES.flatMap((family) =>
+        ["tcp flags & (syn | ack) == syn", `${family.icmp} type echo-request`].map((match) => learn(family, match)),
+      ),
     );
   }
 
   #addHostSet({ ip, type }: IpFamily): string {
     return this.objects.add("set", `type ${type}; flags dynamic;`, `host_${ip}`);
   }
-}
-
-/** Any UDP packet to an ephemeral port counts as a reply while the VM may send anywhere. Unlike a remembered flow, this survives a migration. */
-function hasOpenHighPorts({ outbound }: FirewallPolicy): boolean {
-  return outbound.layers.length === 0;
 }
 
 /** The VM's port, the peer and the peer's port. */

@@ -43,7 +43,8 @@ export class NamedObjects {
     const isHook = (key: string): boolean => loaded.bodies.get(key)?.startsWith("type filter") === true;
     const stale = [...loaded.bodies.keys()].filter((key) => !bodies.has(key));
     const flushed = [...loaded.bodies.keys()].filter((key) => isHook(key) || (key.startsWith("chain ") && !bodies.has(key)));
-    const run = (verb: string, keys: readonly string[]): string => keys.map((key) => `${verb} ${key.replace(" ", ` ${table} `)}\n`).join("");
+    const run = (verb: string, keys: readonly string[]): string =>
+      keys.map((key) => `${verb} ${key.replace(" ", ` ${table} `)}\n`).join("");
     const added = [...bodies.keys()].filter((key) => isHook(key) || !loaded.bodies.has(key));
     return run("flush", flushed) + this.#declare(added) + run("delete", stale.toReversed());
   }

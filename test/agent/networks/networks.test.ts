@@ -38,11 +38,7 @@ t.test("what a node shall have", async (t) => {
     ],
     underlay: { own: "n1", others: ["n2"] },
   });
-  t.same(
-    wanted.nics,
-    [{ port: "rg0a000001", number: 1, mac: "02:00:0a:00:00:01", ip: "10.0.0.1" }],
-    "rules for its own VMs only",
-  );
+  t.same(wanted.nics, [{ port: "rg0a000001", number: 1, mac: "02:00:0a:00:00:01", ip: "10.0.0.1" }], "rules for its own VMs only");
   log.ok({ type: "firewall.set", firewall: { name: "x", vms: ["here"], labels: {}, allow: ["tcp/80@app=web"] } });
   const from = () => desiredNetworks(log.state, "n1").nics[0]?.firewall?.policy.inbound.layers[0]?.allow[0]?.peers;
   t.same(from(), [], "nobody has the label yet");

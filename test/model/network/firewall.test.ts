@@ -1,6 +1,13 @@
 /** Firewalls: rules as people write them, and whom they are for. */
 import t from "tap";
-import { combineFirewalls, describeFilter, type Firewall, listAllowedSources, listVmFirewalls, validateFirewall } from "../../../src/model/network/firewall.ts";
+import {
+  combineFirewalls,
+  describeFilter,
+  type Firewall,
+  listAllowedSources,
+  listVmFirewalls,
+  validateFirewall,
+} from "../../../src/model/network/firewall.ts";
 import { parseFirewallRule } from "../../../src/model/network/firewall-rule.ts";
 
 t.test("rules are read, and what is none is refused", async (t) => {
@@ -12,7 +19,21 @@ t.test("rules are read, and what is none is refused", async (t) => {
   t.same(parseFirewallRule("sctp/3868@FD00:0::1/64"), { protocol: "sctp", ports: [3_868, 3_868], peer: { block: "fd00::/64" } });
   t.same(parseFirewallRule("112@fd00::1"), { protocol: "112", ports: null, peer: { block: "fd00::1/128" } });
   t.same(parseFirewallRule("any@10.1.2.3/8/};flush")?.peer, { block: "10.0.0.0/8" }, "no typed text reaches nftables");
-  for (const rule of ["", "256", "vrrp/1", "constructor", "any@fd00::/129", "tcp/0", "tcp/90-80", "tcp/70000", "icmp/8", "tcp/22@lan", "tcp/22@", "any }", "tcp/80; drop"])
+  for (const rule of [
+    "",
+    "256",
+    "vrrp/1",
+    "constructor",
+    "any@fd00::/129",
+    "tcp/0",
+    "tcp/90-80",
+    "tcp/70000",
+    "icmp/8",
+    "tcp/22@lan",
+    "tcp/22@",
+    "any }",
+    "tcp/80; drop",
+  ])
     t.equal(parseFirewallRule(rule), null, rule);
 });
 
@@ -38,7 +59,10 @@ t.test("a firewall for nobody is refused: it would look as if it did something",
 t.test("level 4 accepts only the rules that it knew", async (t) => {
   const firewall = { name: "x", vms: ["*"], labels: {}, allow: ["vrrp", "6", "sctp/1", "tcp/22@fd00::/8", "tcp/22@10.0.0.0/8"] };
   t.same(validateFirewall(firewall), []);
-  t.same(validateFirewall(firewall, true).map(({ field }) => field), ["vms[0]", "allow[0]", "allow[1]", "allow[2]", "allow[3]"]);
+  t.same(
+    validateFirewall(firewall, true).map(({ field }) => field),
+    ["vms[0]", "allow[0]", "allow[1]", "allow[2]", "allow[3]"],
+  );
 });
 
 t.test("a vdc's firewall can narrow a cluster-wide one, but not widen it", async (t) => {

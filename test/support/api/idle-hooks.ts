@@ -25,6 +25,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   describeUnmanaged: notHere,
   async *readLog() {},
   usage: { node: () => null, vms: () => [], since: () => [] },
+  readFirewallHits: () => Promise.resolve(new Map()),
   checkComponents: () => Promise.resolve([]),
   sendAlert: async () => {},
   runs: () => Promise.resolve({ runs: [], sinceMs: 0, lost: 0 }),

@@ -100,11 +100,7 @@ function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
           <Firewall key={firewall.name} vm={vm} firewall={firewall} />
         ))}
       </section>
-      <PortForwards
-        vm={vm}
-        forwards={forwards.rows.filter((forward) => forward.vm === vm.name)}
-        firewalls={applied}
-      />
+      <PortForwards vm={vm} forwards={forwards.rows.filter((forward) => forward.vm === vm.name)} firewalls={applied} />
     </>
   );
 }
@@ -157,7 +153,15 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
   );
 }
 
-function PortForwards({ vm, forwards, firewalls }: { vm: Vm; forwards: PortForward__Output[]; firewalls: Firewall__Output[] }): JSX.Element {
+function PortForwards({
+  vm,
+  forwards,
+  firewalls,
+}: {
+  vm: Vm;
+  forwards: PortForward__Output[];
+  firewalls: Firewall__Output[];
+}): JSX.Element {
   const renderAccess = ({ protocol, vmPort }: PortForward__Output): JSX.Element | string => {
     const sources = listAllowedSources(firewalls, protocol, vmPort);
     if (sources === null) return "Anywhere";

@@ -1,0 +1,48 @@
+/** roost firewall test, and the hit counters in roost firewall show. The standard verbs come from src/cli/resource.ts. */
+import type { ConnectionCheck__Output, RuleHits__Output } from "../../../gen/roost/v1/firewall.ts";
+import type { Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { EXIT, Exit } from "../../exit.ts";
+import type { Io } from "../../io.ts";
+import { type Column, formatColumns } from "../../output/format.ts";
+
+const CHECK_COLUMNS: Column<ConnectionCheck__Output>[] = [
+  { header: "CHECK", cell: ({ stage }) => stage },
+  { header: "RESULT", cell: ({ allowed }) => (allowed ? "allowed" : "denied") },
+  { header: "REASON", cell: ({ reason }) => reason },
+];
+
+const HIT_COLUMNS: Column<RuleHits__Output>[] = [
+  { header: "DIRECTION", cell: ({ direction }) => direction },
+  { header: "ACTION", cell: ({ action }) => action },
+  { header: "RULE", cell: ({ rule }) => rule },
+  { header: "HITS", cell: ({ hits }) => String(hits), right: true },
+];
+
+export function addFirewallVerbs(group: RoostCommand, io: Io): void {
+  group
+    .command("test <source> <destination> <traffic>")
+    .summary("Show which rule decides on a connection")
+    .description(
+      "Show whether a connection between two VMs or IP addresses is allowed, and which rule decides. No packets are sent. Exits with 1 if it is denied.",
+    )
+    .option("--ipv6", "Use the IPv6 addresses of VMs")
+    .addHelpText("after", "\nExamples:\n  roost firewall test web1 db1 tcp/5432\n  roost firewall test 203.0.113.7 web1 icmp")
+    .sessionAction(async (session, source: string, destination: string, traffic: string, { ipv6 = false }: { ipv6?: boolean }) => {
+      const request = { source, destination, traffic, ipv6, consistency: session.consistency };
+      const result = await session.call("FirewallService", "ExplainConnection", request);
+      const { allowed, sourceAddress, destinationAddress, checks } = result;
+      if (session.isStructured) await session.print(session.json("ExplainConnectionResponse")(result));
+      else {
+        io.out(`${traffic} from ${sourceAddress} to ${destinationAddress} is ${allowed ? "allowed" : "denied"}.\n`);
+        if (checks.length > 0) io.out(`\n${formatColumns(checks, CHECK_COLUMNS)}`);
+      }
+      if (!allowed) throw new Exit(EXIT.failed);
+    });
+}
+
+export async function describeHits({ call }: Session, name: string): Promise<string> {
+  const { rules, unreachableNodes } = await call("FirewallService", "GetFirewallHits", { name });
+  const missing = unreachableNodes.map(({ node, reason }) => `Hits on ${node} are not included: ${reason}\n`);
+  return rules.length === 0 ? "" : `\n${formatColumns(rules, HIT_COLUMNS)}${missing.join("")}`;
+}
