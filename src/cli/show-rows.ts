@@ -31,7 +31,7 @@ export function showRows<T>(
   names: string[],
   { columns, json, ...lookup }: RowLookup<T> & { columns: readonly Column<T>[]; json: (row: T) => object },
 ): Promise<void> {
-  const toLabel = (header: string): string => (ACRONYMS.has(header) ? header : capitalize(header.toLowerCase()));
+  const toLabel = (header: string): string => (ACRONYMS.has(header) ? header : capitalize(header.toLowerCase()).replace("Ipv6", "IPv6"));
   const text = (row: T): string => formatFields(columns.map(({ header, cell }) => [toLabel(header), cell(row)]));
   return showEach(output, names, { find: async (name) => findRow(lookup, name), json, text });
 }

@@ -1645,7 +1645,7 @@ export const comments: Readonly<Record<string, string>> = {
   "VerifyBackupsRequest.store": "Defaults to the only store.",
   "VerifyClusterRequest.requestId": "An idempotency key: repeating a request with the same id returns the first response. In all requests it must be a UUIDv7 or\nTEXT@UNIX_MS, so that the cluster can reject a retry whose response it no longer stores. Generated if empty.",
   "VerifyClusterResponse.revision": "The revision at which the tables were hashed.",
-  "Vm.addresses": "In NIC order.",
+  "Vm.addresses": "In NIC order, with all IPv4 addresses first.",
   "Vm.backupDisks": "Its disks that are read from a backup.",
   "Vm.desired": "What the user wants. One of: on, off, deleted, or empty. Empty in the response for a VM that no longer exists.",
   "Vm.ha": "Set if the request has `with_ha`, and in the dry run of a create. `ha_enabled` only says that HA is enabled.",

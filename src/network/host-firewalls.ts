@@ -52,7 +52,7 @@ function openPortsHint(
   if (rules.includes("chain ufw-user-input"))
     return [
       "ufw",
-      `ufw allow ${tcp}/tcp; ufw allow ${udp}/udp; ufw allow in on roost+ to any port 53; ufw allow in on roost+ to any port 67; ${["udp", "tcp"].map((protocol) => `ufw allow in on roost+ to any port ${RESOLVERS.join(":")} proto ${protocol}`).join("; ")}`,
+      `ufw allow ${tcp}/tcp; ufw allow ${udp}/udp; ufw allow in on roost+ to any port 53; ufw allow in on roost+ to any port 67; ufw allow in on roost+ to any port 547; ${["udp", "tcp"].map((protocol) => `ufw allow in on roost+ to any port ${RESOLVERS.join(":")} proto ${protocol}`).join("; ")}`,
     ];
   if (table === "ip filter" && dropping.some(({ chain }) => chain === "INPUT")) {
     const passes = [
@@ -68,7 +68,7 @@ function openPortsHint(
   const input = [
     `tcp dport ${TCP_PORTS.join("-")}`,
     `udp dport { ${udp} }`,
-    `iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67, ${RESOLVERS.join("-")} }`,
+    `iifname "roost*" meta l4proto { tcp, udp } th dport { 53, 67, 547, ${RESOLVERS.join("-")} }`,
   ];
   const lines = dropping.flatMap(({ chain, hook }) =>
     (hook === "input" ? input : ['iifname "roost*"', 'oifname "roost*"']).map((pass) => `insert rule ${table} ${chain} ${pass} accept`),

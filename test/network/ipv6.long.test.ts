@@ -5,7 +5,7 @@ import { addGuest6, DUAL, GATEWAY6, hex, hexIp, hexMac } from "./ipv6.ts";
 import { INNER, Site } from "./site.ts";
 
 /** The LAN is 2001:db8:99::/64, and its router advertises itself. */
-const [ROUTER, BMC, INTERNET] = ["2001:db8:99::fe", "2001:db8:99::30", "2001:db8:ffff::1"];
+const [ROUTER, BMC, FAR_BMC, INTERNET] = ["2001:db8:99::fe", "2001:db8:99::30", "2001:db8:98::30", "2001:db8:ffff::1"];
 const PUBLIC = { ...INNER, id: "public", name: "public", base: "10.201.0.0", subnet6: "2001:db8:1::/64" };
 const PLAIN = { ...INNER, id: "plain", name: "plain", base: "10.202.0.0" };
 const SETTINGS = "cd /proc/sys/net/ipv6/conf; grep . all/forwarding default/forwarding eth0/forwarding eth0/accept_ra | xargs";
@@ -16,7 +16,7 @@ t.test("dual-stack networks", async (t) => {
   const { hosts, log } = site;
   const waitForOutput = (name: string, script: string, pattern: RegExp): Promise<unknown> =>
     waitFor(`${script} to match ${pattern}`, async () => pattern.test(await site.sh(name, script)), 60_000);
-  await site.sh("lan", `for a in ${ROUTER}/64 ${BMC}/64 ${INTERNET}/128; do ip address add $a dev br0 nodad; done`);
+  await site.sh("lan", `for a in ${ROUTER}/64 ${BMC}/64 ${FAR_BMC}/128 ${INTERNET}/128; do ip address add $a dev br0 nodad; done`);
   await site.sh("lan", "echo 1 > /proc/sys/net/ipv6/conf/all/forwarding");
   const advertiser = hosts.start("lan", "dnsmasq -d -C /dev/null -p0 -9 --enable-ra --dhcp-range=2001:db8:99::,static".split(" "));
   t.teardown(() => void advertiser.kill("SIGKILL"));
@@ -48,8 +48,9 @@ t.test("dual-stack networks", async (t) => {
   });
 
   t.test("router advertisements, DHCPv6 and DNS", async (t) => {
-    await waitForOutput("a", "ip -6 route show proto ra", /default via fe80::ac8:fffe .*mtu 1450/);
-    t.notMatch(await site.sh("a", "ip -6 address"), "dynamic", "no SLAAC");
+    await site.guest("auto", 1, { network: "inner" });
+    await waitForOutput("auto", "ip -6 route show proto ra", /default via fe80::ac8:fffe .*mtu 1450/);
+    t.notMatch(await site.sh("auto", "ip -6 address"), "dynamic", "no SLAAC");
     // A Solicit with a client id and an IA_NA, from a random link-local address.
     await site.sh("b", "ip -6 address flush dev eth0 scope link; ip address add fe80::1234:5678:9abc:def0/64 dev eth0 nodad");
     const solicit = `01000001 0001000a00030001${hexMac(b.mac)} 0003000c${hex(1, 4)}${hex(0, 8)}`.replaceAll(" ", "");
@@ -86,12 +87,19 @@ t.test("dual-stack networks", async (t) => {
   });
 
   t.test("hosts and the machines next to them refuse guests", async (t) => {
-    const own = ["fd00:1::ac8:fffd", "fd00:1::ac8:fffc", "fe80::ac8:fffe%eth0", "fe80::ac8:fffd%eth0", "fe80::ac8:fffc%eth0"];
+    const own = ["fd00:1::ac8:fffd", "fd00:1::ac8:fffc"];
     for (const to of [GATEWAY6, ...own, "2001:db8:99::1", "2001:db8:99::2", BMC]) t.match(await site.ask("a", to, 7_711), "refused", to);
+    for (const to of ["fe80::ac8:fffe%eth0", "fe80::ac8:fffc%eth0"]) {
+      await site.reach("a", to);
+      t.match(await site.sh("a", `busybox nc -w 2 ${to} 7711`), "timed out", to);
+    }
+    const device = { name: "bmc", level: 1, agent: "fence_redfish", options: { ip: `[${FAR_BMC}]` }, secrets: {}, timeoutMs: 30_000 };
+    t.equal(await site.ask("a", FAR_BMC, 7_711), "lan");
+    log.ok({ type: "fencing.set", nodeId: "n2", device });
     log.ok({ type: "setting.update", key: "network.allowToNodes", value: "tcp/7711" });
     await site.apply();
     t.equal(await site.ask("a", GATEWAY6, 7_711), "h1");
-    t.match(await site.ask("a", BMC, 7_711), "refused");
+    for (const to of [BMC, FAR_BMC]) t.match(await site.ask("a", to, 7_711), "refused", to);
   });
 
   t.test("an IPv4-only network drops IPv6", async (t) => {

@@ -61,7 +61,7 @@ export class Site {
       // The state has made-up addresses for the nodes, and nobody resolves names here.
       for (const group of wanted.restricted ?? [])
         group.addresses = [
-          ...group.addresses.filter((host) => host.startsWith("10.99.")),
+          ...group.addresses.filter((host) => host.startsWith("10.99.") || host.startsWith("2001:db8:")),
           ...(group.group === "nodes" ? ["10.99.0.1", "10.99.0.2"] : []),
         ];
       for (const peer of wanted.tunnel?.peers ?? []) peer.host = other;

@@ -2,7 +2,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Edge, EdgeStatus } from "../../model/network/edge.ts";
-import { getGateway, networkBridgeName } from "../../model/network/network.ts";
+import { getGateway, networkBridgeName, toIpv6 } from "../../model/network/network.ts";
 import type { Vpn } from "../../model/network/vpn.ts";
 import type { View } from "../../model/view.ts";
 import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
@@ -39,8 +39,9 @@ export function listNamespacePorts(view: View, edge: Edge): NamespacePort[] {
     if (network === undefined) return [];
     const gateway = hasRoute ? null : getGateway(network);
     hasRoute ||= gateway !== null;
+    const ip6 = toIpv6(network, ip);
     return [
-      { bridge: networkBridgeName(network), ip, prefix: network.prefix, mac, mtu: network.mtu, ...(gateway !== null && { gateway }) },
+      { bridge: networkBridgeName(network), ip, prefix: network.prefix, mac, mtu: network.mtu, ...(gateway !== null && { gateway }), ...(ip6 !== null && { ip6 }) },
     ];
   });
 }

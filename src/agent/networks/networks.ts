@@ -1,12 +1,13 @@
 /** Reconciles this node's networks with the cluster state, and resyncs periodically, because other software also changes host networking. */
 import type { Clock } from "../../base/clock.ts";
-import { asRoostError } from "../../base/errors.ts";
+import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Change, Store } from "../../cluster/store.ts";
 import { EDGE_KINDS } from "../../model/network/edge.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
+import { isIpv6 } from "../../model/network/ipv6.ts";
 import { networkBridgeName } from "../../model/network/network.ts";
 
 import type { NetworkStatus } from "../../model/node/node.ts";
@@ -24,7 +25,7 @@ export interface NetworksDeps {
   nodeId: string;
   store: Store;
   fabric: Fabric;
-  /** Returns all IPv4 addresses of a host name, the preferred one first. */
+  /** Returns all addresses of a host name, the preferred IPv4 address first. */
   resolve: (host: string) => Promise<string[]>;
   clock: Clock;
   log: Logger;
@@ -185,7 +186,7 @@ export class NetworkReconciler {
     const unresolved =
       names.length === 0
         ? ""
-        : `cannot block VMs from reaching ${formatList(names)}, because this node cannot resolve the name to an IPv4 address; add the name to DNS or /etc/hosts`;
+        : `cannot block VMs from reaching ${formatList(names)}, because this node cannot resolve the name; add the name to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view(), nodeId);
     const text = JSON.stringify([wanted, [...ignored], unresolved]);
     const fullResync = this.#fullResync || this.#applied === null;
@@ -220,7 +221,9 @@ export class NetworkReconciler {
     const unknown: string[] = [];
     const ipOf = async (host: string): Promise<string[]> => {
       try {
-        this.#addresses.set(host, await this.#deps.resolve(host));
+        const found = await this.#deps.resolve(host);
+        if (isIpv6(found[0] ?? "")) throw new RoostError({ kind: "unavailable", reason: "it has no IPv4 address" });
+        this.#addresses.set(host, found);
       } catch (thrown) {
         if (!this.#addresses.has(host)) unknown.push(`${host}: ${asRoostError(thrown).message}`);
       }
@@ -249,7 +252,7 @@ export class NetworkReconciler {
 
   /** Returns the last known addresses and refreshes them in the background, because a slow DNS server must not delay a VM's rules. */
   async #resolveCached(host: string): Promise<string[]> {
-    if (parseIp(host) !== null) return [host];
+    if (parseIp(host) !== null || isIpv6(host)) return [host];
     const { clock, resolve } = this.#deps;
     const known = this.#addresses.get(host) ?? [];
     if (clock.monotonicMs() - (this.#lookedUpMs.get(host) ?? -Infinity) < RESYNC_MS) return known;

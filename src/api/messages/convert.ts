@@ -1,6 +1,6 @@
 /** Converts rows to API messages. Only this directory knows the protocol types. */
 import { failoverBudgetMs } from "../../ha/failover-budget.ts";
-import { quiescedUntilMs, listDisplayAddresses } from "../../model/vm/guest-agent.ts";
+import { quiescedUntilMs, listDisplayAddresses, listDisplayAddresses6 } from "../../model/vm/guest-agent.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
@@ -132,7 +132,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     unpinnedReason: vm.claim?.unpinned ?? "",
     policies: listVmPolicies(view, vm.id).map((policy) => policy.name),
     tasks: [...(view.tasksByObject.get(vm.id) ?? [])],
-    addresses: listDisplayAddresses(vm.definition.nics, vm.guest),
+    addresses: [...listDisplayAddresses(vm.definition.nics, vm.guest), ...listDisplayAddresses6(view, vm.definition.nics)],
     hasGuestAgent: vm.guest?.addresses !== undefined,
     quiescedBy: vm.guest?.quiesced?.owner ?? "",
     quiescedUntilMs: quiescedUntilMs(vm.guest),

@@ -15,6 +15,7 @@ import { installedFirmwares } from "../../hypervisor/firmware.ts";
 import { hasSwtpm } from "../../hypervisor/process/tpm.ts";
 import { maxElectionMs } from "../../model/ha/timing.ts";
 import { MAX_NODE_ADDRESSES } from "../../model/network/infrastructure.ts";
+import { isIpv6 } from "../../model/network/ipv6.ts";
 import { ADDRESS_LOST_PREFIX, type NodeConnection, type NodeInfo, type NotReadyReason, type UnmanagedVm } from "../../model/node/node.ts";
 import { isManagedInterface } from "../../network/interface-names.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
@@ -133,8 +134,8 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
 
 function listHostAddresses(): string[] {
   const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isManagedInterface(name) ? [] : addresses));
-  const ips = all.filter(({ family, address }) => family === "IPv4" && !address.startsWith("127.")).map(({ address }) => address);
-  return [...new Set(ips)].toSorted().slice(0, MAX_NODE_ADDRESSES);
+  const ips = [...new Set(all.map(({ address }) => address))].filter((ip) => !/^(?:127\.|::1$|fe80:)/.test(ip)).toSorted();
+  return [...ips.filter((ip) => !isIpv6(ip)), ...ips.filter(isIpv6)].slice(0, MAX_NODE_ADDRESSES);
 }
 
 /** The list is capped because every report includes all of it. */

@@ -81,5 +81,5 @@ async function lockHostNetwork(): Promise<(() => void) | null> {
 }
 
 async function resolveHost(host: string): Promise<string[]> {
-  return parseIp(host) === null ? (await lookup(host, { family: 4, all: true })).map(({ address }) => address) : [host];
+  return parseIp(host) === null ? (await lookup(host, { all: true, order: "ipv4first" })).map(({ address }) => address) : [host];
 }

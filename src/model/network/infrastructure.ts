@@ -4,6 +4,7 @@ import type { SettingKey } from "../settings.ts";
 import type { PoolMount } from "../storage/mount.ts";
 import type { View } from "../view.ts";
 import { parseIp } from "./ipv4.ts";
+import { isIpv6, normalizeIp6 } from "./ipv6.ts";
 
 /** The setting that holds the exceptions for each group. */
 export const ALLOW_SETTINGS = {
@@ -23,7 +24,7 @@ export const MAX_FOLLOWER_HOSTS = 16;
 /** Options of pool drivers, mounts and fence agents that name a server. */
 const SERVER_OPTION = /^(?:ip|ipaddr|addr|mountaddr|mon_addr|address|url|hosts?|hostname|servers?|portals?|monitors?)$/;
 
-/** Returns each group's IPv4 addresses and host names, sorted. Nodes report some of them, so anything that is not a host is left out. */
+/** Returns each group's IP addresses and host names, sorted. Nodes report some of them, so anything that is not a host is left out. */
 export function listInfrastructureHosts(view: View): Record<InfrastructureGroup, string[]> {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed");
   const devices = [...view.fencing.values()].flatMap((fencing) => fencing.devices);
@@ -32,7 +33,8 @@ export function listInfrastructureHosts(view: View): Record<InfrastructureGroup,
     const hosts = extractHosts(endpoints);
     if (role === "voter") return hosts;
     // Every node would look up a name. A fence device that is listed in another group would get that group's exceptions.
-    return hosts.filter((host) => parseIp(host) !== null && !powerDevices.includes(host)).slice(0, MAX_FOLLOWER_HOSTS);
+    const allowed = hosts.filter((host) => !powerDevices.includes(host));
+    return [...allowed.filter((host) => parseIp(host) !== null), ...allowed.filter(isIpv6)].slice(0, MAX_FOLLOWER_HOSTS);
   };
   return {
     nodes: extractHosts(
@@ -64,10 +66,10 @@ function listServerOptions(options: readonly (readonly string[])[]): string[] {
   return options.flatMap(([key = "", value = ""]) => (SERVER_OPTION.test(key) ? value.split(key === "mon_addr" ? "/" : /[\s,]+/) : []));
 }
 
-/** Accepts `host`, `host:port`, URLs and Ceph's `[v2:host:port/nonce]`. Guests cannot send IPv6, so IPv6 addresses are dropped. */
+/** Accepts `host`, `host:port`, URLs and Ceph's `[v2:host:port/nonce]`. */
 function extractHosts(endpoints: readonly string[]): string[] {
   const hosts = endpoints.flatMap(
-    (endpoint) => /^(?:\w+:\/\/(?:[^/@]*@)?|\[?v[12]:)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*|\])?$/.exec(endpoint)?.[1]?.toLowerCase() ?? [],
+    (endpoint) => normalizeIp6(/\[([\da-f:.]+)\]/i.exec(endpoint)?.[1] ?? endpoint) ?? /^(?:\w+:\/\/(?:[^/@]*@)?|\[?v[12]:)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*|\])?$/.exec(endpoint)?.[1]?.toLowerCase() ?? [],
   );
   return [...new Set(hosts)].toSorted();
 }

@@ -63,8 +63,8 @@ export function isUla(subnet: string): boolean {
   return cidrsOverlap6(subnet, "fd00::/8");
 }
 
-/** Returns a ULA /64 whose other 56 bits are the last ones of a random UUID, so that it is unlikely to be in use anywhere else. */
+/** Returns a ULA /64 whose other 56 bits come from a random UUID, so that it is unlikely to be in use anywhere else. */
 export function deriveUlaSubnet(uuid: string): string {
-  const random = BigInt(`0x0${uuid.replaceAll(/[^\da-f]/g, "").slice(-14)}`);
+  const random = BigInt(`0x0${(uuid.slice(0, 8) + uuid.slice(-6)).replaceAll(/[^\da-f]/g, "")}`);
   return `${formatIp6((0xfdn << 120n) | (random << 64n))}/64`;
 }

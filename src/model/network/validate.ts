@@ -30,6 +30,7 @@ type Expect = (isGood: boolean, field: string, message: string) => void;
 export function validateNetwork(network: NewNetwork, canOmitRange = false): Violation[] {
   const violations: Violation[] = [];
   const expect: Expect = (isGood, field, message) => void (isGood || violations.push({ field, message }));
+  validateSubnet6(network, expect);
   if (canOmitRange && hasExternalDhcp(network)) {
     // The other fields follow the usual rules.
     validateFields({ ...network, size: 1, prefix: PREFIX_LENGTH.longest }, expect);
@@ -38,7 +39,6 @@ export function validateNetwork(network: NewNetwork, canOmitRange = false): Viol
     return violations;
   }
   validateFields(network, expect);
-  validateSubnet6(network, expect);
   if (violations.length === 0) validateRange(network, expect);
   if (violations.length === 0) validateGateway(network, expect);
   return violations;

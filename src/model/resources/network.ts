@@ -5,7 +5,7 @@ import type { Network__Output, NetworkNode__Output } from "../../gen/roost/v1/ne
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { listObservedLeases } from "../network/vm-addresses.ts";
 import { cidrRange, formatIp, parseIp } from "../network/ipv4.ts";
-import { deriveUlaSubnet, normalizeCidr6, parseCidr6, parseIp6 } from "../network/ipv6.ts";
+import { deriveUlaSubnet, isUla, normalizeCidr6, parseCidr6, parseIp6 } from "../network/ipv6.ts";
 import {
   computePrefixLength,
   defaultNetwork,
@@ -205,6 +205,9 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ? []
       : [`${summarizeProblems(network)} (see \`roost network show ${network.name}\`)`]),
     ...(network.routed ? [`your router needs a route to ${network.subnet} through a node (see \`roost docs floating-ips\`)`] : []),
+    ...(network.subnet6 === "" || isUla(network.subnet6)
+      ? []
+      : [`${network.subnet6} has no NAT, so your router needs a route to it, and its VMs need a firewall (see \`roost docs ipv6\`)`]),
     ...(network.gateway === "" && network.size > 0 ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
     ...(network.hostBridge !== "" && network.size > 0 && network.leased > 0
       ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]

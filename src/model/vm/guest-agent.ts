@@ -1,5 +1,7 @@
 /** What the cluster knows about a running guest from its guest agent. Pure. */
 import { parseIp } from "../network/ipv4.ts";
+import { findNetworkByName, toIpv6 } from "../network/network.ts";
+import type { View } from "../view.ts";
 
 export interface GuestAddress {
   mac: string;
@@ -57,6 +59,14 @@ export function listDisplayAddresses(
     const lease = leases.find((one) => one.mac === mac);
     const others = reported.filter((one) => one.ip !== lease?.ip).map((one): DisplayAddress => ({ ...one, source: "guest" }));
     return lease === undefined ? others : [{ ...lease, source: "dhcp" }, ...others];
+  });
+}
+
+/** The IPv6 addresses of the NICs in dual-stack networks. */
+export function listDisplayAddresses6(view: View, nics: readonly { network?: string; mac: string; ip?: string }[]): DisplayAddress[] {
+  return nics.flatMap(({ network = "", mac, ip }) => {
+    const ip6 = ip === undefined ? null : toIpv6(findNetworkByName(view, network) ?? {}, ip);
+    return ip6 === null ? [] : [{ mac, ip: ip6, source: "lease" }];
   });
 }
 

@@ -22,6 +22,8 @@ export interface NamespacePort {
   mtu: number;
   /** The default route, on at most one port. */
   gateway?: string;
+  /** In a dual-stack network. The IPv6 default route comes from router advertisements. */
+  ip6?: string;
 }
 
 const TIMEOUT_MS = 10_000;
@@ -58,7 +60,7 @@ export class EdgeNamespace {
   async prepare(ports: readonly NamespacePort[]): Promise<void> {
     this.#pid = (await this.#findHolder()) ?? (await this.#startHolder());
     const links = JSON.parse(await this.run(["ip", "-json", "link"])) as { ifname: string }[];
-    for (const [i, { ip, prefix, mac, mtu, gateway }] of ports.entries()) {
+    for (const [i, { ip, ip6, prefix, mac, mtu, gateway }] of ports.entries()) {
       if (links.some(({ ifname }) => ifname === `eth${i}`)) continue;
       const peer = `name eth${i} address ${mac} mtu ${mtu} netns ${this.#pid}`;
       await run(this.#host, ["ip", "-batch", "-"], `link add name ${tapName(ip)} mtu ${mtu} type veth peer ${peer}\n`);
@@ -67,6 +69,8 @@ export class EdgeNamespace {
         ["ip", "-batch", "-"],
         `link set dev lo up\naddress add ${ip}/${prefix} dev eth${i}\nlink set dev eth${i} up\n${route}`,
       );
+      // A host without IPv6 reports that for the network, and the edge still serves IPv4.
+      if (ip6 !== undefined) await this.run(["ip", "address", "add", `${ip6}/64`, "dev", `eth${i}`, "nodad"]).catch(() => "");
     }
   }
 

@@ -39,6 +39,9 @@ ${restrictedGroupChains(restricted, IPV6)}  chain prerouting {
     iifname . ip6 daddr @resolvers tcp dport 53 accept
     iifname . ip6 daddr @resolvers ct status dnat accept
     ip6 daddr ff00::/8 drop
+    # A reset to a link-local address could leave through any interface.
+    ip6 saddr fe80::/10 icmpv6 type echo-request accept
+    ip6 saddr fe80::/10 ct direction original drop
     goto guest_to_nodes
   }
   chain forward {

@@ -64,9 +64,13 @@ function configDriveFiles({ instanceId, hostname, sshKeys, nics, userData, vendo
   };
 }
 
-function toNetworkData({ address, gateway, dns_nameservers, dns_search }: SeedNic["subnets"][number]): object {
+function toNetworkData({ type, address, gateway, dns_nameservers, dns_search }: SeedNic["subnets"][number]): object {
   if (address === undefined) return { type: "ipv4_dhcp" };
   const [ip, prefix] = address.split("/");
+  if (type === "static6") {
+    const routes = gateway === undefined ? [] : [{ network: "::", netmask: "::", gateway }];
+    return { type: "ipv6", ip_address: ip, netmask: "ffff:ffff:ffff:ffff::", routes };
+  }
   const routes = gateway === undefined ? [] : [{ network: "0.0.0.0", netmask: "0.0.0.0", gateway }];
   return { type: "ipv4", ip_address: ip, netmask: formatIp(2 ** 32 - 2 ** (32 - Number(prefix))), routes, dns_nameservers, dns_search };
 }

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { buildIsoImage } from "../../../base/files/iso9660.ts";
 import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
 import type { DiskAttachment } from "../../../hypervisor/driver.ts";
-import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName } from "../../../model/network/network.ts";
+import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName, toIpv6 } from "../../../model/network/network.ts";
 import { resolveSettings } from "../../../model/settings.ts";
 import type { View } from "../../../model/view.ts";
 import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.ts";
@@ -77,7 +77,10 @@ function toSeedNic(
         ...(hasDefaultRoute && gateway !== null ? { gateway } : {}),
       }
     : { type: "dhcp" };
-  return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet] };
+  const ip6 = isFixed ? toIpv6(network, ip) : null;
+  const gateway6 = hasDefaultRoute && gateway !== null ? toIpv6(network ?? {}, gateway) : null;
+  const subnets6 = ip6 === null ? [] : [{ type: "static6", address: `${ip6}/64`, ...(gateway6 !== null && { gateway: gateway6 }) }];
+  return { type: "physical", name: `eth${index}`, mac_address: mac, subnets: [subnet, ...subnets6] };
 }
 
 function buildImage(view: View, nodeId: string, vm: Vm): Uint8Array {

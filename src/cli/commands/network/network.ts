@@ -43,9 +43,11 @@ export function addLeaseCommands(program: RoostCommand): void {
     .command("list [network]")
     .alias("ls")
     .description("List leases in one network or in all networks")
-    .sessionAction(async (session, network: string | undefined) =>
-      session.printList("Lease", await listLeases(session, network), LEASE_COLUMNS),
-    );
+    .sessionAction(async (session, network: string | undefined) => {
+      const leases = await listLeases(session, network);
+      const hasIpv6 = leases.some(({ ip6 }) => ip6 !== "");
+      await session.printList("Lease", leases, LEASE_COLUMNS.filter(({ header }) => hasIpv6 || header !== "IPV6"));
+    });
   lease
     .command("show <address...>")
     .description("Show which VM has an IP or MAC address")

@@ -1,11 +1,11 @@
 /** A script for guests without cloud-init or DHCP. It derives the IP address from the MAC, so one copy serves a whole network. */
 import type { Network__Output } from "../../../gen/roost/v1/network.ts";
 
-type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "gateway" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
+type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "subnet6" | "gateway" | "gateway6" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
 
 /** For a POSIX shell and the `ip` of iproute2 or BusyBox. */
 export function bootScript(network: NetworkInfo): string {
-  const { name, subnet, gateway, mtu, domain, fixed } = network;
+  const { name, subnet, subnet6, gateway, gateway6, mtu, domain, fixed } = network;
   const [first = "", prefix = ""] = subnet.split("/");
   const listed = fixed
     .map((address) => address.split("="))
@@ -14,6 +14,12 @@ export function bootScript(network: NetworkInfo): string {
   const more = [
     // The VM's first network provides the default route.
     ...(gateway === "" ? [] : [`ip route | grep -q '^default' || ip route add default via ${gateway} dev "$nic"`]),
+    ...(subnet6 === ""
+      ? []
+      : [
+          `ip -6 address replace "${subnet6.split("/")[0]}$(printf '%x%02x:%x%02x' $(echo "$ip" | tr . ' '))/64" dev "$nic"`,
+          `ip -6 route | grep -q '^default' || ip -6 route add default via ${gateway6} dev "$nic"`,
+        ]),
     ...(resolver.length === 0 ? [] : [`printf '%s\\n' ${resolver.map((line) => `'${line}'`).join(" ")} > /etc/resolv.conf`]),
   ];
   return `#!/bin/sh

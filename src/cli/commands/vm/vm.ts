@@ -9,6 +9,7 @@ import { describeFirewall } from "../../../model/network/firewall.ts";
 import { findKind } from "../../../model/resources.ts";
 import { listResources } from "../../resource.ts";
 import { describeChanges } from "../../../model/vm/definition-diff.ts";
+import { isIpv6 } from "../../../model/network/ipv6.ts";
 import type { RoostCommand } from "../../command.ts";
 import { formatPendingReason, formatVmStatus } from "../../output/vm-status.ts";
 import { colorize, type Io, statePainter } from "../../io.ts";
@@ -52,7 +53,8 @@ function columns(io: Io, hasBackups: boolean, hasReplicas: boolean): Column<VmWi
     { header: "NAME", cell: (vm) => vm.name },
     { header: "STATE", cell: (vm) => formatState(io, vm) },
     { header: "NODE", cell: (vm) => vm.node },
-    { header: "ADDRESS", cell: primaryAddress },
+    { header: "ADDRESS", cell: (vm) => formatAddresses(vm, false) },
+    { header: "IPV6", cell: (vm) => formatAddresses(vm, true), wide: true },
     { header: "CPUS", cell: (vm) => String(vm.definition?.cpus ?? 0), right: true },
     { header: "MEMORY", cell: (vm) => formatMib(vm.definition?.memoryMib ?? 0), right: true },
     { header: "CPU USED", cell: ({ usage }) => formatPercent(usage), right: true, wide: true },
@@ -79,15 +81,16 @@ function formatReplicaCell(io: Io, { replica }: Vm__Output): string {
   return replica.state === "behind" ? colorize(io, "yellow", text) : text;
 }
 
-function primaryAddress({ addresses }: Vm__Output): string {
-  return addresses.map(({ ip }) => ip).join(",");
+function formatAddresses({ addresses }: Vm__Output, wantsIpv6: boolean): string {
+  return addresses.flatMap(({ ip }) => (isIpv6(ip) === wantsIpv6 ? ip : [])).join(",");
 }
 
 const ADDRESS_SOURCES: Record<string, string> = { confirmed: "reports", guest: "reports", lease: "does not report" };
 
 function formatGuest({ hasGuestAgent, addresses }: Vm__Output): string {
   if (!hasGuestAgent) return "";
-  return addresses.map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "reports no address";
+  // Only IPv4 addresses are compared with what the guest reports.
+  return addresses.filter(({ ip }) => !isIpv6(ip)).map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "reports no address";
 }
 
 function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {

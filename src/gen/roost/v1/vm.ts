@@ -278,7 +278,7 @@ export interface Vm__Output {
   restartPendingFields: string[];
   /** The machine type that it last ran with, such as pc-i440fx-7.2; empty if none has been recorded. */
   machineType: string;
-  /** In NIC order. */
+  /** In NIC order, with all IPv4 addresses first. */
   addresses: VmAddress__Output[];
   /** The guest agent has reported addresses since the VM started. */
   hasGuestAgent: boolean;
