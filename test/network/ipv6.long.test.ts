@@ -66,7 +66,7 @@ t.test("dual-stack networks", async (t) => {
 
   t.test("a unique local subnet uses NAT, and a global one is routed", async (t) => {
     t.equal(await askSource("a"), "2001:db8:99::1");
-    const p = await addGuest6(site, "p", 2, "public");
+    const p = await addGuest6(site, "p", 2, { network: "public" });
     await hosts.ip("lan", `route add ${PUBLIC.subnet6} via 2001:db8:99::1`);
     t.equal(await askSource("p"), p.ip6, "with replies through another node");
     await site.serve(t, "p", 7_711);

@@ -12,7 +12,7 @@ t.setTimeout(120_000);
 t.test("a guest sends only as itself, and never as a router", async (t) => {
   const site = await Site.make(t, { isPlain: true });
   site.log.ok({ type: "network.create", network: DUAL });
-  const [a, b] = [await addGuest6(site, "a", 1), await addGuest6(site, "b", 1)];
+  const [a, b] = [await addGuest6(site, "a", 1, { allowedAddresses: ["fd00:1::1:0:0/112", "::/0"] }), await addGuest6(site, "b", 1)];
   const packet = (next: number, payload: string, source = a.ip6): Packet => ({ source, next, payload });
   const solicit = (target: string, options = ""): string => `8700000000000000${hexIp(target)}${options}`;
   const advertise = (target: string, options = ""): string => `8800000020000000${hexIp(target)}${options}`;
@@ -26,8 +26,14 @@ t.test("a guest sends only as itself, and never as a router", async (t) => {
     "an advertisement without options": packet(ICMP, advertise(LINK_LOCAL.own)),
     "a router solicitation": packet(ICMP, `85000000000000000101${ownMac}`, LINK_LOCAL.own),
     "an MLD report": packet(HOP_BY_HOP, "3a000502000001008f00000000000000", LINK_LOCAL.own),
+    "an allowed address in the subnet": packet(ICMP, ECHO, "fd00:1::1:0:5"),
+    "an advertisement for it": packet(ICMP, advertise("fd00:1::1:0:5"), "fd00:1::1:0:5"),
+    "a packet that it forwards to a guest": { ...packet(ICMP, ECHO, "2001:db8::1"), destinationMac: b.mac },
   };
   const forged = {
+    "a packet that it forwards to the gateway": { ...packet(ICMP, ECHO, "2001:db8::1"), destinationMac: "02:00:0a:c8:ff:fe" },
+    "a packet that it forwards from the gateway": { ...packet(ICMP, ECHO, GATEWAY6), destinationMac: b.mac },
+    "an advertisement for a forwarded address": packet(ICMP, advertise("2001:db8::1")),
     "a neighbor's address": packet(ICMP, ECHO, b.ip6),
     "a neighbor's link-local address": packet(ICMP, solicit(b.ip6), LINK_LOCAL.neighbor),
     "the gateway's link-local address": packet(ICMP, solicit(b.ip6, `0101${ownMac}`), LINK_LOCAL.gateway),
@@ -52,7 +58,7 @@ t.test("a guest sends only as itself, and never as a router", async (t) => {
   };
   // Counted right after roost's filter, so that the bridge's own checks do not hide a gap.
   const watch = `table bridge seen { set labels { typeof ip6 flowlabel; flags dynamic; size 999; }
-    chain c { type filter hook prerouting priority -290; ether daddr 33:33:00:00:00:01 add @labels { ip6 flowlabel }; }; }`;
+    chain c { type filter hook prerouting priority -290; ip6 daddr ff02::1 iifname "rg0ac80001" add @labels { ip6 flowlabel }; }; }`;
   t.equal(await site.sh("h1", `echo '${watch}' | nft -f -`), "");
   const all = Object.entries({ ...allowed, ...forged });
   t.equal(await sendPackets(site, a, all.map(([, one]) => one)), "");

@@ -1,6 +1,7 @@
 /** Dual-stack guests on a site, and forged IPv6 packets. */
 import { parseIp6 } from "../../src/model/network/ipv6.ts";
 import { findNetworkByName, getGateway, ipToMac, type NewNetwork, toIpv6 } from "../../src/model/network/network.ts";
+import type { NicDefinition } from "../../src/model/vm/vm.ts";
 import { INNER, type Site } from "./site.ts";
 
 export const DUAL: NewNetwork = { ...INNER, subnet6: "fd00:1::/64" };
@@ -14,8 +15,9 @@ export interface Guest6 {
 }
 
 /** Creates a guest that is configured statically, as by cloud-init. */
-export async function addGuest6(site: Site, name: string, host: number, networkName = DUAL.name): Promise<Guest6> {
-  const ip = await site.guest(name, host, { network: networkName });
+export async function addGuest6(site: Site, name: string, host: number, nic: Partial<NicDefinition> = {}): Promise<Guest6> {
+  const { network: networkName = DUAL.name } = nic;
+  const ip = await site.guest(name, host, { ...nic, network: networkName });
   const network = findNetworkByName(site.log.state, networkName)!;
   const ip6 = toIpv6(network, ip)!;
   const gateway = toIpv6(network, getGateway(network)!);
@@ -32,14 +34,15 @@ export interface Packet {
   /** The IPv6 next header, and everything after the IPv6 header in hex. */
   next: number;
   payload: string;
-  destination?: string;
+  /** Default: all nodes. */
+  destinationMac?: string;
 }
 
-/** Sends packets from the guest's own MAC address to all ports. Each has its index plus one as its flow label. */
+/** Sends packets from the guest's own MAC address. Each has its index plus one as its flow label. */
 export async function sendPackets(site: Site, { name, mac }: Guest6, packets: readonly Packet[]): Promise<string> {
-  const frames = packets.map(({ source, next, payload, destination = "ff02::1" }, i) => {
-    const header = `6${hex(i + 1, 4).slice(1)}${hex(payload.length / 2, 2)}${hex(next, 1)}ff${hexIp(source)}${hexIp(destination)}`;
-    return `333300000001${hexMac(mac)}86dd${header}${payload}`;
+  const frames = packets.map(({ source, next, payload, destinationMac = "33:33:00:00:00:01" }, i) => {
+    const header = `6${hex(i + 1, 4).slice(1)}${hex(payload.length / 2, 2)}${hex(next, 1)}ff${hexIp(source)}${hexIp("ff02::1")}`;
+    return `${hexMac(destinationMac)}${hexMac(mac)}86dd${header}${payload}`;
   });
   const script = 'socket(S, 17, 3, 0) or die; $i = `cat /sys/class/net/eth0/ifindex`; send(S, pack("H*", $_), 0, pack("Sni x12", 17, 0, $i)) or die $! for @ARGV';
   return await site.hosts.output(name, ["perl", "-e", script, ...frames]);

@@ -25,7 +25,7 @@ function filesOf(context: ContextDefinition): Map<string, string> {
   const networks = [{ networkId: "lan", mode: "bridged" as const, problem: "" }];
   const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["br0", "roost1"], networks });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
-  log.ok({ type: "network.create", network: { id: "lan", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 } });
+  log.ok({ type: "network.create", network: { id: "lan", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450, subnet6: "fd00:1::/64" } });
   const nics: NicDefinition[] = [
     { network: "lan", bridge: "", mac: "", model: "virtio" },
     { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" },
@@ -48,7 +48,7 @@ t.test("cloud-init reads the seed", { skip: process.getuid?.() !== 0 && "chroot 
     for (const [kind, distribution, lines] of RENDERERS) {
       const convert = `cloud-init devel net-convert -p in -k ${format} -d "$PWD/out" -D ${distribution} -O ${kind}`;
       const made = await inside(filesOf(context).get(file), `${convert} && find out -type f -exec cat {} +`);
-      for (const line of lines) t.match(made, new RegExp(line), `${file} for ${kind}: ${line}`);
+      for (const line of [...lines, "fd00:1::a00:1", "fd00:1::a00:1fe"]) t.match(made, new RegExp(line), `${file} for ${kind}: ${line}`);
     }
   }
   const all = { sshKeys: ["ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk7"], password: "$6$a$b", files: { "/etc/motd": "Grüße" } };
