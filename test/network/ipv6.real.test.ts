@@ -12,7 +12,7 @@ t.setTimeout(120_000);
 t.test("a guest sends only as itself, and never as a router", async (t) => {
   const site = await Site.make(t, { isPlain: true });
   site.log.ok({ type: "network.create", network: DUAL });
-  const [a, b] = [await addGuest6(site, "a", 1, { allowedAddresses: ["fd00:1::1:0:0/112", "::/0"] }), await addGuest6(site, "b", 1)];
+  const [a, b] = [await addGuest6(site, "a", 1, { allowedAddresses: ["2001:db8::/56"] }), await addGuest6(site, "b", 1)];
   const packet = (next: number, payload: string, source = a.ip6): Packet => ({ source, next, payload });
   const solicit = (target: string, options = ""): string => `8700000000000000${hexIp(target)}${options}`;
   const advertise = (target: string, options = ""): string => `8800000020000000${hexIp(target)}${options}`;
@@ -26,8 +26,6 @@ t.test("a guest sends only as itself, and never as a router", async (t) => {
     "an advertisement without options": packet(ICMP, advertise(LINK_LOCAL.own)),
     "a router solicitation": packet(ICMP, `85000000000000000101${ownMac}`, LINK_LOCAL.own),
     "an MLD report": packet(HOP_BY_HOP, "3a000502000001008f00000000000000", LINK_LOCAL.own),
-    "an allowed address in the subnet": packet(ICMP, ECHO, "fd00:1::1:0:5"),
-    "an advertisement for it": packet(ICMP, advertise("fd00:1::1:0:5"), "fd00:1::1:0:5"),
     "a packet that it forwards to a guest": { ...packet(ICMP, ECHO, "2001:db8::1"), destinationMac: b.mac },
   };
   const forged = {

@@ -27,7 +27,7 @@ t.test("dual-stack networks", async (t) => {
     "network set default --subnet6 2001:DB8:0:0::/64",
     "network set default --size 300",
     "lease show 2001:db8:0::ac8:1",
-    "vm list -o wide",
+    "vm show web",
     "network create other --subnet6 2001:db8::/64",
     "network create other --subnet6 fd00::1/64",
     "network create other --subnet6 fd00::/48",
