@@ -32,7 +32,9 @@ t.test("isolation of real guests", { skip: await labSkipReason() }, async (t) =>
   const addresses = (name: Guest): string[] => leases.filter(({ vm }) => vm === name).flatMap(({ ip, ip6 }) => [ip, ip6]);
   /** Logs in from a node, over IPv4. */
   const sh = async (name: Guest, script: string): Promise<string> => {
-    const options = ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "ConnectTimeout=30", "LogLevel=ERROR"].map((one) => `-o${one}`);
+    const options = ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "ConnectTimeout=30", "LogLevel=ERROR"].map(
+      (one) => `-o${one}`,
+    );
     const ssh = ["ssh", "-i", key, ...options, `root@${addresses(name)[0]}`, `exec 2>&1; ${script}`];
     return (await lab.node("n1").exec(ssh, { timeoutMs: 90_000 })).stdout.trim();
   };
@@ -71,7 +73,10 @@ t.test("isolation of real guests", { skip: await labSkipReason() }, async (t) =>
   t.same(await countArrivals("web", "db", `${spoof} ${steal("del")}`), [0, 0], "a guest cannot use another source address");
 
   const { gateway, gateway6 } = await cluster.json<{ gateway: string; gateway6: string }>(["network", "show", "shop"]);
-  const server = lab.node("n1").exec("timeout 60 busybox nc -ll -p 7799 -e echo host", { timeoutMs: 70_000 }).catch(() => {});
+  const server = lab
+    .node("n1")
+    .exec("timeout 60 busybox nc -ll -p 7799 -e echo host", { timeoutMs: 70_000 })
+    .catch(() => {});
   await waitFor("the server", async () => (await lab.node("n1").exec(`busybox nc ${gateway6} 7799`)).stdout.includes("host"), WAIT_MS);
   t.match(await sh("web", `nc -w 9 ${gateway} 7799; nc -w 9 ${gateway6} 7799`), /refused.*refused/s, "its host refuses a guest");
 

@@ -33,7 +33,8 @@ t.test("dual-stack networks", async (t) => {
   t.same(await site.apply(), []);
   for (const name of ["h1", "h2", "lan", "b"]) await site.serve(t, name, 7_711);
   const askSource = async (from: string): Promise<string> => {
-    const script = '$c = IO::Socket::IP->new(LocalHost => "::", LocalPort => 99, ReuseAddr => 1, Listen => 1)->accept; print $c $c->peerhost';
+    const script =
+      '$c = IO::Socket::IP->new(LocalHost => "::", LocalPort => 99, ReuseAddr => 1, Listen => 1)->accept; print $c $c->peerhost';
     const server = hosts.start("lan", ["perl", "-MIO::Socket::IP", "-e", script]);
     t.teardown(() => void server.kill("SIGKILL"));
     await hosts.waitForPorts("lan", [99]);

@@ -6,7 +6,12 @@ import { Site } from "./site.ts";
 const [HOP_BY_HOP, UDP, FRAGMENT, ICMP, DESTINATION_OPTIONS] = [0, 17, 44, 58, 60];
 const ECHO = "8000000000000000";
 const ADVERT = `8600000040000708${"0".repeat(16)}`;
-const LINK_LOCAL = { own: "fe80::aff:fec8:1", neighbor: "fe80::aff:fec8:2", gateway: "fe80::ac8:fffe", random: "fe80::1234:5678:9abc:def0" };
+const LINK_LOCAL = {
+  own: "fe80::aff:fec8:1",
+  neighbor: "fe80::aff:fec8:2",
+  gateway: "fe80::ac8:fffe",
+  random: "fe80::1234:5678:9abc:def0",
+};
 
 t.setTimeout(120_000);
 t.test("a guest sends only as itself, and never as a router", async (t) => {
@@ -59,8 +64,21 @@ t.test("a guest sends only as itself, and never as a router", async (t) => {
     chain c { type filter hook prerouting priority -290; ip6 daddr ff02::1 iifname "rg0ac80001" add @labels { ip6 flowlabel }; }; }`;
   t.equal(await site.sh("h1", `echo '${watch}' | nft -f -`), "");
   const all = Object.entries({ ...allowed, ...forged });
-  t.equal(await sendPackets(site, a, all.map(([, one]) => one)), "");
+  t.equal(
+    await sendPackets(
+      site,
+      a,
+      all.map(([, one]) => one),
+    ),
+    "",
+  );
   await site.reach("a", b.ip6);
-  const labels = /elements = \{(.*?)\}/s.exec(await site.sh("h1", "nft list set bridge seen labels"))?.[1]?.split(",").map(Number);
-  t.same(all.flatMap(([name], i) => (labels?.includes(i + 1) === true ? [name] : [])), Object.keys(allowed));
+  const labels = /elements = \{(.*?)\}/s
+    .exec(await site.sh("h1", "nft list set bridge seen labels"))?.[1]
+    ?.split(",")
+    .map(Number);
+  t.same(
+    all.flatMap(([name], i) => (labels?.includes(i + 1) === true ? [name] : [])),
+    Object.keys(allowed),
+  );
 });

@@ -44,6 +44,7 @@ export async function sendPackets(site: Site, { name, mac }: Guest6, packets: re
     const header = `6${hex(i + 1, 4).slice(1)}${hex(payload.length / 2, 2)}${hex(next, 1)}ff${hexIp(source)}${hexIp("ff02::1")}`;
     return `${hexMac(destinationMac)}${hexMac(mac)}86dd${header}${payload}`;
   });
-  const script = 'socket(S, 17, 3, 0) or die; $i = `cat /sys/class/net/eth0/ifindex`; send(S, pack("H*", $_), 0, pack("Sni x12", 17, 0, $i)) or die $! for @ARGV';
+  const script =
+    'socket(S, 17, 3, 0) or die; $i = `cat /sys/class/net/eth0/ifindex`; send(S, pack("H*", $_), 0, pack("Sni x12", 17, 0, $i)) or die $! for @ARGV';
   return await site.hosts.output(name, ["perl", "-e", script, ...frames]);
 }

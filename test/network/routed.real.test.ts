@@ -40,7 +40,17 @@ t.test("a network with its own gateway and DNS", async (t) => {
     await hosts.ip("plain", "address flush dev eth0");
     await hosts.ip("plain", `link add name eth1 address ${ipToMac("10.201.0.9")} type veth peer name eth2 address 52:54:00:00:00:09`);
     const fixed = ["10.200.0.77=52:54:00:00:00:09"];
-    const told = { ...INNER, subnet6: "", gateway6: "", subnet: "10.200.0.0/16", gateway: GATEWAY, hostBridge: "", dns: [], domain: DNS_DOMAIN, fixed };
+    const told = {
+      ...INNER,
+      subnet6: "",
+      gateway6: "",
+      subnet: "10.200.0.0/16",
+      gateway: GATEWAY,
+      hostBridge: "",
+      dns: [],
+      domain: DNS_DOMAIN,
+      fixed,
+    };
     const [script, resolver] = [join(site.folder, "boot.sh"), join(site.folder, "resolv.conf")];
     await writeFile(script, bootScript(told).replace("/etc/resolv.conf", resolver));
     t.equal(await site.sh("plain", `busybox sh ${script} && dash ${script}`), "", "also a second time, and in another shell");

@@ -41,7 +41,15 @@ export function listNamespacePorts(view: View, edge: Edge): NamespacePort[] {
     hasRoute ||= gateway !== null;
     const ip6 = toIpv6(network, ip);
     return [
-      { bridge: networkBridgeName(network), ip, prefix: network.prefix, mac, mtu: network.mtu, ...(gateway !== null && { gateway }), ...(ip6 !== null && { ip6 }) },
+      {
+        bridge: networkBridgeName(network),
+        ip,
+        prefix: network.prefix,
+        mac,
+        mtu: network.mtu,
+        ...(gateway !== null && { gateway }),
+        ...(ip6 !== null && { ip6 }),
+      },
     ];
   });
 }

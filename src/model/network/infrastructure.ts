@@ -69,7 +69,10 @@ function listServerOptions(options: readonly (readonly string[])[]): string[] {
 /** Accepts `host`, `host:port`, URLs and Ceph's `[v2:host:port/nonce]`. */
 function extractHosts(endpoints: readonly string[]): string[] {
   const hosts = endpoints.flatMap(
-    (endpoint) => normalizeIp6(/\[([\da-f:.]+)\]/i.exec(endpoint)?.[1] ?? endpoint) ?? /^(?:\w+:\/\/(?:[^/@]*@)?|\[?v[12]:)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*|\])?$/.exec(endpoint)?.[1]?.toLowerCase() ?? [],
+    (endpoint) =>
+      normalizeIp6(/\[([\da-f:.]+)\]/i.exec(endpoint)?.[1] ?? endpoint) ??
+      /^(?:\w+:\/\/(?:[^/@]*@)?|\[?v[12]:)?(\w[\w.-]{0,252})(?::\d+)?(?:\/.*|\])?$/.exec(endpoint)?.[1]?.toLowerCase() ??
+      [],
   );
   return [...new Set(hosts)].toSorted();
 }

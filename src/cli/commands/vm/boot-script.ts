@@ -1,7 +1,10 @@
 /** A script for guests without cloud-init or DHCP. It derives the IP address from the MAC, so one copy serves a whole network. */
 import type { Network__Output } from "../../../gen/roost/v1/network.ts";
 
-type NetworkInfo = Pick<Network__Output, "name" | "subnet" | "subnet6" | "gateway" | "gateway6" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed">;
+type NetworkInfo = Pick<
+  Network__Output,
+  "name" | "subnet" | "subnet6" | "gateway" | "gateway6" | "mtu" | "hostBridge" | "dns" | "domain" | "fixed"
+>;
 
 /** For a POSIX shell and the `ip` of iproute2 or BusyBox. */
 export function bootScript(network: NetworkInfo): string {

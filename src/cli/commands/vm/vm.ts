@@ -90,7 +90,12 @@ const ADDRESS_SOURCES: Record<string, string> = { confirmed: "reports", guest: "
 function formatGuest({ hasGuestAgent, addresses }: Vm__Output): string {
   if (!hasGuestAgent) return "";
   // Only IPv4 addresses are compared with what the guest reports.
-  return addresses.filter(({ ip }) => !isIpv6(ip)).map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ") || "reports no address";
+  return (
+    addresses
+      .filter(({ ip }) => !isIpv6(ip))
+      .map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`)
+      .join(", ") || "reports no address"
+  );
 }
 
 function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {

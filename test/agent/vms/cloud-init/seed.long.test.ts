@@ -25,7 +25,10 @@ function filesOf(context: ContextDefinition): Map<string, string> {
   const networks = [{ networkId: "lan", mode: "bridged" as const, problem: "" }];
   const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["br0", "roost1"], networks });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
-  log.ok({ type: "network.create", network: { id: "lan", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450, subnet6: "fd00:1::/64" } });
+  log.ok({
+    type: "network.create",
+    network: { id: "lan", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450, subnet6: "fd00:1::/64" },
+  });
   const nics: NicDefinition[] = [
     { network: "lan", bridge: "", mac: "", model: "virtio" },
     { bridge: "br0", mac: "52:54:00:00:00:01", model: "virtio" },
