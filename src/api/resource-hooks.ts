@@ -1,9 +1,12 @@
 /** What a resource kind needs from the API beyond its pure declaration: drivers, the scheduler, or a wait for the nodes. */
 import { precondition, type Violation } from "../base/errors.ts";
+import { formatList } from "../base/text/format-list.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
+import type { Network } from "../model/network/network.ts";
+import { canRoute, canUseNetwork, getNetworkVdc } from "../model/network/tenancy.ts";
 import type { Node } from "../model/node/node.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
-import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
+import { apiNames, type ResourceKind, type ResourceRow, sortedRows } from "../model/resource.ts";
 import type { ResourceRows, ResourceTable } from "../model/resources.ts";
 import { poolSettings } from "../model/storage/pool.ts";
 import type { View } from "../model/view.ts";
@@ -44,6 +47,15 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
   networks: {
     authorize: authorizeNetwork,
+    async admit(network, before, view) {
+      const isCutOff = (other: Network): boolean =>
+        other.id !== network.id &&
+        other.lan === undefined &&
+        !canRoute(view, network, other) &&
+        (before === undefined ? canUseNetwork(other, getNetworkVdc(network)) : canRoute(view, before, other));
+      const names = network.lan === undefined ? sortedRows(view.networks).flatMap((other) => (isCutOff(other) ? other.name : [])) : [];
+      return names.length === 0 ? [] : [`it is not routed to ${formatList(names)}, because the networks are open to different vdcs (see \`roost docs tenant-networks\`)`];
+    },
     settle: ({ id }, context) => waitForNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
   },
   policies: {

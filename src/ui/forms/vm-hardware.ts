@@ -2,6 +2,7 @@
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
+import { canUseNetwork } from "../../model/network/tenancy.ts";
 import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
 import type { ListVolumesResponse__Output, Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { IMAGE_PREFIX } from "../../model/storage/image-catalog.ts";
@@ -148,10 +149,10 @@ function changeCd(vm: Vm, drive: Disk__Output | undefined, image: string | null)
   return { replace: { disks: [...disks.filter(({ target }) => target !== drive?.target), ...inserted] } };
 }
 
-async function loadNicFields(nic?: Nic__Output): Promise<Record<string, FormField>> {
+async function loadNicFields(vm: Vm, nic?: Nic__Output): Promise<Record<string, FormField>> {
   const model = { label: "Model", value: nic?.model || "virtio", options: NIC_MODELS };
   if (nic?.network === "") return { model };
-  const { networks } = await read<ListNetworksResponse__Output>("/networks");
+  const networks = (await read<ListNetworksResponse__Output>("/networks")).networks.filter((one) => canUseNetwork(one, getVdcName(vm)));
   const options = Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet || "DHCP"})`]));
   return {
     network: { label: "Network", value: nic?.network ?? networks[0]?.name ?? "", options, isNeeded: true, isWide: true },
@@ -173,7 +174,7 @@ function splitRanges(text: string): string[] {
 
 export async function addNic(vm: Vm): Promise<Form> {
   const about = "Leave the IP address blank to have one assigned automatically.";
-  const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields() };
+  const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields(vm) };
   return updateForm(vm, parts, ({ network = "", ip = "", model = "", allowed = "" }) =>
     ip + allowed === "" && model === "virtio"
       ? { addNic: [network] }
@@ -185,7 +186,7 @@ export async function addNic(vm: Vm): Promise<Form> {
 
 export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
   const about = "Changing the network or IP address also changes the MAC address, and deletes the port forwards to the old address.";
-  const parts = { title: `Edit NIC on ${vm.name}`, about, ...SAVE, fields: await loadNicFields(nic) };
+  const parts = { title: `Edit NIC on ${vm.name}`, about, ...SAVE, fields: await loadNicFields(vm, nic) };
   return updateForm(vm, parts, (_values, { allowed, ...changed }) => {
     const ranges = allowed === undefined ? {} : { allowedAddresses: splitRanges(allowed) };
     // The bridge and both addresses derive from the network, and the MAC address from the IP address.

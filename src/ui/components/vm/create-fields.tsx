@@ -4,6 +4,8 @@ import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import { isGranted } from "../../../model/access/vdc.ts";
+import { canUseNetwork } from "../../../model/network/tenancy.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
 import { type Draft, osDefaults, type DraftField, hasCloudInit, imageDefaults, SIZES, templateDefaults } from "../../view-models/new-vm.ts";
 import { hasRole, nodes, useQuery } from "../../client/store.ts";
@@ -35,9 +37,15 @@ interface FieldsProps {
 
 export function NewVmFields({ draft, onChange, images, templates, plannedPool, haVerdict, errors }: FieldsProps): JSX.Element {
   const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
-  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools ?? [];
-  const networks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks ?? [];
   const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => hasRole("operator", name)) ?? [];
+  const granted = vdcs.find(({ name }) => name === draft.vdc)?.pools;
+  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools.filter(({ name }) => isGranted(granted, name)) ?? [];
+  const networks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ?? [];
+  const names = networks.map(({ name }) => name);
+  const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
+  // The selected network may be another vdc's.
+  const isStale = names.length > 0 && ![...names, fallback, ""].includes(draft.network);
+  useEffect(() => void (isStale && onChange({ network: fallback })), [isStale, fallback]);
   const isListed = SIZES.some((size) => size.cpus === draft.cpus && size.memoryGib === draft.memoryGib);
   const isOther = useSignal(false);
   const first = useRef<HTMLInputElement>(null);
@@ -57,7 +65,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   };
   const networkOptions = {
     ...(draft.template !== "" && { "": "Same as the template" }),
-    default: "default",
+    [fallback]: fallback,
     ...Object.fromEntries(networks.map(({ name, subnet }) => [name, `${name} (${subnet})`])),
   };
   return (
@@ -133,7 +141,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
           onChange={(diskGib) => onChange({ diskGib })}
           error={errors.get("disk")}
         />
-        {(pools.length > 1 || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
+        {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
         {hosts.length > 0 && input("node", { label: "Node", options: nodeOptions })}
         {hosts.length > 1 &&

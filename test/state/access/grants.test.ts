@@ -1,0 +1,64 @@
+/** Grants hold on every path into a network, and an upgrade takes no connectivity away. */
+import t from "tap";
+import { desiredNetworks } from "../../../src/agent/networks/reconcile.ts";
+import { canRoute } from "../../../src/model/network/tenancy.ts";
+import { vdcTable } from "../../../src/network/rules/vdcs.ts";
+import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
+import { CommandLog, diskIn, pool } from "../log.ts";
+
+const network = (n: number, more: object = {}) => ({ id: `n${n}`, name: `n${n}`, base: `10.9.${n}.0`, size: 9, prefix: 24, mtu: 1_450, ...more });
+const nic = (name: string) => ({ network: name, bridge: "", mac: "", model: "virtio" as const });
+
+function withVdcs(...names: string[]): CommandLog {
+  const log = CommandLog.withNodes(1, { level: PROGRAM_LEVEL, bridges: ["roost1", "roost2"] });
+  for (const name of names) log.ok({ type: "vdc.create", name, quota: {} });
+  for (const n of [1, 2]) log.ok({ type: "network.create", network: network(n) });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  return log;
+}
+
+t.test("an upgrade closes the networks only if there are no tenants, and changes no routing", async (t) => {
+  for (const [log, sharedWith] of [[withVdcs(), []], [withVdcs("shop"), undefined]] as const) {
+    t.strictSame(log.state.networks.get("n1")?.sharedWith, sharedWith);
+    t.equal(vdcTable(desiredNetworks(log.state, "n1")), "");
+  }
+});
+
+t.test("a VM gets into a revoked network neither by a change nor from the trash", async (t) => {
+  const log = withVdcs("shop");
+  const close = (n: number) => ({ type: "resource.update", kind: "network", spec: network(n, { sharedWith: [] }) }) as const;
+  log.ok(pool("shared", true));
+  log.running("v", "n1", { vdc: "shop", disks: [diskIn("shared")], nics: [nic("n1")] });
+  log.ok(close(2));
+  const { definition, revision } = log.vm("v");
+  const change = { type: "vm.change", vmId: "v", definition: { ...definition, nics: [...definition.nics, nic("n2")] }, ifRevision: revision } as const;
+  t.match(log.refused(change), { reason: "network n2 is not shared with vdc shop" });
+  t.match(log.refused(close(1)), { reason: /VM v in vdc shop/ });
+  log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
+  log.done("v", "power-off");
+  log.ok(close(1));
+  t.match(log.refused({ type: "vm.undelete", vmId: "v", name: null }), { reason: "network n1 is not shared with vdc shop" });
+  log.ok({ type: "trash.purge", vmIds: ["v"], expired: false });
+});
+
+t.test("the nodes' zones agree with canRoute", async (t) => {
+  const log = withVdcs("a", "b", "c");
+  const owners = [["a"], ["a"], ["b"], ["c"], ["a", "b"], ["b", "a"], ["b", "c"], ["a", "*"]];
+  for (const [i, [vdc, ...sharedWith]] of owners.entries())
+    log.ok({ type: "resource.create", kind: "network", spec: network(i + 3, { vdc, sharedWith }) });
+  for (const name of ["ab", "ba", "bc", "cb", "ac"]) {
+    const spec = { name, vdc: name[0], peer: name[1] };
+    log.ok({ type: "resource.create", kind: "peering", spec });
+  }
+  const isRouted = (from: string, to: string): boolean => canRoute(log.state, log.state.networks.get(from)!, log.state.networks.get(to)!);
+  const { networks } = desiredNetworks(log.state, "n1");
+  const wrong = networks.flatMap((from) =>
+    networks.filter((to) => [from.zone!.name, ...from.zone!.peers].includes(to.zone!.name) !== isRouted(from.id, to.id)),
+  );
+  t.same(wrong, []);
+  t.same(
+    networks.flatMap(({ id }) => (isRouted("n3", id) ? id : [])),
+    ["n3", "n4", "n5", "n7", "n8"],
+    "not to c, which is only a peer's peer",
+  );
+});
