@@ -54,7 +54,11 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
         !canRoute(view, network, other) &&
         (before === undefined ? canUseNetwork(other, getNetworkVdc(network)) : canRoute(view, before, other));
       const names = network.lan === undefined ? sortedRows(view.networks).flatMap((other) => (isCutOff(other) ? other.name : [])) : [];
-      return names.length === 0 ? [] : [`it is not routed to ${formatList(names)}, because the networks are open to different vdcs (see \`roost docs tenant-networks\`)`];
+      return names.length === 0
+        ? []
+        : [
+            `it is not routed to ${formatList(names)}, because the networks are open to different vdcs (see \`roost docs tenant-networks\`)`,
+          ];
     },
     settle: ({ id }, context) => waitForNodes(context, ({ info }) => info?.networks?.some(({ networkId }) => networkId === id) === true),
   },

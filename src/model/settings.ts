@@ -1,6 +1,7 @@
 import { LEVEL_5 } from "./cluster/feature-level.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatDurationExact } from "../base/units.ts";
+import { NETWORK_SETTING_RULES } from "./network/settings.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -113,11 +114,6 @@ export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
   /** True if the cluster row stores it only once it is set. Settings with a `level` always work this way. */
   storedOnlyIfSet?: true;
 };
-
-function defineAllowSetting(destination: string, example: string): SettingRule {
-  const about = `Connections that VMs may open to ${destination}, written as firewall rules such as ${example}. If empty, no connections are allowed.`;
-  return { kind: "rules", initial: "", level: LEVEL_5, about };
-}
 
 /** One rule for each key: its default, its bounds, and the text of `roost settings show`. */
 export const SETTING_RULES: Record<SettingKey, SettingRule> = {
@@ -327,23 +323,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     about:
       "How often nodes sample host and VM resource usage. With thousands of VMs, a longer interval reduces the load on the hypervisors.",
   },
-  "network.encryption": {
-    kind: "choice",
-    initial: "none",
-    choices: ["none", "wireguard"],
-    storedOnlyIfSet: true,
-    about: "Set to wireguard to encrypt VM traffic between nodes, except on LANs. All nodes need wireguard-tools and UDP port 7713.",
-  },
-  "network.allowToNodes": defineAllowSetting("the nodes (DHCP and DNS are always allowed)", "tcp/7712@app=monitoring"),
-  "network.allowToPoolServers": defineAllowSetting("storage pool servers", "tcp/445"),
-  "network.allowToPowerDevices": defineAllowSetting("fence devices (BMCs)", "tcp/443@10.200.0.5"),
-  "network.tenantRange": {
-    kind: "cidr",
-    initial: "10.160.0.0/12",
-    level: LEVEL_5,
-    about:
-      "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
-  },
+  ...NETWORK_SETTING_RULES,
   "node.certificateMs": {
     kind: "number",
     initial: 31_536_000_000,

@@ -35,6 +35,7 @@ allow: [tcp/22]
 ---
 kind: network
 name: backend
+vdc: shop
 subnet: 10.20.0.0/24
 ---
 kind: vdc

@@ -34,6 +34,7 @@ const MISSING: Readonly<Record<string, string>> = {
   backup: "set",
   context: "set",
   image: "set",
+  peering: "set",
   snapshot: "set",
   subscription: "set",
   template: "set",

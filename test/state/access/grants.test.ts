@@ -6,7 +6,15 @@ import { vdcTable } from "../../../src/network/rules/vdcs.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { CommandLog, diskIn, pool } from "../log.ts";
 
-const network = (n: number, more: object = {}) => ({ id: `n${n}`, name: `n${n}`, base: `10.9.${n}.0`, size: 9, prefix: 24, mtu: 1_450, ...more });
+const network = (n: number, more: object = {}) => ({
+  id: `n${n}`,
+  name: `n${n}`,
+  base: `10.9.${n}.0`,
+  size: 9,
+  prefix: 24,
+  mtu: 1_450,
+  ...more,
+});
 const nic = (name: string) => ({ network: name, bridge: "", mac: "", model: "virtio" as const });
 
 function withVdcs(...names: string[]): CommandLog {
@@ -18,7 +26,10 @@ function withVdcs(...names: string[]): CommandLog {
 }
 
 t.test("an upgrade closes the networks only if there are no tenants, and changes no routing", async (t) => {
-  for (const [log, sharedWith] of [[withVdcs(), []], [withVdcs("shop"), undefined]] as const) {
+  for (const [log, sharedWith] of [
+    [withVdcs(), []],
+    [withVdcs("shop"), undefined],
+  ] as const) {
     t.strictSame(log.state.networks.get("n1")?.sharedWith, sharedWith);
     t.equal(vdcTable(desiredNetworks(log.state, "n1")), "");
   }
@@ -31,7 +42,8 @@ t.test("a VM gets into a revoked network neither by a change nor from the trash"
   log.running("v", "n1", { vdc: "shop", disks: [diskIn("shared")], nics: [nic("n1")] });
   log.ok(close(2));
   const { definition, revision } = log.vm("v");
-  const change = { type: "vm.change", vmId: "v", definition: { ...definition, nics: [...definition.nics, nic("n2")] }, ifRevision: revision } as const;
+  const nics = [...definition.nics, nic("n2")];
+  const change = { type: "vm.change", vmId: "v", definition: { ...definition, nics }, ifRevision: revision } as const;
   t.match(log.refused(change), { reason: "network n2 is not shared with vdc shop" });
   t.match(log.refused(close(1)), { reason: /VM v in vdc shop/ });
   log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });

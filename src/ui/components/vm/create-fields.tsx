@@ -39,8 +39,11 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   const isUnprotected = haVerdict !== null && !["protected", "not-running", "ha-off"].includes(haVerdict.code);
   const vdcs = useQuery<ListVdcsResponse__Output>("/vdcs", ["vdc"]).value.value?.vdcs.filter(({ name }) => hasRole("operator", name)) ?? [];
   const granted = vdcs.find(({ name }) => name === draft.vdc)?.pools;
-  const pools = useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools.filter(({ name }) => isGranted(granted, name)) ?? [];
-  const networks = useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ?? [];
+  const pools =
+    useQuery<ListPoolsResponse__Output>("/pools", ["pool"]).value.value?.pools.filter(({ name }) => isGranted(granted, name)) ?? [];
+  const networks =
+    useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ??
+    [];
   const names = networks.map(({ name }) => name);
   const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
   // The selected network may be another vdc's.

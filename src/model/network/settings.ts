@@ -1,0 +1,28 @@
+/** The rules of the `network.*` settings. */
+import { LEVEL_5 } from "../cluster/feature-level.ts";
+import type { SettingRule } from "../settings.ts";
+
+function defineAllowSetting(destination: string, example: string): SettingRule {
+  const about = `Connections that VMs may open to ${destination}, written as firewall rules such as ${example}. If empty, no connections are allowed.`;
+  return { kind: "rules", initial: "", level: LEVEL_5, about };
+}
+
+export const NETWORK_SETTING_RULES = {
+  "network.encryption": {
+    kind: "choice",
+    initial: "none",
+    choices: ["none", "wireguard"],
+    storedOnlyIfSet: true,
+    about: "Set to wireguard to encrypt VM traffic between nodes, except on LANs. All nodes need wireguard-tools and UDP port 7713.",
+  },
+  "network.allowToNodes": defineAllowSetting("the nodes (DHCP and DNS are always allowed)", "tcp/7712@app=monitoring"),
+  "network.allowToPoolServers": defineAllowSetting("storage pool servers", "tcp/445"),
+  "network.allowToPowerDevices": defineAllowSetting("fence devices (BMCs)", "tcp/443@10.200.0.5"),
+  "network.tenantRange": {
+    kind: "cidr",
+    initial: "10.160.0.0/12",
+    level: LEVEL_5,
+    about:
+      "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
+  },
+} satisfies Record<string, SettingRule>;
