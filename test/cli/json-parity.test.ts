@@ -42,7 +42,17 @@ for (const line of [
 }
 agents();
 host.files.set("nat.yaml", "name: nat\ncpus: 1\nmemory: 64MiB\n");
-for (const line of ["network create default", "vm create -f nat.yaml --stopped", "port-forward create one --port 2222 --vm nat"])
+for (const line of [
+  "network create default",
+  "vm create -f nat.yaml --stopped",
+  "port-forward create one --port 2222 --vm nat",
+  "network create lan --bridge br0 --subnet 192.168.1.0/24 --first-address 192.168.1.200 --size 9 --gateway 192.168.1.1",
+  "lb create one --port 80 --vms nat",
+  "vpn create one",
+  "vpn peer add one",
+  "ip create one --network lan",
+  "nat-gateway create one --network default --lan lan",
+])
   await host.run(line.split(" "));
 const cookie = await login();
 const problem = { code: "pool-room", severity: "warning", where: "n1", subject: "default", what: "", do: "" } as const;

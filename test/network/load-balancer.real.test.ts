@@ -2,12 +2,16 @@
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
+import { toIpv6 } from "../../src/model/network/network.ts";
 import { isInstalled } from "../../src/network/required-programs.ts";
 import { BalancerSite } from "./load-balancer.ts";
+import { INNER } from "./site.ts";
+
+const NETWORK = { ...INNER, subnet6: "fd00:200::/64" };
 
 t.setTimeout(600_000);
 t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not installed" }, async (t) => {
-  const lb = await BalancerSite.make(t);
+  const lb = await BalancerSite.make(t, NETWORK);
   const { site, edge } = lb;
   const listProcesses = (): Promise<string> => site.sh("h1", `pgrep -f "^haproxy -D -C ${edge.namespace.dir} "`);
 
@@ -16,6 +20,12 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     t.same(await lb.listAnswers(), ["web1", "web2"]);
     t.equal(await lb.get("/client"), lb.client, "X-Forwarded-For names the client");
     t.equal(await site.sh("h1", `ps -o uid= -p ${await listProcesses()}`), "65534");
+  });
+
+  await t.test("listens on IPv6", async (t) => {
+    const client = toIpv6(NETWORK, lb.client);
+    await site.hosts.ip("client", `address add ${client}/64 dev eth0 nodad`);
+    t.equal(await lb.get("/client", `[${toIpv6(NETWORK, lb.address)}]`), client);
   });
 
   await t.test("sends nothing to a member that fails its health check", async (t) => {

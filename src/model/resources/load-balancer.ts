@@ -10,6 +10,7 @@ import { judgePacket, PolicyResolver } from "../network/firewall-policy.ts";
 import { ALGORITHMS, listMembers, type LoadBalancer, type Member, selectVms } from "../network/load-balancer.ts";
 import { DEFAULT_NETWORK, DNS_DOMAIN, toIpv6 } from "../network/network.ts";
 import { findEdgeAddress, validateNetworkUse, validatePort } from "../network/service-networks.ts";
+import { findDefaultNetwork } from "../network/tenancy.ts";
 import { formatSelector, VDC_FIELD } from "../resource-fields.ts";
 import type { ResourceKind, SpecContext } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -179,7 +180,9 @@ function chooseNetworks(
   const attached = selectVms(view, selector).map(({ definition }) => definition.nics.flatMap(({ network }) => network ?? []));
   const isOwnNetwork = front !== undefined && (front.lan === undefined || attached[0]?.includes(front.name) === true);
   const common = attached.flat().find((name) => attached.every((names) => names.includes(name))) ?? attached.flat()[0];
-  const memberNetworkId = findNetwork(input.memberNetwork || (isOwnNetwork ? front.name : (common ?? DEFAULT_NETWORK))).id;
+  const memberNetworkId = findNetwork(
+    input.memberNetwork || (isOwnNetwork ? front.name : (common ?? findDefaultNetwork(view, selector.vdc) ?? DEFAULT_NETWORK)),
+  ).id;
   return { networkId: front?.id ?? memberNetworkId, memberNetworkId };
 }
 

@@ -6,9 +6,10 @@ import { describeEdge, EDGE_COLUMNS, edgeDetails } from "../network/edge-info.ts
 import { formatIp, parseCidr } from "../network/ipv4.ts";
 import { DEFAULT_NETWORK, formatSubnet } from "../network/network.ts";
 import { findEdgeAddress, validateNetworkUse, validatePort } from "../network/service-networks.ts";
-import { canUseNetwork, getNetworkVdc } from "../network/tenancy.ts";
+import { canUseNetwork, findDefaultNetwork, getNetworkVdc } from "../network/tenancy.ts";
 import {
   blocksOverlap,
+  formatEndpoint,
   formatPeerConfig,
   KEY_PLACEHOLDER,
   listPeers,
@@ -139,6 +140,7 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
     { networkId: innerNetworkId, field: "innerNetwork" },
   ],
   edge: () => ({}),
+  summarize: (vpn, view) => `accepts peers at ${formatEndpoint(view, vpn)}`,
   usedBy: ({ id }, view) => listPeers(view, id).map(({ name }) => `VPN peer ${name}`),
   mapSecrets: (row, replace) => ({ ...row, privateKey: replace({ place: `vpn/${row.id}`, text: row.privateKey }) }),
 };
@@ -160,7 +162,7 @@ function newVpn({ name, vdc, network, innerNetwork, address, subnet }: Vpn__Outp
     vdc,
     networkId: findNetwork(network || lans[0]!.name).id,
     ...(address !== "" && { ip: address }),
-    innerNetworkId: findNetwork(innerNetwork || (own?.name ?? DEFAULT_NETWORK)).id,
+    innerNetworkId: findNetwork(innerNetwork || (own?.name ?? findDefaultNetwork(view, vdc) ?? DEFAULT_NETWORK)).id,
     subnet: subnet || (candidates.find((block) => !taken.some((other) => blocksOverlap(block, other))) ?? ""),
     port: DEFAULT_PORT,
     endpoint: "",

@@ -14,6 +14,7 @@ import {
 } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../client/api.ts";
+import { Prose } from "../components/basics.tsx";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
 import { canViewCluster, findOperatedVdc, PERIODIC, useLoader } from "../client/store.ts";
@@ -56,6 +57,13 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
         </FormButton>
       </div>
       {children}
+      {value
+        ?.flatMap((resource) => listProblems(kind, resource))
+        .map((problem) => (
+          <p key={problem} class="note">
+            <Prose text={problem} />
+          </p>
+        ))}
       {value?.length === 0 && <p>No {kindPluralNoun(kind)} yet.</p>}
       <Table
         rows={value ?? undefined}
@@ -92,6 +100,12 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
   );
 }
 
+/** The details that need attention. They are too long for a table cell. */
+function listProblems(kind: ResourceKind, resource: ResourceMessage): string[] {
+  const details = kind.details?.(resource) ?? [];
+  return details.flatMap(([label, text]) => (["Problem", "Warning"].includes(label) && text !== "" ? `${resource.name}: ${text}` : []));
+}
+
 function loadAll<Resource>(kind: ResourceKind, signal: AbortSignal): Promise<Resource[]> {
   return fetchAllPages(
     (pageToken) => read<Record<string, unknown> & { nextPageToken: string }>(`/${kind.plural}`, { pageToken }, signal),
@@ -119,7 +133,7 @@ export function Resources({ name }: { name: string }): JSX.Element {
 export function Networks(): JSX.Element {
   return (
     <>
-      <ResourceSection kind="network" isPage refreshOn={["node", "vm"]} />
+      <ResourceSection kind="network" isPage refreshOn={["node", "vm", "load-balancer", "vpn"]} />
       <ResourceSection kind="floating-ip" refreshOn={["vm", "edge"]} />
       <ResourceSection kind="nat-gateway" refreshOn={["edge"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
