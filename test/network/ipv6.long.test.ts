@@ -1,6 +1,10 @@
 /** Dual-stack networks with real packets. Guests are network namespaces. */
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
+import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
+import { toIpv6 } from "../../src/model/network/network.ts";
+import { startEdge } from "./edge.ts";
+import { WEB } from "./load-balancer.ts";
 import { addGuest6, DUAL, GATEWAY6, hex, hexIp, hexMac } from "./ipv6.ts";
 import { INNER, Site } from "./site.ts";
 
@@ -101,6 +105,18 @@ t.test("dual-stack networks", async (t) => {
     await site.apply();
     t.equal(await site.ask("a", GATEWAY6, 7_711), "h1");
     for (const to of [BMC, FAR_BMC]) t.match(await site.ask("a", to, 7_711), "refused", to);
+  });
+
+  t.test("a load balancer answers at its IPv6 address", async (t) => {
+    log.ok({
+      type: "resource.create",
+      kind: "load-balancer",
+      spec: { ...WEB, protocol: "tcp", checkPath: "", memberPort: 7_711, vms: ["b"] },
+    });
+    const edge = await startEdge(t, site, { id: "web", host: 1 }, (context) => new LoadBalancerService(context));
+    const address = toIpv6(DUAL, log.state.edges.get("web")!.ports[0]!.ip)!;
+    await waitForOutput("a", `busybox nc -w 2 ${address} 80`, /^b$/);
+    t.match(await edge.namespace.run(["ip", "-6", "route"]), "fd00:1::/64");
   });
 
   t.test("an IPv4-only network drops IPv6", async (t) => {

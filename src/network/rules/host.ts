@@ -5,7 +5,7 @@ import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
 import { ruleMatch } from "./firewall.ts";
 import { forwardChains, outboundChains } from "./nat.ts";
-import { DROP_UNBRIDGED, type IpFamily, IPV4, nftSet, quote } from "./syntax.ts";
+import { DROP_UNBRIDGED, type IpFamily, IPV4, nftSet, pickRestricted, quote } from "./syntax.ts";
 
 export function ipTable(wanted: NodeNetworks): string {
   const { networks, underlay, tunnel, restricted = [] } = wanted;
@@ -67,15 +67,15 @@ function tunnelChains(ids: string): string {
 const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
 
 /** For each group, the set `restricted_GROUP` and the chain `guest_to_GROUP`, which refuses all but pings and the operator's exceptions. */
-export function restrictedGroupChains(restricted: readonly RestrictedHosts[], { ip, icmp, type, pick }: IpFamily): string {
+export function restrictedGroupChains(restricted: readonly RestrictedHosts[], family: IpFamily): string {
+  const { ip, icmp, type } = family;
   const chains = RESTRICTED_GROUPS.map((group) => {
-    const { addresses = [], allow = [] } = restricted.find((hosts) => hosts.group === group) ?? {};
-    const exceptions = allow.flatMap((rule) => {
-      const from = rule.from === null ? null : pick(rule.from);
+    const { addresses = [], allow = [] } = pickRestricted(restricted, family).find((hosts) => hosts.group === group) ?? {};
+    const exceptions = allow.map(({ from, ...rule }) => {
       const source = from === null ? "" : `${ip} saddr { ${from.join(", ")} } `;
-      return from?.length === 0 ? [] : [`    ${source}${ruleMatch({ ...rule, from: null })}accept\n`];
+      return `    ${source}${ruleMatch({ ...rule, from: null })}accept\n`;
     });
-    return `${nftSet(`restricted_${group}`, type, pick(addresses))}
+    return `${nftSet(`restricted_${group}`, type, addresses)}
   chain guest_to_${group} {
     ct direction reply accept
     ct state related accept

@@ -6,7 +6,7 @@ import { ipToMac, tapName } from "../../model/network/network.ts";
 import type { NatEdge, NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames } from "../interface-names.ts";
 import { ruleMatch } from "./firewall.ts";
-import { quote, rule } from "./syntax.ts";
+import { IPV4, pickRestricted, quote, rule } from "./syntax.ts";
 
 export const STEERING_TABLE = "bridge roost_nat";
 
@@ -15,7 +15,8 @@ const HEARTBEAT_TIMEOUT_S = 5;
 
 /** Unlike the other tables, it is flushed instead of replaced. That keeps the dynamic sets, so a reload does not interrupt the steering. */
 export function steeringTable(wanted: NodeNetworks): string {
-  const { networks, natEdges = [], restricted = [] } = wanted;
+  const { networks, natEdges = [] } = wanted;
+  const restricted = pickRestricted(wanted.restricted ?? [], IPV4);
   if (natEdges.length === 0 || networks.length === 0) return `add table ${STEERING_TABLE}\ndelete table ${STEERING_TABLE}\n`;
   const uplinks = networks.filter(({ lan }) => lan !== undefined).map(interfaceNames);
   const { floating = [], gateways = [] } = Object.groupBy(natEdges, ({ kind }) => (kind === "floating-ip" ? "floating" : "gateways"));
@@ -37,7 +38,7 @@ table ${STEERING_TABLE} {
   }
   chain steer {
     # A guest's own node handles the port forwards of all nodes.
-    ${forwardExceptions(wanted)}
+    ${forwardExceptions({ ...wanted, restricted })}
     ${rule`ether daddr set ip saddr map ${listNextHops(floating)} goto check_live`}
     ${rule`ether daddr set ip saddr map ${listNextHops(gateways)} goto check_live`}
   }
@@ -78,6 +79,6 @@ function forwardExceptions({ networks, restricted = [] }: NodeNetworks): string 
 }
 
 function restrictionRules({ addresses, allow }: RestrictedHosts): string[] {
-  const exceptions = allow.filter(({ from }) => from === null || from.length > 0).map((one) => `${ruleMatch(one)}accept`);
+  const exceptions = allow.map((one) => `${ruleMatch(one)}accept`);
   return addresses.length === 0 ? [] : [...exceptions, "drop"].map((rest) => rule`ip daddr ${addresses} ` + rest);
 }

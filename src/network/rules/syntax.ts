@@ -1,6 +1,6 @@
 /** Building blocks of nftables rules. Pure. */
 import { isIpv6 } from "../../model/network/ipv6.ts";
-import type { LocalNetwork } from "../fabric.ts";
+import type { LocalNetwork, RestrictedHosts } from "../fabric.ts";
 
 /** What differs between the rules for IPv4 and IPv6. */
 export interface IpFamily {
@@ -43,6 +43,15 @@ export const FILTERED_MARK = "0x726f6f74";
  * 01:80:c2:00:00:0x or if the port is off its bridge. The kind keeps a physical NIC with a similar name from matching.
  */
 export const DROP_UNBRIDGED = 'iifname "rg*" meta iifkind { "tun", "veth" } drop';
+
+/** Leaves out the addresses of the other IP version. */
+export function pickRestricted(restricted: readonly RestrictedHosts[], { pick }: IpFamily): RestrictedHosts[] {
+  return restricted.map(({ group, addresses, allow }) => ({
+    group,
+    addresses: pick(addresses),
+    allow: allow.map((one) => ({ ...one, from: one.from === null ? null : pick(one.from) })).filter(({ from }) => from?.length !== 0),
+  }));
+}
 
 export function nftSet(name: string, type: string, elements: readonly string[], more = ""): string {
   return `  set ${name} { type ${type};${more}${elements.length === 0 ? "" : ` elements = { ${elements.join(", ")} }`} }`;

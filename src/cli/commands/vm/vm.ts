@@ -102,9 +102,12 @@ function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
   return quiescedBy === "" ? "" : `by ${quiescedBy} until ${formatTime(quiescedUntilMs)}`;
 }
 
-function formatNic({ mac, bridge, network, ip, allowedAddresses }: Nic__Output): string {
+function formatNic({ mac, bridge, network, ip, allowedAddresses }: Nic__Output, { addresses }: Vm__Output): string {
+  const ip6 = addresses.find((address) => address.mac === mac && isIpv6(address.ip))?.ip;
   const allowed = allowedAddresses.length === 0 ? "" : `, also allowed: ${allowedAddresses.join(", ")}`;
-  return network === "" ? `NIC ${mac}: bridge ${bridge}\n` : `NIC ${mac}: network ${network}, ${ip || "DHCP"}${allowed}\n`;
+  return network === ""
+    ? `NIC ${mac}: bridge ${bridge}\n`
+    : `NIC ${mac}: network ${network}, ${ip || "DHCP"}${ip6 === undefined ? "" : `, ${ip6}`}${allowed}\n`;
 }
 
 /** The most important note: why the VM is not in its desired state, or else its first warning. */
@@ -217,7 +220,7 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
       (disk) =>
         `Disk ${disk.target}: pool ${disk.pool}${disk.sizeBytes === 0 ? "" : `, ${formatBytes(disk.sizeBytes)}`}${disk.source === "" ? "" : `, from ${disk.source}`}${disk.volumeId === "" ? "" : `, volume ${disk.volumeId}`}\n`,
     ),
-    ...(definition?.nics ?? []).map(formatNic),
+    ...(definition?.nics ?? []).map((nic) => formatNic(nic, vm)),
     ...formatNetworkRules(vm.name, rules),
     ...vm.warnings.map((warning) => `${colorize(io, "yellow", "Warning:")} ${warning}\n`),
     ...describeChanges({ ...vm, nextDefinition: null }, vm).map((line) => `Pending change: ${line}\n`),
