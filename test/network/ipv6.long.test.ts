@@ -2,6 +2,7 @@
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
+import type { LoadBalancer } from "../../src/model/network/load-balancer.ts";
 import { toIpv6 } from "../../src/model/network/network.ts";
 import { startEdge } from "./edge.ts";
 import { WEB } from "./load-balancer.ts";
@@ -108,11 +109,8 @@ t.test("dual-stack networks", async (t) => {
   });
 
   t.test("a load balancer answers at its IPv6 address", async (t) => {
-    log.ok({
-      type: "resource.create",
-      kind: "load-balancer",
-      spec: { ...WEB, protocol: "tcp", checkPath: "", memberPort: 7_711, vms: ["b"] },
-    });
+    const spec: LoadBalancer = { ...WEB, protocol: "tcp", checkPath: "", memberPort: 7_711, vms: ["b"] };
+    log.ok({ type: "resource.create", kind: "load-balancer", spec });
     const edge = await startEdge(t, site, { id: "web", host: 1 }, (context) => new LoadBalancerService(context));
     const address = toIpv6(DUAL, log.state.edges.get("web")!.ports[0]!.ip)!;
     await waitForOutput("a", `busybox nc -w 2 ${address} 80`, /^b$/);

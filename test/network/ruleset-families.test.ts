@@ -19,7 +19,7 @@ t.test("the hosts' IPv6 addresses stay out of the IPv4 rules", async (t) => {
     networks: [{ ...network, forwards: [{ protocol: "tcp", port: 80, vmPort: 80, ip: "10.0.0.1" }] }],
     nics: [],
     underlay: { own: "192.0.2.1", others: [] },
-    natEdges: [{ kind: "nat-gateway", ip: "10.0.0.2", mac: "02:00:0a:00:00:02", serves: "10.0.0.0/24" }],
+    natEdges: [{ kind: "nat-gateway", address: "192.0.2.9", ip: "10.0.0.2", mac: "02:00:0a:00:00:02", serves: "10.0.0.0/24" }],
     restricted: [
       { group: "nodes", addresses: ["192.0.2.1", "2001:db8::1"], allow: [{ protocol: "tcp", ports: null, from: ["2001:db8::2"] }] },
     ],

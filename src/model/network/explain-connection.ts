@@ -146,6 +146,8 @@ export class ConnectionExplainer {
       return [toCheck("routing", true, `A port forward leads to port ${forward.vmPort} of a VM.`), ...inbound];
     }
     if (group !== undefined && isVirtual(source.network)) return [this.#checkHosts(group, { protocol, port, peer: source.address })];
+    if (isVirtual(source.network) && destination.network === undefined && this.#isNearby6(destination.address) && protocol !== ICMP6)
+      return [toCheck("hosts", false, "Over IPv6, VMs cannot connect to the hosts' subnets or to other unique local addresses.")];
     const peer = isVirtual(destination.network) ? source.address : this.#translateSource(source);
     const holderId = this.#view.leases.get(destination.address)?.holder?.id ?? "";
     const target = this.#view.floatingIps.get(holderId)?.target;
@@ -190,6 +192,11 @@ export class ConnectionExplainer {
     return Object.entries(listInfrastructureHosts(this.#view)).find(([, hosts]) => hosts.includes(address))?.[0] as
       | InfrastructureGroup
       | undefined;
+  }
+
+  #isNearby6(address: string): boolean {
+    const subnets = listInfrastructureHosts(this.#view).nodes.map((host) => `${host}/64`);
+    return ["fc00::/7", ...subnets].some((subnet) => isInCidr6(address, subnet));
   }
 
   #checkHosts(group: InfrastructureGroup, packet: Packet): Check {
