@@ -14,7 +14,7 @@ import { listNodeEdges } from "../model/network/edge.ts";
 import { PARK_MS } from "../model/node/node.ts";
 import { shouldStopWithCluster } from "../model/cluster/shutdown.ts";
 import { findCeph } from "../model/storage/ceph.ts";
-import { evacuateHost, type HostShutdownDeps, waitForCondition, waitForStorage } from "./host/shutdown.ts";
+import { evacuateHost, type HostShutdownDeps, waitForEdgeRelease, waitForStorage } from "./host/shutdown.ts";
 import type { AgentPart } from "./parts/agent.ts";
 import type { PartContext } from "./parts/context.ts";
 import { isService } from "./service/systemd.ts";
@@ -30,8 +30,6 @@ const LEADER_LINGER_MS = 3_000;
 export const RESTART_PARK_MS = 60_000;
 /** Without a quorum the park cannot be recorded. */
 const PARK_TIMEOUT_MS = 5_000;
-/** Nor can the release of an edge. */
-const RELEASE_TIMEOUT_MS = 5_000;
 
 /** Stops the agent on cluster shutdown. The leader lingers so that the others learn of it. `run` identifies this agent run. */
 export function stopOnClusterShutdown({ identity, stopping, log }: PartContext, store: Store, run: string): void {
@@ -94,14 +92,14 @@ export interface ShutdownDeps {
 /** Protects the VMs as far as possible before the daemon stops on a signal. Never throws. */
 export async function prepareShutdown({ nodeId, parkMs, store, park, checkHostShutdown, endVms, clock, log }: ShutdownDeps): Promise<void> {
   const held = (): string[] => [...(store.view().claimsByNode.get(nodeId) ?? [])];
-  const hasEdges = (): boolean => listNodeEdges(store.view(), nodeId).length > 0;
-  if (held().length === 0 && !hasEdges() && findCeph(store.view()) === null) return;
+  const hasEdges = listNodeEdges(store.view(), nodeId).length > 0;
+  if (held().length === 0 && !hasEdges && findCeph(store.view()) === null) return;
   if (await checkHostShutdown()) {
     if (held().length > 0) await evacuateHost({ nodeId, store, stopVms: endVms, clock, log });
-    await waitForCondition(() => !hasEdges(), RELEASE_TIMEOUT_MS, store, clock);
+    await waitForEdgeRelease(nodeId, store, clock);
     return await waitForStorage({ nodeId, store, clock, log });
   }
-  if (!hasEdges() && !held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
+  if (!hasEdges && !held().some((vmId) => store.view().vms.get(vmId)?.claim?.deadline === true)) return;
   try {
     await withTimeout(park(parkMs), PARK_TIMEOUT_MS, "recording the planned agent restart", clock);
     log.info("node parked; HA VMs keep running until the agent returns", { forMs: parkMs });

@@ -8,6 +8,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
 import { describeReplicaWait } from "./disk-replica.ts";
+import { listNodeEdges } from "../../model/network/edge.ts";
 
 /** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
@@ -32,7 +33,7 @@ function describeUnreachable(view: View, node: Node, nowMs: number): string {
   const silent = `a heartbeat (unreachable for ${formatWait(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))})`;
   const holds = [...(view.claimsByNode.get(node.id) ?? [])].some((id) => view.vms.get(id)?.claim?.deadline === true);
   const hasNoDeadlines = node.info?.keeperCannotKill === true;
-  if (!holds && !hasNoDeadlines) return `${silent}; none of its VMs can fail over automatically`;
+  if (!holds && !hasNoDeadlines && listNodeEdges(view, node.id).length === 0) return `${silent}; none of its VMs can fail over automatically`;
   const attempt = view.fencing.get(node.id)?.attempt;
   const fence =
     attempt?.state === "open"

@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
+import { listNodeEdges } from "../../model/network/edge.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { checkStorageCanSpare } from "../../model/storage/ceph-safety.ts";
 import type { View } from "../../model/view.ts";
@@ -24,6 +25,8 @@ const MIGRATION_GRACE_MS = 5_000;
 const SHUTDOWN_RETRY_MS = 15_000;
 /** How long to keep reporting stopped VMs. If all hosts shut down together, quorum is soon lost. */
 const REPORT_TIMEOUT_MS = 10_000;
+/** Without a quorum, the release of an edge cannot be recorded. */
+const RELEASE_TIMEOUT_MS = 5_000;
 
 /** Resolves when the node has no VMs left, or on timeout. Never throws. */
 export async function evacuateHost({ nodeId, store, stopVms, clock, log }: HostShutdownDeps): Promise<void> {
@@ -78,12 +81,17 @@ export async function waitForStorage({ nodeId, store, clock, log }: Omit<HostShu
     log.warn("host is shutting down although the cluster storage needs it", { reason: findReason() });
 }
 
+/** Resolves once the node has released its edges, or on timeout. */
+export async function waitForEdgeRelease(nodeId: string, store: HostShutdownDeps["store"], clock: Clock): Promise<void> {
+  await waitForCondition(() => listNodeEdges(store.view(), nodeId).length === 0, RELEASE_TIMEOUT_MS, store, clock);
+}
+
 function hasMigrations(view: View, nodeId: string): boolean {
   return [...(view.claimsByNode.get(nodeId) ?? [])].some((vmId) => view.vms.get(vmId)?.migration !== undefined);
 }
 
 /** Resolves to true as soon as the condition holds, or to false on timeout. */
-export async function waitForCondition(
+async function waitForCondition(
   condition: () => boolean,
   withinMs: number,
   store: Pick<Store, "subscribe">,

@@ -38,6 +38,7 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import type { TransferPart } from "./transfer.ts";
 import { openWeb, webAddress } from "./web.ts";
+import { waitForEdgeRelease } from "../host/shutdown.ts";
 
 /** For calls that are forwarded to another node. */
 const CONNECT_TIMEOUT_MS = 2_000;
@@ -199,7 +200,10 @@ function createHooks(
     receiveMigration: (from, stream) => agent.receiveMigration(from, stream),
     async stopAgent({ parkMs, releasesEdges }) {
       if (parkMs > 0) await agent.park(parkMs);
-      if (releasesEdges === true) agent.leaveEdges();
+      if (releasesEdges === true) {
+        agent.leaveEdges();
+        await waitForEdgeRelease(identity.nodeId, replica, context.clock);
+      }
       await stopping.stopAfter(LINGER_MS);
     },
     upgrades: createUpgradesHook(context.config.data, releaseKeyDirectory(process.env)),
