@@ -104,9 +104,12 @@ t.test("an edge fails over", { skip: isInstalled("haproxy") ? await labSkipReaso
   await Promise.all([n1.pause("agent"), n2.pause("agent")]);
   await waitFor("the address to be withdrawn without a quorum", () => !hasPort(n1) && !hasPort(n2), SOON_MS);
   const options = ["-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oBatchMode=yes", "-p2222"];
-  const ping = await tryRun(["ssh", "-i", key, ...options, `root@${n3.ip}`, `ping -c1 -W20 ${lab.subnet}.254`], { timeoutMs: SOON_MS });
+  const ping = await tryRun(
+    ["ssh", "-i", key, ...options, `root@${n3.ip}`, `for i in $(seq 30); do ping -c1 -W1 ${lab.subnet}.254 && break; done`],
+    { timeoutMs: SOON_MS },
+  );
   t.match(ping.stdout, "1 packets received", "without a quorum, a running VM keeps outbound access, although its NAT gateway is down");
-  const page = await tryRun(["curl", "-sk", "--noproxy", "*", `https://${webAddress(apiAddress)}/`]);
+  const page = await tryRun(["curl", "-sk", "--compressed", "--noproxy", "*", `https://${webAddress(apiAddress)}/`]);
   t.match(page.stdout, /<!doctype html>/i, "and the web UI answers at a node's own address");
   await Promise.all([n1.resume("agent"), n2.resume("agent")]);
 

@@ -33,7 +33,8 @@ function describeUnreachable(view: View, node: Node, nowMs: number): string {
   const silent = `a heartbeat (unreachable for ${formatWait(nowMs - (node.silence?.sinceMs ?? node.stateSinceMs))})`;
   const holds = [...(view.claimsByNode.get(node.id) ?? [])].some((id) => view.vms.get(id)?.claim?.deadline === true);
   const hasNoDeadlines = node.info?.keeperCannotKill === true;
-  if (!holds && !hasNoDeadlines && listNodeEdges(view, node.id).length === 0) return `${silent}; none of its VMs can fail over automatically`;
+  if (!holds && !hasNoDeadlines && listNodeEdges(view, node.id).length === 0)
+    return `${silent}; none of its VMs can fail over automatically`;
   const attempt = view.fencing.get(node.id)?.attempt;
   const fence =
     attempt?.state === "open"

@@ -5,7 +5,7 @@ import { runProgram } from "./run.ts";
 
 /** The kernel waits tens of milliseconds after each deletion, but only once for a whole group. Nothing else uses this number. */
 const GROUP = 0x726f6f73;
-const LIMITS = { what: "deleting network interfaces", timeoutMs: 2_000, maxBytes: 2 ** 24, package: "iproute2" };
+const LIMITS = { what: "deleting network interfaces", timeoutMs: 10_000, maxBytes: 2 ** 24, package: "iproute2" };
 
 let batch: { names: Set<string>; done: Promise<void> } | null = null;
 

@@ -31,8 +31,7 @@ const TIMEOUT_MS = 10_000;
 /** Prints the holder's pid once it is in the new namespace. */
 const START_HOLDER = ["setsid", "--fork", "unshare", "--net", "sh", "-c", "echo $$; exec sleep infinity > /dev/null 2>&1"];
 
-/** `arp_notify` sends a gratuitous ARP when a port comes up, so that switches and bridges learn where the address is now. */
-const SYSCTLS = "cd /proc/sys/net/ipv4; echo 1 > conf/default/arp_notify; echo 1 > conf/default/arp_ignore; echo 0 > ip_forward";
+const SYSCTLS = "cd /proc/sys/net/ipv4; echo 1 > conf/default/arp_ignore; echo 0 > ip_forward";
 
 export class EdgeNamespace {
   /** For the files of the edge's service. It is deleted with the namespace. */
@@ -78,6 +77,10 @@ export class EdgeNamespace {
   async activate(ports: readonly NamespacePort[]): Promise<void> {
     const steps = ports.map(({ ip, bridge }) => `link set dev ${tapName(ip)} master ${bridge} up\n`);
     await run(this.#host, ["ip", "-batch", "-"], steps.join(""));
+    // Looking up its own address sends a gratuitous ARP three times, so that switches and bridges learn where the address is now. The one
+    // that `arp_notify` sends is lost, because the bridge is not forwarding yet.
+    const announcements = ports.map(({ ip }, i) => `neighbor replace ${ip} dev eth${i} use\n`);
+    await this.run(["ip", "-batch", "-"], announcements.join(""));
   }
 
   /** Withdraws the addresses. `names` are the ports' interfaces on the host. */
