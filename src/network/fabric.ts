@@ -192,6 +192,8 @@ export interface Fabric {
   watch?(changed: () => void, signal: AbortSignal): Promise<void>;
   /** By network ID: what the last `apply` had to skip, although VMs can use the network. */
   readonly warnings?: ReadonlyMap<string, string>;
+  /** Why the last `apply` could not load the rules; empty if they are in force. */
+  readonly rulesProblem?: string;
   /** The node's public key, as of the last `apply`; undefined: it has no WireGuard. */
   readonly wireguardKey?: string | undefined;
   /** The leases that were seen and not yet forgotten, from oldest to newest. */

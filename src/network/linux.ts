@@ -56,6 +56,7 @@ interface AppliedNetworks {
 export class LinuxFabric implements Fabric {
   readonly mode = "bridged";
   readonly warnings = new Map<string, string>();
+  rulesProblem = "";
   readonly #enter: readonly string[];
   readonly #servers: DhcpServers;
   readonly #guard: FlushGuard;
@@ -104,12 +105,14 @@ export class LinuxFabric implements Fabric {
     try {
       if (fullResync || this.#applied?.text !== text) {
         this.#applied = null;
+        this.rulesProblem = "the rules are being loaded";
         this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted))) };
       }
       if (fullResync && wanted.networks.length > 0) await this.#checkFirewalls();
       if (this.#firewallWarnings !== "") for (const { id } of wanted.networks) this.warnings.set(id, this.#firewallWarnings);
       return await this.#serve(wanted, this.#applied);
     } catch (thrown) {
+      if (this.rulesProblem !== "") this.rulesProblem = describeProblem(thrown);
       return new Map(wanted.networks.map(({ id }) => [id, describeProblem(thrown)]));
     }
   }
@@ -168,6 +171,7 @@ export class LinuxFabric implements Fabric {
       await this.#detachUnfiltered(possible, areThere);
       throw thrown;
     });
+    this.rulesProblem = "";
     if (possible.networks.length === 0) await this.#guard.stop();
     else if (!(await this.#guard.ensure())) for (const { id } of possible.networks) this.warnings.set(id, UNGUARDED_WARNING);
     await this.#setLinks(possible, links);

@@ -60,8 +60,8 @@ export function* listTaskCandidates(
     const target = getJobTarget(vm, task, job);
     const node = target === null ? undefined : view.nodes.get(target.nodeId);
     if (target === null || node === undefined) continue;
-    const kind = `${node.id} ${job.name} ${task.action} ${task.connection ?? ""} ${task.vdc}`;
-    const admission = admitted.get(kind) ?? admitJob(view.cluster, task, job, node, NONE_USED);
+    const kind = `${node.id} ${job.name} ${task.action} ${undo} ${task.connection ?? ""} ${task.vdc}`;
+    const admission = admitted.get(kind) ?? admitJob(view, task, job, node, NONE_USED);
     admitted.set(kind, admission);
     const { slot, ok } = admission;
     if (!ok) continue;

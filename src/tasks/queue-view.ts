@@ -1,7 +1,9 @@
 /** Describes the slot pools for display: which jobs hold slots, which are queued, and their expected wait. Pure. */
+import { listPresentDevices } from "../model/network/devices.ts";
 import { parseLimitKey } from "../model/task/limit-settings.ts";
 import {
   computeConnection,
+  deviceConnection,
   findJobConnection,
   isSlotFree,
   getSlotPool,
@@ -20,7 +22,7 @@ import { inDispatchOrder, RoundRobin } from "./orchestrate.ts";
 export interface PoolView {
   key: string;
   kind: "compute" | "device" | "backup";
-  /** Name of the node, or of the device or backup store. */
+  /** Name of the node or backup store, or a device and its node: `firewall on n1`. */
   connection: string;
   /** Empty if the pool belongs to the connection as a whole. */
   vdc: string;
@@ -66,10 +68,8 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
   };
   for (const node of view.nodes.values()) {
     if (node.info === null || node.state === "removed") continue;
-    const connections = [
-      computeConnection(node),
-      ...(node.info.connections ?? []).map((one) => ({ ...one, id: one.name, sessions: one.maxSessions })),
-    ];
+    const devices = node.info.connections === undefined ? [] : listPresentDevices(view);
+    const connections = [computeConnection(view, node), ...devices.map((device) => deviceConnection(view, node, device))];
     for (const connection of connections) if (!getSlotPool(view.cluster, connection, "").byVdc) add(connection, "");
   }
   for (const { name } of view.backupStores.values())
@@ -79,7 +79,7 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
       const task = view.tasks.get(id);
       for (const job of task?.jobs ?? []) {
         const node = view.nodes.get(job.nodeId ?? "");
-        const connection = task === undefined || node === undefined ? null : findJobConnection(task, job, node);
+        const connection = task === undefined || node === undefined ? null : findJobConnection(view, task, job, node);
         if (task === undefined || connection === null || !isDispatched(job) || job.slot === null) continue;
         const pool = add(connection, task.vdc);
         // A job may hold a slot without having waited for one: a power-on under faststatechanges waits for none, but its deploy counts.
@@ -92,7 +92,7 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
   for (const candidate of listJobCandidates(view, atMs)) {
     if (candidate.slot === null || candidate.slot.size === null) continue;
     const node = view.nodes.get(candidate.send.nodeId);
-    const connection = node === undefined ? null : findJobConnection(candidate.task, candidate.job, node);
+    const connection = node === undefined ? null : findJobConnection(view, candidate.task, candidate.job, node);
     if (connection === null) continue;
     const pool = add(connection, candidate.task.vdc);
     waiting.set(pool, [...(waiting.get(pool) ?? []), candidate]);
@@ -118,8 +118,8 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
     const node = view.nodes.get(target?.nodeId ?? "") ?? view.nodes.get(job.nodeId ?? "");
     if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
     if (node === undefined) return { ...base, why: "its node and slot pool are unknown until the VM is placed" };
-    const connection = findJobConnection(task, job, node);
-    if (connection === null) return { ...base, why: `${node.name} has no ${JOBS[job.name].pool} ${task.connection ?? ""}` };
+    const connection = findJobConnection(view, task, job, node);
+    if (connection === null || (JOBS[job.name].device !== undefined && task.state === "rolling-back")) return { ...base, why: "it does not need a slot" };
     const slot = getJobSlot(view.cluster, task, job, connection);
     if (slot === null || slot.size === null) return { ...base, why: "it does not need a slot (openSession.faststatechanges)" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);
@@ -147,7 +147,8 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
   const wished = Number(view.cluster?.limits?.[own] ?? view.cluster?.settings[base as "openSession"] ?? size);
   const capped = sessions !== null && sessions < wished;
-  const name = pool === "compute" ? (view.nodes.get(id)?.name ?? id) : id;
+  const node = view.nodes.get(id.slice(id.indexOf("/") + 1))?.name ?? id;
+  const name = { compute: node, device: `${driver} on ${node}`, backup: id }[pool];
   const why = capped
     ? `the ${driver} driver allows ${sessions} (${setting} is ${wished})`
     : `${setting}${byVdc ? ", per vdc" : recovery === true ? ", for failovers" : ""}`;

@@ -3,6 +3,7 @@
  * leader's work. The content always equals what `candidates` finds in the same view (walk.test, ready.test).
  */
 import type { Cluster } from "../model/cluster/cluster.ts";
+import { hasDevice } from "../model/network/devices.ts";
 import { isResponsive, type Node } from "../model/node/node.ts";
 import { isTaskId } from "../model/task/task.ts";
 import { listReadyJobs } from "../model/task/flow.ts";
@@ -40,6 +41,8 @@ export class ReadyQueue {
   readonly #delayed = new Map<string, number>();
   readonly #nodes = new Map<string, NodeReadiness>();
   #settings: Pick<Cluster, "settings" | "limits"> | null = null;
+  /** Whether the cluster has a network device, on which the keys of the compute pools may depend. */
+  #hasDevice = false;
   readonly #backOff: Backoff | null;
   #context: DispatchContext = { isKnownWhatRuns: true, backOff: null, admitted: new Map() };
 
@@ -60,6 +63,7 @@ export class ReadyQueue {
     for (const map of [this.immediate, this.pools, this.#byObject, this.#objects, this.#heads, this.#blocked, this.#delayed, this.#nodes])
       map.clear();
     this.#settings = view.cluster;
+    this.#hasDevice = hasDevice(view);
     for (const node of view.nodes.values()) this.#nodes.set(node.id, toReadiness(node));
     this.#context = createDispatchContext(view, this.#backOff);
     for (const id of view.tasksDue) {
@@ -71,6 +75,7 @@ export class ReadyQueue {
 
   /** Brings the list up to date: `changedIds` are the rows that changed since the last call, `atMs` is the present time. */
   update(view: View, changedIds: Iterable<string>, atMs: number): void {
+    if (this.#hasDevice !== hasDevice(view)) return this.reset(view, atMs);
     const objects = new Set<string>();
     for (const id of changedIds) {
       if (this.#affectsAll(view, id)) return this.reset(view, atMs);

@@ -228,7 +228,7 @@ class AgentProcess {
     });
     this.#worker = new JobWorker(host.nodeId, host.replica, {
       hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
-      drivers: [],
+      applyRules: () => Promise.resolve(true),
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),

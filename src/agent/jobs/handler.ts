@@ -5,7 +5,6 @@ import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
-import type { ConnectionDriver } from "../../hypervisor/connection-driver.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import type { Job, JobProgress, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
@@ -21,8 +20,8 @@ import type { BackupExports } from "../restore/exports.ts";
 /** What the node offers to every job. */
 export interface NodeServices {
   hypervisor: Pick<Hypervisor, "withSession">;
-  /** The drivers of network devices. */
-  drivers: readonly ConnectionDriver[];
+  /** Brings the node's packet filter up to date with the state. False if the node has none. Rejects if the rules cannot be loaded. */
+  applyRules: (signal: AbortSignal) => Promise<boolean>;
   /** Locates an image file that is stored on this node, outside its pools. */
   openHostImage: (path: string) => Promise<VolumeLocation>;
   /** Opens the volume's image on another node. */

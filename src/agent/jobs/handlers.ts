@@ -4,8 +4,8 @@ import { isWorkerJob, validateJobData, type WorkerJob } from "../../model/task/w
 import { performBackupJob } from "../backups/backup-job.ts";
 import { collectGarbageJob, scanBackupsJob, verifyBackupsJob } from "../backups/store-jobs.ts";
 import { checkDisksJob } from "./check-disks.ts";
-import { applyAtConnection, undoAtConnection } from "./connection.ts";
 import { copyVolumesJob } from "./copy-volumes.ts";
+import { DEVICE_HANDLERS } from "./devices.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 import { attachBackupJob, detachBackupJob } from "./backup-disks.ts";
@@ -15,8 +15,7 @@ import { copyImageJob, createVolumeJob, removeVolumeJob, resizeVolumeJob } from 
 import { fetchDisksJob, mirrorDisksJob } from "./disk-transfer.ts";
 
 const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
-  "configure-device": { run: applyAtConnection, undo: undoAtConnection },
-  "unconfigure-device": { run: applyAtConnection, undo: null },
+  ...DEVICE_HANDLERS,
   "perform-backup": performBackupJob,
   "scan-backups": scanBackupsJob,
   "verify-backups": verifyBackupsJob,

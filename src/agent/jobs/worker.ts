@@ -5,7 +5,6 @@
 import { asRoostError, isRetryable, RoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Store } from "../../cluster/store.ts";
-import type { NodeConnection } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { isHypervisorJob, JOBS } from "../../model/task/definitions.ts";
 import { findJob } from "../../model/task/flow.ts";
@@ -68,16 +67,11 @@ export class JobWorker {
     this.#poll();
   }
 
-  /** Closes the sessions. Jobs in progress are not reported. */
+  /** Jobs in progress are not reported. */
   stop(): void {
     this.#running = false;
     this.#stop();
     for (const { abort } of this.#active.values()) abort.abort();
-  }
-
-  /** For the node's report, because the cluster counts the slots of each connection. */
-  connections(): NodeConnection[] {
-    return this.#effects.drivers.map(({ pool, name, kind, maxSessions, vdcs }) => ({ pool, name, driver: kind, maxSessions, vdcs }));
   }
 
   #poll(): void {

@@ -3,7 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError, RoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/format-list.ts";
-import { withTimeout } from "../../base/async/timeout.ts";
+import { abortable, withTimeout } from "../../base/async/timeout.ts";
 import type { Change, Store } from "../../cluster/store.ts";
 import { EDGE_KINDS } from "../../model/network/edge.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
@@ -75,6 +75,8 @@ export class NetworkReconciler {
   #ownKey: string | undefined;
   #retryMs = RETRY_MS;
   #dirty = false;
+  /** Each gets the outcome of the next pass that starts. */
+  readonly #ruleWaiters: ((problem: string) => void)[] = [];
   /** The next pass also checks the host, even if the state has not changed. */
   #fullResync = false;
   readonly #stopping = new AbortController();
@@ -116,6 +118,18 @@ export class NetworkReconciler {
   /** Removes all networks from the host. Call it after `stop`. */
   async remove(): Promise<void> {
     await this.#deps.fabric.apply({ networks: [], nics: [], underlay: { own: "", others: [] } }, true);
+  }
+
+  /**
+   * Resolves once the rules for the current state are in force, with false if this node filters no packets.
+   * @throws RoostError if they could not be loaded
+   */
+  async applyRules(signal: AbortSignal): Promise<boolean> {
+    const passed = new Promise<string>((resolve) => this.#ruleWaiters.push(resolve));
+    void this.#reconcile();
+    const problem = await abortable(passed, signal);
+    if (problem !== "") throw new RoostError({ kind: "unavailable", reason: `cannot load the firewall rules: ${problem}` });
+    return this.#deps.fabric.mode === "bridged";
   }
 
   /** In the order of the networks' numbers. */
@@ -173,7 +187,9 @@ export class NetworkReconciler {
     await Promise.resolve();
     while (this.#dirty && !this.#stopping.signal.aborted) {
       this.#dirty = false;
+      const waiters = this.#ruleWaiters.splice(0);
       await this.#reconcileOnce();
+      for (const resolve of waiters) resolve(this.#deps.fabric.rulesProblem ?? "");
     }
     this.#running = null;
   }

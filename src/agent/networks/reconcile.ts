@@ -1,7 +1,8 @@
 /** Computes this node's desired networks from the cluster state. Pure. */
+import { isUnregistered } from "../../model/network/devices.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
-import { type FirewallPolicy, PolicyResolver } from "../../model/network/firewall-policy.ts";
+import { CLOSED_POLICY, type FirewallPolicy, PolicyResolver } from "../../model/network/firewall-policy.ts";
 import { coversService, getProtocolNumbers, parseFirewallRule, splitRules } from "../../model/network/firewall-rule.ts";
 import { findPortConflict, type ForwardedPort } from "../../model/network/port-forward.ts";
 import { ALLOW_SETTINGS, type InfrastructureGroup, listInfrastructureHosts } from "../../model/network/infrastructure.ts";
@@ -150,7 +151,7 @@ function groupForwardsByIp(view: View): Map<string, PortForward[]> {
 
 function listPortForwards(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly ForwardedPort[] | undefined): LocalForward[] {
   const vm = view.vms.get(vmId);
-  if (forwards === undefined || vm === undefined) return [];
+  if (forwards === undefined || vm === undefined || isUnregistered(view, vmId, "nat")) return [];
   const filter = new PolicyResolver(view).getPolicy(vm)?.inbound;
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map(({ protocol, port, vmPort }) => ({ protocol, port, vmPort, ip, ...(filter !== undefined && { filter }) }));
@@ -170,7 +171,7 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
   const forwardsByIp = groupForwardsByIp(view);
   const resolver = new PolicyResolver(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
-    const policy = resolver.getPolicy(vm);
+    const policy = isUnregistered(view, vm.id, "firewall") ? CLOSED_POLICY : resolver.getPolicy(vm);
     // Include NICs that are about to be added, so that they are never without rules.
     const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nicPortName(nic), nic])));
     return [...nics.values()].flatMap((nic) => {

@@ -11,9 +11,10 @@ import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/storage/mount.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { Proof } from "../../model/ha/proof.ts";
-import { ignoredLimits, parseLimitKey } from "../../model/task/limit-settings.ts";
+import { explainIgnoredLimit } from "../../model/task/ignored-limits.ts";
+import { parseLimitKey } from "../../model/task/limit-settings.ts";
 import { describeAllowedValues } from "../../model/parse-settings.ts";
-import { defaultSettings, SETTING_RULES } from "../../model/settings.ts";
+import { resolveSettings, SETTING_RULES } from "../../model/settings.ts";
 import type { SettingKey, Settings, VdcSettings } from "../../model/settings.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
@@ -230,18 +231,19 @@ export function toToken(token: JoinToken): TokenMessage {
   return { id, createdAtMs, expiresAtMs, usesLeft, createdBy, zone: scope?.zone ?? "", voter: scope?.voter ?? "yes" };
 }
 
-export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<Record<string, VdcSettings>> = {}): SettingMessage {
-  const own = Object.entries(byVdc).flatMap(([vdc, values]) =>
+export function toSetting(view: View, key: SettingKey): SettingMessage {
+  const own = Object.entries(view.cluster?.vdcSettings ?? {}).flatMap(([vdc, values]) =>
     Object.entries(values).flatMap(([name, value]) => (name === key ? [[vdc, value]] : [])),
   );
   const rule = SETTING_RULES[key];
   return {
     key,
-    value: String(settings[key]),
+    value: String(resolveSettings(view.cluster)[key]),
     defaultValue: String(rule.initial),
     expected: describeAllowedValues(key),
     description: rule.about,
     vdcs: Object.fromEntries(own),
+    ignoredReason: explainIgnoredLimit(view, key),
   };
 }
 
@@ -249,16 +251,14 @@ export function toSetting(key: SettingKey, settings: Settings, byVdc: Readonly<R
 export function toLimit(view: View, key: string): SettingMessage | null {
   const known = parseLimitKey(key);
   if (known === null) return null;
-  const settings = view.cluster?.settings ?? defaultSettings();
-  const platform = toSetting(known.base, settings);
-  const ignored = ignoredLimits(view.cluster, view.nodes.values()).find((one) => one.key === key)?.why ?? "";
+  const platform = toSetting(view, known.base);
   return {
     ...platform,
     key,
-    value: String(view.cluster?.limits?.[key] ?? settings[known.base]),
+    value: String(view.cluster?.limits?.[key] ?? platform.value),
     defaultValue: platform.value ?? "",
     description: `For ${known.kind}: ${platform.description ?? ""}`,
-    ignoredReason: ignored,
+    ignoredReason: explainIgnoredLimit(view, key),
   };
 }
 

@@ -15,6 +15,7 @@ import { JOBS, STEPS } from "../../model/task/definitions.ts";
 import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
 import { getJobTarget } from "../../model/task/target.ts";
 import { findBlockingTask } from "../../model/task/conflicts.ts";
+import { mapDeviceJobs } from "../../model/task/device-jobs.ts";
 import { VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -74,6 +75,7 @@ const UNDO_LABELS: Partial<Record<JobName, string>> = {
   pause: "VM unpaused",
   unpause: "VM paused again",
   save: "VM still running",
+  ...mapDeviceJobs((device, operation) => `${device} ${operation === "register" ? "entries removed" : "entries reapplied"}`),
 };
 
 /** The node that an undispatched job would go to. */

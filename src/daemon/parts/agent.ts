@@ -41,6 +41,7 @@ import type { Replica } from "../../cluster/replica.ts";
 import type { Attachments, DiskAttachment } from "../../hypervisor/driver.ts";
 import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { DEVICE_CONNECTIONS } from "../../model/task/device-jobs.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import { readVpnKey } from "../../cluster/secrets/vpn-secrets.ts";
@@ -160,10 +161,9 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     transport: needs.transport,
     captureVm: (request, use) => captures.capture(request, use),
   });
-  // roost has no drivers for network devices yet.
   const jobs: JobWorker = new JobWorker(nodeId, replica, {
     hypervisor: { withSession: (work) => agent.hypervisor.withSession(work) },
-    drivers: [],
+    applyRules: (signal) => networks.applyRules(signal),
     restores: createRestoreServices(exports, driver, serialLogs),
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
@@ -196,7 +196,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       certificateEndsMs: expiresAtMs(certificate.tls.cert),
       cas: { trusted: fingerprints(certificate.tls.ca), own: issuerFingerprint(certificate.tls) },
       publicKey: vault.own.publicKey,
-      connections: jobs.connections(),
+      connections: identity.witness === true ? [] : DEVICE_CONNECTIONS,
       backupStores: storeMonitor.statuses(),
       keeper: () => keeper.client.list(),
       wantedGuardian: keeper.guardian,

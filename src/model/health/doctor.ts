@@ -62,6 +62,7 @@ export type FindingCode =
   | "vm-sigstop"
   | "undo-fails"
   | "job-waits"
+  | "ignored-setting"
   | "retry-fails"
   | "sessions"
   | "fence-options"

@@ -35,6 +35,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "fence-options": ({ subject, where }) => `The ${subject} of ${where} has unsupported options`,
   "guest-quiesced": ({ name }) => `VM ${name} was left quiesced`,
   hypervisor: ({ where }) => `The hypervisor on ${where} is not working`,
+  "ignored-setting": ({ subject }) => `The setting ${subject} has no effect`,
   "job-waits": ({ subject }) => `Blocked ${subject}`,
   keeper: ({ where }) => `The keeper on ${where} is not responding`,
   "lost-domain": ({ name, where }) => `VM ${name} is missing on ${where}`,

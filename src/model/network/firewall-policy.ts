@@ -16,6 +16,11 @@ export interface ResolvedRule extends RuleRef, Pick<FirewallRule, "protocol" | "
 
 export type FirewallPolicy = Record<Direction, Filter<ResolvedRule>>;
 
+const CLOSED: Filter<ResolvedRule> = { deny: [], layers: [{ allow: [], closedBy: [] }] };
+
+/** Allows no new connections in either direction. */
+export const CLOSED_POLICY: FirewallPolicy = { inbound: CLOSED, outbound: CLOSED };
+
 /** Linux's ephemeral range starts here by default, and others at 49152 (RFC 6335). */
 export const FIRST_EPHEMERAL_PORT = 32_768;
 

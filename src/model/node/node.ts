@@ -276,7 +276,7 @@ export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memory
 export interface NodeConnection {
   /** No node reports `backup`, but level-4 logs may contain it. */
   pool: "device" | "backup";
-  /** The same on every node that can reach the device. */
+  /** For a device: its `DeviceKind`. */
   name: string;
   driver: string;
   maxSessions: number | null;

@@ -27,7 +27,8 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "move-disks": job("copy-disks"),
   "live-move-disks": sequence(job("mirror-disks"), job("switch-disks")),
   "cold-migrate": job("fetch-disks"),
-  "update-devices": job("configure-device"),
+  // Its jobs depend on the VM, like the device jobs of other tasks (src/state/tasks/devices.ts).
+  "update-devices": sequence(),
   backup: job("perform-backup"),
   "scan-backups": job("scan-backups"),
   "verify-backups": job("verify-backups"),
@@ -68,7 +69,7 @@ function appendJobs(tree: JobTree, path: string, after: readonly string[], jobs:
   return paths.reduce((before, { part, at }) => appendJobs(part, at, before, jobs), after);
 }
 
-function newJob(path: string, name: JobName, after: readonly string[]): Job {
+export function newJob(path: string, name: JobName, after: readonly string[]): Job {
   return {
     path,
     name,

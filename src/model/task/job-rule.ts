@@ -1,5 +1,6 @@
 /** What the task engine needs to know about a kind of job. */
 import type { SettingKey } from "../settings.ts";
+import type { DeviceKind } from "./device-jobs.ts";
 
 export type PoolKind = "compute" | "device" | "backup";
 
@@ -12,10 +13,12 @@ export interface JobRule {
   pool: PoolKind | null;
   /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
   takes: "configure" | "state-change" | "none";
-  /** Roll the task back, or retry the job until it succeeds because it cannot be undone. */
-  onFailure: "rollback" | "retry";
+  /** Roll the task back, retry the job until it succeeds because it cannot be undone, or record the error and go on. */
+  onFailure: "rollback" | "retry" | "continue";
   /** False if running it twice would do harm. Such a job is never repeated, and may end as `unknown`. */
   repeatable: boolean;
   /** It runs in its VM's background lane: it blocks no other task of the VM, and follows the VM to another node. */
   background?: true;
+  /** For a job in the `device` pool: which device. */
+  device?: DeviceKind;
 }

@@ -3,7 +3,6 @@
  * `vcd.openSession`, `nsx.device.openSession`, `nas.backup.openSession.byvdc`.
  */
 import type { Cluster } from "../cluster/cluster.ts";
-import type { Node } from "../node/node.ts";
 import { parseSetting } from "../parse-settings.ts";
 import { defaultSettings, SETTING_RULES, type SettingKey } from "../settings.ts";
 import type { PoolKind } from "./job-rule.ts";
@@ -38,25 +37,3 @@ export function parseLimit(key: string, text: string): { ok: true; value: string
   return parsed.ok ? { ok: true, value: parsed.value } : parsed;
 }
 
-/** Settings that are set but have no effect, with the reason, in order of their keys. */
-export function ignoredLimits(cluster: Cluster | null, nodes: Iterable<Node>): { key: string; why: string }[] {
-  const infos = [...nodes].flatMap(({ info }) => (info === null ? [] : [info]));
-  const found: { key: string; why: string }[] = [];
-  for (const key of Object.keys(cluster?.limits ?? {}).toSorted()) {
-    const { kind, base } = parseLimitKey(key) ?? { kind: "", base: key };
-    const compute = infos.find((info) => info.driver === kind);
-    if (base.startsWith("device.") && compute?.devices === true)
-      found.push({
-        key,
-        why: `${kind} manages both VMs and devices, so ${kind}.openSession applies to both and this setting is ignored`,
-      });
-    else if (base === "openSession.byvdc" && cluster?.limits?.[key] === "true" && compute !== undefined && compute.vdcs !== true)
-      found.push({ key, why: `the ${kind} driver does not support vdcs, so the limit applies per connection` });
-    else if (base === "device.openSession.byvdc" && cluster?.limits?.[key] === "true") {
-      const device = infos.flatMap((info) => info.connections ?? []).find((one) => one.pool === "device" && one.driver === kind);
-      if (device !== undefined && !device.vdcs)
-        found.push({ key, why: `${kind} devices do not support vdcs, so the limit applies per device` });
-    }
-  }
-  return found;
-}

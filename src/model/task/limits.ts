@@ -10,10 +10,13 @@ import { limitSetting } from "./limit-settings.ts";
 import type { Node } from "../node/node.ts";
 import { defaultSettings } from "../settings.ts";
 import type { Cluster } from "../cluster/cluster.ts";
+import { hasDevice } from "../network/devices.ts";
+import type { View } from "../view.ts";
+import type { DeviceKind } from "./device-jobs.ts";
 
 /** What a job needs to be sent. */
 export interface Slot {
-  /** `compute/NODE`, `device/NAME` or `backup/NAME`, with `/vdc/VDC` if the limit applies to each vdc, and `/recovery` for recoveries. */
+  /** `compute/NODE`, `device/KIND/NODE` or `backup/NAME`, with `/vdc/VDC` if the limit applies to each vdc, and `/recovery` for recoveries. */
   key: string;
   /** Number of slots of the pool; null: no limit, the slots are only counted. */
   size: number | null;
@@ -24,7 +27,7 @@ export interface Slot {
 /** Where a job of a pool goes. */
 export interface Connection {
   pool: PoolKind;
-  /** Of the node, device or backup store. */
+  /** The id of a node, `KIND/NODE` for a device, or the name of a backup store. */
   id: string;
   driver: string;
   /** The driver's session limit, if it reports one. */
@@ -35,18 +38,21 @@ export interface Connection {
   recovery?: true;
 }
 
-/** The connection that a job on that node needs; null if the node does not have it. */
-export function findJobConnection(task: Task, job: Job, node: Node): Connection | null {
-  const { pool } = JOBS[job.name];
+/** The connection that a job on that node needs, or null if it needs none. */
+export function findJobConnection(view: View, task: Task, job: Job, node: Node): Connection | null {
+  const { pool, device } = JOBS[job.name];
   if (pool === null) return null;
-  if (pool === "compute")
-    return task.action === "recover" ? { ...computeConnection(node), vdcs: false, recovery: true } : computeConnection(node);
   if (pool === "backup") return storeConnection(task.connection ?? "");
-  const found = node.info?.connections?.find((one) => one.pool === pool && one.name === task.connection);
-  if (found === undefined) return null;
+  if (device !== undefined) return deviceConnection(view, node, device);
+  const compute = computeConnection(view, node);
+  return task.action === "recover" ? { ...compute, vdcs: false, recovery: true } : compute;
+}
+
+/** Each node has its own slots for a device, so the jobs of an unreachable node hold up no other node. */
+export function deviceConnection(view: View, node: Node, device: DeviceKind): Connection {
   // Compute and network operations share one pool if they use the same endpoint.
-  if (node.info?.devices === true && found.driver === node.info.driver) return computeConnection(node);
-  return { pool, id: found.name, driver: found.driver, sessions: found.maxSessions, vdcs: found.vdcs };
+  if (node.info?.devices === true) return computeConnection(view, node);
+  return { pool: "device", id: `${device}/${node.id}`, driver: device, sessions: null, vdcs: true };
 }
 
 /** All nodes share a store's slots. Its name is also the prefix of its own limit: `nas.backup.openSession`. */
@@ -54,16 +60,19 @@ export function storeConnection(name: string): Connection {
   return { pool: "backup", id: name, driver: name, sessions: null, vdcs: true };
 }
 
-export function computeConnection(node: Node): Connection {
+export function computeConnection(view: View, node: Node): Connection {
   const { info } = node;
   const sessions = info === null ? null : Math.min(info.maxSessions ?? info.cpus, info.cpus);
-  return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs: info?.vdcs === true };
+  // A network device that separates vdcs does so for any hypervisor.
+  const vdcs = info?.vdcs === true || (info?.connections?.some((one) => one.vdcs) === true && hasDevice(view));
+  return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs };
 }
 
 /** The slot that a job holds from dispatch until its result; null if it needs none. */
 export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
-  const { takes } = JOBS[job.name];
-  if (takes === "none") return null;
+  const { takes, device } = JOBS[job.name];
+  // A rollback frees the VM for its next task, so it must not queue behind connections that are being drained.
+  if (takes === "none" || (device !== undefined && task.state === "rolling-back")) return null;
   const { key, size, fast } = getSlotPool(cluster, connection, task.vdc);
   const deploys = `${key}/deploys`;
   const isDeploy = findPlaceJob(task) !== undefined;

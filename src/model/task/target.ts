@@ -3,7 +3,7 @@ import { findJobConnection, isSlotFree, getJobSlot, type Slot } from "./limits.t
 import { isStopTask } from "./flow.ts";
 import { JOBS } from "./definitions.ts";
 import type { Job, Task } from "./task.ts";
-import type { Cluster } from "../cluster/cluster.ts";
+import type { View } from "../view.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 
@@ -34,14 +34,14 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
-  // Jobs for a stopped VM: its entries on a device, or its backup.
+  // Jobs for a stopped VM, such as its backup.
   if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };
   return null;
 }
 
 /** The slot that the job would hold on that node, or why it cannot be sent there. */
 export function admitJob(
-  cluster: Cluster | null,
+  view: View,
   task: Task,
   job: Job,
   node: Node,
@@ -49,11 +49,9 @@ export function admitJob(
 ): { ok: true; slot: Slot | null } | { ok: false; why: string; slot: Slot | null } {
   // A job sent to an unreachable node would only tie up a slot.
   if (!isResponsive(node)) return { ok: false, why: `node ${node.name} is ${node.state}`, slot: null };
-  if (JOBS[job.name].pool === null) return { ok: true, slot: null };
-  const connection = findJobConnection(task, job, node);
-  if (connection === null)
-    return { ok: false, why: `node ${node.name} has no ${JOBS[job.name].pool} ${task.connection ?? ""}`, slot: null };
-  const slot = getJobSlot(cluster, task, job, connection);
+  const connection = findJobConnection(view, task, job, node);
+  if (connection === null) return { ok: true, slot: null };
+  const slot = getJobSlot(view.cluster, task, job, connection);
   if (isSlotFree(slot, used)) return { ok: true, slot };
   return { ok: false, why: `no free slot in ${slot?.key ?? ""} (limit ${slot?.size ?? 0})`, slot };
 }

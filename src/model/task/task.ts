@@ -31,7 +31,7 @@ export type TaskAction =
   | "live-move-disks"
   /** Copies a stopped VM's local disks to another node. */
   | "cold-migrate"
-  /** Operations on network devices and backup stores, which have their own slot pools. */
+  /** Updates a running VM on the network devices after a change that needs no hot plug, such as new labels. */
   | "update-devices"
   | "backup"
   | StoreAction
@@ -125,7 +125,7 @@ export const jobProgressSchema = objectSchema<JobProgress>({
 });
 
 export interface Job {
-  /** Position in the tree: `0`, `1`, `1.0`. With the task and attempt, it identifies a dispatch. */
+  /** Position in the tree: `0`, `1`, `1.0`, or the device of a device job. With the task and attempt, it identifies a dispatch. */
   path: string;
   name: JobName;
   /** Paths of its direct predecessors, stored so that the row can be read without the task's definition. */
@@ -210,7 +210,7 @@ export interface Task {
   targetPool?: string;
   /** For a `CopyAction`: what it copies, and where to. */
   copy?: VolumeCopy;
-  /** The name of the network device or backup store that its jobs go to; null: none. */
+  /** The name of the backup store that its jobs go to; null: none. */
   connection: string | null;
   jobs: Job[];
   /** Set when cancellation is requested. `by` names the user or the superseding task. */

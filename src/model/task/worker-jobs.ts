@@ -13,6 +13,7 @@ import {
 } from "../../base/schema.ts";
 import { backupSummaryFields } from "../backup/backup.ts";
 import { volumeMetadataSchema } from "../storage/volume.ts";
+import { declareDeviceJob, mapDeviceJobs } from "./device-jobs.ts";
 import type { JobRule } from "./job-rule.ts";
 import type { Task } from "./task.ts";
 
@@ -34,7 +35,6 @@ const DEFAULTS = {
 } as const;
 
 const BACKGROUND = { ...DEFAULTS, background: true } as const;
-const ON_DEVICE = { ...DEFAULTS, limit: "vm.operationTimeoutMs", pool: "device", takes: "configure" } as const;
 
 /** The jobs that an operator can run on a VM with `roost task start`. Each is a task action of its own. */
 export const VM_JOBS = {
@@ -59,9 +59,7 @@ export const VM_JOBS = {
 
 export const WORKER_JOBS = {
   ...VM_JOBS,
-  /** A VM's entries on a network device: firewall policies, load balancers, NAT. */
-  "configure-device": { ...ON_DEVICE, undo: "remove its entries from the device" },
-  "unconfigure-device": { ...ON_DEVICE, onFailure: "retry" },
+  ...mapDeviceJobs((device, operation) => ({ ...DEFAULTS, ...declareDeviceJob(device, operation) })),
   "perform-backup": {
     ...BACKGROUND,
     limit: "backup.timeoutMs",

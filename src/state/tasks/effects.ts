@@ -79,7 +79,7 @@ function setPaused(tx: Transaction, vm: Vm, paused: boolean): Vm {
 
 /** Called when the last task that would stop the VM has failed or been cancelled. */
 export function revertToRunning(tx: Transaction, vm: Vm, why: string): void {
-  if (tx.listOpenTasks(vm.id).some(isStopTask)) return;
+  if (tx.listOpenTasks(vm.id).some((task) => isStopTask(task) && task.state !== "rolling-back")) return;
   const { renews: _, ...kept } = vm;
   // If the guest still acts on a restart request, it starts again afterwards.
   const row: Vm = { ...(vm.mayStillObey === true ? vm : kept), desired: { ...vm.desired, power: "on", deleted: false } };

@@ -3,6 +3,7 @@ import { formatNoun, RoostError } from "../../base/errors.ts";
 import { volumeName, type Volume } from "../../model/storage/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
+import type { DeviceKind } from "../../model/task/device-jobs.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
 import {
   FINISHED_STATES,
@@ -18,6 +19,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { type Vm } from "../../model/vm/vm.ts";
 import type { EventKind } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { listTaskDevices, withDeviceJobs } from "./devices.ts";
 import { reduce, type TaskEvent } from "./reduce.ts";
 import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
 
@@ -30,7 +32,7 @@ export type NewTask = TaskSubject & {
   cause: string;
   /** As in the task. */
   restarts?: true;
-  /** Device or backup store. */
+  /** The backup store. */
   connection?: string;
   /** For a migration: the target. For a task about a volume: the node that does it. */
   targetNodeId?: string;
@@ -40,6 +42,8 @@ export type NewTask = TaskSubject & {
   copy?: Task["copy"];
   /** The parameters of its jobs, already validated. */
   params?: object;
+  /** The network devices that get a job, if they do not follow from the action. */
+  devices?: readonly DeviceKind[];
   /** What it needs beside its object. A start of a VM needs its images in any case. */
   uses?: readonly ResourceUse[];
 };
@@ -69,11 +73,12 @@ function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
 export function enqueue(
   tx: Transaction,
-  { action, cause, restarts, connection, targetNodeId, targetPool, copy, params, uses = [], ...about }: NewTask,
+  { action, cause, restarts, connection, targetNodeId, targetPool, copy, params, devices, uses = [], ...about }: NewTask,
 ): Task {
   const { object, vdc } = toTaskObject(about);
   const { kind, name } = object;
-  const jobs = flattenJobs(TASK_DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
+  const own = flattenJobs(TASK_DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
+  const jobs = "vm" in about ? withDeviceJobs({ action, jobs: own }, devices ?? listTaskDevices(tx, action, about.vm)) : own;
   const before = tx.listOpenTasks(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {
     throw new RoostError(
@@ -113,6 +118,14 @@ export function enqueue(
   tx.put("tasks", task.id, task);
   emitTaskEvent(tx, "task.created", task, cause === "asked" ? `${action} ${name}` : `${action} ${name} (${cause})`);
   return task;
+}
+
+/** Replaces the device jobs of a task whose jobs are all waiting. */
+export function setDeviceJobs(tx: Transaction, task: Task, devices: readonly DeviceKind[]): Task {
+  const jobs = withDeviceJobs(task, devices);
+  if (jobs === task.jobs) return task;
+  tx.put("tasks", task.id, { ...task, jobs });
+  return { ...task, jobs };
 }
 
 /** @throws RoostError `precondition` with the reason if the change is not possible now */

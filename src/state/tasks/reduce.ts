@@ -153,7 +153,9 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
   const ended: Job = { ...job, steps: mergeSteps(job, steps), progress: null, slot: null, endedAtMs: at.atMs };
   const retryAtMs = at.atMs + Math.min(RETRY_MAX_MS, RETRY_MIN_MS * 2 ** Math.min(job.attempt - 1, 10));
   if (job.state === "undo-sent") {
-    const row: Job = outcome.ok ? { ...ended, state: "undone" } : { ...ended, state: "undo-waiting", error: outcome.error, retryAtMs };
+    // A device's reconciler retries by itself, so a broken device must not tie the VM to its node.
+    const isOver = outcome.ok || rule.device !== undefined;
+    const row: Job = isOver ? { ...ended, state: "undone" } : { ...ended, state: "undo-waiting", error: outcome.error, retryAtMs };
     return finishIfDone(replaceJob(task, row), at);
   }
   if (task.state === "rolling-back") {
@@ -170,6 +172,7 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
     return finishIfDone(replaceJob(task, { ...ended, state: "done", error: null, ...(result === undefined ? {} : { result }) }), at);
   }
   const { error } = outcome;
+  if (rule.onFailure === "continue") return finishIfDone(replaceJob(task, { ...ended, state: "done", error }), at);
   const failed: Task = { ...task, error: task.error ?? error };
   if (error.code === "unknown" && !rule.repeatable)
     return finishIfDone(startRollback(replaceJob(failed, { ...ended, state: "unknown", error }), at), at);
@@ -262,6 +265,9 @@ function onAbandoned(task: Task, error: TaskError, at: EventTime): ReduceResult 
 function onAlreadyOff(task: Task, cleaned: boolean, at: EventTime): ReduceResult {
   if (!isStopTask(task)) return reject(`task ${task.id} does not stop a VM`);
   const jobs = task.jobs.map((job): Job => {
+    // A VM that is off is not registered with its devices again.
+    if (task.state === "rolling-back" && (job.state === "undo-waiting" || isDispatched(job)))
+      return { ...job, state: "undone", slot: null, progress: null, endedAtMs: at.atMs };
     if ((job.name === "unconfigure" && !cleaned) || (job.state !== "waiting" && job.state !== "sent")) return job;
     return {
       ...job,

@@ -83,7 +83,7 @@ function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][
   if (target?.nodeId !== send.nodeId || target.generation !== send.generation) return "the VM's claim has changed";
   if (canRunGuest(job, send.undo) && listExcludedNodes(tx.state).length > 0)
     return "VMs cannot start until the nodes left out of the cluster recovery have rejoined or been fenced";
-  const admitted = admitJob(tx.cluster() ?? null, task, job, node, used);
+  const admitted = admitJob(tx.state, task, job, node, used);
   if (!admitted.ok) return admitted.why;
   if ((admitted.slot?.key ?? null) !== send.slot) return "the limits have changed";
   const reduced = reduce(task, { kind: "sent", ...send }, { atMs: tx.atMs, revision: tx.index });
@@ -141,7 +141,7 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   const outcome = checkOutcome(tx, job, command);
   if (!outcome.ok && outcome.error.code === INTERRUPTED && isRetryDue(task, job, attempt))
     return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
-  if (outcome.ok && task.action === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
+  if (outcome.ok && job.name === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
   if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
     RESULT_APPLIERS[job.name]?.(tx, after, (outcome.result ?? { volume, copied }) as never);

@@ -4,12 +4,14 @@
  */
 import { invalid } from "../../base/errors.ts";
 import { initWritten, markWritten } from "../../model/storage/written-disks.ts";
+import { JOBS } from "../../model/task/definitions.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import { diffDefinitions, isDeepEqual } from "../../model/vm/validate.ts";
 import type { Devices, DiskDefinition, NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
-import { enqueue } from "../tasks/queue.ts";
+import { listChangedDevices, listTaskDevices } from "../tasks/devices.ts";
+import { enqueue, setDeviceJobs } from "../tasks/queue.ts";
 import { setVolumesPrepared } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireReportedVm } from "./guest-agent.ts";
@@ -22,7 +24,18 @@ export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   const differs = diffDefinitions({ ...definition, ...plugging }, nextDefinition).some((field) => field === "disks" || field === "nics");
   if (!differs && vm.detachedDevices === undefined) return [];
   const waiting = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "reconfigure" && state === "waiting");
-  return [(waiting ?? enqueue(tx, { action: "reconfigure", vm, cause: "asked" })).id];
+  if (waiting === undefined) return [enqueue(tx, { action: "reconfigure", vm, cause: "asked" }).id];
+  return [setDeviceJobs(tx, waiting, listTaskDevices(tx, "reconfigure", vm)).id];
+}
+
+/** Queues an update of the network devices on which a change has given a running VM other resources. Returns the task ids. */
+export function requestDeviceUpdate(tx: Transaction, before: Vm, vm: Vm): string[] {
+  const changed = vm.desired.power === "on" ? listChangedDevices(tx, before, vm) : [];
+  if (changed.length === 0) return [];
+  const waiting = tx.listOpenTasks(vm.id).find(({ action, state }) => action === "update-devices" && state === "waiting");
+  if (waiting === undefined) return [enqueue(tx, { action: "update-devices", vm, cause: "asked", devices: changed }).id];
+  const devices = new Set([...waiting.jobs.flatMap(({ name }) => JOBS[name].device ?? []), ...changed]);
+  return [setDeviceJobs(tx, waiting, [...devices]).id];
 }
 
 export function onHotplugDispatched(tx: Transaction, vm: Vm): void {

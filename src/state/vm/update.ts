@@ -18,7 +18,7 @@ import { addVolumes, resizeVolumes } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNoDiskMove, requireNamesFree } from "../storage/disk-move.ts";
 import { onVmRenamed } from "../network/firewalls.ts";
-import { requestHotplug } from "./hotplug.ts";
+import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../storage/volume-attachments.ts";
 import { requireImagesKept } from "./suspend.ts";
@@ -67,7 +67,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   const later = diffDefinitions(now, wanted).filter((field) => taskIds.length === 0 || (field !== "disks" && field !== "nics"));
   const waits = later.length === 0 ? "" : `; restart pending for ${later.join(", ")}`;
   tx.emit("vm.changed", vm.id, wanted.name, `changed ${changed.join(", ")}${waits}`, vm.claim?.nodeId ?? "");
-  return { ids: [vm.id], taskIds };
+  return { ids: [vm.id], taskIds: [...taskIds, ...requestDeviceUpdate(tx, vm, row)] };
 }
 
 export function protect(tx: Transaction, command: Command<"vm.protect">): CommandResult {

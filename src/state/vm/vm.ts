@@ -20,7 +20,8 @@ import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../tasks/effects.ts";
-import { updateTask, enqueue } from "../tasks/queue.ts";
+import { listTaskDevices } from "../tasks/devices.ts";
+import { updateTask, enqueue, setDeviceJobs } from "../tasks/queue.ts";
 import { addVolumes } from "../tasks/vm-volumes.ts";
 import { requireNoDiskMove } from "../storage/disk-move.ts";
 import { recordAgentRun } from "../node/node.ts";
@@ -283,7 +284,8 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     tx.putVm(tx.transitionVm(row, "prolog", `placed on ${node.name}`));
     // Every waiting VM has a start task. A cluster that was written as a file has no tasks.
     const start = findStartTask(tx, vmId) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
-    updateTask(tx, start, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
+    const planned = setDeviceJobs(tx, start, listTaskDevices(tx, start.action, row));
+    updateTask(tx, planned, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
   }
   for (const nodeId of touched) tx.touchClaims(nodeId);
   for (const { vmId, generation, reasons } of command.rejections) {

@@ -23,6 +23,7 @@ const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   delete: ["delete", "Deleting", "Deleted"],
   migrate: ["migrate", "Migrating", "Migrated"],
   reconfigure: ["reconfigure", "Reconfiguring", "Reconfigured"],
+  "update-devices": ["update the network rules of", "Updating the network rules of", "Updated the network rules of"],
   "move-disks": ["move the disks of", "Moving the disks of", "Moved the disks of"],
   snapshot: ["take a snapshot of", "Taking a snapshot of", "Took a snapshot of"],
   clone: ["clone", "Cloning", "Cloned"],

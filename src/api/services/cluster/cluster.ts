@@ -354,11 +354,10 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
 
   async ListSettings(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const settings = resolveSettings(view.cluster);
     const limits = Object.keys(view.cluster?.limits ?? {}).toSorted();
     return {
       settings: [
-        ...SETTING_KEYS.map((key) => toSetting(key, settings, view.cluster?.vdcSettings)),
+        ...SETTING_KEYS.map((key) => toSetting(view, key)),
         ...limits.flatMap((key) => toLimit(view, key) ?? []),
       ],
     };
@@ -397,8 +396,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
         ? { type: "setting.reset", key: parsed.key, vdc }
         : { type: "setting.update", key: parsed.key, value: parsed.value, ...(vdc === "" ? {} : { vdc }) };
     await propose(context, command, request.requestId);
-    const after = requireCluster(context.store.view());
-    return { setting: toSetting(parsed.key, resolveSettings(after), after.vdcSettings) };
+    return { setting: toSetting(context.store.view(), parsed.key) };
   },
 
   async ApplyProfile(request, context) {

@@ -18,6 +18,7 @@ import { formatProblemTitle } from "../../../model/health/titles.ts";
 import { countHosts, suggestSharedStorage } from "../../../model/storage/ceph-capacity.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
+import { ignoredLimitFindings } from "../../../model/task/ignored-limits.ts";
 import { backupFindings, backupHints } from "../../../tasks/backup-findings.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { auditOutcome } from "../../auth/audit-notes.ts";
@@ -74,6 +75,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     // These come from the state alone and need no confirmation.
     findings.push(...edgeFindings(look.view));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
+    findings.push(...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
