@@ -6,8 +6,10 @@ import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
 import { listDefinitions, type VmDefinition } from "../../src/model/vm/vm.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
+import { PROTECTED } from "../support/cluster/devices.ts";
 import { BACKUP_CASES } from "./backups.ts";
 import { COPY_CASES } from "./copies.ts";
+import { attach, createDevices, UPDATE_DEVICES } from "./devices.ts";
 import { LIVE_RESTORE, RESTORE_CASES } from "./restores.ts";
 import type { World } from "./world.ts";
 
@@ -32,7 +34,6 @@ export interface Case {
 /** Definitions that no user can start yet on this cluster, and why. */
 export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   migrate: "no agent is sent it, two words in the log decide it: test/sim/ha/simulation.test.ts",
-  "update-devices": "its jobs go to network devices: test/tasks/limits",
   "finish-restore": "it follows a live restore, whose case includes it",
   "copy-image": "it has the one job of import-volume",
   ...Object.fromEntries(Object.keys(STORAGE_TASKS).map((action) => [action, "no agent is sent it: test/state/storage/ceph.test.ts"])),
@@ -59,6 +60,7 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   unpause: { before: "paused", after: "running", ask: desire("unpause") },
   suspend: { before: "running", after: "suspended", ask: suspend },
   reconfigure: { before: "running", after: "running", ask: changeDisks },
+  "update-devices": UPDATE_DEVICES,
   "move-disks": { before: "stopped", after: "stopped", ask: moveDisks },
   "live-move-disks": { before: "running", after: "running", ask: moveDisksLive },
   "cold-migrate": { before: "stopped", after: "stopped", ask: migrateCold },
@@ -71,6 +73,11 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
 
 /** The disks of a deleted VM are removed for good. */
 const OUT_OF_THE_TRASH = { action: "delete", how: "out of the trash", before: "trashed", after: "absent", ask: purge } as const;
+
+const WITH_FIREWALL: Case[] = [
+  { action: "deploy", how: "with a firewall", disks: "shared", before: "absent", after: "running", prepare: createDevices, ask: (world, vmId) => create(world, vmId, PROTECTED) },
+  { action: "delete", how: "with a firewall", disks: "shared", before: "running", after: "absent", prepare: (world, vmId) => attach(world, vmId, PROTECTED.labels), ask: desire("delete") },
+];
 
 const RESUME = { action: "deploy", how: "from a memory image", before: "suspended", after: "running", ask: desire("start") } as const;
 
@@ -103,6 +110,7 @@ export function cases(): Case[] {
   return [
     ...all,
     LIVE_RESTORE,
+    ...WITH_FIREWALL,
     { ...RESUME, disks: "shared" },
     { ...OUT_OF_THE_TRASH, disks: "shared" },
     { ...OUT_OF_THE_TRASH, disks: "local" },
@@ -139,8 +147,8 @@ function definition(disks: Case["disks"]): VmDefinition {
   };
 }
 
-async function create(world: World, vmId: string): Promise<void> {
-  const vms = [{ id: vmId, definition: definition(world.disks), hold: false, nodeId: null, power: "on" as const }];
+async function create(world: World, vmId: string, changes: Partial<VmDefinition> = {}): Promise<void> {
+  const vms = [{ id: vmId, definition: { ...definition(world.disks), ...changes }, hold: false, nodeId: null, power: "on" as const }];
   await world.request({ type: "vm.create", vms });
 }
 

@@ -20,6 +20,7 @@ import type { DomainEvent, Driver, Session } from "../../src/hypervisor/driver.t
 import { SimulatedDriver } from "../../src/hypervisor/simulated/driver.ts";
 import { MemoryDomainStore } from "../../src/hypervisor/simulated/store.ts";
 import type { Inspection } from "../../src/model/health/doctor.ts";
+import { DEVICE_CONNECTIONS } from "../../src/model/task/device-jobs.ts";
 import type { NodeInfo } from "../../src/model/node/node.ts";
 import { placementService } from "../../src/placing/loop.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
@@ -228,7 +229,7 @@ class AgentProcess {
     });
     this.#worker = new JobWorker(host.nodeId, host.replica, {
       hypervisor: { withSession: (work) => this.#agent.hypervisor.withSession(work) },
-      applyRules: () => Promise.resolve(true),
+      applyRules: () => this.#gate("network.apply", [...host.replica.view().vms.keys()].join(), () => Promise.resolve(true)),
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
       captureVm: (request, use) => this.#captures.capture(request, use),
@@ -465,7 +466,8 @@ class AgentProcess {
       guardian: "file",
       ...(this.#world.keeperCannotKill ? { keeperCannotKill: true } : {}),
       pools: [...pools.keys()].map((poolId) => ({ poolId, available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 })),
-      bridges: ["br0"],
+      bridges: ["br0", "roost1"],
+      connections: [...DEVICE_CONNECTIONS],
       actions: ["suspend"],
     };
   }

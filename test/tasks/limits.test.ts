@@ -1,7 +1,7 @@
 /** Concurrency limits. Each case comes with a trace of who worked when that proves what overlapped and what did not. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
-import { ignoredLimits, parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
+import { parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
 import type { NodeInfo } from "../../src/model/node/node.ts";
 import { explainLimits, listSlotPools } from "../../src/tasks/queue-view.ts";
 import { Factory, overlap, peak, trace, type FactoryOptions, type Span } from "../support/cluster/task-engine.ts";
@@ -105,8 +105,6 @@ t.test("=1 on one endpoint leaves the others alone", async (t) => {
   );
 });
 
-const DEVICE = { pool: "device", name: "nsx-1", driver: "nsx", maxSessions: null, vdcs: true } as const;
-
 t.test("saturating backup never delays compute", async (t) => {
   const ends = async (backups: number): Promise<number> => {
     const factory = new Factory({ nodes: { n1: KVM }, takesMs: { "perform-backup": 1_000 } });
@@ -196,37 +194,6 @@ t.test("without faststatechanges every state change takes a slot, and waiting fo
     trace(spans),
   );
   t.equal(peak(spans, named("wait-for-power-off")), 5);
-});
-
-t.test("devices have a pool of their own, but for a cloud that does both", async (t) => {
-  const both = async (info: Partial<NodeInfo>, settings: FactoryOptions["settings"]) => {
-    const factory = new Factory({ nodes: { n1: info }, settings: settings ?? {}, takesMs: { "configure-device": 300 } });
-    const ids = [...factory.deploy("n1", "red", 6), ...factory.deploy("n1", "blue", 6)];
-    await factory.run();
-    factory.spans.length = 0;
-    for (const vmId of ids.slice(3)) factory.enqueue("update-devices", vmId, info.connections?.[0]?.name ?? "");
-    factory.deploy("n1", "red", 6, "new");
-    await factory.run();
-    return { factory, spans: factory.spans };
-  };
-  const apart = await both({ ...KVM, connections: [DEVICE] }, { "nsx.device.openSession": 3, "nsx.device.openSession.byvdc": "true" });
-  t.equal(peak(apart.spans, named("configure-device")), 6, "3 in each vdc");
-  t.equal(
-    peak(apart.spans, ({ pool }) => pool === "compute"),
-    2,
-    trace(apart.spans),
-  );
-
-  const cloud = { ...VCD, devices: true, connections: [{ ...DEVICE, name: "edge", driver: "vcd" }] };
-  const one = await both(cloud, { "vcd.openSession": 3, "vcd.device.openSession": 9 });
-  t.equal(peak(one.spans), 3, trace(one.spans));
-  t.ok(overlap(one.spans, named("configure-device"), named("configure")));
-  const { state } = one.factory.store;
-  t.match(ignoredLimits(state.cluster, state.nodes.values()), [{ key: "vcd.device.openSession", why: /vcd.openSession applies to both/ }]);
-  one.factory.do({ type: "setting.reset", key: "vcd.device.openSession", vdc: "" });
-  t.same(ignoredLimits(state.cluster, state.nodes.values()), []);
-  const plain = new Factory({ nodes: { n1: KVM }, settings: { "kvm.openSession.byvdc": "true" } }).store.state;
-  t.match(ignoredLimits(plain.cluster, plain.nodes.values()), [{ key: "kvm.openSession.byvdc", why: /does not support vdcs/ }]);
 });
 
 t.test("under a flood by one vdc none waits longer than one operation of each other waiting vdc", async (t) => {

@@ -15,7 +15,7 @@ import { explainIgnoredLimit } from "../../model/task/ignored-limits.ts";
 import { parseLimitKey } from "../../model/task/limit-settings.ts";
 import { describeAllowedValues } from "../../model/parse-settings.ts";
 import { resolveSettings, SETTING_RULES } from "../../model/settings.ts";
-import type { SettingKey, Settings, VdcSettings } from "../../model/settings.ts";
+import type { SettingKey, Settings } from "../../model/settings.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type HaDefinition, type HistoryEntry, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";

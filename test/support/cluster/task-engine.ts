@@ -7,6 +7,7 @@ import type { NodeInfo } from "../../../src/model/node/node.ts";
 import type { PoolKind } from "../../../src/model/task/job-rule.ts";
 import { JOBS } from "../../../src/model/task/definitions.ts";
 import { isDispatched, type JobName, type Task, type TaskAction, type TaskError } from "../../../src/model/task/task.ts";
+import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { enqueue } from "../../../src/state/tasks/queue.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
@@ -23,7 +24,7 @@ export interface Span {
   vdc: string;
   node: string;
   pool: PoolKind;
-  /** Of the device or backup store; empty for a hypervisor. */
+  /** The backup store, or empty. */
   connection: string;
   fromMs: number;
   toMs: number;
@@ -79,23 +80,24 @@ export class Factory {
   }
 
   /** VMs of a vdc, placed on a node; their deploys begin with the next `run`. */
-  deploy(node: string, vdc: string, count: number, prefix = vdc): string[] {
+  deploy(node: string, vdc: string, count: number, prefix = vdc, changes: Partial<VmDefinition> = {}, onCreated = (_vmId: string): void => {}): string[] {
     const ids = Array.from({ length: count }, (_, i) => `${prefix}-${i}`);
     const vms = ids.map((id) => ({
       id,
-      definition: definition(id, { vdc, memoryMib: 16 }),
+      definition: definition(id, { vdc, memoryMib: 16, ...changes }),
       hold: false,
       nodeId: null,
       power: "on" as const,
     }));
     if (vdc !== "default" && !this.store.state.vdcs.has(vdc)) this.do({ type: "vdc.create", name: vdc, quota: {} });
     this.do({ type: "vm.create", vms });
+    for (const id of ids) onCreated(id);
     const generation = (vmId: string): number => this.store.state.vms.get(vmId)?.generation ?? 0;
     this.do({ type: "vm.place", placements: ids.map((vmId) => ({ vmId, nodeId: node, generation: generation(vmId) })), rejections: [] });
     return ids;
   }
 
-  /** A task that no command of today makes: for devices and backups. */
+  /** Queues a backup without the store that its command would need. */
   enqueue(action: TaskAction, vmId: string, connection: string): void {
     const { state } = this.store;
     const vm = state.vms.get(vmId);
