@@ -471,7 +471,8 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     kind: "choice",
     initial: "false",
     choices: ["true", "false"],
-    about: "Apply the openSession limit to each vdc separately, with no overall limit. Requires a network device, or a driver that supports vdcs.",
+    about:
+      "Apply the openSession limit to each vdc separately, with no overall limit. Requires a network device, or a driver that supports vdcs.",
   },
   "openSession.faststatechanges": {
     kind: "choice",
@@ -481,7 +482,13 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
       "Count only disk preparation and deletion toward the openSession limit, so that starts, stops, pauses and restarts are never queued.",
   },
   "device.openSession": {
-    kind: "number", initial: 2, min: 1, max: 1_000, about: "Maximum number of concurrent jobs per network device and node. To set it for one device, add firewall, nat or load-balancer as a prefix: nat.device.openSession." },
+    kind: "number",
+    initial: 2,
+    min: 1,
+    max: 1_000,
+    about:
+      "Maximum number of concurrent jobs per network device and node. To set it for one device, add firewall, nat or load-balancer as a prefix: nat.device.openSession.",
+  },
   "device.openSession.byvdc": {
     kind: "choice",
     initial: "false",

@@ -119,7 +119,8 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
     if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
     if (node === undefined) return { ...base, why: "its node and slot pool are unknown until the VM is placed" };
     const connection = findJobConnection(view, task, job, node);
-    if (connection === null || (JOBS[job.name].device !== undefined && task.state === "rolling-back")) return { ...base, why: "it does not need a slot" };
+    if (connection === null || (JOBS[job.name].device !== undefined && task.state === "rolling-back"))
+      return { ...base, why: "it does not need a slot" };
     const slot = getJobSlot(view.cluster, task, job, connection);
     if (slot === null || slot.size === null) return { ...base, why: "it does not need a slot (openSession.faststatechanges)" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);

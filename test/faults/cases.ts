@@ -75,8 +75,24 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
 const OUT_OF_THE_TRASH = { action: "delete", how: "out of the trash", before: "trashed", after: "absent", ask: purge } as const;
 
 const WITH_FIREWALL: Case[] = [
-  { action: "deploy", how: "with a firewall", disks: "shared", before: "absent", after: "running", prepare: createDevices, ask: (world, vmId) => create(world, vmId, PROTECTED) },
-  { action: "delete", how: "with a firewall", disks: "shared", before: "running", after: "absent", prepare: (world, vmId) => attach(world, vmId, PROTECTED.labels), ask: desire("delete") },
+  {
+    action: "deploy",
+    how: "with a firewall",
+    disks: "shared",
+    before: "absent",
+    after: "running",
+    prepare: createDevices,
+    ask: (world, vmId) => create(world, vmId, PROTECTED),
+  },
+  {
+    action: "delete",
+    how: "with a firewall",
+    disks: "shared",
+    before: "running",
+    after: "absent",
+    prepare: (world, vmId) => attach(world, vmId, PROTECTED.labels),
+    ask: desire("delete"),
+  },
 ];
 
 const RESUME = { action: "deploy", how: "from a memory image", before: "suspended", after: "running", ask: desire("start") } as const;

@@ -12,8 +12,7 @@ const isDevice = ofPool("device");
 async function deploy(options: Partial<FactoryOptions>, vdcs = ["red", "blue"]): Promise<Span[]> {
   const factory = createDeviceFactory({ nodes: { n1: {} }, ...options });
   let port = 8_000;
-  const addForward = (vmId: string): void =>
-    addPortForward(factory, vmId, port++);
+  const addForward = (vmId: string): void => addPortForward(factory, vmId, port++);
   for (const node of Object.keys(options.nodes ?? { n1: {} }))
     for (const vdc of vdcs) factory.deploy(node, vdc, 6, `${node}-${vdc}`, PROTECTED, addForward);
   await factory.run();

@@ -2,14 +2,23 @@
  * The drivers of the network devices. They write nothing themselves: the reconcilers derive every rule and member from the state, in which the
  * job's progress counts too (`isUnregistered`). A driver has that state applied and confirms that it is in force, so an undo is the same call.
  */
+import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
+import { formatDuration } from "../../base/units.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 import { listDeviceResources } from "../../model/network/devices.ts";
+import { describeEdge } from "../../model/network/edge-info.ts";
+import { isSelected, type LoadBalancer, toMember } from "../../model/network/load-balancer.ts";
 import { type DeviceKind, mapDeviceJobs } from "../../model/task/device-jobs.ts";
-import { type JobContext, requireVm } from "./handler.ts";
+import { type JobContext, pause, requireVm } from "./handler.ts";
 
 type DeviceDriver = (context: JobContext, device: DeviceKind) => Promise<void>;
 
-const DRIVERS: Record<DeviceKind, DeviceDriver> = { firewall: confirmRules, nat: confirmRules, "load-balancer": confirmRules };
+/** How long a working load balancer may take to report a change of its members, besides draining. */
+const CONFIRM_MS = 5_000;
+const POLL_MS = 100;
+
+const DRIVERS: Record<DeviceKind, DeviceDriver> = { firewall: confirmRules, nat: confirmRules, "load-balancer": confirmMembership };
 
 export const DEVICE_HANDLERS = mapDeviceJobs((device) => {
   const run = async (context: JobContext): Promise<object> => {
@@ -25,4 +34,44 @@ async function confirmRules(context: JobContext, device: DeviceKind): Promise<vo
   const isEnforced = await applyRules(signal);
   if (isEnforced) step("rules loaded", formatList(resources));
   else step("no rules needed", "this node gives VMs outbound access only");
+}
+
+/** Waits until each load balancer has added the VM, or has removed it and its connections have ended. The waits share one start time. */
+async function confirmMembership(context: JobContext): Promise<void> {
+  const { view, clock, step } = context;
+  const vm = requireVm(context);
+  const startMs = clock.monotonicMs();
+  const isListed = ({ id }: LoadBalancer): boolean => Object.hasOwn(describeEdge(view(), id)?.members ?? {}, vm.definition.name);
+  const balancers = [...view().loadBalancers.values()].filter(
+    (balancer) => balancer.vdc === getVdcName(vm.definition) && (isSelected(balancer, vm) || isListed(balancer)),
+  );
+  const late: string[] = [];
+  for (const balancer of balancers) {
+    const limitMs = CONFIRM_MS + (isWanted(context, balancer) ? 0 : balancer.drainTimeoutMs);
+    let outcome = checkMembership(context, balancer);
+    while (outcome === null && clock.monotonicMs() - startMs < limitMs) {
+      await pause(context, POLL_MS);
+      outcome = checkMembership(context, balancer);
+    }
+    if (outcome === null) late.push(`load balancer ${balancer.name} did not confirm the change within ${formatDuration(limitMs)}`);
+    else step(outcome, `load balancer ${balancer.name}`);
+  }
+  if (late.length > 0) throw new RoostError({ kind: "unavailable", reason: late.join("; ") });
+}
+
+function isWanted(context: JobContext, balancer: LoadBalancer): boolean {
+  const vm = requireVm(context);
+  return isSelected(balancer, vm) && toMember(context.view(), balancer, vm).isActive;
+}
+
+/** Returns the step to record, or null while the load balancer has yet to follow the state. */
+function checkMembership(context: JobContext, balancer: LoadBalancer): string | null {
+  const edge = describeEdge(context.view(), balancer.id);
+  // It gets its members from the state once it is running.
+  if (edge?.state !== "active") return "skipped, because it is not active";
+  const health = new Map(Object.entries(edge.members)).get(requireVm(context).definition.name);
+  if (isWanted(context, balancer)) return health === undefined || health === "draining" ? null : "member added";
+  if (health === undefined) return "member removed";
+  // The VM's next task is waiting for this rollback.
+  return context.job.state === "undo-sent" ? "member is draining" : null;
 }

@@ -2,8 +2,10 @@
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { DEVICE_KINDS, type DeviceKind } from "../task/device-jobs.ts";
 import type { View } from "../view.ts";
-import type { Vm } from "../vm/vm.ts";
+import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { firewallAppliesTo } from "./firewall.ts";
+import { isSelected } from "./load-balancer.ts";
+import { type FloatingIp, mayUseFloatingIp } from "./nat.ts";
 
 interface Device {
   /** Whether anything is configured on it. Takes constant time, because it is asked for every dispatch. */
@@ -15,18 +17,35 @@ interface Device {
 const DEVICES: Record<DeviceKind, Device> = {
   firewall: {
     isPresent: ({ firewalls }) => firewalls.size > 0,
-    listResources: ({ firewalls }, { definition, nextDefinition = definition }) =>
-      definition.nics.length + nextDefinition.nics.length === 0
+    listResources: ({ firewalls }, vm) =>
+      listNetworkNames(vm).length === 0
         ? []
-        : [...firewalls.values()].flatMap((firewall) => (firewallAppliesTo(firewall, definition) ? `firewall ${firewall.name}` : [])),
+        : [...firewalls.values()].flatMap((firewall) => (firewallAppliesTo(firewall, vm.definition) ? `firewall ${firewall.name}` : [])),
   },
   nat: {
-    isPresent: ({ portForwards }) => portForwards.size > 0,
-    listResources: ({ portForwards }, { id }) =>
-      [...portForwards.values()].flatMap(({ name, vmId }) => (vmId === id ? `port forward ${name}` : [])),
+    isPresent: ({ portForwards, floatingIps, natGateways }) => portForwards.size + floatingIps.size + natGateways.size > 0,
+    listResources({ portForwards, floatingIps, natGateways, networks }, vm) {
+      const isAttached = (networkId: string): boolean => listNetworkNames(vm).includes(networks.get(networkId)?.name ?? "");
+      const isUsed = (row: FloatingIp): boolean =>
+        row.target?.vmId === vm.id || (mayUseFloatingIp(row, vm.definition) && isAttached(row.networkId));
+      return [
+        ...[...portForwards.values()].flatMap(({ name, vmId }) => (vmId === vm.id ? [`port forward ${name}`] : [])),
+        ...[...floatingIps.values()].flatMap((row) => (isUsed(row) ? [`floating IP ${row.name}`] : [])),
+        ...[...natGateways.values()].flatMap(({ name, networkId }) => (isAttached(networkId) ? [`NAT gateway ${name}`] : [])),
+      ];
+    },
   },
-  "load-balancer": { isPresent: () => false, listResources: () => [] },
+  "load-balancer": {
+    isPresent: ({ loadBalancers }) => loadBalancers.size > 0,
+    listResources: ({ loadBalancers }, vm) =>
+      [...loadBalancers.values()].flatMap((balancer) => (isSelected(balancer, vm) ? `load balancer ${balancer.name}` : [])),
+  },
 };
+
+/** Includes the networks of NICs that are about to be added. */
+function listNetworkNames(vm: Vm): string[] {
+  return listDefinitions(vm).flatMap(({ nics }) => nics.flatMap(({ network }) => network ?? []));
+}
 
 export function listPresentDevices(view: View): DeviceKind[] {
   return clusterLevel(view) < LEVEL_5 ? [] : DEVICE_KINDS.filter((device) => DEVICES[device].isPresent(view));

@@ -37,21 +37,29 @@ export interface Member {
 
 export type MemberHealth = "healthy" | "unhealthy" | "checking" | "draining";
 
+type Selector = Pick<LoadBalancer, "vdc" | "vms" | "labels">;
+
+export function isSelected({ vdc, vms, labels }: Selector, { state, definition }: Vm): boolean {
+  if (state === "deleted" || getVdcName(definition) !== vdc) return false;
+  const wanted = Object.entries(labels);
+  return (wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value)) || vms.includes(definition.name);
+}
+
 /** Returns the VMs that a load balancer selects, sorted by name. */
-export function selectVms(view: Pick<View, "vms">, { vdc, vms, labels }: Pick<LoadBalancer, "vdc" | "vms" | "labels">): Vm[] {
-  const [names, wanted] = [new Set(vms), Object.entries(labels)];
-  const isSelected = ({ state, definition }: Vm): boolean =>
-    state !== "deleted" &&
-    getVdcName(definition) === vdc &&
-    (names.has(definition.name) || (wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value)));
-  return [...view.vms.values()].filter(isSelected).toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+export function selectVms(view: Pick<View, "vms">, selector: Selector): Vm[] {
+  return [...view.vms.values()]
+    .filter((vm) => isSelected(selector, vm))
+    .toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
 }
 
 export function listMembers(view: Pick<View, "vms" | "networks">, balancer: LoadBalancer): Member[] {
+  return selectVms(view, balancer).map((vm) => toMember(view, balancer, vm));
+}
+
+export function toMember(view: Pick<View, "networks">, balancer: LoadBalancer, vm: Vm): Member {
+  const { id, state, claim, desired, definition } = vm;
   const network = view.networks.get(balancer.memberNetworkId);
-  return selectVms(view, balancer).map(({ id, state, claim, desired, definition: { name, nics } }) => {
-    const ip = nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
-    // A VM starts draining as soon as it is told to stop. While it boots, or its node is unreachable, the health check decides.
-    return { vmId: id, name, ip, isActive: ip !== null && claim !== null && desired.power === "on" && state !== "paused" };
-  });
+  const ip = definition.nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
+  // A VM starts draining as soon as it is told to stop. While it boots, or its node is unreachable, the health check decides.
+  return { vmId: id, name: definition.name, ip, isActive: ip !== null && claim !== null && desired.power === "on" && state !== "paused" };
 }

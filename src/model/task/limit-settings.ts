@@ -36,4 +36,3 @@ export function parseLimit(key: string, text: string): { ok: true; value: string
   const parsed = parseSetting(known.base, text);
   return parsed.ok ? { ok: true, value: parsed.value } : parsed;
 }
-

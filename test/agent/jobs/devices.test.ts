@@ -4,7 +4,7 @@ import { JobWorker } from "../../../src/agent/jobs/worker.ts";
 import { NetworkReconciler } from "../../../src/agent/networks/networks.ts";
 import { systemClock, type Clock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import type { Task } from "../../../src/model/task/task.ts";
+import type { JobName, Task } from "../../../src/model/task/task.ts";
 import type { Fabric, NodeNetworks } from "../../../src/network/fabric.ts";
 import { listSlotPools } from "../../../src/tasks/queue-view.ts";
 import { addPortForward, createDeviceFactory, PROTECTED } from "../../support/cluster/devices.ts";
@@ -24,9 +24,12 @@ class FakeFabric implements Fabric {
   }
 }
 
+type JobErrors = Partial<Record<JobName, string>>;
+
 /** n1 has a worker, and n2 does not answer device jobs. Time stands still unless the test moves it. */
-async function serve(settings: Record<string, string | number> = {}) {
-  const factory = createDeviceFactory({ nodes: { n1: {}, n2: {} }, settings, idle: (pool) => pool !== "compute" });
+async function serve(settings: Record<string, string | number> = {}, errors: JobErrors = {}) {
+  const fails = ({ job }: { job: JobName }) => (errors[job] === undefined ? null : { code: "timeout", message: errors[job], hint: "" });
+  const factory = createDeviceFactory({ nodes: { n1: {}, n2: {} }, settings, fails, idle: (pool) => pool !== "compute" });
   const { store } = factory;
   const timers: { atMs: number; run: () => void }[] = [];
   let nowMs = 0;
@@ -189,4 +192,62 @@ t.test("a failover has no device job, and a failed node holds nobody else's slot
   factory.do({ type: "vm.place", placements: [{ vmId, nodeId: "n2", generation: state.vms.get(vmId)!.generation }], rejections: [] });
   await settle();
   t.same(jobs(3), ["place done", "configure done", "power-on done"], "although n2's only slot is taken");
+});
+
+/** Adds a load balancer for `PROTECTED` VMs, and a running member. `report` stands in for its edge. */
+async function serveBalancer(errors: JobErrors = {}) {
+  const served = await serve({}, errors);
+  const { factory, state, settle } = served;
+  const selector = { vdc: "default", vms: [], labels: PROTECTED.labels, networkId: "net", memberNetworkId: "net" };
+  const options = { protocol: "tcp", port: 80, memberPort: 80, checkPath: "", algorithm: "round-robin", drainTimeoutMs: 30_000 };
+  factory.do({ type: "resource.create", kind: "load-balancer", spec: { id: "lb", name: "front", ...selector, ...options } as never });
+  factory.deploy("n1", "default", 1, "web", PROTECTED);
+  await settle();
+  const report = async (members: Record<string, string>): Promise<void> => {
+    Object.assign(state.edges.get("lb")!, { nodeId: "n2", status: { problem: "", members } });
+    await settle(100);
+  };
+  return { ...served, report };
+}
+
+t.test("a pending load balancer does not delay a start, and an active one confirms the member", async (t) => {
+  const { factory, settle, task, jobs, report } = await serveBalancer();
+  t.match(task(1), { state: "done", jobs: [{}, {}, { name: "register-load-balancer", steps: [{ name: /not active/ }] }] });
+  await report({ "web-0": "healthy" });
+  factory.deploy("n1", "default", 2, "new", PROTECTED);
+  await settle();
+  t.equal(jobs(2)[2], "register-load-balancer sent");
+  await report({ "web-0": "healthy", "new-0": "checking" });
+  t.same([task(2).state, task(3).state], ["done", "running"]);
+  await settle(5_000);
+  t.match(task(3), { state: "done", jobs: [{}, {}, { error: { message: /front did not confirm the change within 5s/ } }] });
+});
+
+t.test("a member is drained before its guest is asked to shut down", async (t) => {
+  const { jobs, desire, report } = await serveBalancer();
+  await report({ "web-0": "healthy" });
+  desire("web-0", "shutdown");
+  await report({ "web-0": "draining" });
+  t.same(jobs(2), ["unregister-load-balancer sent", "shutdown waiting", "wait-for-power-off waiting"]);
+  await report({});
+  t.same(jobs(2), ["unregister-load-balancer done", "shutdown done", "wait-for-power-off done"]);
+});
+
+t.test("a forced stop does not wait for the drain", async (t) => {
+  const { state, settle, task, desire, report } = await serveBalancer();
+  await report({ "web-0": "draining" });
+  desire("web-0", "shutdown");
+  await settle();
+  desire("web-0", "force-shutdown");
+  await settle(100);
+  t.same([task(2).state, task(3).state, state.vms.get("web-0")?.state], ["cancelled", "done", "stopped"]);
+});
+
+t.test("a member whose guest ignores the shutdown is registered again", async (t) => {
+  const { state, jobs, desire, report } = await serveBalancer({ "wait-for-power-off": "the guest is still running" });
+  desire("web-0", "shutdown");
+  await report({});
+  t.match(state.vms.get("web-0"), { state: "running", desired: { power: "on" } });
+  await report({ "web-0": "checking" });
+  t.same(jobs(2), ["unregister-load-balancer undone", "shutdown done", "wait-for-power-off failed"]);
 });

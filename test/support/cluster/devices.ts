@@ -15,7 +15,11 @@ export const PROTECTED: Pick<VmDefinition, "labels" | "nics"> = {
 
 export function addPortForward(factory: Factory, vmId: string, port: number): void {
   const ip = factory.store.state.vms.get(vmId)!.definition.nics[0]!.ip!;
-  factory.do({ type: "resource.create", kind: "port-forward", spec: { name: `tcp-${port}`, protocol: "tcp", port, vmPort: 80, ip, vmId } as never });
+  factory.do({
+    type: "resource.create",
+    kind: "port-forward",
+    spec: { name: `tcp-${port}`, protocol: "tcp", port, vmPort: 80, ip, vmId } as never,
+  });
 }
 
 export function createDeviceFactory(options: FactoryOptions, hasFirewall = true): Factory {

@@ -80,7 +80,14 @@ export class Factory {
   }
 
   /** VMs of a vdc, placed on a node; their deploys begin with the next `run`. */
-  deploy(node: string, vdc: string, count: number, prefix = vdc, changes: Partial<VmDefinition> = {}, onCreated = (_vmId: string): void => {}): string[] {
+  deploy(
+    node: string,
+    vdc: string,
+    count: number,
+    prefix = vdc,
+    changes: Partial<VmDefinition> = {},
+    onCreated = (_vmId: string): void => {},
+  ): string[] {
     const ids = Array.from({ length: count }, (_, i) => `${prefix}-${i}`);
     const vms = ids.map((id) => ({
       id,

@@ -356,10 +356,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const limits = Object.keys(view.cluster?.limits ?? {}).toSorted();
     return {
-      settings: [
-        ...SETTING_KEYS.map((key) => toSetting(view, key)),
-        ...limits.flatMap((key) => toLimit(view, key) ?? []),
-      ],
+      settings: [...SETTING_KEYS.map((key) => toSetting(view, key)), ...limits.flatMap((key) => toLimit(view, key) ?? [])],
     };
   },
 
