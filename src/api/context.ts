@@ -80,6 +80,8 @@ export interface Hooks {
   inspectStorageHost: (network: string | null) => Promise<StorageHost>;
   /** Returns why the serving node does not allow a pool in that directory, or null. */
   checkPoolPath: (path: string) => Promise<RoostError | null>;
+  /** Returns why the serving node could not hold this address on its LAN, or null. */
+  checkHostPort: (ip: string) => Promise<RoostError | null>;
   /** Fetches the checksum list of a well-known cloud image from the serving node. */
   findPublished: typeof findPublished;
   fencing: FencingHook;

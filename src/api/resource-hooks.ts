@@ -4,6 +4,7 @@ import { formatList } from "../base/text/format-list.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
 import type { Network } from "../model/network/network.ts";
 import { canRoute, canUseNetwork, getNetworkVdc } from "../model/network/tenancy.ts";
+import { describeAddressUse } from "../model/network/cluster-address.ts";
 import type { Node } from "../model/node/node.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow, sortedRows } from "../model/resource.ts";
@@ -45,6 +46,15 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
   },
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
+  clusterAddresses: {
+    async admit({ ip }, before, view, context) {
+      // The applier refuses an address that the cluster itself uses, and names the holder.
+      const isChecked = before !== undefined || describeAddressUse(view, ip) !== null;
+      const refusal = isChecked ? null : await context.hooks.checkHostPort(ip);
+      if (refusal !== null) throw refusal;
+      return [];
+    },
+  },
   networks: {
     authorize: authorizeNetwork,
     async admit(network, before, view) {

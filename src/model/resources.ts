@@ -3,6 +3,7 @@ import type { Secret } from "./cluster/keyring.ts";
 import { getResourceVdc, isTenantKind, kindNoun, listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
 import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
 import { BACKUP_STORE } from "./resources/backup-store.ts";
+import { CLUSTER_ADDRESS } from "./resources/cluster-address.ts";
 import { FIREWALL } from "./resources/firewall.ts";
 import { LOAD_BALANCER } from "./resources/load-balancer.ts";
 import { FLOATING_IP } from "./resources/floating-ip.ts";
@@ -32,6 +33,7 @@ export const RESOURCES = {
   natGateways: NAT_GATEWAY,
   vpns: VPN,
   vpnPeers: VPN_PEER,
+  clusterAddresses: CLUSTER_ADDRESS,
   receivers: RECEIVER,
   subscriptions: SUBSCRIPTION,
   backupStores: BACKUP_STORE,

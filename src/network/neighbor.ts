@@ -23,6 +23,23 @@ export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: strin
   }
 }
 
+/** Returns the MAC address of the device that answers ARP requests for `ip` on this interface, if any. */
+export async function probeNeighbor(ip: string, device: string): Promise<string | undefined> {
+  // A cached entry may be that of a device that is gone. An agent without root rights cannot delete it.
+  await runProgram("ip", ["neighbour", "flush", "to", ip, "dev", device], {
+    timeoutMs: 5_000,
+    okExitCodes: [0, 1, 2],
+    package: "iproute2",
+  });
+  for (let tries = 0; tries < MAX_ATTEMPTS; tries++) {
+    await triggerArp(ip);
+    await setTimeout(RETRY_MS);
+    const found = (await queryFirst<{ lladdr?: string }>(["neighbour", "show", "to", ip, "dev", device]))?.lladdr;
+    if (found !== undefined) return found;
+  }
+  return undefined;
+}
+
 async function queryFirst<T>(words: readonly string[]): Promise<T | undefined> {
   // 2: there is no route.
   const { code, stdout } = await runProgram("ip", ["-json", ...words], { timeoutMs: 5_000, okExitCodes: [0, 2], package: "iproute2" });

@@ -23,6 +23,7 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   natGateways: [{ network: "default", lan: "lan" }],
   vpns: [{}, { endpoint: "vpn.example.org:443" }],
   vpnPeers: [{ vpn: "office" }, { subnets: ["192.168.10.0/24"] }],
+  clusterAddresses: [{ ip: "192.0.2.10" }, { dnsName: "roost.example.org" }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],

@@ -2,7 +2,8 @@
 import { lookup } from "node:dns/promises";
 import { existsSync } from "node:fs";
 import { stat, statfs } from "node:fs/promises";
-import { machine, networkInterfaces } from "node:os";
+import { machine } from "node:os";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { splitListen } from "../../base/host-port.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { findAddress } from "../transfer/endpoint.ts";
@@ -43,7 +44,7 @@ export async function findStorageAddress(
   network: string | null,
   current: string | null = null,
 ): Promise<string | null> {
-  const own = Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map(({ address }) => address));
+  const own = listHostAddresses().map(({ address }) => address);
   const resolved = await lookup(splitListen(apiAddress).host, { all: true }).catch(() => null);
   if (network === null && resolved === null) return current;
   const cluster = (resolved ?? []).map(({ address }) => address);

@@ -9,6 +9,8 @@ import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.
 
 export interface EdgeContext {
   namespace: EdgeNamespace;
+  /** Makes the API and the web UI also listen at this address of the host; null ends that. */
+  serveApiAt?: (ip: string | null) => Promise<void>;
   clock: Clock;
   log: Logger;
   /** Decrypts the private key of a VPN that this node holds, or asks a voter for it. */

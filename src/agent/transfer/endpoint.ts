@@ -1,15 +1,15 @@
 /** Chooses the address at which this node accepts bulk data. */
-import { networkInterfaces } from "node:os";
 import { precondition } from "../../base/errors.ts";
 import { splitListen, transferPort } from "../../base/host-port.ts";
 import { isInCidr } from "../../model/network/ipv4.ts";
 import type { TransportDeps } from "./transport.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 
 /** @param network the setting `transfer.network`. A node without an address in it fails rather than flood the network that carries heartbeats. */
 export function chooseEndpoint(
   node: { name: string; apiListen: string; apiAddress: string },
   network: string,
-  hostAddresses = listHostAddresses,
+  hostAddresses = listHostIps,
 ): ReturnType<TransportDeps["endpoint"]> {
   const toTransfer = (address: string) => ({ host: splitListen(address).host, port: transferPort(splitListen(address).port) });
   const [listen, advertise] = [toTransfer(node.apiListen), toTransfer(node.apiAddress)];
@@ -25,7 +25,7 @@ export function chooseEndpoint(
 
 /** For the node's report, so that the operator finds out before a drain fails. */
 export function listEndpointProblems(apiAddress: string, network: string): string[] {
-  const canServe = network === "" || findAddress(network, [splitListen(apiAddress).host, ...listHostAddresses()]) !== undefined;
+  const canServe = network === "" || findAddress(network, [splitListen(apiAddress).host, ...listHostIps()]) !== undefined;
   return canServe ? [] : [`it has no address in the migration network ${network}, so VMs and disks cannot be transferred`];
 }
 
@@ -33,6 +33,6 @@ export function findAddress(network: string, addresses: readonly string[]): stri
   return addresses.find((address) => isInCidr(address, network));
 }
 
-function listHostAddresses(): string[] {
-  return Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map(({ address }) => address));
+function listHostIps(): string[] {
+  return listHostAddresses().map(({ address }) => address);
 }

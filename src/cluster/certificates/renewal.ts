@@ -13,6 +13,7 @@ import { parseAddress } from "../../base/host-port.ts";
 import { formatExpiry, formatDuration } from "../../base/units.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { Finding } from "../../model/health/doctor.ts";
+import { listClusterHosts } from "../../model/network/cluster-address.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { expiresAtMs } from "./ca.ts";
@@ -55,7 +56,7 @@ export class CertificateRenewer {
   /** Something changed since the last check started. */
   #dirty = false;
   #retryMs = RETRY_MS;
-  /** The address for which the certificate was reissued early. That happens once per address, even if it still does not match. */
+  /** The addresses for which the certificate was reissued early. That happens once for them, even if it still does not match. */
   #reissuedFor = "";
   /** The last certificate and CA that were found to match. */
   #matching = "";
@@ -67,11 +68,12 @@ export class CertificateRenewer {
   start(): void {
     const { nodeId, store } = this.#deps;
     this.#running = true;
-    // Check again when the node's row changes, because it may have been readmitted, and when the CA changes.
-    let ca = store.view().cluster?.caCertificate;
+    // Check again when the node's row changes, because it may have been readmitted, and when the CA or the cluster address changes.
+    const describe = (view: View): string => [view.cluster?.caCertificate, ...listClusterHosts(view)].join();
+    let known = describe(store.view());
     this.#unsubscribe = store.subscribe(({ view, changedIds }) => {
-      if (!changedIds.has(nodeId) && view.cluster?.caCertificate === ca) return;
-      ca = view.cluster?.caCertificate;
+      if (!changedIds.has(nodeId) && describe(view) === known) return;
+      known = describe(view);
       this.#check();
     });
     this.#check();
@@ -124,17 +126,18 @@ export class CertificateRenewer {
     const nowMs = clock.wallMs();
     const endsMs = expiresAtMs(identity().cert);
     const lifeMs = nodeCertificateTtlMs(cluster);
-    // Renew the certificate if it lacks the node's present address. Other nodes need only the id in it, but operators' tools check the
+    // Renew the certificate if it lacks the node's or the cluster's address. Other nodes need only the id in it, but operators' tools check the
     // address.
-    const host = parseAddress(me.apiAddress)?.host ?? "";
-    const isMisnamed = host !== "" && host !== this.#reissuedFor && !matchesHost(identity().cert, host);
+    const hosts = [parseAddress(me.apiAddress)?.host ?? "", ...listClusterHosts(view)].filter((host) => host !== "");
+    const isMisnamed = hosts.join() !== this.#reissuedFor && !hosts.every((host) => matchesHost(identity().cert, host));
     const isOfFormerCa = !this.#isIssuedBy(identity().cert, cluster.caCertificate);
     const leftMs = isMisnamed || isOfFormerCa ? 0 : renewAtMs(nodeId, endsMs, lifeMs) - nowMs;
     // No certificate outlives the CA, so renewing one that expires with it gains nothing.
-    if (leftMs > 0 || (endsMs >= expiresAtMs(cluster.caCertificate) && !isOfFormerCa)) return leftMs > 0 ? leftMs : CHECK_INTERVAL_MS;
+    if (leftMs > 0 || (endsMs >= expiresAtMs(cluster.caCertificate) && !isOfFormerCa && !isMisnamed))
+      return leftMs > 0 ? leftMs : CHECK_INTERVAL_MS;
     const renewed = await newIdentity({ view, cluster, vault, own: identity() }, me, { nowMs, serial: newSecret(16) });
     await install(renewed, cluster);
-    this.#reissuedFor = host;
+    this.#reissuedFor = hosts.join();
     const renewedMs = expiresAtMs(renewed.cert);
     log.info("certificate renewed", { endedMs: endsMs, endsMs: renewedMs });
     return renewAtMs(nodeId, renewedMs, lifeMs) - nowMs;

@@ -9,6 +9,7 @@ import { createClient } from "../../base/rpc/client.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
 import { type Cluster, trustedCas } from "../../model/cluster/cluster.ts";
+import { listClusterHosts } from "../../model/network/cluster-address.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
@@ -34,8 +35,11 @@ export function nodeCertificateTtlMs({ settings }: { settings: Partial<Settings>
 }
 
 /** Names and addresses that people may use for a node, beside its id. */
-export function subjectAltNames({ name, apiAddress, peerAddress }: Pick<Node, "name" | "apiAddress" | "peerAddress">): string[] {
-  return [parseAddress(apiAddress)?.host ?? "", parseAddress(peerAddress)?.host ?? "", name];
+export function subjectAltNames(
+  view: View,
+  { name, apiAddress, peerAddress }: Pick<Node, "name" | "apiAddress" | "peerAddress">,
+): string[] {
+  return [parseAddress(apiAddress)?.host ?? "", parseAddress(peerAddress)?.host ?? "", name, ...listClusterHosts(view)];
 }
 
 /** Generates a new key for the node, and gets a certificate for it. */
@@ -60,7 +64,7 @@ export async function signNodeCertificate(
 ): Promise<SignedCertificate> {
   const certificate = await issueCertificate(vault.ca(view, cluster), requestPem, {
     subject: { kind: "node", nodeId: node.id },
-    names: subjectAltNames(node),
+    names: subjectAltNames(view, node),
     nowMs,
     ttlMs: nodeCertificateTtlMs(cluster),
     serial,

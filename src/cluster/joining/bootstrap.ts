@@ -1,13 +1,13 @@
 /** Gives a data directory its identity, by creating a single-node cluster or joining one with a token. */
 import { once } from "node:events";
 import { createServer } from "node:net";
-import { hostname, networkInterfaces } from "node:os";
+import { hostname } from "node:os";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { invalid } from "../../base/errors.ts";
 import { listenError } from "../../base/rpc/unix-socket.ts";
 import type { KeyPair } from "../../base/crypto/hpke.ts";
 import { newId, newSecret } from "../../base/ids.ts";
-import { isManagedInterface } from "../../network/interface-names.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { resolveAddresses } from "./addresses.ts";
 import { buildChain, createCa, createKeyAndRequest, issueCertificate, NODE_TTL_MS } from "../certificates/ca.ts";
 import { CA_KEY } from "../../model/cluster/keyring.ts";
@@ -122,11 +122,7 @@ export function resolveNodeAttributes(config: NodeConfig): NodeAttributes {
 }
 
 function primaryAddress(): string {
-  for (const [name, addresses] of Object.entries(networkInterfaces())) {
-    if (isManagedInterface(name)) continue;
-    for (const found of addresses ?? []) if (!found.internal && found.family === "IPv4") return found.address;
-  }
-  return "127.0.0.1";
+  return listHostAddresses().find(({ internal, family }) => !internal && family === "IPv4")?.address ?? "127.0.0.1";
 }
 
 function hostNameLabel(): string {

@@ -1,5 +1,4 @@
 /** The information about this node, collected from host, driver, pools, keeper and probes. */
-import { networkInterfaces } from "node:os";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import type { LoadMeter } from "../../agent/node/load.ts";
 import { listRunnableEdgeKinds } from "../../agent/edges/services.ts";
@@ -17,6 +16,7 @@ import { maxElectionMs } from "../../model/ha/timing.ts";
 import { MAX_NODE_ADDRESSES } from "../../model/network/infrastructure.ts";
 import { isIpv6 } from "../../model/network/ipv6.ts";
 import { ADDRESS_LOST_PREFIX, type NodeConnection, type NodeInfo, type NotReadyReason, type UnmanagedVm } from "../../model/node/node.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { isManagedInterface } from "../../network/interface-names.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import type { PoolManager } from "../../agent/jobs/pools.ts";
@@ -104,7 +104,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     networks: [...networks.statuses()],
     ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
     ...(version >= EDGE_KEEPER_VERSION && { edgeKinds: listRunnableEdgeKinds() }),
-    addresses: listHostAddresses(),
+    addresses: listHostIps(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
     ...(runsOnHost(driver.kind) && hasSwtpm() ? { tpm: true as const } : {}),
@@ -132,9 +132,8 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   };
 }
 
-function listHostAddresses(): string[] {
-  const all = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) => (isManagedInterface(name) ? [] : addresses));
-  const ips = [...new Set(all.map(({ address }) => address))].filter((ip) => !/^(?:127\.|::1$|fe80:)/.test(ip)).toSorted();
+function listHostIps(): string[] {
+  const ips = [...new Set(listHostAddresses().map(({ address }) => address))].filter((ip) => !/^(?:127\.|::1$|fe80:)/.test(ip)).toSorted();
   return [...ips.filter((ip) => !isIpv6(ip)), ...ips.filter(isIpv6)].slice(0, MAX_NODE_ADDRESSES);
 }
 

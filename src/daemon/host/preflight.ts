@@ -1,7 +1,6 @@
 /** Preflight checks: problems that make this host unfit as a node, each with a fix. */
 import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
-import { networkInterfaces } from "node:os";
 import { dirname } from "node:path";
 import { checkHypervisor, runsOnHost } from "../../hypervisor/drivers.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
@@ -11,7 +10,7 @@ import { formatBytes } from "../../base/units.ts";
 import { requirePortsFree, resolveNodeAttributes } from "../../cluster/joining/bootstrap.ts";
 import { type Identity, loadIdentity } from "../../cluster/joining/identity.ts";
 import { type BlockingFirewall, findBlockingFirewalls } from "../../network/host-firewalls.ts";
-import { isManagedInterface } from "../../network/interface-names.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { missingPackages } from "../../network/required-programs.ts";
 import { splitListen } from "../../base/host-port.ts";
 
@@ -169,8 +168,9 @@ export class AddressMonitor {
 
 /** The host's addresses, without loopback and link-local ones, and without those in virtual networks. */
 function listHostIps(): string[] {
-  const all = Object.entries(networkInterfaces()).flatMap(([name, found]) => (isManagedInterface(name) ? [] : (found ?? [])));
-  return all.filter(({ address, internal }) => !internal && !address.startsWith("fe80:")).map(({ address }) => address);
+  return listHostAddresses()
+    .filter(({ address, internal }) => !internal && !address.startsWith("fe80:"))
+    .map(({ address }) => address);
 }
 
 async function checkNameAndAddress(config: NodeConfig): Promise<Pick<HostInspection, "nameProblem" | "addressProblem">> {

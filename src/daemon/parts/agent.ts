@@ -52,6 +52,7 @@ import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
 import { waitForImages } from "../../agent/vms/disks/wait-for-images.ts";
 import { isHostShuttingDown } from "../service/systemd.ts";
+import { ApiListeners } from "../api-listeners.ts";
 import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";
 import { publicDir, type PartContext } from "./context.ts";
@@ -80,6 +81,7 @@ const MAX_CONCURRENT_PLANS = 16;
 export interface AgentPart {
   agent: Agent;
   edges: EdgeReconciler;
+  listeners: ApiListeners;
   pools: PoolManager;
   iscsi: IscsiHost;
   backupStores: BackupStores;
@@ -209,7 +211,9 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;
   };
   const run = newId();
+  const listeners = new ApiListeners(identity.apiListen);
   const edges = await openEdges(context, {
+    listeners,
     readVpnKey: (view, vpn) => readVpnKey(vault, certificate.tls, view, vpn),
     replica,
     networks,
@@ -262,6 +266,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     folders,
     troubles,
     edges,
+    listeners,
     run,
     report,
     start() {

@@ -19,6 +19,7 @@ import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
 import { notFound } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
+import { checkHostPort } from "../../network/edge/host-port.ts";
 import { readVolume } from "../../storage/copy/read-volume.ts";
 import { checkPoolPath } from "../../storage/dir/allowed-paths.ts";
 import { findPublished } from "../../storage/images/cloud-images.ts";
@@ -78,20 +79,19 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
   stopping.onStop(() => api.close());
   certificate.onChange(() => api.updateIdentity(certificate.served));
   const listenWeb = openWeb(context, consensus.replica, { calls: api.calls, troubles: agent.troubles });
-  let listening: readonly string[] = [identity.apiListen];
-  await listenWeb(listening);
-  components.add("api", () => checkListener(listening));
+  const { listeners } = agent;
+  await listeners.attach(async (addresses) => {
+    await api.listenAt(addresses);
+    await listenWeb(addresses);
+  });
+  components.add("api", () => checkListener(listeners.own));
   components.add("web", () => {
     // If the port is taken, a connection would reach the other process.
     const problem = agent.troubles.get("web");
-    return problem === undefined ? checkListener(listening.map(webAddress)) : down(problem);
+    return problem === undefined ? checkListener(listeners.own.map(webAddress)) : down(problem);
   });
   const mover = new Readdresser(identity, {
-    async listenApi(addresses) {
-      await api.listenAt(addresses);
-      await listenWeb(addresses);
-      listening = addresses;
-    },
+    listenApi: (addresses) => listeners.setOwn(addresses),
     listenPeers: (place) => consensus.listenPeers(place),
     async save(addresses) {
       agent.agent.setAddresses(addresses);
@@ -156,6 +156,7 @@ function createHooks(
     // A witness has no pools.
     findPublished,
     checkPoolPath: async (path) => (identity.witness === true ? null : await checkPoolPath(path, folders)),
+    checkHostPort: (ip) => checkHostPort(ip, identity.name),
     fencing: fencingHook(context),
     backupStores: part.backupStores,
     async checkDisks(definitions, signal) {

@@ -7,18 +7,24 @@ import type { NetworkReconciler } from "../../agent/networks/networks.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import { shouldStopWithCluster } from "../../model/cluster/shutdown.ts";
 import { EdgeNamespace } from "../../network/edge/namespace.ts";
+import type { ApiListeners } from "../api-listeners.ts";
 import { type PartContext, publicDir } from "./context.ts";
 
 interface EdgesPartDeps extends Pick<EdgeReconcilerDeps, "run" | "keeper" | "onChange"> {
   replica: Replica;
   readVpnKey: EdgeContext["readVpnKey"];
   networks: NetworkReconciler;
+  listeners: ApiListeners;
 }
 
-export async function openEdges(context: PartContext, { replica, networks, readVpnKey, ...deps }: EdgesPartDeps): Promise<EdgeReconciler> {
+export async function openEdges(
+  context: PartContext,
+  { replica, networks, listeners, readVpnKey, ...deps }: EdgesPartDeps,
+): Promise<EdgeReconciler> {
   const { identity, stopping, clock } = context;
   const { nodeId } = identity;
   const log = context.log.child("edges");
+  const serveApiAt = (ip: string | null): Promise<void> => listeners.setClusterIp(ip);
   const edges = new EdgeReconciler({
     ...deps,
     nodeId,
@@ -27,7 +33,7 @@ export async function openEdges(context: PartContext, { replica, networks, readV
     applyNetworks: () => networks.applied(),
     open(dir, kind) {
       const namespace = new EdgeNamespace(dir);
-      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log, readVpnKey }) };
+      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log, readVpnKey, serveApiAt }) };
     },
     clock,
     log,

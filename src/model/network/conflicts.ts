@@ -8,6 +8,7 @@ import { sortedRows } from "../resource.ts";
 import { findCeph } from "../storage/ceph.ts";
 import type { View } from "../view.ts";
 import { checkRoutedMode } from "./nat.ts";
+import { listClusterIps } from "./cluster-address.ts";
 import { parseCidr, rangesOverlap } from "./ipv4.ts";
 import { checkLeasable, formatSubnet, hasExternalDhcp, type Lease, type NewNetwork, nodeAddresses, subnetRange } from "./network.ts";
 import { canUseNetwork, getNetworkVdc } from "./tenancy.ts";
@@ -21,6 +22,9 @@ export function checkNetworkConflicts(network: NewNetwork, view: View, before: N
   if (before === undefined) checkOverlap(network, view, (other) => canUseNetwork(other, getNetworkVdc(network)));
   else if (formatSubnet(network) !== formatSubnet(before)) throw invalid("fixed", `expected addresses in ${formatSubnet(before)}`);
   checkOverlap6(network, view);
+  const clusterIp = listClusterIps(view).find((ip) => checkLeasable(network, ip) === null);
+  if (clusterIp !== undefined)
+    throw precondition(`the VM address range includes ${clusterIp}, which is the cluster address`, "choose addresses that are not in use");
   if (network.lan !== undefined) checkNodeAddresses(network, nodes);
   else if (before !== undefined) checkSpaceForNodes(network, before, nodes);
   if (before !== undefined) checkLeases(network, view);

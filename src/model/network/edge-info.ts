@@ -14,6 +14,8 @@ const MAX_LISTED_NODES = 3;
 export function checkEdgeNode(view: View, edge: Edge, node: Node): string | null {
   if (node.witness === true) return "is a witness";
   if (node.state !== "ready" || node.info === null) return `is ${formatNodeState(node.state)}`;
+  // Clients send passwords and other secrets only to voters.
+  if (edge.kind === "cluster-address" && node.role !== "voter") return "is not a voter";
   if (node.parkedMs > 0) return "is restarting its agent";
   const { networks = [], bridges, edgeKinds } = node.info;
   if (networks.some(({ mode }) => mode === "outgoing")) return "has outbound-only networking";

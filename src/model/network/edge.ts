@@ -25,11 +25,14 @@ export interface AddressRequest {
 export interface EdgeRequest {
   /** By network id: further source addresses that the port may send from, as CIDR blocks. An edge that forwards packets needs them. */
   sources?: Record<string, string[]>;
+  /** A further port, with this address, on the host's own LAN interface. It belongs to no network, and has no lease. */
+  hostIp?: string;
   /** Run on this VM's node whenever possible. */
   followsVmId?: string;
 }
 
 export interface EdgePort {
+  /** Empty for a port on the host. */
   networkId: string;
   ip: string;
   mac: string;

@@ -3,6 +3,7 @@ import type { Node } from "../node/node.ts";
 import type { SettingKey } from "../settings.ts";
 import type { PoolMount } from "../storage/mount.ts";
 import type { View } from "../view.ts";
+import { listClusterIps } from "./cluster-address.ts";
 import { parseIp } from "./ipv4.ts";
 import { isIpv6, normalizeIp6 } from "./ipv6.ts";
 
@@ -37,15 +38,16 @@ export function listInfrastructureHosts(view: View): Record<InfrastructureGroup,
     return [...allowed.filter((host) => parseIp(host) !== null), ...allowed.filter(isIpv6)].slice(0, MAX_FOLLOWER_HOSTS);
   };
   return {
-    nodes: extractHosts(
-      nodes.flatMap((node) => [
+    nodes: extractHosts([
+      ...listClusterIps(view),
+      ...nodes.flatMap((node) => [
         node.apiAddress,
         node.peerAddress,
         // Listed by itself, so that a host with many addresses cannot crowd it out.
         ...listReported(node, [node.info?.ceph?.address ?? ""]),
         ...listReported(node, (node.info?.addresses ?? []).slice(0, MAX_NODE_ADDRESSES)),
       ]),
-    ),
+    ]),
     poolServers: extractHosts([
       ...nodes.flatMap((node) => listReported(node, node.info?.pools.flatMap(({ mount }) => mount ?? []).flatMap(listMountServers) ?? [])),
       // The monitors of the cluster storage are nodes, and must not get the exceptions of this group.

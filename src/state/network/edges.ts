@@ -1,6 +1,7 @@
 /** Keeps the leases and the edge of a resource in step with its spec. */
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Edge, EdgeKind } from "../../model/network/edge.ts";
+import { ipToMac } from "../../model/network/network.ts";
 import { getResourceVdc, resourceKey, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -20,6 +21,7 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
     return;
   }
   const { followsVmId: _vm, isDeleted: _deleted, failures: _failures, ...claim }: Partial<Edge> = before ?? {};
+  const hostPorts = request.hostIp === undefined ? [] : [{ networkId: "", ip: request.hostIp, mac: ipToMac(request.hostIp) }];
   const edge: Edge = {
     nodeId: null,
     generation: 0,
@@ -28,7 +30,7 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
     kind: kind.name as EdgeKind,
     name: row.name,
     vdc,
-    ports: leases.map(({ networkId, ip, mac }) => ({ networkId, ip, mac, sources: request.sources?.[networkId] ?? [] })),
+    ports: [...leases, ...hostPorts].map(({ networkId, ip, mac }) => ({ networkId, ip, mac, sources: request.sources?.[networkId] ?? [] })),
     ...(request.followsVmId !== undefined && { followsVmId: request.followsVmId }),
   };
   if (before !== undefined && before.nodeId !== null && !isDeepEqual(listAddresses(edge), listAddresses(before)))

@@ -2,6 +2,7 @@
 import { canKeeperKill } from "../../model/ha/claim.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
+import { listClusterIps } from "../../model/network/cluster-address.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatDuration, formatDurationExact } from "../../base/units.ts";
 import { isValidName, validateLabels, NAME_RULE } from "../../model/vm/validate.ts";
@@ -109,6 +110,9 @@ function requireAddresses(tx: Transaction, { apiAddress, peerAddress }: Pick<Nod
     throw invalid("address", "expected host:port");
   if (tx.hasLevel(LEVEL_5) && [apiAddress, peerAddress].some((address) => parseAddress(address) === null))
     throw invalid("address", "expected host:port, with a port from 1 to 65535");
+  const shared = listClusterIps(tx.state).find((host) => [apiAddress, peerAddress].some((address) => parseAddress(address)?.host === host));
+  if (shared !== undefined)
+    throw invalid("address", `${shared} is the cluster address, which moves between nodes`, "use the node's own address");
 }
 
 /** Two nodes at the same address would receive each other's messages. */

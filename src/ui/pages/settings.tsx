@@ -7,6 +7,7 @@ import { DocsLink, ErrorMessage, Prose, Skeleton, StatusBadge } from "../compone
 import { Filter, filter, matches } from "../components/filter.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { bySettingOrder, formatSettingValue, SETTING_GROUPS, settingDisplay } from "../view-models/settings.ts";
+import { ResourceSection } from "./resources.tsx";
 
 function isChanged({ value, defaultValue }: Setting__Output): boolean {
   return value !== defaultValue;
@@ -39,6 +40,7 @@ export function Settings(): JSX.Element {
       {Object.entries(SETTING_GROUPS).map(([title, docs]) => (
         <SettingGroup key={title} title={title} docs={docs} settings={groups.get(title) ?? []} />
       ))}
+      {filter.value === "" && <ResourceSection kind="cluster-address" refreshOn={["edge"]} />}
       <p class="soft">
         <a href="/licenses.txt" target="_blank" rel="noopener">
           Third-party licenses

@@ -14,6 +14,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   inspectStorageHost: notHere,
   removeLeftover: notHere,
   readRemoteClock: () => Promise.resolve(Date.now()),
+  checkHostPort: () => Promise.resolve(null),
   checkPoolPath: () => Promise.resolve(null),
   backupStores: {
     check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),

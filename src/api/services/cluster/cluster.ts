@@ -207,7 +207,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     // Sign before consuming the token, so that a bad request changes nothing. Return the certificate only afterwards.
     const certificate = await issueCertificate(context.vault.ca(view, cluster), request.certificateRequest, {
       subject: { kind: "node", nodeId },
-      names: subjectAltNames({ ...request, name: request.nodeName }),
+      names: subjectAltNames(view, { ...request, name: request.nodeName }),
       nowMs: context.nowMs(),
       ttlMs: nodeCertificateTtlMs(cluster),
       serial: context.newSecret(16),

@@ -2,6 +2,7 @@
 import type { Rpc, Sent } from "../../message.ts";
 import type { Receiver__Output } from "./alert.ts";
 import type { BackupSchedule__Output, BackupStore__Output } from "./backup.ts";
+import type { ClusterAddress__Output } from "./cluster_address.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { LoadBalancer__Output } from "./load_balancer.ts";
 import type { FloatingIp__Output, NatGateway__Output } from "./nat.ts";
@@ -133,6 +134,16 @@ export interface ResourceService {
   UpdateVpnPeer: Rpc<UpdateVpnPeerRequest__Output, UpdateVpnPeerResponse__Output>;
   /** Deletes a VPN peer. It will be disconnected immediately, and its configuration will stop working. */
   DeleteVpnPeer: Rpc<DeleteVpnPeerRequest__Output, DeleteVpnPeerResponse__Output>;
+  /** Lists cluster addresses, sorted by name. */
+  ListClusterAddresses: Rpc<ListClusterAddressesRequest__Output, ListClusterAddressesResponse__Output>;
+  /** Returns one cluster address. */
+  GetClusterAddress: Rpc<GetClusterAddressRequest__Output, GetClusterAddressResponse__Output>;
+  /** Creates a cluster address. A cluster address is one IP address for the API and the web UI. It moves to another node when its node fails. */
+  CreateClusterAddress: Rpc<CreateClusterAddressRequest__Output, CreateClusterAddressResponse__Output>;
+  /** Updates the given fields of a cluster address. */
+  UpdateClusterAddress: Rpc<UpdateClusterAddressRequest__Output, UpdateClusterAddressResponse__Output>;
+  /** Deletes a cluster address. Clients that use it will be disconnected. The API and the web UI stay available at each node's own address. */
+  DeleteClusterAddress: Rpc<DeleteClusterAddressRequest__Output, DeleteClusterAddressResponse__Output>;
   /** Lists receivers, sorted by name. */
   ListReceivers: Rpc<ListReceiversRequest__Output, ListReceiversResponse__Output>;
   /** Returns one receiver. */
@@ -1488,6 +1499,92 @@ export type DeleteVpnPeerRequest = Sent<DeleteVpnPeerRequest__Output>;
 
 export type DeleteVpnPeerResponse__Output = Record<never, never>;
 export type DeleteVpnPeerResponse = Sent<DeleteVpnPeerResponse__Output>;
+
+export interface ListClusterAddressesRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+}
+export type ListClusterAddressesRequest = Sent<ListClusterAddressesRequest__Output>;
+
+export interface ListClusterAddressesResponse__Output {
+  clusterAddresses: ClusterAddress__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListClusterAddressesResponse = Sent<ListClusterAddressesResponse__Output>;
+
+export interface GetClusterAddressRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetClusterAddressRequest = Sent<GetClusterAddressRequest__Output>;
+
+export interface GetClusterAddressResponse__Output {
+  clusterAddress: ClusterAddress__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetClusterAddressResponse = Sent<GetClusterAddressResponse__Output>;
+
+export interface CreateClusterAddressRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. An unused IPv4 address in the nodes' subnet. */
+  ip: string;
+  /** A DNS name for the address, which is added to the nodes' certificates. */
+  dnsName: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateClusterAddressRequest = Sent<CreateClusterAddressRequest__Output>;
+
+export interface CreateClusterAddressResponse__Output {
+  clusterAddress: ClusterAddress__Output | null;
+  warnings: string[];
+}
+export type CreateClusterAddressResponse = Sent<CreateClusterAddressResponse__Output>;
+
+export interface UpdateClusterAddressRequest__Output {
+  /** Required. */
+  name: string;
+  /** An unused IPv4 address in the nodes' subnet. */
+  ip: string;
+  /** A DNS name for the address, which is added to the nodes' certificates. */
+  dnsName: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateClusterAddressRequest = Sent<UpdateClusterAddressRequest__Output>;
+
+export interface UpdateClusterAddressResponse__Output {
+  clusterAddress: ClusterAddress__Output | null;
+  warnings: string[];
+}
+export type UpdateClusterAddressResponse = Sent<UpdateClusterAddressResponse__Output>;
+
+export interface DeleteClusterAddressRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteClusterAddressRequest = Sent<DeleteClusterAddressRequest__Output>;
+
+export type DeleteClusterAddressResponse__Output = Record<never, never>;
+export type DeleteClusterAddressResponse = Sent<DeleteClusterAddressResponse__Output>;
 
 export interface ListReceiversRequest__Output {
   consistency: Consistency;
