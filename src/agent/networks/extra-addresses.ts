@@ -9,6 +9,7 @@ import {
   subtractRanges,
 } from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
+import { isIpv6 } from "../../model/network/ipv6.ts";
 import { type FloatingIp, mayUseFloatingIp } from "../../model/network/nat.ts";
 import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";
 import { listSharedAddresses, listSharedIps } from "../../model/network/vm-addresses.ts";
@@ -43,7 +44,7 @@ export function findExtraAddresses(
   const allowed = (isTrusted && nic.allowedAddresses) || [];
   if (shared.length === 0 && allowed.length === 0) return {};
   const blocks = parseBlocks(allowed);
-  const blocks6 = allowed.filter((block) => checkBlock6(view, network, block) === null);
+  const blocks6 = allowed.filter((block) => isIpv6(block) && checkBlock6(view, network, block) === null);
   const subnet = subnetRange(network);
   const removed = blocks.length === 0 ? [] : listProtectedRanges(view, network, vdc);
   // ARP is for ranges within the subnet only. Otherwise a router with 0.0.0.0/0 could answer for its neighbors.

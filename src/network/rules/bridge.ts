@@ -4,7 +4,7 @@ import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { antiSpoofingChain } from "./anti-spoofing.ts";
 import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
-import { extraAddressExceptions } from "./extra-addresses.ts";
+import { foreignVrrpRule } from "./extra-addresses.ts";
 import { FILTERED_MARK, nftSet, quote } from "./syntax.ts";
 
 /** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
@@ -74,7 +74,7 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
   chain forward {
     type filter hook forward priority 0; policy accept;
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
-${extraAddressExceptions(nics)}    ether daddr @gateway_macs oifname @vxlans drop
+${foreignVrrpRule(nics)}    ether daddr @gateway_macs oifname @vxlans drop
   }
   chain output {
     type filter hook output priority 0; policy accept;

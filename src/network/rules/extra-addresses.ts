@@ -2,8 +2,6 @@
 import type { GuestNic } from "../fabric.ts";
 import { IPV4, IPV6, quote } from "./syntax.ts";
 
-const VRRP = "ip protocol 112";
-
 /** 00:00:5e:00:01:VRID (RFC 9568), which CARP uses too. */
 const VIRTUAL_MAC = "ether saddr & ff:ff:ff:ff:ff:00 == 00:00:5e:00:01:00";
 
@@ -46,13 +44,11 @@ function extraAddressChain({ port, mac, ip, extra }: GuestNic): string {
   return `  chain extra_${port} {\n${rules.map((rule) => `    ${rule}\n`).join("")}  }\n`;
 }
 
-/** Rules for the chain `forward`, before the firewalls, which would otherwise cause a split brain or keep a VM from getting an address. */
-export function extraAddressExceptions(nics: readonly GuestNic[]): string {
-  const rules = nics.flatMap(({ port, extra }) => {
-    const [to, from] = [`oifname ${quote(port)}`, `iifname ${quote(port)}`];
-    if (extra?.isDhcpClient === true) return [`${to} udp sport 67 udp dport 68 accept`, `${from} oifname @uplinks udp dport 67 accept`];
-    if (extra === undefined || extra.vrrpPeers.length === 0) return [];
-    return [`${to} ${VRRP} ip saddr { ${extra.vrrpPeers.join(", ")} } accept`, ...(extra.isVrrpClosed ? [`${to} ${VRRP} drop`] : [])];
-  });
-  return rules.map((rule) => `    ${rule}\n`).join("");
+/** A rule for the chain `forward` that keeps other VMs out of a group's VRRP election. */
+export function foreignVrrpRule(nics: readonly GuestNic[]): string {
+  const closed = nics.filter(({ extra }) => extra?.isVrrpClosed === true);
+  const peers = closed.flatMap(({ port, extra }) => extra?.vrrpPeers.map((ip) => `${quote(port)} . ${ip}`) ?? []);
+  if (peers.length === 0) return "";
+  const ports = closed.map(({ port }) => quote(port));
+  return `    ip protocol 112 oifname { ${ports.join(", ")} } oifname . ip saddr != { ${peers.join(", ")} } drop\n`;
 }

@@ -90,12 +90,9 @@ const ADDRESS_SOURCES: Record<string, string> = { confirmed: "reports", guest: "
 function formatGuest({ hasGuestAgent, addresses }: Vm__Output): string {
   if (!hasGuestAgent) return "";
   // Only IPv4 addresses are compared with what the guest reports.
-  return (
-    addresses
-      .filter(({ ip }) => !isIpv6(ip))
-      .map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`)
-      .join(", ") || "reports no address"
-  );
+  const compared = addresses.filter(({ ip, source }) => !isIpv6(ip) && source !== "dhcp");
+  if (compared.length === 0) return addresses.length === 0 ? "reports no address" : "is responding";
+  return compared.map(({ ip, source }) => `${ADDRESS_SOURCES[source] ?? source} ${ip}`).join(", ");
 }
 
 function formatQuiesced({ quiescedBy, quiescedUntilMs }: Vm__Output): string {
