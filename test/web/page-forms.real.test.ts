@@ -150,7 +150,13 @@ const CASES: Record<string, Case> = {
   "insertCd second": { at: HARDWARE, press: [ADD, "Add CD drive"], fill: { image: "debian-13" }, would: /added/, shows: "debian-13" },
   ejectCd: { at: HARDWARE, press: ["Eject*"], row: "debian-13", would: /removed/ },
   addNic: { at: HARDWARE, press: [ADD, "Add NIC"], wrong: ["ip", "1.2.3.4"], fill: { model: "e1000" }, would: /added/, shows: "E1000" },
-  changeNic: { at: "/vms/shop1?tab=network", press: ["Edit NIC 1"], fill: { ip: "10.200.0.77", allowed: "192.0.2.0/24" }, would: /0\.77/, shows: "192.0.2.0/24" },
+  changeNic: {
+    at: "/vms/shop1?tab=network",
+    press: ["Edit NIC 1"],
+    fill: { ip: "10.200.0.77", allowed: "192.0.2.0/24" },
+    would: /0\.77/,
+    shows: "192.0.2.0/24",
+  },
   removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.200.0.77", would: /removed/ },
   restartVm: { at: "/vms/shop1", press: ["Restart"], would: /shop1/ },
   // The restart applied the pending changes, so the VM is scheduled again.

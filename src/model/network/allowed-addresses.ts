@@ -97,9 +97,14 @@ export function checkBlock6(view: View, network: Network, block: string): string
   if (network.subnet6 === undefined) return `network ${network.name} has no IPv6`;
   if (normalizeCidr6(block) !== block)
     return `expected an IPv6 CIDR block in its shortest form, such as fd00:10:244::/56, not ${JSON.stringify(block.slice(0, 80))}`;
-  const hosts = Object.values(listInfrastructureHosts(view)).flat().filter(isIpv6).map((ip) => `${ip}/128`);
+  const hosts = Object.values(listInfrastructureHosts(view))
+    .flat()
+    .filter(isIpv6)
+    .map((ip) => `${ip}/128`);
   const taken = [...SPECIAL_BLOCKS_6, ...hosts, ...[...view.networks.values()].flatMap(({ subnet6 }) => subnet6 ?? [])];
-  return taken.some((other) => cidrsOverlap6(block, other)) ? `${block} overlaps a network's subnet, the cluster's infrastructure or a special-purpose block` : null;
+  return taken.some((other) => cidrsOverlap6(block, other))
+    ? `${block} overlaps a network's subnet, the cluster's infrastructure or a special-purpose block`
+    : null;
 }
 
 /** What is left of the blocks without the given ranges, each as `FIRST-LAST` or a single address. */
