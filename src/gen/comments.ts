@@ -526,6 +526,7 @@ export const comments: Readonly<Record<string, string>> = {
   "DrainNodeRequest.allowRestart": "Shut down VMs that cannot be live-migrated, and start them elsewhere.",
   "DrainNodeRequest.limitMs": "Cancel the drain after this time. 0 for no limit.",
   "DrainNodeRequest.parallel": "How many VMs to migrate at once. Defaults to 2.",
+  "DrainNodeResponse.edges": "The edges that move to other nodes and lose the connections that they track, such as \"load balancer web\".",
   "DrainStep": "What a drain does with one VM.",
   "DrainStep.action": "One of: migrate, restart, wait, blocked.",
   "DrainStep.diskBytes": "The size of the local disks that the migration copies. Unallocated parts are skipped.",

@@ -224,7 +224,7 @@ const json: unknown = { "nested": {
    "Drain": {"fields":{"actor":{"type":"string","id":1},"startedAtMs":{"type":"int64","id":2},"limitMs":{"type":"int64","id":3},"allowRestart":{"type":"bool","id":4},"parallel":{"type":"int32","id":5},"done":{"type":"bool","id":6},"blocked":{"rule":"repeated","type":"DrainBlock","id":7}}},
    "DrainBlock": {"fields":{"vm":{"type":"string","id":1},"reasons":{"rule":"repeated","type":"string","id":2},"permanent":{"type":"bool","id":3}}},
    "DrainNodeRequest": {"fields":{"node":{"type":"string","id":1},"dryRun":{"type":"bool","id":2},"limitMs":{"type":"int64","id":3},"allowRestart":{"type":"bool","id":4},"parallel":{"type":"int32","id":5},"requestId":{"type":"string","id":6}}},
-   "DrainNodeResponse": {"fields":{"node":{"type":"Node","id":1},"steps":{"rule":"repeated","type":"DrainStep","id":2}}},
+   "DrainNodeResponse": {"fields":{"node":{"type":"Node","id":1},"steps":{"rule":"repeated","type":"DrainStep","id":2},"edges":{"rule":"repeated","type":"string","id":3}}},
    "DrainStep": {"fields":{"vm":{"type":"string","id":1},"action":{"type":"string","id":2},"to":{"type":"string","id":3},"reasons":{"rule":"repeated","type":"string","id":4},"diskBytes":{"type":"int64","id":5},"warning":{"type":"string","id":20}}},
    "DryRunEffect": {"fields":{"vms":{"rule":"repeated","type":"string","id":1},"action":{"type":"string","id":2}}},
    "DryRunEvent": {"fields":{"kind":{"type":"string","id":1},"subjectName":{"type":"string","id":2},"message":{"type":"string","id":3}}},

@@ -10,11 +10,8 @@ t.setTimeout(600_000);
 t.test("an edge announces where it is", async (t) => {
   const site = await makeBridgedSite(t);
   await addGuest(site, "guest", 1);
-  site.log.ok({
-    type: "resource.create",
-    kind: "nat-gateway",
-    spec: { id: "e", name: "e", ...{ vdc: "default", networkId: "inner", lanId: "office" } },
-  });
+  const spec = { id: "e", name: "e", vdc: "default", networkId: "inner", lanId: "office" };
+  site.log.ok({ type: "resource.create", kind: "nat-gateway", spec });
   const clients = site.log.state.edges.get("e")!.ports.map((port, i) => ({ name: ["desk", "guest"][i]!, ...port }));
   for (const { name, ip, mac } of clients) await site.sh(name, `ip neighbor replace ${ip} lladdr ${mac} dev eth0 nud permanent`);
   for (const host of [2, 1, 2]) {

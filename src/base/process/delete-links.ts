@@ -25,7 +25,7 @@ export function deleteLinks(names: readonly string[]): Promise<void> {
 
 /** @param enter a command prefix that enters a network namespace */
 export async function deleteLinksIn(enter: readonly string[], names: readonly string[]): Promise<void> {
-  const [program = "", ...args] = [...enter, "ip", "-force", "-brief", "-batch", "-"];
+  const [program, ...args] = [...enter, "ip", "-force", "-brief", "-batch", "-"];
   const input = [...names.map((name) => `link set dev ${name} group ${GROUP}`), `link delete group ${GROUP}`, "link show", ""].join("\n");
   // A missing interface is an error for `ip`, so only the final list counts. It always includes `lo`.
   const { stdout, stderr } = await runProgram(program, args, { ...LIMITS, input, okExitCodes: [0, 1] });

@@ -3,17 +3,19 @@ import { formatList } from "../../base/text/format-list.ts";
 
 const MAX_LISTED_VMS = 6;
 
-/** One sentence for each group of VMs with the same warning. */
-export function listDrainWarnings(steps: readonly { vm: string; warning: string }[]): string[] {
+/** One sentence for each group of VMs with the same warning, and one for the edges. */
+export function listDrainWarnings(steps: readonly { vm: string; warning: string }[], edges: readonly string[]): string[] {
   const groups = Map.groupBy(
     steps.filter(({ warning }) => warning !== ""),
     ({ warning }) => warning,
   );
-  return [...groups].map(
+  const sentences = [...groups].map(
     ([warning, group]) =>
       `${formatList(
         group.map(({ vm }) => vm),
         MAX_LISTED_VMS,
       )} would ${warning}`,
   );
+  if (edges.length === 0) return sentences;
+  return [...sentences, `${formatList(edges, MAX_LISTED_VMS)} would move to another node, which resets open connections`];
 }

@@ -39,5 +39,5 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
 }
 
 function listAddresses({ ports }: Edge): object[] {
-  return ports.map(({ sources: _, ...address }) => address);
+  return ports.map(({ networkId, ip, mac }) => ({ networkId, ip, mac }));
 }

@@ -92,7 +92,10 @@ export function drainNode(name: string, allowRestart: boolean): Form {
     fields: { stuck: { label: "VMs that cannot be live-migrated", value: allowRestart ? "restart" : "wait", options, isWide: true } },
     call: ({ stuck }) => ({ method: "POST", path: `/nodes/${name}/drain`, body: { allowRestart: stuck === "restart" } }),
     command: ({ stuck }) => formatCommand(["node", "drain", name], { allowRestart: stuck === "restart" }),
-    plan: ({ steps }: DrainNodeResponse__Output) => [describeDrain(steps), ...listDrainWarnings(steps).map((warning) => `${warning}.`)],
+    plan: ({ steps, edges }: DrainNodeResponse__Output) => [
+      describeDrain(steps),
+      ...listDrainWarnings(steps, edges).map((warning) => `${warning}.`),
+    ],
   });
 }
 

@@ -51,6 +51,7 @@ t.test("load balancers and VPNs", async (t) => {
   text += await transcript(host, [
     "lb list",
     "lb show web",
+    "node drain n1 --dry-run",
     "vpn show office",
     "vpn peer list",
     "vpn peer show laptop",

@@ -12,7 +12,7 @@ export function withEdgeNodes(count: number): CommandLog {
   const log = CommandLog.withNodes(count, EDGE_NODE);
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok({ type: "network.create", network: { id: "net", name: "net", base: "10.200.0.0", size: 20, prefix: 16, mtu: 1_450 } });
-  for (const { id, apiAddress, peerAddress } of [...log.state.nodes.values()])
+  for (const { id, apiAddress, peerAddress } of log.state.nodes.values())
     log.ok({ type: "node.hello", nodeId: id, run: `run-${id}`, info: EDGE_NODE, parkRevision: 0, apiAddress, peerAddress }, { origin: id });
   return log;
 }

@@ -28,7 +28,7 @@ import { addressMethods } from "./readdress.ts";
 import { logMethods } from "./log.ts";
 import { upgradeMethods } from "./upgrade.ts";
 import { sumLocalDiskBytes } from "../../../model/storage/disk-transfer.ts";
-import { listNodeEdges } from "../../../model/network/edge.ts";
+import { formatEdge, listNodeEdges } from "../../../model/network/edge.ts";
 
 const DEFAULT_DRAIN_PARALLEL = 2;
 /** If another node must become a voter first, Raft needs about a second. */
@@ -151,6 +151,10 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       diskBytes: move === null ? 0 : sumLocalDiskBytes(view, vm),
       warning: (action === "migrate" ? describeConnectionLoss(view, vm) : null) ?? "",
     }));
+    // A floating IP translates one to one, so its next node picks the connections up.
+    const edges = listNodeEdges(view, node.id)
+      .flatMap((edge) => (edge.kind === "floating-ip" ? [] : formatEdge(edge)))
+      .toSorted();
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
     const answer = await changeNode(context, request, (nodeId) => ({
       type: "node.drain",
@@ -159,7 +163,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       allowRestart,
       parallel,
     }));
-    return { ...answer, steps };
+    return { ...answer, steps, edges };
   },
   UndrainNode: (request, context) =>
     changeNode(context, request, (nodeId) => ({

@@ -4,7 +4,7 @@ import { invalid } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import { formatDuration, parseDuration } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/plural.ts";
-import type { DrainStep__Output, Drain__Output } from "../../../gen/roost/v1/node.ts";
+import type { DrainNodeResponse__Output, Drain__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
@@ -54,7 +54,7 @@ export function addDrainCommands(node: RoostCommand, io: Io): void {
       const { allowRestart = false } = options;
       const request = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel, requestId: io.newId() };
       const answer = await session.call("NodeService", "DrainNode", request);
-      if (options.dryRun === true) return await printSteps(session, answer.steps);
+      if (options.dryRun === true) return await printSteps(session, answer);
       const waits = options.wait === true || options.watch === true;
       if (waits) await waitForDrained(session, name);
       const now = waits ? await getNode(session, name) : answer.node;
@@ -74,7 +74,7 @@ export function formatDrain(drain: Drain__Output, nowMs: number): string {
   return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...blocked].join("; ");
 }
 
-async function printSteps(session: Session, steps: readonly DrainStep__Output[]): Promise<void> {
+async function printSteps(session: Session, { steps, edges }: DrainNodeResponse__Output): Promise<void> {
   await session.printList(
     "DrainStep",
     [...steps],
@@ -88,7 +88,7 @@ async function printSteps(session: Session, steps: readonly DrainStep__Output[])
       },
     ],
   );
-  printWarnings(session.io, listDrainWarnings(steps));
+  printWarnings(session.io, listDrainWarnings(steps, edges));
 }
 
 /** Prints the remaining VMs and what blocks them whenever that changes. */

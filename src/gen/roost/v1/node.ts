@@ -190,6 +190,8 @@ export type DrainNodeRequest = Sent<DrainNodeRequest__Output>;
 export interface DrainNodeResponse__Output {
   node: Node__Output | null;
   steps: DrainStep__Output[];
+  /** The edges that move to other nodes and lose the connections that they track, such as "load balancer web". */
+  edges: string[];
 }
 export type DrainNodeResponse = Sent<DrainNodeResponse__Output>;
 
