@@ -16,7 +16,8 @@ export type PickSource =
   | "backup-stores"
   | "vm-labels"
   | "node-labels"
-  | "firewall-rules";
+  | "firewall-rules"
+  | "outbound-rules";
 
 export interface Field {
   type: keyof typeof CODECS;

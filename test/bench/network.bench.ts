@@ -1,8 +1,13 @@
 /**
- * A node's reconcile with 1,000 leases and 100 nodes, and TCP over roost's VXLAN beside a bare VXLAN bridge. Needs root.
+ * A node's reconcile with 1,000 leases and 100 nodes, a firewall change with 1,000 VMs and 100 firewalls, and TCP over roost's VXLAN beside a bare VXLAN bridge. Needs root.
  * Hosts and guests are network namespaces: an emulated guest would be slower than either network, and hide the difference.
  */
+import { NetworkReconciler } from "../../src/agent/networks/networks.ts";
 import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
+import { systemClock } from "../../src/base/clock.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import type { Store } from "../../src/cluster/store.ts";
+import type { Firewall } from "../../src/model/network/firewall.ts";
 import { ipToMac } from "../../src/model/network/network.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { INNER, Site } from "../network/site.ts";
@@ -10,6 +15,7 @@ import { CommandLog } from "../state/log.ts";
 
 const NODES = 100;
 const LEASES = 1_000;
+const FIREWALLS = 100;
 const ROUNDS = 7;
 
 const SINK = "net.createServer((s) => s.on('error', () => {}).resume()).listen(5001)";
@@ -59,6 +65,42 @@ async function reconcile(site: Site): Promise<void> {
   await site.clear();
 }
 
+/** The time from a command until the pass that enforces it has ended. Each firewall has 10 VMs, and this node runs some VMs of all of them. */
+async function changeFirewalls(site: Site, nodes: number): Promise<void> {
+  const log = CommandLog.withNodes(nodes, { level: PROGRAM_LEVEL, bridges: ["roost1"], memoryMib: 2 ** 22 });
+  log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
+  log.ok({ type: "network.create", network: { ...INNER, size: 2 * LEASES } });
+  const nics = [{ network: "inner", bridge: "", mac: "", model: "virtio" } as const];
+  for (let i = 0; i < LEASES; i++) log.running(`v${i}`, `n${1 + Math.floor((i * nodes) / LEASES)}`, { nics, labels: { app: `a${i % FIREWALLS}` } });
+  const toSpec = (i: number, port: number): Firewall => ({
+    name: `f${i}`,
+    vms: [],
+    labels: { app: `a${i}` },
+    allow: [`tcp/${port}`, "icmp", "tcp/22@10.0.0.0/8", `tcp/5432@app=a${(i + 1) % FIREWALLS}`],
+    deny: ["any@203.0.113.0/24"],
+    allowOutbound: ["tcp/443", `tcp/5432@app=a${(i + FIREWALLS - 1) % FIREWALLS}`],
+    defaultOutbound: "deny",
+  });
+  for (let i = 0; i < FIREWALLS; i++) log.ok({ type: "resource.create", kind: "firewall", spec: toSpec(i, 80) });
+  const fabric = site.fabrics[0]!;
+  const store = { view: () => log.state, subscribe: () => () => {} } as unknown as Store;
+  const resolve = (host: string): Promise<string[]> => Promise.resolve([`10.99.0.${host.slice(1)}`]);
+  const reconciler = new NetworkReconciler({ nodeId: "n1", store, fabric, resolve, clock: systemClock, log: silentLogger });
+  await reconciler.applied();
+  const times: number[] = [];
+  for (let i = 0; i < ROUNDS; i++) {
+    const startMs = performance.now();
+    log.ok({ type: "resource.update", kind: "firewall", spec: toSpec(i, 8_000 + i) });
+    await reconciler.applied();
+    times.push(performance.now() - startMs);
+    if (!(await site.sh("h1", "nft list table bridge roost_firewall")).includes(`dport ${8_000 + i}`))
+      throw new Error(`the change is not in force: ${reconciler.problems().join("; ")}`);
+  }
+  report(`ms: a firewall changes, ${LEASES / nodes} VMs on this node`, times);
+  await reconciler.stop();
+  await site.clear();
+}
+
 async function throughput(site: Site): Promise<void> {
   const { hosts, log } = site;
   log.ok({ type: "network.create", network: INNER });
@@ -77,26 +119,32 @@ async function throughput(site: Site): Promise<void> {
     await hosts.waitForPorts(name, [5_001]);
   }
   const send = async (from: string, to: string): Promise<number> => Number(await hosts.output(from, [process.execPath, "-e", SOURCE, to]));
-  const bare: number[] = [];
-  const roost: number[] = [];
-  for (let i = 0; i < ROUNDS; i++) {
-    bare.push(await send("g3", "10.201.0.4"));
-    roost.push(await send("g1", ours));
-  }
-  report("Gbit/s: bare VXLAN bridge", bare);
-  report("Gbit/s: roost", roost);
-  report(
-    "roost / bare, in turns",
-    roost.map((rate, i) => rate / bare[i]!),
-  );
+  const compare = async (what: string): Promise<void> => {
+    const bare: number[] = [];
+    const roost: number[] = [];
+    for (let i = 0; i < ROUNDS; i++) {
+      bare.push(await send("g3", "10.201.0.4"));
+      roost.push(await send("g1", ours));
+    }
+    report("Gbit/s: bare VXLAN bridge", bare);
+    report(`Gbit/s: ${what}`, roost);
+    report(`${what} / bare, in turns`, roost.map((rate, i) => rate / bare[i]!));
+  };
+  await compare("roost");
+  log.ok({ type: "resource.create", kind: "firewall", spec: { name: "sink", vms: ["g2"], labels: {}, allow: ["tcp/5001"] } });
+  await site.apply();
+  await compare("roost with a firewall");
 }
 
 const ends: (() => unknown)[] = [];
 try {
   const site = await Site.make({ teardown: (end) => void ends.push(end) }, { hosts: 4, isPlain: true });
   process.stdout.write(`medians of ${ROUNDS} rounds, with the least and the most\n`);
-  await reconcile(site);
-  await throughput(site);
+  const parts = process.argv.slice(2);
+  const isWanted = (part: string): boolean => parts.length === 0 || parts.includes(part);
+  if (isWanted("reconcile")) await reconcile(site);
+  if (isWanted("firewalls")) for (const nodes of [10, 1]) await changeFirewalls(site, nodes);
+  if (isWanted("throughput")) await throughput(site);
 } finally {
   for (const end of ends.toReversed()) await end();
 }

@@ -16,7 +16,7 @@ const GATEWAY = "10.200.255.254";
 const [SYN, ACK] = [0x02, 0x10];
 
 const SEND_RAW = `use Socket; socket(S, AF_INET, SOCK_RAW, 255) or die $!;
-for (@ARGV) { $packet = pack("H*", $_); send(S, $packet, 0, pack_sockaddr_in(0, substr($packet, 16, 4))) or die $! }`;
+for (@ARGV) { $packet = pack("H*", $_); send(S, $packet, 0, pack_sockaddr_in(0, unpack("x16 a4", $packet))) or die $! }`;
 
 interface RawPacket {
   protocol: number;

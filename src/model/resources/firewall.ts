@@ -42,13 +42,13 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
     deny: { type: "list", picks: "firewall-rules", label: "Deny inbound", help: "inbound traffic to drop, whatever any firewall allows" },
     allowOutbound: {
       type: "list",
-      picks: "firewall-rules",
+      picks: "outbound-rules",
       label: "Allow outbound",
       help: "outbound traffic to allow; add @CIDR or @KEY=VALUE to restrict the destination",
     },
     denyOutbound: {
       type: "list",
-      picks: "firewall-rules",
+      picks: "outbound-rules",
       label: "Deny outbound",
       help: "outbound traffic to drop, whatever any firewall allows",
     },

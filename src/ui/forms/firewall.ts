@@ -1,12 +1,14 @@
 /** Shortcuts on a VM's Network tab that change one thing about a firewall. */
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
+import { toYamlKey } from "../../base/text/input-shape.ts";
+import { RULE_LISTS, type RuleRef } from "../../model/network/firewall.ts";
 import type { Vm } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatNames } from "../format/text.ts";
 import { fromRuleRow, PROTOCOLS } from "../view-models/firewall-rules.ts";
 import { choices, type Form } from "./form.ts";
 
-type Update = { firewall: Firewall__Output; field: "vms" | "allow"; list: string[] };
+type Update = { firewall: Firewall__Output; field: "vms" | (typeof RULE_LISTS)[number]["field"]; list: string[] };
 
 function updateFirewall(
   parts: Pick<Form, "title" | "about" | "verb" | "fields">,
@@ -20,36 +22,38 @@ function updateFirewall(
     },
     command(values) {
       const { firewall, field, list } = toUpdate(values);
-      return formatCommand(["firewall", "set", firewall.name], { [field]: list.join(",") || "none" });
+      return formatCommand(["firewall", "set", firewall.name], { [toYamlKey(field)]: list.join(",") || "none" });
     },
     warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
 
 export function addFirewallRule(firewall: Firewall__Output): Form {
+  const actions = { allow: "Allow inbound", deny: "Deny inbound", allowOutbound: "Allow outbound", denyOutbound: "Deny outbound" };
   const fields = {
+    action: { label: "Action", options: actions, isWide: true },
     protocol: { label: "Protocol", options: PROTOCOLS },
-    ports: { label: "Ports", placeholder: "All ports", help: "TCP and UDP only, such as 80, 443 or 5000-5010", faults: /allow/ },
-    source: { label: "Source", placeholder: "Anywhere", help: "An IP address, a CIDR block, or a VM label such as app=web", isWide: true },
+    ports: { label: "Ports", placeholder: "All ports", help: "Such as 80, 443 or 5000-5010; for Number, the IP protocol number", faults: /allow|deny/ },
+    source: { label: "Source or destination", placeholder: "Anywhere", help: "An IP address, a CIDR block, or a VM label such as app=web", isWide: true },
   } as const;
-  const about = `Allows matching inbound connections to ${formatNames(firewall.matchedVms)}.`;
+  const about = `This affects ${formatNames(firewall.matchedVms)}. Deny rules take precedence over allow rules.`;
   const parts = { title: `Add a rule to firewall ${firewall.name}`, about, verb: "Add rule", fields };
-  return updateFirewall(parts, ({ protocol = "", ports = "", source = "" }) => ({
-    firewall,
-    field: "allow",
-    list: [...new Set([...firewall.allow, ...fromRuleRow({ protocol, ports, source })])],
-  }));
+  return updateFirewall(parts, ({ action = "allow", protocol = "", ports = "", source = "" }) => {
+    const field = action as keyof typeof actions;
+    return { firewall, field, list: [...new Set([...firewall[field], ...fromRuleRow({ protocol, ports, source })])] };
+  });
 }
 
-export function removeFirewallRule(firewall: Firewall__Output, rule: string): Form {
+export function removeFirewallRule(firewall: Firewall__Output, { direction, action, rule }: RuleRef): Form {
+  const { field } = RULE_LISTS.find((list) => list.direction === direction && list.action === action)!;
   const about = `This affects ${formatNames(firewall.matchedVms)}.`;
   const parts = { title: `Remove rule ${rule} from firewall ${firewall.name}`, about, verb: "Remove rule", fields: {} };
-  return updateFirewall(parts, () => ({ firewall, field: "allow", list: firewall.allow.filter((other) => other !== rule) }));
+  return updateFirewall(parts, () => ({ firewall, field, list: firewall[field].filter((other) => other !== rule) }));
 }
 
 export function attachFirewall(vm: Vm, firewalls: readonly Firewall__Output[]): Form {
   const fields = { firewall: { label: "Firewall", options: choices(firewalls.map(({ name }) => name)), isWide: true } } as const;
-  const about = "The VM will only accept connections that one of its firewalls allows.";
+  const about = "The firewall's rules will apply to the VM, together with those of its other firewalls.";
   return updateFirewall({ title: `Attach a firewall to ${vm.name}`, about, verb: "Attach firewall", fields }, (values) => {
     const firewall = firewalls.find(({ name }) => name === values["firewall"])!;
     return { firewall, field: "vms", list: [...firewall.vms, vm.name] };

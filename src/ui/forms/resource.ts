@@ -120,7 +120,12 @@ const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => stri
   "vm-labels": { noun: "label", load: listVmLabels },
   "node-labels": { noun: "label", load: listNodeLabels },
   "firewall-rules": { noun: "rule", load: listVmLabels },
+  "outbound-rules": { noun: "outbound rule", load: listVmLabels },
 };
+
+function holdsRules({ picks }: NamedField): boolean {
+  return picks === "firewall-rules" || picks === "outbound-rules";
+}
 
 async function toFormFields(fields: readonly NamedField[], getValue: (field: NamedField) => string): Promise<Record<string, FormField>> {
   const toFormField = async (field: NamedField): Promise<FormField> => ({
@@ -128,8 +133,8 @@ async function toFormFields(fields: readonly NamedField[], getValue: (field: Nam
     value: getValue(field) || (field.required === true ? (field.choices?.[0] ?? "") : ""),
     // The API reports either spelling of a field.
     faults: new RegExp(`^${field.name.replaceAll(/(?=[A-Z])/g, "_?")}\\b`, "i"),
-    // These two help texts describe CLI syntax that their pickers replace.
-    ...(field.picks !== "firewall-rules" && field.picks !== "pool-drivers" && { help: field.help }),
+    // These help texts describe CLI syntax that their pickers replace.
+    ...(!holdsRules(field) && field.picks !== "pool-drivers" && { help: field.help }),
     ...(field.example !== undefined && { placeholder: field.example }),
     ...(field.required === true && { isNeeded: true }),
     ...(await chooseInput(field)),
@@ -145,7 +150,7 @@ async function chooseInput(field: NamedField): Promise<Partial<FormField>> {
   const noun = source?.noun ?? "setting";
   if (field.type === "labels") return { list: { of: "pairs", noun, options: options ?? [] } };
   if (options === undefined) return {};
-  if (field.type === "list") return { list: { of: field.picks === "firewall-rules" ? "rules" : "names", noun, options } };
+  if (field.type === "list") return { list: { of: holdsRules(field) ? "rules" : "names", noun, options } };
   const hasValue = field.default !== undefined || (field.required === true && field.choices !== undefined);
   return { options: { ...(!hasValue && { "": field.required === true ? `Select a ${noun}` : "Not set" }), ...choices(options) } };
 }

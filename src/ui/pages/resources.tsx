@@ -1,6 +1,8 @@
 /** The default table and page of every declared resource kind (src/model/resource.ts). */
+import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { fetchAllPages } from "../../base/pagination.ts";
+import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
 import { listFields } from "../../model/resource-fields.ts";
 import { capitalize } from "../../base/text/case.ts";
 import {
@@ -15,6 +17,7 @@ import {
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { read } from "../client/api.ts";
 import { Prose } from "../components/basics.tsx";
+import { AddRuleButton, ConnectionTest, FirewallRules } from "../components/firewalls.tsx";
 import { FormButton, DeleteButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
 import { canViewCluster, findOperatedVdc, PERIODIC, useLoader } from "../client/store.ts";
@@ -28,6 +31,8 @@ interface SectionProps<Resource> {
   refreshOn?: readonly string[];
   /** Additional buttons for a row. */
   actions?: (resource: Resource) => ComponentChildren;
+  /** Shown below the table. */
+  footer?: (resources: readonly Resource[]) => ComponentChildren;
   /** Shown between the heading and the table. */
   children?: ComponentChildren;
 }
@@ -96,6 +101,7 @@ export function ResourceSection<Resource extends ResourceMessage>(props: Section
           </>
         )}
       />
+      {props.footer?.(value ?? [])}
     </section>
   );
 }
@@ -137,12 +143,42 @@ export function Networks(): JSX.Element {
       <ResourceSection kind="floating-ip" refreshOn={["vm", "edge"]} />
       <ResourceSection kind="nat-gateway" refreshOn={["edge"]} />
       {canViewCluster() && <ResourceSection kind="port-forward" refreshOn={["vm"]} />}
-      <ResourceSection kind="firewall" />
+      <Firewalls />
+      <ConnectionTest />
       <ResourceSection kind="load-balancer" refreshOn={["edge", PERIODIC]} />
       <ResourceSection kind="vpn" refreshOn={["edge", PERIODIC]} />
       <ResourceSection kind="vpn-peer" refreshOn={[PERIODIC]} />
       <ResourceSection kind="peering" />
     </>
+  );
+}
+
+function Firewalls(): JSX.Element {
+  const opened = useSignal("");
+  const name = opened.value;
+  return (
+    <ResourceSection<Firewall__Output>
+      kind="firewall"
+      actions={(firewall) => (
+        <button type="button" aria-expanded={firewall.name === name} onClick={() => (opened.value = firewall.name === name ? "" : firewall.name)}>
+          Rules<span class="hear"> of firewall {firewall.name}</span>
+        </button>
+      )}
+      footer={(firewalls) => {
+        const firewall = firewalls.find((one) => one.name === name);
+        return (
+          firewall && (
+            <div>
+              <div class="head">
+                <h3>Rules of {name}</h3>
+                <AddRuleButton firewall={firewall} />
+              </div>
+              <FirewallRules firewall={firewall} />
+            </div>
+          )
+        );
+      }}
+    />
   );
 }
 

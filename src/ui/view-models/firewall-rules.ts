@@ -1,5 +1,5 @@
 /** Converts between a firewall rule (`tcp/22@10.0.0.0/8`) and the columns in which the web UI shows it. */
-import { splitRules } from "../../model/network/firewall-rule.ts";
+import { hasPorts, IP_PROTOCOLS, splitRules } from "../../model/network/firewall-rule.ts";
 
 export interface RuleRow {
   protocol: string;
@@ -7,15 +7,18 @@ export interface RuleRow {
   source: string;
 }
 
-export const PROTOCOLS: Readonly<Record<string, string>> = { tcp: "TCP", udp: "UDP", icmp: "ICMP", any: "Any" };
+/** For a protocol without a name. Its number takes the place of the ports. */
+export const BY_NUMBER = "number";
 
-export function hasPorts(protocol: string): boolean {
-  return protocol === "tcp" || protocol === "udp";
-}
+export const PROTOCOLS: Readonly<Record<string, string>> = {
+  ...Object.fromEntries([...IP_PROTOCOLS.keys()].map((name) => [name, name.toUpperCase()])),
+  [BY_NUMBER]: "Number",
+  any: "Any",
+};
 
 export function toRuleRow(rule: string): RuleRow {
   const [, protocol = "", ports = "", source = ""] = /^([^/@]*)(?:\/([^@]*))?(?:@(.*))?$/.exec(rule) ?? [];
-  return { protocol, ports, source };
+  return /^\d+$/.test(protocol) ? { protocol: BY_NUMBER, ports: protocol, source } : { protocol, ports, source };
 }
 
 /** A row with several ports or sources (`80, 443`) becomes one rule for each. */
@@ -26,5 +29,6 @@ export function fromRuleRow({ protocol, ports, source }: RuleRow): string[] {
   };
   // iptables and Proxmox VE write ranges with a colon.
   const ranges = withPrefix("/", hasPorts(protocol) ? ports.replaceAll(/\s*[-:]\s*/g, "-") : "");
-  return ranges.flatMap((range) => withPrefix("@", source).map((from) => protocol + range + from));
+  const services = protocol === BY_NUMBER && ports.trim() !== "" ? splitRules(ports) : ranges.map((range) => protocol + range);
+  return services.flatMap((service) => withPrefix("@", source).map((from) => service + from));
 }

@@ -2,9 +2,9 @@
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren, JSX } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";
-import { splitRules } from "../../../model/network/firewall-rule.ts";
+import { hasPorts, splitRules } from "../../../model/network/firewall-rule.ts";
 import { splitPairs } from "../../forms/form.ts";
-import { fromRuleRow, hasPorts, PROTOCOLS, type RuleRow, toRuleRow } from "../../view-models/firewall-rules.ts";
+import { BY_NUMBER, fromRuleRow, PROTOCOLS, type RuleRow, toRuleRow } from "../../view-models/firewall-rules.ts";
 import { NamePicker } from "./name-picker.tsx";
 
 interface ListInputProps {
@@ -142,14 +142,15 @@ export function PairsInput({ value, onChange, options, noun }: ListInputProps & 
 const MAX_SUGGESTIONS = 50;
 
 /** @param options VM labels, suggested as sources */
-export function RulesInput({ value, onChange, options }: ListInputProps): JSX.Element {
+export function RulesInput({ value, onChange, options, noun }: ListInputProps & { noun: string }): JSX.Element {
   const id = useId();
+  const peer = noun === "outbound rule" ? "Destination" : "Source";
   const list = useRows<RuleRow>(splitRules(value).map(toRuleRow), (rows) => onChange(rows.flatMap(fromRuleRow).join(", ")));
   return (
     <RowList
       list={list}
-      noun="rule"
-      headings={["Protocol", "Ports", "Source (CIDR or VM label)"]}
+      noun={noun}
+      headings={["Protocol", "Ports", `${peer} (CIDR or VM label)`]}
       cells={({ protocol, ports, source }, i) => (
         <>
           <select
@@ -164,17 +165,17 @@ export function RulesInput({ value, onChange, options }: ListInputProps): JSX.El
             ))}
           </select>
           <input
-            aria-label="Ports"
+            aria-label={protocol === BY_NUMBER ? "IP protocol number" : "Ports"}
             autocomplete="off"
-            placeholder={hasPorts(protocol) ? "All ports" : "–"}
-            disabled={!hasPorts(protocol)}
-            value={hasPorts(protocol) ? ports : ""}
+            placeholder={hasPorts(protocol) ? "All ports" : protocol === BY_NUMBER ? "1 to 255" : "–"}
+            disabled={!hasPorts(protocol) && protocol !== BY_NUMBER}
+            value={hasPorts(protocol) || protocol === BY_NUMBER ? ports : ""}
             onInput={({ currentTarget }) => list.update(i, { ports: currentTarget.value })}
           />
           <input
-            aria-label="Source"
+            aria-label={peer}
             autocomplete="off"
-            placeholder="Any source"
+            placeholder="Anywhere"
             list={id}
             value={source}
             onInput={({ currentTarget }) => list.update(i, { source: currentTarget.value })}

@@ -4,14 +4,14 @@ import { formatCount } from "../../../base/text/plural.ts";
 import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
 import type { ListFirewallsResponse__Output, ListPortForwardsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { Nic__Output } from "../../../gen/roost/v1/vm.ts";
-import { listAllowedSources } from "../../../model/network/firewall.ts";
+import { ALL_VMS, listAllowedSources } from "../../../model/network/firewall.ts";
 import { formatPort } from "../../../model/network/port-forward.ts";
 import { formatLabels } from "../../../model/resource-fields.ts";
 import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { formatNames } from "../../format/text.ts";
-import { hasPorts, PROTOCOLS, toRuleRow } from "../../view-models/firewall-rules.ts";
 import { NIC_MODELS } from "../../view-models/vm-hardware.ts";
 import { ErrorMessage, Skeleton, StatusBadge } from "../basics.tsx";
+import { AddRuleButton, ConnectionTest, FirewallRules } from "../firewalls.tsx";
 import { DeleteButton, FormButton } from "../form/button.tsx";
 import { Table } from "../table.tsx";
 import { FloatingIps } from "./floating-ips.tsx";
@@ -22,7 +22,8 @@ export function NetworkTab({ vm }: { vm: Vm }): JSX.Element {
     <>
       <Nics vm={vm} />
       <FloatingIps vm={vm} />
-      {canViewCluster() && <InboundAccess vm={vm} />}
+      <Access vm={vm} />
+      <ConnectionTest key={vm.id} destination={vm.name} />
     </>
   );
 }
@@ -66,17 +67,19 @@ function Nics({ vm }: { vm: Vm }): JSX.Element {
   );
 }
 
-function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
+function Access({ vm }: { vm: Vm }): JSX.Element {
   const { value, error } = useLoader(vm.id, ["firewall", "port-forward", (event) => eventVmId(event) === vm.id], () =>
     Promise.all([
       readAll("/firewalls", (page: ListFirewallsResponse__Output) => page.firewalls),
-      readAll("/port-forwards", (page: ListPortForwardsResponse__Output) => page.portForwards),
+      canViewCluster() ? readAll("/port-forwards", (page: ListPortForwardsResponse__Output) => page.portForwards) : null,
     ]),
   ).value;
   if (value === null)
     return error === null ? <Skeleton /> : <ErrorMessage what="Could not load firewalls and port forwards." error={error} />;
   const [firewalls, forwards] = value;
-  const { applied = [], others = [] } = Object.groupBy(firewalls.rows, (one) => (one.matchedVms.includes(vm.name) ? "applied" : "others"));
+  const vdc = getVdcName(vm);
+  const usable = firewalls.rows.filter((one) => ["", vdc].includes(one.vdc));
+  const { applied = [], others = [] } = Object.groupBy(usable, (one) => (one.matchedVms.includes(vm.name) ? "applied" : "others"));
   return (
     <>
       <section class="stack">
@@ -84,14 +87,15 @@ function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
           <div>
             <h2>Firewalls</h2>
             <p class="soft">
-              {applied.length === 0
-                ? `No firewall applies to ${vm.name}, so it accepts all inbound connections.`
-                : "Inbound connections are blocked unless one of these rules allows them."}
+              {applied.length > 0
+                ? "Deny rules come first, then allow rules, then the default."
+                : `No firewall ${canViewCluster() ? `applies to ${vm.name}, so its traffic is unrestricted` : `of vdc ${vdc} applies to ${vm.name}`}.`}
+              {!canViewCluster() && " Cluster-wide firewalls may apply too."}
             </p>
           </div>
           <div class="acts">
-            {others.length > 0 && <FormButton form={(forms) => forms.attachFirewall(vm, others)}>Attach firewall</FormButton>}
-            <FormButton form={(forms) => forms.createResource("firewall", { name: applied.length === 0 ? vm.name : "", vms: vm.name })}>
+            {others.length > 0 && <FormButton vdc={vdc} form={(forms) => forms.attachFirewall(vm, others)}>Attach firewall</FormButton>}
+            <FormButton vdc={vdc} form={(forms) => forms.createResource("firewall", { name: applied.length === 0 ? vm.name : "", vms: vm.name, ...(!canViewCluster() && { vdc }) })}>
               Create firewall
             </FormButton>
           </div>
@@ -100,13 +104,14 @@ function InboundAccess({ vm }: { vm: Vm }): JSX.Element {
           <Firewall key={firewall.name} vm={vm} firewall={firewall} />
         ))}
       </section>
-      <PortForwards vm={vm} forwards={forwards.rows.filter((forward) => forward.vm === vm.name)} firewalls={applied} />
+      {forwards !== null && <PortForwards vm={vm} forwards={forwards.rows.filter((forward) => forward.vm === vm.name)} firewalls={applied} />}
     </>
   );
 }
 
 function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX.Element {
-  const { name, vms, labels, matchedVms, allow } = firewall;
+  const { name, vms, labels, matchedVms } = firewall;
+  const vdc = firewall.vdc || null;
   const isByName = vms.includes(vm.name);
   const isOnlyTarget = isByName && vms.length === 1 && Object.keys(labels).length === 0;
   return (
@@ -115,40 +120,24 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
         <p>
           <b>{name}</b>{" "}
           <span class="soft">
-            applies {isByName ? "by name" : `by label ${formatLabels(labels, ", ")}`}
+            applies {isByName ? "by name" : vms.includes(ALL_VMS) ? "to all VMs" : `by label ${formatLabels(labels, ", ")}`}
             {matchedVms.length > 1 && `, shared with ${formatCount(matchedVms.length - 1, "other VM")}`}
           </span>
         </p>
         <div class="acts">
-          <FormButton form={(forms) => forms.addFirewallRule(firewall)}>
-            Add rule<span class="hear"> to {name}</span>
-          </FormButton>
-          <FormButton form={(forms) => forms.editResource("firewall", firewall)}>
+          <AddRuleButton firewall={firewall} />
+          <FormButton vdc={vdc} form={(forms) => forms.editResource("firewall", firewall)}>
             Edit<span class="hear"> firewall {name}</span>
           </FormButton>
-          {isOnlyTarget && <DeleteButton what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />}
+          {isOnlyTarget && <DeleteButton vdc={vdc} what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />}
           {isByName && !isOnlyTarget && (
-            <FormButton form={(forms) => forms.detachFirewall(vm, firewall)}>
+            <FormButton vdc={vdc} form={(forms) => forms.detachFirewall(vm, firewall)}>
               Detach<span class="hear"> firewall {name}</span>
             </FormButton>
           )}
         </div>
       </div>
-      {allow.length === 0 && <p class="soft">This firewall has no rules, so it allows nothing.</p>}
-      <Table
-        rows={[...new Set(allow)].map((rule) => ({ rule, ...toRuleRow(rule) }))}
-        rowKey={({ rule }) => rule}
-        columns={[
-          ["Protocol", ({ protocol }) => PROTOCOLS[protocol], "quarter"],
-          ["Ports", ({ protocol, ports }) => ports || (hasPorts(protocol) ? "All" : "–"), "quarter"],
-          ["Source", ({ source }) => source || "Anywhere", "text"],
-        ]}
-        actions={({ rule }) => (
-          <FormButton form={(forms) => forms.removeFirewallRule(firewall, rule)}>
-            Remove<span class="hear"> rule {rule}</span>
-          </FormButton>
-        )}
-      />
+      <FirewallRules firewall={firewall} />
     </div>
   );
 }

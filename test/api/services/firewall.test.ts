@@ -1,0 +1,64 @@
+/** Connection tests and hit counters, and what a tenant learns from them. */
+import t from "tap";
+import { getCounterName } from "../../../src/network/rules/firewall.ts";
+import { nodeInfo } from "../../support/api/cluster.ts";
+import { catchError, create, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
+
+const { root, cluster, certified } = await openTestApi(t);
+const { store } = cluster;
+const call = (by: typeof root, method: string, request: object): Promise<unknown> =>
+  by.call("ResourceService", method as never, request as never, LIMITS);
+// The test node never reports a new network, and the API would wait 3 s for that.
+store.subscribe(({ view }) => {
+  const node = view.nodes.get(cluster.nodeIds[0]!)!;
+  const networks = [...view.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
+  store.state.write({ table: "nodes", key: node.id, row: { ...node, info: nodeInfo({ ...node.info, networks }) } });
+});
+await create(root, "alice", "admin");
+await create(root, "olga", "", { web: "operator" });
+await create(root, "dan", "", { db: "operator" });
+const olga = await certified("olga");
+for (const [vdc, subnet] of Object.entries({ web: "10.1.0.0/24", db: "10.2.0.0/24" })) await call(root, "CreateNetwork", { name: vdc, vdc, subnet });
+await root.call("VmService", "CreateVm", { definitions: [vm("web1", "web"), vm("web2", "web"), vm("db1", "db")], stopped: true }, LIMITS);
+await call(root, "CreateFirewall", { name: "secret", vms: ["*"], defaultInbound: "allow", denyOutbound: ["tcp/25"] });
+await call(root, "CreateFirewall", { name: "private", vdc: "db", vms: ["db1"] });
+await call(olga, "CreateFirewall", { name: "own", vms: ["web2"], allow: ["tcp/25", "tcp/80"], denyOutbound: ["any@192.0.2.0/24"] });
+
+async function explain(by: typeof root, words: string): Promise<string[]> {
+  const [source = "", destination = "", traffic = ""] = words.split(" ");
+  const { checks } = await by.call("FirewallService", "ExplainConnection", { source, destination, traffic }, LIMITS);
+  return checks.filter(({ allowed, rule }) => !allowed || rule !== "").map(({ stage, reason }) => `${stage}: ${reason}`);
+}
+
+await t.test("a test names what decides", async (t) => {
+  t.same(await explain(root, "web1 web2 tcp/25"), [
+    "outbound: Rule tcp/25 of firewall secret denies it for web1.",
+    "inbound: Rule tcp/25 of firewall own allows it for web2.",
+  ]);
+  t.match(await explain(root, "web1 db1 icmp"), [/^routing: .* isolated/, /^inbound: .* denied by firewall private/]);
+  t.match(await explain(root, "web1 10.1.0.254 tcp/22"), [/^hosts: .*`network.allowToNodes` has no exception/]);
+  t.same(await explain(root, "web1 10.1.0.254 udp/53"), []);
+  t.match(await explain(root, "192.0.2.1 web2 tcp/80"), [/allows/, /^reply: Rule any@192.0.2.0\/24 .* drops/]);
+  for (const traffic of ["tcp", "any", "tcp/1-2", "icmp@10.0.0.1"])
+    t.match(await catchError(explain(root, `web1 web2 ${traffic}`)), { violations: [{ field: "traffic" }] }, traffic);
+  t.match(await catchError(explain(root, "web1 fd00::1 icmp")), { violations: [{ field: "source", message: /no IPv6 address/ }] });
+});
+
+await t.test("a tenant learns no names from other vdcs or of cluster-wide firewalls", async (t) => {
+  t.match(await explain(olga, "web1 web2 tcp/25"), ["outbound: A rule of a cluster-wide firewall denies it for web1.", /own/]);
+  t.same(await explain(olga, "web1 10.2.0.1 icmp"), await explain(olga, "web1 10.2.0.99 icmp"), "not even that an address is in use");
+  t.match(await catchError(explain(olga, "web1 db1 icmp")), { kind: "not-found" });
+  for (const name of ["secret", "private"])
+    t.match(await catchError(olga.call("FirewallService", "GetFirewallHits", { name }, LIMITS)), { kind: "not-found" });
+});
+
+await t.test("hits are reported for each rule", async (t) => {
+  cluster.server.hooks.readFirewallHits = () => Promise.resolve(new Map([[getCounterName("own inbound allow tcp/80"), 7]]));
+  const { rules } = await olga.call("FirewallService", "GetFirewallHits", { name: "own" }, LIMITS);
+  t.same(rules.map(({ rule, hits }) => `${rule} ${hits}`), ["tcp/25 0", "tcp/80 7", "any@192.0.2.0/24 0"]);
+});
+
+await t.test("removing the last outbound allow rule does not allow everything", async (t) => {
+  await call(olga, "UpdateFirewall", { name: "own", allowOutbound: ["udp/123"] });
+  t.match(await call(olga, "UpdateFirewall", { name: "own", updateMask: ["allowOutbound"] }), { firewall: { allowOutbound: { length: 0 }, defaultOutbound: "deny" } });
+});
