@@ -20,12 +20,13 @@ export class FirewallLoader {
     this.#nft = nft;
   }
 
-  /**
-   * @param otherRules commands for roost's other tables, which must take effect in the same transaction
-   * @param listed the output of `nft list tables`
-   */
-  async load(wanted: NodeNetworks, otherRules: string, listed: string): Promise<void> {
-    if (this.#loaded?.tables.some(({ table, bodies }) => bodies.size > 0 && !listed.includes(`table ${table}\n`))) this.#loaded = null;
+  /** Notices if another program has removed a table. @param listed the output of `LIST_TABLES` */
+  noteTables(listed: string): void {
+    if (this.#loaded?.tables.some(({ table, bodies }) => bodies.size > 0 && !listed.includes(`table ${table} {`))) this.#loaded = null;
+  }
+
+  /** @param otherRules commands for roost's other tables, which must take effect in the same transaction */
+  async load(wanted: NodeNetworks, otherRules = ""): Promise<void> {
     const loaded = this.#loaded?.tables;
     const tables = buildFirewallTables(wanted);
     const live = new Set(wanted.firewallRules?.map(getCounterName));

@@ -26,7 +26,7 @@ interface GuardEffects {
   log: Logger;
   /** Command prefix that enters another network namespace; in tests only. */
   enter: readonly string[];
-  /** Returns the output of `nft list tables`. */
+  /** Returns the output of `LIST_TABLES`. */
   listTables: () => Promise<string>;
 }
 

@@ -32,7 +32,7 @@ start_routing() {
 const FORBID_TRANSIT = `forbid_transit() {
   names=$(echo "$hosts" | grep -Ev '^(default|rg[0-9a-f]{8})$' | sed 's/.*/"&",/' | tr -d '\\n')
   {
-    nft list tables | grep -qx 'table ${NO_TRANSIT_TABLE}' ||
+    nft list chains | grep -qx 'table ${NO_TRANSIT_TABLE} {' ||
       echo 'table ${NO_TRANSIT_TABLE} { chain forward { type filter hook forward priority -20; }; }'
     echo 'flush chain ${NO_TRANSIT_TABLE} forward'
     for name in $hosts; do

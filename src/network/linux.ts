@@ -20,7 +20,7 @@ import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";
 import { checkSubnetConflict6, ipv6RollbackScript, ipv6SetupScript, listHostSubnets6 } from "./ipv6-host.ts";
 import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, checkMtu } from "./links.ts";
 import { LIST_LISTENERS, parseListeningPorts } from "./listening-ports.ts";
-import { buildRuleset, NFT_TABLES } from "./nftables.ts";
+import { buildRuleset, LIST_TABLES, NFT_TABLES } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
 import { findPackage } from "./required-programs.ts";
 import { parseRoutes, type Route, ROUTES_PATH, formatRoute } from "./routes.ts";
@@ -45,6 +45,9 @@ const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 const UNGUARDED_WARNING =
   "running `nft flush ruleset` while the agent is stopped would leave VM traffic unfiltered, because the guard table could not be created; " +
   "the table requires at least Linux 5.12 and nftables 0.9.9";
+
+/** These parts of the wanted state affect only DHCP and DNS, or only the firewall tables. */
+const APPLIED_SEPARATELY: ReadonlySet<string> = new Set(["hosts", "records", "firewall", "filter", "firewallRules"]);
 
 interface AppliedNetworks {
   /** Ids of the networks whose bridges are there. */
@@ -81,7 +84,7 @@ export class LinuxFabric implements Fabric {
     this.#clock = clock;
     this.#savedSettingsPath = join(dir, "forwarding-was-off");
     this.#servers = new DhcpServers(join(dir, "servers"), { clock, log, enter });
-    const listTables = (): Promise<string> => this.#run(["nft", "list", "tables"]);
+    const listTables = (): Promise<string> => this.#run(LIST_TABLES);
     this.#guard = new FlushGuard(join(dir, "servers"), { clock, log, enter, listTables });
     this.#wireguard = new Wireguard(join(dir, "wireguard"), (command, input) => this.#run(command, input));
   }
@@ -100,10 +103,9 @@ export class LinuxFabric implements Fabric {
 
   async apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>> {
     this.#isSnooping = wanted.nics.some(({ extra }) => extra?.isDhcpClient === true);
-    // VMs on other nodes affect only DHCP and DNS.
-    const text = JSON.stringify(wanted, (key, value: unknown) => (key === "hosts" || key === "records" ? undefined : value));
+    const text = JSON.stringify(wanted, (key, value: unknown) => (APPLIED_SEPARATELY.has(key) ? undefined : value));
     try {
-      if (fullResync || this.#applied?.text !== text) {
+      if (fullResync || this.#applied?.text !== text || !(await this.#updateFirewalls(wanted))) {
         this.#applied = null;
         this.rulesProblem = "the rules are being loaded";
         this.#applied = { text, ...(await this.#configure(routeViaTunnel(wanted))) };
@@ -167,7 +169,7 @@ export class LinuxFabric implements Fabric {
       if (why !== null) this.warnings.set(network.id, why);
     }
     // Rules come first: a NIC without rules can send nothing, but a bridge without rules passes everything.
-    await this.#setRules(possible).catch(async (thrown: unknown) => {
+    await this.#setRules(possible, wanted).catch(async (thrown: unknown) => {
       await this.#detachUnfiltered(possible, areThere);
       throw thrown;
     });
@@ -251,13 +253,19 @@ export class LinuxFabric implements Fabric {
     return JSON.parse(await this.#run(["ip", "-json", "-details", "address"])) as Link[];
   }
 
-  async #setRules(wanted: NodeNetworks): Promise<void> {
-    const rules = buildRuleset(wanted);
-    const listed = await this.#run(["nft", "list", "tables"]);
+  async #setRules(possible: NodeNetworks, wanted: NodeNetworks): Promise<void> {
+    const rules = buildRuleset(possible);
+    const listed = await this.#run(LIST_TABLES);
     // Host firewalls may flush all rules when they start.
-    if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table}\n`))) this.#rules = "";
-    await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules, listed);
+    if (NFT_TABLES.some((table) => this.#rules.includes(`table ${table} {`) && !listed.includes(`table ${table} {`))) this.#rules = "";
+    this.#firewalls.noteTables(listed);
+    await this.#firewalls.load(wanted, rules === this.#rules ? "" : rules);
     this.#rules = rules;
+  }
+
+  /** Returns false on failure, which the full pass then handles and reports. */
+  #updateFirewalls(wanted: NodeNetworks): Promise<boolean> {
+    return this.#firewalls.load(wanted).then(() => true, () => false);
   }
 
   /** Detaches NICs whose firewall rules are not installed, because older rules may be more permissive. `planLinks` reattaches them. */

@@ -9,6 +9,7 @@ import { silentLogger } from "../../src/base/log.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import type { Firewall } from "../../src/model/network/firewall.ts";
 import { ipToMac } from "../../src/model/network/network.ts";
+import { getCounterName } from "../../src/network/rules/firewall.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { INNER, Site } from "../network/site.ts";
 import { CommandLog } from "../state/log.ts";
@@ -93,8 +94,8 @@ async function changeFirewalls(site: Site, nodes: number): Promise<void> {
     log.ok({ type: "resource.update", kind: "firewall", spec: toSpec(i, 8_000 + i) });
     await reconciler.applied();
     times.push(performance.now() - startMs);
-    if (!(await site.sh("h1", "nft list table bridge roost_firewall")).includes(`dport ${8_000 + i}`))
-      throw new Error(`the change is not in force: ${reconciler.problems().join("; ")}`);
+    const counter = getCounterName(`f${i} inbound allow tcp/${8_000 + i}`);
+    if (!(await fabric.readFirewallHits()).has(counter)) throw new Error(`the change is not in force: ${reconciler.problems().join("; ")}`);
   }
   report(`ms: a firewall changes, ${LEASES / nodes} VMs on this node`, times);
   await reconciler.stop();

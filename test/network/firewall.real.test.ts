@@ -138,7 +138,7 @@ t.test("firewalls", async (t) => {
       await writeFile(join(site.folder, "input"), input);
       return await site.sh("h2", `nft ${args.join(" ").replace("-f -", `-f ${site.folder}/input`)}`);
     });
-    await restarted.load(desiredNetworks(site.log.state, "n2"), "", "");
+    await restarted.load(desiredNetworks(site.log.state, "n2"));
     t.equal(await readHits(), hits);
     await lab.setFirewalls();
     t.notMatch(await site.sh("h2", "nft list tables"), "roost_firewall");

@@ -35,6 +35,7 @@ export interface NetworksDeps {
 const RESYNC_MS = 30_000;
 /** Initial retry delay after an error. It doubles with each failure. */
 const RETRY_MS = 2_000;
+const HITS_REUSE_FACTOR = 10;
 const FIRST_LOOKUP_MS = 1_000;
 
 /** Any event of these resource kinds, and the events below, may change what the node's networks should be. */
@@ -73,6 +74,7 @@ export class NetworkReconciler {
   /** What each node last reported that affects this node's networks, by node id. */
   readonly #reports = new Map<string, string>();
   #ownKey: string | undefined;
+  #hits: { expiresMs: number; counts: Promise<ReadonlyMap<string, number>> } | null = null;
   #retryMs = RETRY_MS;
   #dirty = false;
   /** Each gets the outcome of the next pass that starts. */
@@ -141,8 +143,15 @@ export class NetworkReconciler {
     return this.#ownKey;
   }
 
-  async readFirewallHits(): Promise<ReadonlyMap<string, number>> {
-    return (await this.#deps.fabric.readFirewallHits?.()) ?? new Map();
+  /** nft reads the whole ruleset to list counters. So callers share a result for longer, the longer it took. */
+  readFirewallHits(): Promise<ReadonlyMap<string, number>> {
+    const { fabric, clock } = this.#deps;
+    const startMs = clock.monotonicMs();
+    if (this.#hits !== null && startMs < this.#hits.expiresMs) return this.#hits.counts;
+    const counts = fabric.readFirewallHits?.() ?? Promise.resolve(new Map());
+    const hits: { expiresMs: number; counts: typeof counts } = { expiresMs: Infinity, counts: counts.finally(() => (hits.expiresMs = startMs + HITS_REUSE_FACTOR * (clock.monotonicMs() - startMs))) };
+    this.#hits = hits;
+    return hits.counts;
   }
 
   /** Bridges of networks on which VMs can be started here. */

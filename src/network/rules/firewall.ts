@@ -42,16 +42,19 @@ export function buildFirewallTables({ networks, nics }: NodeNetworks): NamedObje
   return [new BridgeTable(networks, firewalled).objects, new InetTable(networks, firewalled).objects];
 }
 
-/** For the hosts' exceptions. */
-export function ruleMatch({ protocol, ports, from }: IngressRule): string {
-  return `${from === null ? "" : `ip saddr { ${from.join(", ")} } `}${matchService({ protocol, ports }, "dport")}`;
+/**
+ * Returns one match for each protocol number. A list in braces would be a set of its own, and each set slows down every later reload.
+ * @param port null: ignore the ports
+ */
+function matchService({ protocol, ports }: Pick<Match, "protocol" | "ports">, port: "dport" | "sport" | null): string[] {
+  const range = ports === null || port === null ? "" : `th ${port} ${[...new Set(ports)].join("-")} `;
+  return getProtocolNumbers(protocol)?.map((number) => `meta l4proto ${number} ${range}`) ?? [""];
 }
 
-function matchService({ protocol, ports }: Pick<Match, "protocol" | "ports">, port: "dport" | "sport" | null): string {
-  const numbers = getProtocolNumbers(protocol);
-  if (numbers === null) return "";
-  const range = ports === null || port === null ? "" : `th ${port} ${[...new Set(ports)].join("-")} `;
-  return `meta l4proto ${numbers.length === 1 ? numbers[0] : `{ ${numbers.join(", ")} }`} ${range}`;
+/** The rules for one of the hosts' exceptions, as `pickRestricted` returns them. */
+export function acceptException({ from, ...service }: IngressRule, { ip }: IpFamily): string[] {
+  const source = from === null ? "" : `${ip} saddr { ${from.join(", ")} } `;
+  return matchService(service, "dport").map((match) => `${source}${match}accept`);
 }
 
 abstract class FirewallTable {
@@ -79,7 +82,7 @@ abstract class FirewallTable {
 
   protected matchRule(rule: Match, direction: Direction, port: "dport" | "sport" | null): string[] {
     const peers = rule.peers === null ? [""] : this.matchAddresses(PEER_FIELD[direction], rule.peers);
-    return peers.map((peer) => matchService(rule, port) + peer);
+    return matchService(rule, port).flatMap((service) => peers.map((peer) => service + peer));
   }
 
   protected countRules(rules: readonly ResolvedRule[], verdict: string): string[] {
@@ -186,7 +189,7 @@ class BridgeTable extends FirewallTable {
       ...(filter.deny.length === 0 ? [] : [`jump ${this.objects.addChain(readable)}`]),
       ...this.countRules(withPorts, "drop"),
       ...(replies === null ? [] : REPLIES.map((match) => `${match} goto ${replies}`)),
-      ...(direction === "inbound" ? ICMP_ERRORS.map((match) => `${match} accept`) : []),
+      ...(direction === "inbound" ? [`jump ${this.objects.addChain(ICMP_ERRORS.map((match) => `${match} accept`))}`] : []),
     ]);
     const highPorts = direction === "inbound" && hasOpenHighPorts(policy) ? [`udp dport >= ${FIRST_EPHEMERAL_PORT} return`] : [];
     return { screen, layers: this.checkLayers(filter, [...highPorts, "drop"]) };

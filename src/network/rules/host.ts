@@ -3,7 +3,7 @@ import { ipToMac } from "../../model/network/network.ts";
 import { VXLAN_PORT } from "../../model/network/port-forward.ts";
 import type { NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, TUNNEL_INTERFACE, vxlanId } from "../interface-names.ts";
-import { ruleMatch } from "./firewall.ts";
+import { acceptException } from "./firewall.ts";
 import { forwardChains, outboundChains } from "./nat.ts";
 import { DROP_UNBRIDGED, type IpFamily, IPV4, nftSet, pickRestricted, quote } from "./syntax.ts";
 
@@ -68,13 +68,10 @@ const RESTRICTED_GROUPS = ["nodes", "poolServers", "powerDevices"] as const;
 
 /** For each group, the set `restricted_GROUP` and the chain `guest_to_GROUP`, which refuses all but pings and the operator's exceptions. */
 export function restrictedGroupChains(restricted: readonly RestrictedHosts[], family: IpFamily): string {
-  const { ip, icmp, type } = family;
+  const { icmp, type } = family;
   const chains = RESTRICTED_GROUPS.map((group) => {
     const { addresses = [], allow = [] } = pickRestricted(restricted, family).find((hosts) => hosts.group === group) ?? {};
-    const exceptions = allow.map(({ from, ...rule }) => {
-      const source = from === null ? "" : `${ip} saddr { ${from.join(", ")} } `;
-      return `    ${source}${ruleMatch({ ...rule, from: null })}accept\n`;
-    });
+    const exceptions = allow.flatMap((rule) => acceptException(rule, family)).map((rule) => `    ${rule}\n`);
     return `${nftSet(`restricted_${group}`, type, addresses)}
   chain guest_to_${group} {
     ct direction reply accept

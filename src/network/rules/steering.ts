@@ -5,7 +5,7 @@
 import { ipToMac, tapName } from "../../model/network/network.ts";
 import type { NatEdge, NodeNetworks, RestrictedHosts } from "../fabric.ts";
 import { bridgeAddress, interfaceNames } from "../interface-names.ts";
-import { ruleMatch } from "./firewall.ts";
+import { acceptException } from "./firewall.ts";
 import { IPV4, pickRestricted, quote, rule } from "./syntax.ts";
 
 export const STEERING_TABLE = "bridge roost_nat";
@@ -79,6 +79,6 @@ function forwardExceptions({ networks, restricted = [] }: NodeNetworks): string 
 }
 
 function restrictionRules({ addresses, allow }: RestrictedHosts): string[] {
-  const exceptions = allow.map((one) => `${ruleMatch(one)}accept`);
+  const exceptions = allow.flatMap((one) => acceptException(one, IPV4));
   return addresses.length === 0 ? [] : [...exceptions, "drop"].map((rest) => rule`ip daddr ${addresses} ` + rest);
 }
