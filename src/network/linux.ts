@@ -265,7 +265,10 @@ export class LinuxFabric implements Fabric {
 
   /** Returns false on failure, which the full pass then handles and reports. */
   #updateFirewalls(wanted: NodeNetworks): Promise<boolean> {
-    return this.#firewalls.load(wanted).then(() => true, () => false);
+    return this.#firewalls.load(wanted).then(
+      () => true,
+      () => false,
+    );
   }
 
   /** Detaches NICs whose firewall rules are not installed, because older rules may be more permissive. `planLinks` reattaches them. */

@@ -72,7 +72,8 @@ async function changeFirewalls(site: Site, nodes: number): Promise<void> {
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   log.ok({ type: "network.create", network: { ...INNER, size: 2 * LEASES } });
   const nics = [{ network: "inner", bridge: "", mac: "", model: "virtio" } as const];
-  for (let i = 0; i < LEASES; i++) log.running(`v${i}`, `n${1 + Math.floor((i * nodes) / LEASES)}`, { nics, labels: { app: `a${i % FIREWALLS}` } });
+  for (let i = 0; i < LEASES; i++)
+    log.running(`v${i}`, `n${1 + Math.floor((i * nodes) / LEASES)}`, { nics, labels: { app: `a${i % FIREWALLS}` } });
   const toSpec = (i: number, port: number): Firewall => ({
     name: `f${i}`,
     vms: [],
@@ -129,7 +130,10 @@ async function throughput(site: Site): Promise<void> {
     }
     report("Gbit/s: bare VXLAN bridge", bare);
     report(`Gbit/s: ${what}`, roost);
-    report(`${what} / bare, in turns`, roost.map((rate, i) => rate / bare[i]!));
+    report(
+      `${what} / bare, in turns`,
+      roost.map((rate, i) => rate / bare[i]!),
+    );
   };
   await compare("roost");
   log.ok({ type: "resource.create", kind: "firewall", spec: { name: "sink", vms: ["g2"], labels: {}, allow: ["tcp/5001"] } });

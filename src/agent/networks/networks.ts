@@ -149,7 +149,10 @@ export class NetworkReconciler {
     const startMs = clock.monotonicMs();
     if (this.#hits !== null && startMs < this.#hits.expiresMs) return this.#hits.counts;
     const counts = fabric.readFirewallHits?.() ?? Promise.resolve(new Map());
-    const hits: { expiresMs: number; counts: typeof counts } = { expiresMs: Infinity, counts: counts.finally(() => (hits.expiresMs = startMs + HITS_REUSE_FACTOR * (clock.monotonicMs() - startMs))) };
+    const hits: { expiresMs: number; counts: typeof counts } = {
+      expiresMs: Infinity,
+      counts: counts.finally(() => (hits.expiresMs = startMs + HITS_REUSE_FACTOR * (clock.monotonicMs() - startMs))),
+    };
     this.#hits = hits;
     return hits.counts;
   }

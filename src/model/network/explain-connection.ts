@@ -149,7 +149,8 @@ export class ConnectionExplainer {
     if (isVirtual(source.network) && destination.network === undefined && this.#isNearby6(destination.address) && protocol !== ICMP6)
       return [toCheck("hosts", false, "Over IPv6, VMs cannot connect to the hosts' subnets or to other unique local addresses.")];
     const isLocalIpv6 = isVirtual(source.network) && !isVirtual(destination.network) && isInCidr6(destination.address, "fc00::/7");
-    if (isLocalIpv6 && protocol !== ICMP6) return [toCheck("hosts", false, "VMs may not connect to local IPv6 addresses outside the virtual networks.")];
+    if (isLocalIpv6 && protocol !== ICMP6)
+      return [toCheck("hosts", false, "VMs may not connect to local IPv6 addresses outside the virtual networks.")];
     const peer = isVirtual(destination.network) ? source.address : this.#translateSource(source);
     const holderId = this.#view.leases.get(destination.address)?.holder?.id ?? "";
     const target = this.#view.floatingIps.get(holderId)?.target;

@@ -33,6 +33,7 @@ export function hasOpenHighPorts({ outbound }: FirewallPolicy): boolean {
 export class PolicyResolver {
   readonly #view: View;
   readonly #policies = new Map<string, FirewallPolicy>();
+  readonly #vmsByLabel = new Map<string, Map<string | undefined, Vm[]>>();
   readonly #addresses = new Map<string, string[]>();
 
   constructor(view: View) {
@@ -64,11 +65,13 @@ export class PolicyResolver {
     if (peer === null) return null;
     if ("block" in peer) return [peer.block];
     const [label, value] = peer.label;
+    const vms = this.#vmsByLabel.get(label) ?? Map.groupBy(this.#view.vms.values(), ({ definition }) => definition.labels[label]);
+    this.#vmsByLabel.set(label, vms);
     const key = `${vdc} ${label}=${value}`;
     const addresses =
       this.#addresses.get(key) ??
-      [...this.#view.vms.values()]
-        .filter(({ definition }) => definition.labels[label] === value && [vdc, DEFAULT_VDC].includes(getVdcName(definition)))
+      (vms.get(value) ?? [])
+        .filter(({ definition }) => [vdc, DEFAULT_VDC].includes(getVdcName(definition)))
         .flatMap((vm) => listVmAddresses(this.#view, vm))
         .flatMap((ip) => this.#withIp6(ip))
         .toSorted();

@@ -89,8 +89,8 @@ type VmIdentity = Pick<VmDefinition, "name" | "labels" | "vdc">;
 export function firewallAppliesTo({ vdc, vms, labels }: Firewall, definition: VmIdentity): boolean {
   if (vdc !== undefined && vdc !== getVdcName(definition)) return false;
   if (vms.includes(definition.name) || vms.includes(ALL_VMS)) return true;
-  const wanted = Object.entries(labels);
-  return wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value);
+  const keys = Object.keys(labels);
+  return keys.length > 0 && keys.every((key) => definition.labels[key] === labels[key]);
 }
 
 /** The firewalls that apply to a VM, by name. */

@@ -33,8 +33,18 @@ export function addFirewallRule(firewall: Firewall__Output): Form {
   const fields = {
     action: { label: "Action", options: actions, isWide: true },
     protocol: { label: "Protocol", options: PROTOCOLS },
-    ports: { label: "Ports", placeholder: "All ports", help: "Such as 80, 443 or 5000-5010; for Number, the IP protocol number", faults: /allow|deny/ },
-    source: { label: "Source or destination", placeholder: "Anywhere", help: "An IP address, a CIDR block, or a VM label such as app=web", isWide: true },
+    ports: {
+      label: "Ports",
+      placeholder: "All ports",
+      help: "Such as 80, 443 or 5000-5010; for Number, the IP protocol number",
+      faults: /allow|deny/,
+    },
+    source: {
+      label: "Source or destination",
+      placeholder: "Anywhere",
+      help: "An IP address, a CIDR block, or a VM label such as app=web",
+      isWide: true,
+    },
   } as const;
   const about = `This affects ${formatNames(firewall.matchedVms)}. Deny rules take precedence over allow rules.`;
   const parts = { title: `Add a rule to firewall ${firewall.name}`, about, verb: "Add rule", fields };

@@ -160,7 +160,11 @@ function Firewalls(): JSX.Element {
     <ResourceSection<Firewall__Output>
       kind="firewall"
       actions={(firewall) => (
-        <button type="button" aria-expanded={firewall.name === name} onClick={() => (opened.value = firewall.name === name ? "" : firewall.name)}>
+        <button
+          type="button"
+          aria-expanded={firewall.name === name}
+          onClick={() => (opened.value = firewall.name === name ? "" : firewall.name)}
+        >
           Rules<span class="hear"> of firewall {firewall.name}</span>
         </button>
       )}

@@ -18,7 +18,8 @@ await create(root, "alice", "admin");
 await create(root, "olga", "", { web: "operator" });
 await create(root, "dan", "", { db: "operator" });
 const olga = await certified("olga");
-for (const [vdc, subnet] of Object.entries({ web: "10.1.0.0/24", db: "10.2.0.0/24" })) await call(root, "CreateNetwork", { name: vdc, vdc, subnet });
+for (const [vdc, subnet] of Object.entries({ web: "10.1.0.0/24", db: "10.2.0.0/24" }))
+  await call(root, "CreateNetwork", { name: vdc, vdc, subnet });
 await root.call("VmService", "CreateVm", { definitions: [vm("web1", "web"), vm("web2", "web"), vm("db1", "db")], stopped: true }, LIMITS);
 await call(root, "CreateFirewall", { name: "secret", vms: ["*"], defaultInbound: "allow", denyOutbound: ["tcp/25"] });
 await call(root, "CreateFirewall", { name: "private", vdc: "db", vms: ["db1"] });
@@ -55,10 +56,15 @@ await t.test("a tenant learns no names from other vdcs or of cluster-wide firewa
 await t.test("hits are reported for each rule", async (t) => {
   cluster.server.hooks.readFirewallHits = () => Promise.resolve(new Map([[getCounterName("own inbound allow tcp/80"), 7]]));
   const { rules } = await olga.call("FirewallService", "GetFirewallHits", { name: "own" }, LIMITS);
-  t.same(rules.map(({ rule, hits }) => `${rule} ${hits}`), ["tcp/25 0", "tcp/80 7", "any@192.0.2.0/24 0"]);
+  t.same(
+    rules.map(({ rule, hits }) => `${rule} ${hits}`),
+    ["tcp/25 0", "tcp/80 7", "any@192.0.2.0/24 0"],
+  );
 });
 
 await t.test("removing the last outbound allow rule does not allow everything", async (t) => {
   await call(olga, "UpdateFirewall", { name: "own", allowOutbound: ["udp/123"] });
-  t.match(await call(olga, "UpdateFirewall", { name: "own", updateMask: ["allowOutbound"] }), { firewall: { allowOutbound: { length: 0 }, defaultOutbound: "deny" } });
+  t.match(await call(olga, "UpdateFirewall", { name: "own", updateMask: ["allowOutbound"] }), {
+    firewall: { allowOutbound: { length: 0 }, defaultOutbound: "deny" },
+  });
 });

@@ -94,8 +94,21 @@ function Access({ vm }: { vm: Vm }): JSX.Element {
             </p>
           </div>
           <div class="acts">
-            {others.length > 0 && <FormButton vdc={vdc} form={(forms) => forms.attachFirewall(vm, others)}>Attach firewall</FormButton>}
-            <FormButton vdc={vdc} form={(forms) => forms.createResource("firewall", { name: applied.length === 0 ? vm.name : "", vms: vm.name, ...(!canViewCluster() && { vdc }) })}>
+            {others.length > 0 && (
+              <FormButton vdc={vdc} form={(forms) => forms.attachFirewall(vm, others)}>
+                Attach firewall
+              </FormButton>
+            )}
+            <FormButton
+              vdc={vdc}
+              form={(forms) =>
+                forms.createResource("firewall", {
+                  name: applied.length === 0 ? vm.name : "",
+                  vms: vm.name,
+                  ...(!canViewCluster() && { vdc }),
+                })
+              }
+            >
               Create firewall
             </FormButton>
           </div>
@@ -104,7 +117,9 @@ function Access({ vm }: { vm: Vm }): JSX.Element {
           <Firewall key={firewall.name} vm={vm} firewall={firewall} />
         ))}
       </section>
-      {forwards !== null && <PortForwards vm={vm} forwards={forwards.rows.filter((forward) => forward.vm === vm.name)} firewalls={applied} />}
+      {forwards !== null && (
+        <PortForwards vm={vm} forwards={forwards.rows.filter((forward) => forward.vm === vm.name)} firewalls={applied} />
+      )}
     </>
   );
 }
@@ -129,7 +144,9 @@ function Firewall({ vm, firewall }: { vm: Vm; firewall: Firewall__Output }): JSX
           <FormButton vdc={vdc} form={(forms) => forms.editResource("firewall", firewall)}>
             Edit<span class="hear"> firewall {name}</span>
           </FormButton>
-          {isOnlyTarget && <DeleteButton vdc={vdc} what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />}
+          {isOnlyTarget && (
+            <DeleteButton vdc={vdc} what={`firewall ${name}`} form={(forms) => forms.deleteResource("firewall", firewall)} />
+          )}
           {isByName && !isOnlyTarget && (
             <FormButton vdc={vdc} form={(forms) => forms.detachFirewall(vm, firewall)}>
               Detach<span class="hear"> firewall {name}</span>
