@@ -136,7 +136,8 @@ async function throughput(site: Site): Promise<void> {
     );
   };
   await compare("roost");
-  log.ok({ type: "resource.create", kind: "firewall", spec: { name: "sink", vms: ["g2"], labels: {}, allow: ["tcp/5001"] } });
+  const firewall: Firewall = { name: "sink", vms: ["g2"], labels: {}, allow: ["tcp/5001"] };
+  log.ok({ type: "resource.create", kind: "firewall", spec: firewall });
   await site.apply();
   await compare("roost with a firewall");
 }
