@@ -1,4 +1,5 @@
 /** A VPN with real WireGuard, from the cluster's state to real packets. The laptop is a namespace on the hosts' LAN. */
+import { existsSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
@@ -62,8 +63,7 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
   await writeFile(path, formatPeerConfig(log.state, VPN, peer).replace(KEY_PLACEHOLDER, privateKey), { mode: 0o600 });
   await hosts.plug("laptop", "lan", "br0", { ip: "10.99.0.78", mac: "52:54:00:00:00:78" });
   t.teardown(async () => void (await hosts.output("laptop", ["ip", "link", "delete", device])));
-  const connect = (): Promise<string> => site.sh("laptop", `wg-quick down ${path}; wg-quick up ${path}`);
-  await connect();
+  await site.sh("laptop", `wg-quick up ${path}`);
 
   await t.test("the printed configuration reaches the vdc's VMs and names", async (t) => {
     for (const ip of [web, db]) await site.reach("laptop", ip);
@@ -86,14 +86,19 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
   });
 
   await t.test("it comes back after a crash, and on another node with the same key", async (t) => {
+    const waitForExit = async (): Promise<void> => {
+      await waitFor("wireguard-go to exit", () => !existsSync("/run/wireguard/wg0a630064.sock"), 30_000);
+      await t.rejects(edge.service.readStatus());
+    };
     await edge.namespace.run(["ip", "link", "delete", "wg0a630064"]);
-    await t.rejects(edge.service.readStatus());
+    await waitForExit();
     await edge.configure();
     t.equal((await edge.namespace.run(["wg", "show", "wg0a630064", "public-key"])).trim(), VPN.publicKey);
     await edge.stop();
+    await waitForExit();
     edge = await start(2);
     // This spares the test the 15 seconds after which WireGuard starts a new handshake.
-    await connect();
+    await site.sh("laptop", `wg-quick strip ${path} | wg setconf ${device} /dev/stdin`);
     await site.reach("laptop", web);
   });
 
