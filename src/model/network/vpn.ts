@@ -102,7 +102,7 @@ export function listTunnelBlocks(view: Pick<View, "vpnPeers">, vpn: Vpn): { id: 
   return [{ id: vpn.id, block: vpn.subnet, holder: `VPN ${vpn.name}` }, ...sites];
 }
 
-export function formatEndpoint(view: View, { id, endpoint, networkId, port }: Vpn): string {
+function formatEndpoint(view: View, { id, endpoint, networkId, port }: Vpn): string {
   return endpoint || `${findEdgeAddress(view, id, networkId)}:${port}`;
 }
 

@@ -9,7 +9,6 @@ import { findEdgeAddress, validateNetworkUse, validatePort } from "../network/se
 import { canUseNetwork, findDefaultNetwork, getNetworkVdc } from "../network/tenancy.ts";
 import {
   blocksOverlap,
-  formatEndpoint,
   formatPeerConfig,
   KEY_PLACEHOLDER,
   listPeers,
@@ -140,7 +139,7 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
     { networkId: innerNetworkId, field: "innerNetwork" },
   ],
   edge: () => ({}),
-  summarize: (vpn, view) => `accepts peers at ${formatEndpoint(view, vpn)}`,
+  summarize: ({ port }) => `listens on UDP port ${port}`,
   usedBy: ({ id }, view) => listPeers(view, id).map(({ name }) => `VPN peer ${name}`),
   mapSecrets: (row, replace) => ({ ...row, privateKey: replace({ place: `vpn/${row.id}`, text: row.privateKey }) }),
 };
