@@ -16,6 +16,8 @@ type DeviceDriver = (context: JobContext, device: DeviceKind) => Promise<void>;
 
 /** How long a working load balancer may take to report a change of its members, besides draining. */
 const CONFIRM_MS = 5_000;
+/** An idle connection can stay open for the whole drain timeout, which is too long to delay a stop, or a host's shutdown. */
+const MAX_DRAIN_MS = 30_000;
 const POLL_MS = 100;
 
 const DRIVERS: Record<DeviceKind, DeviceDriver> = { firewall: confirmRules, nat: confirmRules, "load-balancer": confirmMembership };
@@ -47,13 +49,14 @@ async function confirmMembership(context: JobContext): Promise<void> {
   );
   const late: string[] = [];
   for (const balancer of balancers) {
-    const limitMs = CONFIRM_MS + (isWanted(context, balancer) ? 0 : balancer.drainTimeoutMs);
+    const isAdded = isWanted(context, balancer);
+    const limitMs = isAdded ? CONFIRM_MS : Math.min(CONFIRM_MS + balancer.drainTimeoutMs, MAX_DRAIN_MS);
     let outcome = checkMembership(context, balancer);
     while (outcome === null && clock.monotonicMs() - startMs < limitMs) {
       await pause(context, POLL_MS);
       outcome = checkMembership(context, balancer);
     }
-    if (outcome === null) late.push(`load balancer ${balancer.name} did not confirm the change within ${formatDuration(limitMs)}`);
+    if (outcome === null) late.push(`load balancer ${balancer.name} did not ${isAdded ? "add" : "drain"} the member within ${formatDuration(limitMs)}`);
     else step(outcome, `load balancer ${balancer.name}`);
   }
   if (late.length > 0) throw new RoostError({ kind: "unavailable", reason: late.join("; ") });

@@ -220,7 +220,7 @@ t.test("a pending load balancer does not delay a start, and an active one confir
   await report({ "web-0": "healthy", "new-0": "checking" });
   t.same([task(2).state, task(3).state], ["done", "running"]);
   await settle(5_000);
-  t.match(task(3), { state: "done", jobs: [{}, {}, { error: { message: /front did not confirm the change within 5s/ } }] });
+  t.match(task(3), { state: "done", jobs: [{}, {}, { error: { message: /front did not add the member within 5s/ } }] });
 });
 
 t.test("a member is drained before its guest is asked to shut down", async (t) => {
