@@ -52,6 +52,7 @@ for (const line of [
   "vpn peer add one",
   "ip create one --network lan",
   "nat-gateway create one --network default --lan lan",
+  "cluster address create one --ip 198.51.100.10",
 ])
   await host.run(line.split(" "));
 const cookie = await login();

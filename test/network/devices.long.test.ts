@@ -21,7 +21,9 @@ t.test("the fabric tells whether its rules are loaded, and an unregistered VM is
   log.ok({ type: "firewall.set", firewall: { name: "web", vms: ["web"], labels: {}, allow: ["tcp/80", "icmp"] } });
 
   const wrapper = join(site.folder, "nft");
-  await writeFile(wrapper, '#!/bin/sh\n[ "$1" != -f ] || { echo out of memory >&2; exit 1; }\nPATH=${PATH#*:} exec nft "$@"\n', { mode: 0o755 });
+  await writeFile(wrapper, '#!/bin/sh\n[ "$1" != -f ] || { echo out of memory >&2; exit 1; }\nPATH=${PATH#*:} exec nft "$@"\n', {
+    mode: 0o755,
+  });
   await site.apply();
   t.match(site.fabrics[0]?.rulesProblem, "out of memory");
   await rm(wrapper);

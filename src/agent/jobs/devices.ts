@@ -56,7 +56,8 @@ async function confirmMembership(context: JobContext): Promise<void> {
       await pause(context, POLL_MS);
       outcome = checkMembership(context, balancer);
     }
-    if (outcome === null) late.push(`load balancer ${balancer.name} did not ${isAdded ? "add" : "drain"} the member within ${formatDuration(limitMs)}`);
+    if (outcome === null)
+      late.push(`load balancer ${balancer.name} did not ${isAdded ? "add" : "drain"} the member within ${formatDuration(limitMs)}`);
     else step(outcome, `load balancer ${balancer.name}`);
   }
   if (late.length > 0) throw new RoostError({ kind: "unavailable", reason: late.join("; ") });
