@@ -33,6 +33,7 @@ for (const line of [
   "receiver create one --to a@example.org --from b@example.org --server smtp://example.org",
   "subscription create one",
   "vdc create one --max-vms 3",
+  "peering create one --peer one",
   "backup store create one --path /srv/backups",
   "backup schedule create one --cron @daily --vms web",
 ]) {

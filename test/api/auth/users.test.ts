@@ -358,7 +358,7 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   await create(root, "alice", "admin");
   await create(root, "olga", "", { web: "operator" });
   await create(root, "vera", "viewer", { web: "operator" });
-  await root.call("ResourceService", "CreateNetwork", { name: "default", subnet: "10.20.0.0/23", size: 250 }, LIMITS);
+  await root.call("ResourceService", "CreateNetwork", { name: "default", subnet: "10.20.0.0/23", size: 250, sharedWith: ["web"] }, LIMITS);
   const on = async (
     by: RpcClient,
     name: string,
@@ -383,9 +383,11 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   const olga = await certified("olga");
   t.match(await on(olga, "web1", "web", { mac }), refused, "she could take the address of a VM that she does not see");
   const office = { name: "office", hostBridge: "br0", subnet: "192.168.1.0/24", first: "192.168.1.100", size: 9 };
-  await root.call("ResourceService", "CreateNetwork", office, LIMITS);
-  const onLan = olga.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ network: "office" }] }] }, LIMITS);
-  t.match(await catchError(onLan), { kind: "denied", reason: /^attaching a NIC to LAN network office/ });
+  await root.call("ResourceService", "CreateNetwork", { ...office, sharedWith: ["web"] }, LIMITS);
+  const onLan = (nic: object): Promise<unknown> =>
+    catchError(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("lan1", "web"), nics: [{ network: "office", ...nic }] }], stopped: true }, LIMITS));
+  t.match(await onLan({ mac }), { kind: "denied", reason: /^attaching a NIC to LAN network office/ });
+  t.equal(await onLan({}), null, "on a LAN that is shared with her vdc, with the MAC address that roost assigns");
   const withScript = (by: RpcClient, script: string): Promise<unknown> =>
     catchError(by.call("VmService", "CreateVm", { definitions: [{ ...vm("web1", "web"), nics: [{ script }] }] }, LIMITS));
   t.match(await withScript(olga, "shape"), { kind: "denied", reason: /^setting a NIC script/ });
