@@ -39,6 +39,10 @@ export interface Field {
   secret?: true;
   /** It names VMs that must exist, so `roost apply` creates those first. */
   refersToVms?: true;
+  /** The plural of the kind that it names, for the order of `roost apply`. Defaults to `picks`. */
+  refersTo?: string;
+  /** A manifest that omits it leaves it unchanged, so that one written before the field existed revokes nothing. */
+  isGrant?: true;
 }
 
 /** The field `vdc` of a kind that tenants own. The API fills it in before `toSpec`. */

@@ -64,7 +64,7 @@ t.test("a manifest is applied in order, exported, and applied again without chan
   t.equal(state.index, index);
 
   const first = await apply(host, MANIFEST);
-  const order = ["vdc shop", "network backend", "firewall web", "policy apart", "receiver chat", "vm web1", "port-forward ssh"];
+  const order = ["vdc shop", "firewall web", "policy apart", "receiver chat", "network backend", "vm web1", "port-forward ssh"];
   t.equal(first.out, order.map((subject) => `${subject}: created\n`).join(""), first.err);
 
   const exported = (await host.run(["export"])).out;
@@ -75,6 +75,10 @@ t.test("a manifest is applied in order, exported, and applied again without chan
 
   t.match((await apply(host, "kind: vdc\nname: shop\nmax-cpus: 8\n")).out, "vdc shop: updated");
   t.same(state.vdcs.get("shop")?.quota, { cpus: 8 }, "omitted fields are reset");
+  await host.run(["vdc", "set", "shop", "--partitions", "gpu"]);
+  await apply(host, "kind: vdc\nname: shop\n");
+  t.same(state.vdcs.get("shop")?.partitions, ["gpu"], "but grants are not");
+  await apply(host, "kind: vdc\nname: shop\npartitions: []\n");
   t.match((await apply(host, MANIFEST.replace("max-vms: 2", "max-vms: 3"))).out, /vdc shop: updated[^]*ssh: unchanged/);
 
   const other = await open(t);

@@ -75,7 +75,7 @@ function buildRecords(view: View, asking: Network, leases: readonly Lease[]): Dn
 /** Derived from the name, so that a vdc's resolver rarely has to restart when other vdcs come and go. */
 function choosePort(vdc: string, others: readonly VdcResolver[]): number {
   const { first, count } = RESOLVER_PORTS;
-  let slot = [...vdc].reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % count, 0);
+  let slot = vdc.split("").reduce((hash, letter) => (hash * 31 + letter.charCodeAt(0)) % count, 0);
   while (others.some(({ port }) => port === first + slot)) slot = (slot + 1) % count;
   return first + slot;
 }

@@ -145,11 +145,22 @@ function splitIntoStages(documents: readonly Indexed[]): Indexed[][] {
     kind !== undefined && listFields(kind).some(({ name, refersToVms }) => refersToVms === true && !isUnset(input[name]));
   const resources = RESOURCE_KINDS.flatMap((kind) => documents.filter((document) => document.kind === kind));
   const stages = [
-    resources.filter((one) => !namesVms(one)),
+    ...splitByReferences(resources.filter((one) => !namesVms(one))),
     documents.filter(({ kind }) => kind === undefined),
     resources.filter(namesVms),
   ];
   return stages.filter((stage) => stage.length > 0);
+}
+
+/** A document that names another one of the manifest, such as its vdc, comes in a later stage. */
+function splitByReferences(documents: readonly Indexed[]): Indexed[][] {
+  const names = new Set(documents.map(({ kind, input }) => `${kind?.plural} ${input.name}`));
+  const isWaiting = ({ kind, input }: Indexed): boolean =>
+    listFields(kind!).some(({ name, picks, refersTo = picks }) =>
+      [input[name]].flat().some((value) => typeof value === "string" && names.has(`${refersTo} ${value}`)),
+    );
+  const { ready = [], waiting = [] } = Object.groupBy(documents, (document) => (isWaiting(document) ? "waiting" : "ready"));
+  return ready.length === 0 ? [waiting] : [ready, ...splitByReferences(waiting)];
 }
 
 /** Plans the stages up to the first that changes something a later one may refer to. The rest can only be checked once that has been applied. */
@@ -222,8 +233,8 @@ async function writeDocument(
     if (secret) session.io.err(`${secret.label} of ${resource.name}: ${secret.value}\n${secret.warning}\n`);
     return toOutcome(document, "created", warnings);
   }
-  // A field that the document omits is reset, unless it is a secret or cannot change.
-  const fields = listFields(kind).filter(({ name, secret, immutable }) => name in input || (secret !== true && immutable !== true));
+  // A field that the document omits is reset, unless it is a secret or a grant, or cannot change.
+  const fields = listFields(kind).filter(({ name, secret, immutable, isGrant }) => name in input || !(secret ?? immutable ?? isGrant));
   const request = { ...input, updateMask: fields.map(({ name }) => name), ifRevision: before.revision, dryRun };
   const { resource, warnings } = await writeResource(session, kind, "Update", request);
   return resource.revision === before.revision ? toOutcome(document, "unchanged") : toOutcome(document, "updated", warnings);

@@ -7,7 +7,8 @@ import { sortedRows, spellKind } from "../resource.ts";
 import type { Volume } from "../storage/volume.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
-import { getVdcName, isGranted, type Vdc } from "./vdc.ts";
+import { isGranted } from "./grant-list.ts";
+import { getVdcName, type Vdc } from "./vdc.ts";
 
 export type GrantField = "pools" | "partitions";
 

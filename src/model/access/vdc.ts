@@ -94,14 +94,6 @@ export function vdcExists({ vdcs }: { vdcs: ReadonlyMap<string, Vdc> }, name: st
   return name === DEFAULT_VDC || vdcs.has(name);
 }
 
-/** In a list of grants, stands for every name. */
-export const GRANT_ALL = "*";
-
-/** @param granted absent: all */
-export function isGranted(granted: readonly string[] | undefined, name: string): boolean {
-  return granted === undefined || granted.includes(name) || granted.includes(GRANT_ALL);
-}
-
 export function applyQuotaChanges(quota: Quota, changes: QuotaChanges): Quota {
   const all = USAGE_KEYS.map((key) => [key, changes[key] === undefined ? quota[key] : changes[key]] as const);
   return Object.fromEntries(all.filter(([, value]) => value !== undefined && value !== null));

@@ -1,5 +1,5 @@
 /** Which vdc a network belongs to, who may use it, and what is routed between networks (docs/design/046-vdc-networks.md). Pure. */
-import { GRANT_ALL, isGranted } from "../access/vdc.ts";
+import { GRANT_ALL, isGranted } from "../access/grant-list.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { formatIp, type IpRange, parseCidr, rangesOverlap } from "./ipv4.ts";

@@ -100,6 +100,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
     sharedWith: {
       type: "list",
       picks: "vdcs",
+      isGrant: true,
       label: "Shared with",
       help: "other vdcs that may use it, or * for all; their VMs can reach each other there",
     },

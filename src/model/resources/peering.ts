@@ -29,7 +29,15 @@ export const PEERING: ResourceKind<Peering, Peering__Output, Spec> = {
   scope: { vdc: ({ vdc }) => vdc, sharedWith: ({ peer }) => [peer] },
   permissions: { write: "operator" },
   fields: {
-    peer: { type: "text", label: "Peer", help: "vdc to route to and from", required: true, immutable: true, example: "billing" },
+    peer: {
+      type: "text",
+      refersTo: "vdcs",
+      label: "Peer",
+      help: "vdc to route to and from",
+      required: true,
+      immutable: true,
+      example: "billing",
+    },
     vdc: VDC_FIELD,
   },
   columns: [

@@ -7,7 +7,8 @@ import { type Column, type ResourceKind, sortedRows } from "../resource.ts";
 import { type GrantField, requireGrantsKept } from "../access/grants.ts";
 import { preferredPool } from "../storage/pool.ts";
 import { isValidName } from "../vm/validate.ts";
-import { COUNTED_TABLES, GRANT_ALL, mapCountedTables, type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
+import { GRANT_ALL } from "../access/grant-list.ts";
+import { COUNTED_TABLES, mapCountedTables, type Quota, USAGE_KEYS, USAGE_LABELS, type Vdc, getVdcName } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
 
@@ -79,10 +80,11 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
     pools: {
       type: "list",
       picks: "pools",
+      isGrant: true,
       label: "Pools",
       help: "pools that may hold its disks, or * for all; defaults to the pool for new disks",
     },
-    partitions: { type: "list", label: "Partitions", help: "named partitions that its VMs may run in, or * for all" },
+    partitions: { type: "list", isGrant: true, label: "Partitions", help: "named partitions that its VMs may run in, or * for all" },
     description: { type: "text", label: "Description", help: "owner or purpose of the vdc" },
   },
   advancedFields: ["partitions", "maxIps", "maxDefinitionBytes", ...COUNTED_KEYS.map((key) => QUOTA_FIELDS[key])],

@@ -1,5 +1,6 @@
 /** A place where volumes are stored. */
-import { isGranted, type Vdc } from "../access/vdc.ts";
+import { isGranted } from "../access/grant-list.ts";
+import type { Vdc } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";

@@ -385,7 +385,14 @@ tap.test("whoever works in one vdc only uses virtual networks, and no bridge of 
   const office = { name: "office", hostBridge: "br0", subnet: "192.168.1.0/24", first: "192.168.1.100", size: 9 };
   await root.call("ResourceService", "CreateNetwork", { ...office, sharedWith: ["web"] }, LIMITS);
   const onLan = (nic: object): Promise<unknown> =>
-    catchError(olga.call("VmService", "CreateVm", { definitions: [{ ...vm("lan1", "web"), nics: [{ network: "office", ...nic }] }], stopped: true }, LIMITS));
+    catchError(
+      olga.call(
+        "VmService",
+        "CreateVm",
+        { definitions: [{ ...vm("lan1", "web"), nics: [{ network: "office", ...nic }] }], stopped: true },
+        LIMITS,
+      ),
+    );
   t.match(await onLan({ mac }), { kind: "denied", reason: /^attaching a NIC to LAN network office/ });
   t.equal(await onLan({}), null, "on a LAN that is shared with her vdc, with the MAC address that roost assigns");
   const withScript = (by: RpcClient, script: string): Promise<unknown> =>

@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
 import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
-import { isGranted } from "../../../model/access/vdc.ts";
+import { isGranted } from "../../../model/access/grant-list.ts";
 import { canUseNetwork } from "../../../model/network/tenancy.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
 import { type Draft, osDefaults, type DraftField, hasCloudInit, imageDefaults, SIZES, templateDefaults } from "../../view-models/new-vm.ts";
