@@ -51,7 +51,7 @@ export class LeaseObserver {
     const byPort = Map.groupBy((await fabric.listObservedLeases?.()) ?? [], ({ port }) => port);
     if (byPort.size === 0) return;
     for (const [port, atMs] of this.#reportedMs) if (clock.monotonicMs() - atMs >= MIN_REPORT_INTERVAL_MS) this.#reportedMs.delete(port);
-    for (const vmId of [...(view().claimsByNode.get(nodeId) ?? [])]) {
+    for (const vmId of view().claimsByNode.get(nodeId) ?? []) {
       const vm = view().vms.get(vmId);
       if (vm?.claim?.nodeId !== nodeId) continue;
       for (const nic of vm.definition.nics) {
