@@ -153,9 +153,11 @@ const CASES: Record<string, Case> = {
   changeNic: {
     at: "/vms/shop1?tab=network",
     press: ["Edit NIC 1"],
-    fill: { ip: "10.200.0.77", allowed: "192.0.2.0/24" },
+    // The network belongs to another vdc.
+    wrong: ["allowed", "192.0.2.0/24"],
+    fill: { ip: "10.200.0.77" },
     would: /0\.77/,
-    shows: "192.0.2.0/24",
+    shows: "10.200.0.77",
   },
   removeNic: { at: HARDWARE, press: ["Remove*"], row: "10.200.0.77", would: /removed/ },
   restartVm: { at: "/vms/shop1", press: ["Restart"], would: /shop1/ },
