@@ -7,6 +7,8 @@ import { INNER, type Site } from "./site.ts";
 const [WWW, SECOND] = ["10.99.0.100", "10.99.0.101"];
 const [H1, H2] = ["10.99.0.1", "10.99.0.2"];
 const BMC = "10.99.0.66";
+const COUNT_PINGS =
+  "nft 'add table ip seen; add chain ip seen c { type filter hook input priority 0; }; add rule ip seen c icmp type echo-request counter'";
 
 function attach(site: Site, id: string, vmId: string, type: "resource.create" | "resource.update" = "resource.create"): void {
   const target = { vmId, networkId: "inner", ip: site.log.vm(vmId).definition.nics[0]!.ip };
@@ -16,12 +18,12 @@ function attach(site: Site, id: string, vmId: string, type: "resource.create" | 
 
 /** The address that the echo server sees, or "" if there is no answer. */
 async function seenAs(site: Site, from: string, address: string): Promise<string> {
-  return await site.sh(from, `(echo; sleep 1) | busybox timeout 4 busybox nc ${address} 7 2> /dev/null`);
+  return await site.sh(from, `echo | busybox nc -w 4 ${address} 7 2> /dev/null`);
 }
 
 /** The size of the echo of one UDP datagram. */
 async function echoUdp(site: Site, from: string, address: string, size: number): Promise<number> {
-  const script = `const s = require("node:dgram").createSocket("udp4"); s.on("error", (e) => { console.log(e.code); process.exit() });
+  const script = `const s = require("node:dgram").createSocket("udp4"); s.on("error", (e) => e.code === "EMSGSIZE" || process.exit(console.log(e.code)));
 s.on("message", (m) => { console.log(m.length); process.exit() }); setTimeout(process.exit, 4000);
 s.bind(4000, () => s.connect(7, "${address}", () => setInterval(() => s.send(Buffer.alloc(${size})), 300)))`;
   const output = await site.hosts.output(from, [process.execPath, "-e", script]);
@@ -86,17 +88,13 @@ t.test("a floating IP", async (t) => {
   });
 
   t.test("routes for nobody else", async (t) => {
-    await site.sh(
-      "desk",
-      "nft 'add table ip seen; add chain ip seen c { type filter hook input priority 0; }; add rule ip seen c icmp type echo-request counter'",
-    );
+    // From here on, as on a host without Docker. With br_netfilter, the host would replace a forged inside address with its own.
+    for (const host of ["h1", "h2"]) await site.sh(host, "echo 0 > /proc/sys/net/bridge/bridge-nf-call-iptables");
+    await site.sh("desk", COUNT_PINGS);
     await hosts.ip("plain", `route add ${DESK} via ${inner.ip}`);
     await hosts.canReach("plain", DESK);
     t.match(await site.sh("desk", "nft list table ip seen"), "packets 0 ", "a neighbor");
-    await site.sh(
-      "web",
-      "nft 'add table ip seen; add chain ip seen c { type filter hook input priority 0; }; add rule ip seen c icmp type echo-request counter'",
-    );
+    await site.sh("web", COUNT_PINGS);
     await site.sh("desk", `ip route add ${web} via ${WWW}; ip address add 10.200.0.99/32 dev eth0`);
     await site.sh("desk", `busybox ping -c1 -W1 ${web}; busybox ping -c1 -W1 -I 10.200.0.99 ${WWW}`);
     t.match(await site.sh("web", "nft list table ip seen"), "packets 0 ", "the LAN, also with an inside source address");
@@ -158,7 +156,7 @@ t.test("a NAT gateway", async (t) => {
 
   t.equal(await echoUdp(site, "web", DESK, 9_000), 9_000);
   t.same(await Promise.all([db, H1, BMC].map((to) => seenAs(site, "web", to))), [web, "", ""]);
-  t.match(await site.sh("web", `(echo; sleep 1) | busybox nc -w 4 ${H2} 7007`), /^10\.200\./, "port forwards still work from inside");
+  t.match(await site.sh("web", `echo | busybox nc -w 4 ${H2} 7007`), /^10\.200\./, "port forwards still work from inside");
   await hosts.ip("desk", `route add ${db} via ${WWW}`);
   t.equal(await seenAs(site, "desk", db), "", "it lets nothing in");
 

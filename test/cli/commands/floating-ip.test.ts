@@ -19,7 +19,7 @@ t.test("floating IPs, NAT gateways, and the connections that a migration would b
   report();
   await store.propose({ type: "level.raise", level: PROGRAM_LEVEL }, { actor: "test" });
   store.subscribe(report);
-  t.teardown(startFakeAgents(host));
+  t.teardown(startFakeAgents(host.cluster));
   host.files.set("web.yaml", "name: web\ncpus: 1\nmemory: 128MiB\n");
   host.files.set("db.yaml", "name: db\ncpus: 1\nmemory: 128MiB\n");
   const setUp = await transcript(host, [
