@@ -60,6 +60,8 @@ export function toFlagName(command: Command, field: string): string {
         .some((word) => root.split("-").includes(word)),
   );
   const flag =
+    // `vm` and `vms` would be the same once they are normalized.
+    options.find((option) => option instanceof FieldOption && option.field === field) ??
     names.map((name) => findExact(typed, name)).find(Boolean) ??
     (isArgument
       ? undefined

@@ -35,6 +35,7 @@ const MISSING: Readonly<Record<string, string>> = {
   context: "set",
   image: "set",
   peering: "set",
+  "nat-gateway": "set",
   snapshot: "set",
   subscription: "set",
   template: "set",

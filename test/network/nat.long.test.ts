@@ -1,6 +1,6 @@
 /** Floating IPs, NAT gateways and routed mode, with real packets. */
 import t from "tap";
-import { ipToMac } from "../../src/model/network/network.ts";
+import type { RunningEdge } from "./edge.ts";
 import { addGuest, connect, DESK, makeBridgedSite, migrate, ROUTER, serveEcho, startNat, waitForSteering } from "./nat.ts";
 import { INNER, type Site } from "./site.ts";
 
@@ -35,6 +35,25 @@ async function addBmc(site: Site): Promise<void> {
   await site.hosts.plug("bmc", "lan", "br0", { ip: BMC, mac: "52:54:00:00:00:66" });
   const row = { nodeId: "n1", devices: [{ options: { ip: BMC } }] } as never;
   site.log.state.write({ table: "fencing", key: "n1", row });
+}
+
+/** Whether `web` reaches another vdc's VM, which the LAN's router can reach, through its gateway or by addressing its edge. */
+async function reachesOtherVdc(site: Site, edge: RunningEdge, edgeIp: string): Promise<boolean> {
+  const { hosts, log } = site;
+  log.ok({ type: "resource.create", kind: "vdc", spec: { name: "shop", description: "", quota: {} } as never });
+  const shop = { ...INNER, id: "shop", name: "shop", base: "10.201.0.0", vdc: "shop", sharedWith: [], routed: true };
+  log.ok({ type: "resource.create", kind: "network", spec: shop });
+  log.running("till", "n2", { vdc: "shop", nics: [{ network: "shop", bridge: "", mac: "", model: "virtio" }] });
+  const { ip = "", mac, bridge } = log.vm("till").definition.nics[0]!;
+  await site.apply();
+  await hosts.plug("till", "h2", bridge, { ip, mac });
+  await site.sh("till", "ip route add default via 10.201.255.254");
+  await site.sh("lan", `echo 1 > /proc/sys/net/ipv4/ip_forward; ip route add ${ip} via ${H2}`);
+  await site.reach("lan", ip);
+  await site.sh("till", COUNT_PINGS);
+  await edge.configure();
+  await site.sh("web", `busybox ping -c1 -W1 ${ip}; ip route add ${ip} via ${edgeIp}; busybox ping -c1 -W1 ${ip}`);
+  return !(await site.sh("till", "nft list table ip seen")).includes("packets 0 ");
 }
 
 t.setTimeout(900_000);
@@ -100,6 +119,10 @@ t.test("a floating IP", async (t) => {
     t.match(await site.sh("web", "nft list table ip seen"), "packets 0 ", "the LAN, also with an inside source address");
   });
 
+  t.test("is no way into another vdc", async (t) => {
+    t.notOk(await reachesOtherVdc(site, edge, inner.ip));
+  });
+
   t.test("falls back to the node's NAT without the agent, and keeps its connections for the next holder", async (t) => {
     const connections = [connect(t, site, "desk", WWW), connect(t, site, "web", DESK), connect(t, site, "h1", WWW)];
     const exchange = (): Promise<string[]> => Promise.all(connections.map((send) => send()));
@@ -159,9 +182,11 @@ t.test("a NAT gateway", async (t) => {
   t.match(await site.sh("web", `echo | busybox nc -w 4 ${H2} 7007`), /^10\.200\./, "port forwards still work from inside");
   await hosts.ip("desk", `route add ${db} via ${WWW}`);
   t.equal(await seenAs(site, "desk", db), "", "it lets nothing in");
+  const inner = log.state.edges.get("out")!.ports[1]!;
+  t.notOk(await reachesOtherVdc(site, second, inner.ip), "nor into another vdc");
 
   await second.stop();
-  await waitForSteering(site, ipToMac(log.state.edges.get("out")!.ports[1]!.ip), false);
+  await waitForSteering(site, inner.mac, false);
   t.equal(await seenAs(site, "web", DESK), H1, "when it is gone, the node takes over without a new ruleset");
   await site.clear();
   t.notMatch(await site.sh("h1", "nft list tables"), "roost");

@@ -12,7 +12,13 @@ t.test("floating IPs, NAT gateways, and the connections that a migration would b
   const report = (): void => {
     const networks = [...store.state.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
     for (const id of nodeIds) {
-      const info = nodeInfo({ level: PROGRAM_LEVEL, bridges: ["roost1", "roost2"], networks, actions: ["migrate"], edgeKinds: ["floating-ip", "nat-gateway"] });
+      const info = nodeInfo({
+        level: PROGRAM_LEVEL,
+        bridges: ["roost1", "roost2"],
+        networks,
+        actions: ["migrate"],
+        edgeKinds: ["floating-ip", "nat-gateway"],
+      });
       store.state.write({ table: "nodes", key: id, row: { ...store.state.nodes.get(id)!, info } });
     }
   };

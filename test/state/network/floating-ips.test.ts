@@ -36,7 +36,11 @@ t.test("a floating IP keeps its address, but never leads to the next VM with its
   t.equal(log.state.floatingIps.get("www")?.target, undefined);
   t.equal(log.state.leases.get("192.168.1.100")?.holder?.id, "www");
   t.match(listNatEdges(log.state), [{ serves: null }], "the nodes block its edge until the holder has released it");
-  const late = { type: "resource.update", kind: "floating-ip", spec: { ...www, target: { ...target, vmId: "next", ip: "10.0.0.9" } } } as const;
+  const late = {
+    type: "resource.update",
+    kind: "floating-ip",
+    spec: { ...www, target: { ...target, vmId: "next", ip: "10.0.0.9" } },
+  } as const;
   t.match(log.refused(late), { kind: "conflict" });
 });
 
