@@ -20,6 +20,7 @@ import { VOLUME_CASES } from "./volume-form-cases.ts";
 import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
+import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 
 t.setTimeout(900_000);
@@ -314,7 +315,7 @@ const CASES: Record<string, Case> = {
     at: "/networks",
     press: ["Create firewall"],
     wrong: ["allow", "tcp/http"],
-    fill: { name: "web", vms: "guest", labels: "app=web", allow: "tcp/80, icmp" },
+    fill: { name: "web", vms: "guest", labels: "app=web", allow: "tcp/80, icmp", denyOutbound: "vrrp" },
     would: /guest would .* only icmp, tcp\/80.*guest would no longer be reachable through port forward dns/,
   },
   addFirewallRule: {
@@ -330,6 +331,7 @@ const CASES: Record<string, Case> = {
     press: ["Remove rule udp/53@10.0.0.0/8"],
     would: /no longer be reachable/,
     shows: "Blocked by firewall",
+    after: () => checkFirewallViews(page, web.origin),
   },
   attachFirewall: { at: "/vms/shop1?tab=network", press: ["Attach firewall"], would: /shop1 would/, shows: "shared with 1 other VM" },
   detachFirewall: { at: "/vms/shop1?tab=network", press: ["Detach firewall web"], would: /shop1 would/, shows: "No firewall applies" },
