@@ -10,7 +10,7 @@ import type { Clock } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
 import { killStaleProcess, SupervisedProcess } from "../base/process/supervised.ts";
 import { GUARD_RULES, GUARD_TABLE } from "./nftables.ts";
-import { FIREWALL_TABLE } from "./rules/firewall.ts";
+import { FIREWALL_TABLE } from "./firewall/tables.ts";
 
 /** Inside the directory of the DHCP servers. An older version stops every unknown process there, so a rollback does not cut the guests off. */
 export const GUARD_DIRECTORY = "guard";

@@ -13,7 +13,7 @@ import { formatList } from "../base/text/format-list.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
 import { formatPort } from "../model/network/port-forward.ts";
 import type { Fabric, LocalNetwork, NodeNetworks, ObservedLease } from "./fabric.ts";
-import { FirewallLoader } from "./firewall-loader.ts";
+import { FirewallLoader } from "./firewall/loader.ts";
 import { FlushGuard, watchRules } from "./flush-guard.ts";
 import { findBlockingFirewalls } from "./host-firewalls.ts";
 import { hostSetupScript, hostRollbackScript } from "./host-settings.ts";

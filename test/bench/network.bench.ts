@@ -9,7 +9,7 @@ import { silentLogger } from "../../src/base/log.ts";
 import type { Store } from "../../src/cluster/store.ts";
 import type { Firewall } from "../../src/model/network/firewall.ts";
 import { ipToMac } from "../../src/model/network/network.ts";
-import { getCounterName } from "../../src/network/rules/firewall.ts";
+import { getCounterName } from "../../src/network/firewall/tables.ts";
 import { PROGRAM_LEVEL } from "../../src/state/feature-levels.ts";
 import { INNER, Site } from "../network/site.ts";
 import { CommandLog } from "../state/log.ts";

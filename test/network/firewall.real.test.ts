@@ -7,8 +7,8 @@ import { desiredNetworks } from "../../src/agent/networks/reconcile.ts";
 import { seededRandom } from "../../src/base/random.ts";
 import { parseIp } from "../../src/model/network/ipv4.ts";
 import { tapName } from "../../src/model/network/network.ts";
-import { FirewallLoader } from "../../src/network/firewall-loader.ts";
-import { getCounterName } from "../../src/network/rules/firewall.ts";
+import { FirewallLoader } from "../../src/network/firewall/loader.ts";
+import { getCounterName } from "../../src/network/firewall/tables.ts";
 import { FirewallSite } from "./firewall-site.ts";
 
 const SEED = Number(process.env["ROOST_SEED"] ?? 1);

@@ -331,7 +331,7 @@ const CASES: Record<string, Case> = {
     press: ["Remove rule udp/53@10.0.0.0/8"],
     would: /no longer be reachable/,
     shows: "Blocked by firewall",
-    after: () => checkFirewallViews(page, web.origin),
+    after: () => checkFirewallViews(page),
   },
   attachFirewall: { at: "/vms/shop1?tab=network", press: ["Attach firewall"], would: /shop1 would/, shows: "shared with 1 other VM" },
   detachFirewall: { at: "/vms/shop1?tab=network", press: ["Detach firewall web"], would: /shop1 would/, shows: "No firewall applies" },

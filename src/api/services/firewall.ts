@@ -6,7 +6,7 @@ import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { normalizeIp6 } from "../../model/network/ipv6.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { getCounterName } from "../../network/rules/firewall.ts";
+import { getCounterName } from "../../network/firewall/tables.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { type CallContext, readState } from "../context.ts";
 import { findVm } from "../lookup.ts";

@@ -1,4 +1,4 @@
-/** Follows a connection past everything that could stop it, for `roost firewall test`. It mirrors the rules in network/rules/. Pure. */
+/** Follows a connection past everything that could stop it, for `roost firewall test`. It mirrors the rules in src/network. Pure. */
 import { invalid } from "../../base/errors.ts";
 import { splitHostPort } from "../../base/host-port.ts";
 import { formatList } from "../../base/text/format-list.ts";

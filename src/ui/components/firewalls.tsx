@@ -5,11 +5,10 @@ import { useId } from "preact/hooks";
 import type { ExplainConnectionResponse__Output, GetFirewallHitsResponse__Output } from "../../gen/roost/v1/firewall.ts";
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
 import { deniesByDefault, formatRuleKey, listRules } from "../../model/network/firewall.ts";
-import { hasPorts } from "../../model/network/firewall-rule.ts";
 import { read } from "../client/api.ts";
 import { PERIODIC, useLoader, useQuery, vmsByName } from "../client/store.ts";
 import { formatNames } from "../format/text.ts";
-import { PROTOCOLS, toRuleRow } from "../view-models/firewall-rules.ts";
+import { BY_NUMBER, PROTOCOLS, toRuleRow } from "../view-models/firewall-rules.ts";
 import { capitalize, ErrorMessage, Prose, StatusBadge } from "./basics.tsx";
 import { FormButton } from "./form/button.tsx";
 import { Table } from "./table.tsx";
@@ -29,8 +28,7 @@ export function FirewallRules({ firewall }: { firewall: Firewall__Output }): JSX
         rowKey={({ ref }) => formatRuleKey(ref)}
         columns={[
           ["Action", ({ ref }) => `${capitalize(ref.action)} ${ref.direction}`, "text"],
-          ["Protocol", ({ protocol }) => PROTOCOLS[protocol]],
-          ["Ports", ({ protocol, ports }) => ports || (hasPorts(protocol) ? "All" : "–")],
+          ["Traffic", ({ protocol, ports }) => `${protocol === BY_NUMBER ? "Protocol" : PROTOCOLS[protocol]} ${ports}`, "text"],
           ["Source or destination", ({ source }) => source || "Anywhere", "text"],
           ["Hits", ({ ref }) => hits.get(formatRuleKey(ref))?.toLocaleString("en-US") ?? "–", "n lo"],
         ]}

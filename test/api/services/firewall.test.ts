@@ -1,6 +1,6 @@
 /** Connection tests and hit counters, and what a tenant learns from them. */
 import t from "tap";
-import { getCounterName } from "../../../src/network/rules/firewall.ts";
+import { getCounterName } from "../../../src/network/firewall/tables.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
 

@@ -1,8 +1,8 @@
 /** Keeps the kernel's firewall tables in step with the wanted ones, and reads their hit counters. */
 import { isDeepStrictEqual } from "node:util";
-import type { GuestNic, NodeNetworks } from "./fabric.ts";
-import { buildFirewallTables, FIREWALL_TABLE, getCounterName } from "./rules/firewall.ts";
-import type { NamedObjects } from "./rules/named-objects.ts";
+import type { GuestNic, NodeNetworks } from "../fabric.ts";
+import { buildFirewallTables, FIREWALL_TABLE, getCounterName } from "./tables.ts";
+import type { NamedObjects } from "./named-objects.ts";
 
 interface Counter {
   family: string;

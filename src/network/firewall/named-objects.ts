@@ -1,4 +1,4 @@
-/** An nftables table as named objects, so that a reload sends only what changed, and counters and dynamic sets keep their contents. Pure. */
+/** An nftables table as named objects, so that a reload sends only what changed, and counters and dynamic sets keep their contents. */
 import { hash } from "node:crypto";
 
 export function digest(text: string): string {
