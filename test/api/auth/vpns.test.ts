@@ -2,6 +2,7 @@
 import { createPrivateKey, createPublicKey } from "node:crypto";
 import t from "tap";
 import { listReachableAddresses } from "../../../src/model/network/vpn.ts";
+import { sortedRows } from "../../../src/model/resource.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi, vm } from "../../support/api/users.ts";
 
@@ -21,7 +22,7 @@ await create(root, "dan", "", { db: "operator", web: "viewer" });
 const [olga, dan] = [await certified("olga"), await certified("dan")];
 await call(root, "CreateNetwork", { name: "default", subnet: "10.20.0.0/24" });
 await call(root, "CreateNetwork", { name: "lan", hostBridge: "br0", subnet: "10.40.0.0/24", first: "10.40.0.9", size: 9 });
-for (const row of [...store.state.networks.values()])
+for (const row of sortedRows(store.state.networks))
   store.state.write({ table: "networks", key: row.id, row: { ...row, sharedWith: row.name === "lan" ? ["web"] : ["*"] } });
 const definitions = [vm("web1", "web"), vm("db1", "db")].map((one) => ({ ...one, labels: { role: "app" } }));
 await root.call("VmService", "CreateVm", { definitions, stopped: true }, LIMITS);
