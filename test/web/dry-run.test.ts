@@ -113,7 +113,8 @@ t.test("a dry run needs the rights of its call, and tells nothing of other vdcs"
   for (const [name, grants] of Object.entries({ ann: { role: "admin", vdcs: {} }, sam: { role: "", vdcs: { shop: "operator" } } }))
     await userService.CreateUser({ name, description: "", grants, requestId: "" }, cluster.as());
   const sam = await login({ kind: "user", name: "sam", grants: { vdcs: { shop: "operator" } }, endsMs: Infinity });
-  t.match(await dryRun("DELETE", "/firewalls/web", undefined, sam), { status: 403 });
+  t.match(await dryRun("DELETE", "/port-forwards/ssh", undefined, sam), { status: 403 });
+  t.match(await dryRun("DELETE", "/firewalls/web", undefined, sam), { status: 404 });
   t.match(await dryRun("DELETE", "/vms/web1", undefined, sam), { status: 404 });
   // Nobody has placed it yet, so the scheduler does that on the copy.
   const vms = [
