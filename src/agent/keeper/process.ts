@@ -33,16 +33,25 @@ export function keeperPaths(dataDir: string): KeeperPaths {
   };
 }
 
-/** True if a keeper answers on the directory's socket within the limit. */
+const TICK_MS = 100;
+
+/**
+ * True if a keeper answers on the directory's socket within the limit. The limit is counted in ticks of this thread, so that a starved agent
+ * does not blame its own delay on a healthy keeper, and kill it.
+ */
 export async function pingKeeper(dataDir: string, limitMs: number): Promise<boolean> {
   return await new Promise((resolve) => {
     const socket = createConnection(keeperPaths(dataDir).socket);
     const finish = (answers: boolean): void => {
-      clearTimeout(timer);
+      clearInterval(timer);
       socket.destroy();
       resolve(answers);
     };
-    const timer = setTimeout(() => finish(false), limitMs);
+    let leftMs = limitMs;
+    const timer = setInterval(() => {
+      leftMs -= TICK_MS;
+      if (leftMs <= 0) finish(false);
+    }, TICK_MS);
     socket.on("connect", () => socket.write(`${JSON.stringify({ id: 1, request: { op: "list" } })}\n`));
     socket.on("data", () => finish(true));
     socket.on("error", () => finish(false));

@@ -8,7 +8,7 @@ import { parseFeed, parseGuardian, formatFeed } from "../../../src/agent/keeper/
 import { openBootClock } from "../../../src/agent/keeper/boot-clock.ts";
 import { readStartTicks } from "../../../src/base/process/start-time.ts";
 import { KeeperClient } from "../../../src/agent/keeper/client.ts";
-import { ensureKeeper, keeperPaths } from "../../../src/agent/keeper/process.ts";
+import { ensureKeeper, keeperPaths, pingKeeper } from "../../../src/agent/keeper/process.ts";
 import { readRecords } from "../../../src/agent/runs/log.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { pollFeed } from "../../support/real/feed-lock-holder.ts";
@@ -143,6 +143,15 @@ t.test("a keeper that hangs is replaced, and the new one inherits the deadline",
     ok: false,
     reason: "stranger",
   });
+});
+
+t.test("an agent that is stalled itself does not take a healthy keeper for hung", async (t) => {
+  const { dataDir, start } = setUp(t);
+  await start();
+  await new Promise((resolve) => setImmediate(resolve));
+  const answers = pingKeeper(dataDir, 1_000);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_100);
+  t.equal(await answers, true);
 });
 
 t.test("the feed file is a guardian only while somebody polls it", async (t) => {
