@@ -43,8 +43,8 @@ try {
     // HAProxy is also the web server, because Node would be the bottleneck.
     await startHaproxy(site, name, 8_080, "  mode http\n  http-request return status 200 content-type text/plain string hello\n");
   }
+  const byHand = { http: await addGuest("http"), tcp: await addGuest("tcp") };
   for (const protocol of ["http", "tcp"] as const) {
-    const byHand = await addGuest(protocol);
     const options = protocol === "http" ? "  option forwardfor\n" : "";
     await startHaproxy(site, protocol, 80, `  mode ${protocol}\n  balance roundrobin\n${options}${servers}`);
     const id = `lb-${protocol}`;
@@ -58,7 +58,7 @@ try {
     };
     const [hand, ours] = [[], []] as [number[], number[]];
     for (let i = 0; i < ROUNDS; i++) {
-      hand.push(await measure(byHand));
+      hand.push(await measure(byHand[protocol]));
       ours.push(await measure(site.log.state.edges.get(id)!.ports[0]!.ip));
     }
     const ratios = ours.map((rate, i) => rate / hand[i]!);
