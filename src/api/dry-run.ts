@@ -39,6 +39,7 @@ const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "inspectStorageHost",
   "nodeClient",
   "upgrades.plan",
+  "checkHostPort",
   "checkPoolPath",
   "canRead",
   "requireKey",
