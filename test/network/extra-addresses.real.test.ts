@@ -1,6 +1,6 @@
 /** Allowed address ranges and floating IPs in a virtual network, with real packets. */
 import t from "tap";
-import { ipToMac, toIpv6 } from "../../src/model/network/network.ts";
+import { ipToMac, tapName, toIpv6 } from "../../src/model/network/network.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { arrives, sendFrom, takeAddress } from "./probe.ts";
 import { INNER, Site } from "./site.ts";
@@ -57,6 +57,16 @@ t.test("addresses besides a NIC's own", async (t) => {
     await site.reach("b", NetnsHosts.outside);
     const match = "ip saddr 10.244.0.2";
     t.notOk(await arrives(site, { at: "lan", device: "u2", match }, () => site.sh("b", sendFrom("10.244.0.2", NetnsHosts.outside))));
+    // A bridge also takes the MAC addresses of its ports as its own.
+    for (const [host, port] of [
+      ["h2", tapName(b)],
+      ["h1", "roost1-vx"],
+    ] as const) {
+      const mac = /link\/ether (\S+)/.exec(await site.sh(host, `ip link show ${port}`))![1]!;
+      const send = `ip neigh replace ${GATEWAY} dev eth0 lladdr ${mac}; ${sendFrom("10.244.0.2", NetnsHosts.outside)}`;
+      t.notOk(await arrives(site, { at: "lan", device: host.replace("h", "u"), match }, () => site.sh("b", send)), port);
+    }
+    await hosts.ip("b", `neigh delete ${GATEWAY} dev eth0`);
     for (const mac of [ipToMac(NODE_1), "ff:ff:ff:ff:ff:ff"]) {
       const send = `ip neigh replace ${NODE_1} dev eth0 lladdr ${mac}; ${sendFrom("10.244.0.2", NODE_1)}`;
       t.notOk(await arrives(site, { at: "h1", device: "roost1-ip", match }, () => site.sh("b", send)), mac);

@@ -67,6 +67,9 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
     type filter hook input priority 0; policy accept;
     # These frames skip prerouting, and the bridge would learn their source, whichever MAC address that is.
     iifname "rg*" ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00 drop
+    # The node would also route frames to a port's MAC address, which the other rules take for those between guests.
+    iifname "rg*" meta pkttype host ether daddr != @gateway_macs drop
+    iifname @vxlans meta pkttype host ether daddr != @gateway_macs drop
     iifname @lan_guests ip daddr 255.255.255.255 udp dport 67 accept
     iifname @lan_guests drop
     iifname @uplinks drop
