@@ -16,7 +16,7 @@ const ends: (() => unknown)[] = [];
 const t = { teardown: (end: () => unknown) => void ends.push(end) };
 
 async function startHaproxy(site: Site, guest: string, port: number, config: string): Promise<void> {
-  const path = join(site.folder, `${guest}.cfg`);
+  const path = join(site.folder, `${guest}-${port}.cfg`);
   await writeFile(path, `listen main\n  bind :${port}\n${TIMEOUTS}${config}`);
   const child = site.hosts.start(guest, ["haproxy", "-db", "-f", path]);
   ends.push(() => child.kill("SIGKILL"));
@@ -43,10 +43,11 @@ try {
     // HAProxy is also the web server, because Node would be the bottleneck.
     await startHaproxy(site, name, 8_080, "  mode http\n  http-request return status 200 content-type text/plain string hello\n");
   }
-  const byHand = { http: await addGuest("http"), tcp: await addGuest("tcp") };
+  const byHand = await addGuest("proxy");
   for (const protocol of ["http", "tcp"] as const) {
     const options = protocol === "http" ? "  option forwardfor\n" : "";
-    await startHaproxy(site, protocol, 80, `  mode ${protocol}\n  balance roundrobin\n${options}${servers}`);
+    const port = protocol === "http" ? 80 : 81;
+    await startHaproxy(site, "proxy", port, `  mode ${protocol}\n  balance roundrobin\n${options}${servers}`);
     const id = `lb-${protocol}`;
     const spec = { ...WEB, id, name: id, protocol };
     site.log.ok({ type: "resource.create", kind: "load-balancer", spec });
@@ -58,7 +59,7 @@ try {
     };
     const [hand, ours] = [[], []] as [number[], number[]];
     for (let i = 0; i < ROUNDS; i++) {
-      hand.push(await measure(byHand[protocol]));
+      hand.push(await measure(`${byHand}:${port}`));
       ours.push(await measure(site.log.state.edges.get(id)!.ports[0]!.ip));
     }
     const ratios = ours.map((rate, i) => rate / hand[i]!);
