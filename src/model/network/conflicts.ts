@@ -4,7 +4,7 @@ import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { requireNetworkUsersKept } from "../access/grants.ts";
 import type { Node } from "../node/node.ts";
-import { sortedRows } from "../resource.ts";
+import { sortedRows, spellKind } from "../resource.ts";
 import { findCeph } from "../storage/ceph.ts";
 import type { View } from "../view.ts";
 import { checkRoutedMode } from "./nat.ts";
@@ -84,9 +84,10 @@ function checkLeases(network: NewNetwork, view: View): void {
     checkLeasable(network, ip) !== null || (network.fixed?.find((address) => address.ip === ip)?.mac ?? mac) !== mac;
   const lost = sortedRows(view.leases).filter((lease) => lease.networkId === network.id && isLost(lease));
   if (lost.length === 0) return;
-  const vms = lost.map(({ vmId, ip }) => `${view.vms.get(vmId)?.definition.name ?? vmId} (${ip})`);
+  const describeHolder = ({ vmId, holder }: Lease): string =>
+    holder === undefined ? (view.vms.get(vmId)?.definition.name ?? vmId) : `${spellKind(holder.kind)} ${holder.name}`;
   throw precondition(
-    `${formatList(vms)} would lose an address in network ${network.name}`,
-    "keep these IP and MAC addresses in the network, or remove the NICs first",
+    `${formatList(lost.map((lease) => `${describeHolder(lease)} (${lease.ip})`))} would lose an address in network ${network.name}`,
+    "keep these IP and MAC addresses in the network, or first remove what uses them",
   );
 }
