@@ -124,6 +124,8 @@ export interface ResourceKind<
   checkConflicts?: (spec: Spec, view: View, before: Row | undefined) => void;
   /** The addresses to lease for it. They are released when it is deleted. Such a kind must have ids. */
   addresses?: (spec: Spec, view: View) => AddressRequest[];
+  /** For what takes a free address that no manifest can name: `roost apply` creates it after everything that may ask for that address. */
+  isAppliedLast?: (document: Partial<Message>) => boolean;
   /** Runs it as an edge, which holds those addresses on one node. Null while it has nothing to do. */
   edge?: (spec: Spec, view: View) => EdgeRequest | null;
   /** The status fields of a new row. */

@@ -143,11 +143,15 @@ function findDuplicates(documents: readonly Indexed[]): Violation[] {
 function splitIntoStages(documents: readonly Indexed[]): Indexed[][] {
   const namesVms = ({ kind, input }: Indexed): boolean =>
     kind !== undefined && listFields(kind).some(({ name, refersToVms }) => refersToVms === true && !isUnset(input[name]));
-  const resources = RESOURCE_KINDS.flatMap((kind) => documents.filter((document) => document.kind === kind));
+  const { resources = [], last = [] } = Object.groupBy(
+    RESOURCE_KINDS.flatMap((kind) => documents.filter((document) => document.kind === kind)),
+    ({ kind, input }) => (kind?.isAppliedLast?.(input) === true ? "last" : "resources"),
+  );
   const stages = [
     ...splitByReferences(resources.filter((one) => !namesVms(one))),
     documents.filter(({ kind }) => kind === undefined),
     resources.filter(namesVms),
+    ...splitByReferences(last),
   ];
   return stages.filter((stage) => stage.length > 0);
 }

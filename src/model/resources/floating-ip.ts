@@ -128,6 +128,7 @@ export const FLOATING_IP: ResourceKind<FloatingIp, FloatingIp__Output, Spec> = {
     { networkId, field: "ip", ...(ip !== undefined && { ip }) },
     ...(target === undefined ? [] : [{ networkId: target.networkId, field: "vm" }]),
   ],
+  isAppliedLast: ({ vm = "" }) => vm !== "",
   // The VM sees its clients' own addresses.
   edge: ({ target }) => (target === undefined ? null : { followsVmId: target.vmId, sources: { [target.networkId]: ["0.0.0.0/0"] } }),
   summarize({ target, vms, labels }, view) {

@@ -167,6 +167,7 @@ export const LOAD_BALANCER: ResourceKind<LoadBalancer, LoadBalancer__Output, Spe
     { networkId, field: "address", ...(ip !== undefined && { ip }) },
     ...(memberNetworkId === networkId ? [] : [{ networkId: memberNetworkId, field: "memberNetwork" }]),
   ],
+  isAppliedLast: ({ network, memberNetwork }) => network !== memberNetwork,
   edge: () => ({}),
   summarize: ({ protocol, port, vms, labels }) => `balances ${protocol} port ${port} over ${formatSelector(vms, labels)}`,
 };

@@ -80,6 +80,7 @@ export const NAT_GATEWAY: ResourceKind<NatGateway, NatGateway__Output, Spec> = {
     { networkId: lanId, field: "ip", ...(ip !== undefined && { ip }) },
     { networkId, field: "network" },
   ],
+  isAppliedLast: () => true,
   edge: ({ networkId }) => ({ sources: { [networkId]: ["0.0.0.0/0"] } }),
   summarize: ({ networkId, lanId }, { networks }) => `network ${networks.get(networkId)?.name} leaves through ${networks.get(lanId)?.name}`,
 };

@@ -138,6 +138,7 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
     { networkId, field: "address", ...(ip !== undefined && { ip }) },
     { networkId: innerNetworkId, field: "innerNetwork" },
   ],
+  isAppliedLast: () => true,
   edge: () => ({}),
   summarize: ({ port }) => `listens on UDP port ${port}`,
   usedBy: ({ id }, view) => listPeers(view, id).map(({ name }) => `VPN peer ${name}`),
@@ -241,6 +242,8 @@ export const VPN_PEER: ResourceKind<VpnPeer, VpnPeer__Output, PeerSpec> = {
       taken.push({ id, block, holder: "another of this peer's subnets" });
     }
   },
+  // Like its VPN.
+  isAppliedLast: () => true,
   summarize: ({ ip, vpnId }, view) => `may connect to VPN ${view.vpns.get(vpnId)?.name} as ${ip}`,
 };
 
