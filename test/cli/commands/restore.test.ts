@@ -70,4 +70,14 @@ t.test("restore", async (t) => {
   }
   golden(t, "restore", text);
   t.match(await transcript(host, ["restore db --yes"]), /not of the current VM db, but of another cluster's VM/);
+
+  await host.run("ip create vip --network default --ip 10.200.0.50".split(" "));
+  const nics = [{ ...web.definition.nics[0]!, ip: "10.200.0.50", mac: "02:00:0a:c8:00:32" }];
+  const deleted = { ...web, id: "vm-old", definition: { ...web.definition, name: "old", nics } };
+  manifests.push(storeBackup(state, deleted, { id: "111111111111", atMs: 100_000 }));
+  t.match(
+    await transcript(host, ["restore old --yes --wait"]),
+    /old: restored[^]*so the NIC gets new addresses/,
+    "a floating IP has since taken the VM's addresses",
+  );
 });

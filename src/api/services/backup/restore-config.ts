@@ -200,9 +200,11 @@ class Adapter {
     const place = this.#placeNic(original);
     if (place === null) return null;
     const network = findNetworkByName(view, place.network ?? "");
-    const isMacTaken = [...view.vms.values()].some(
-      (vm) => vm.id !== vmId && listDefinitions(vm).some(({ nics }) => nics.some(({ mac }) => mac === original.mac)),
-    );
+    const isMacTaken =
+      [...view.leases.values()].some(({ mac, holder }) => holder !== undefined && mac === original.mac) ||
+      [...view.vms.values()].some(
+        (vm) => vm.id !== vmId && listDefinitions(vm).some(({ nics }) => nics.some(({ mac }) => mac === original.mac)),
+      );
     const isIpFree =
       network !== null && ip !== undefined && checkLeasable(network, ip) === null && (view.leases.get(ip)?.vmId ?? vmId) === vmId;
     if (isMacTaken) this.warnings.add(`${original.mac} is in use, so the NIC gets new addresses`);
