@@ -1,7 +1,6 @@
 /** What load balancers and VPNs have in common. Pure. */
 import type { Violation } from "../../base/errors.ts";
 import type { View } from "../view.ts";
-import { canUseNetwork } from "./tenancy.ts";
 
 /** Returns an edge's address in a network, or "" if it has none. */
 export function findEdgeAddress(view: Pick<View, "edges">, id: string, networkId: string): string {
@@ -10,9 +9,4 @@ export function findEdgeAddress(view: Pick<View, "edges">, id: string, networkId
 
 export function validatePort(field: string, port: number): Violation[] {
   return port >= 1 && port <= 65_535 ? [] : [{ field, message: `expected 1 to 65535, not ${port}` }];
-}
-
-export function validateNetworkUse(view: View, vdc: string, networkId: string, field: string): Violation[] {
-  const network = view.networks.get(networkId);
-  return network !== undefined && canUseNetwork(network, vdc) ? [] : [{ field, message: `the network is not shared with vdc ${vdc}` }];
 }

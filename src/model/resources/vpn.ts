@@ -4,8 +4,9 @@ import { list, objectSchema, optional, text, wholeNumber } from "../../base/sche
 import type { Vpn__Output, VpnPeer__Output } from "../../gen/roost/v1/vpn.ts";
 import { describeEdge, EDGE_COLUMNS, edgeDetails } from "../network/edge-info.ts";
 import { formatIp, parseCidr } from "../network/ipv4.ts";
+import { validateNetworkUse } from "../network/nat.ts";
 import { DEFAULT_NETWORK, formatSubnet } from "../network/network.ts";
-import { findEdgeAddress, validateNetworkUse, validatePort } from "../network/service-networks.ts";
+import { findEdgeAddress, validatePort } from "../network/service-networks.ts";
 import { canUseNetwork, findDefaultNetwork, getNetworkVdc } from "../network/tenancy.ts";
 import {
   blocksOverlap,
