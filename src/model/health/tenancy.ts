@@ -22,7 +22,7 @@ export function listOpenGrants(view: View): Finding[] {
         ...common,
         subject: `network ${network.name}`,
         what: "every vdc can attach VMs to it, reach its VMs and resolve their names",
-        do: `limit it to the vdcs that use it with \`roost network set ${network.name} --shared-with ${formatNames(users)}\``,
+        do: `limit it to the vdcs that use it with \`roost network set ${network.name} --shared-with ${formatNames(users)}\`; add \`--dry-run\` first to see which routing that ends`,
       };
     }),
     ...vdcs.map(({ name, ...granted }) => {

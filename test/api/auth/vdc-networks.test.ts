@@ -106,7 +106,7 @@ await t.test("doctor reports what predates grants, until its command has been ru
   await store.propose({ type: "network.create", network }, { actor: "test" });
   await createVm(dan, { ...vm("db2", "db"), nics: [{ network: "old" }] });
   await call(root, "UpdateNetwork", { name: "old", size: 101 });
-  const listCommands = (): unknown[] => listOpenGrants(store.state).map((finding) => /`(.*)`/.exec(finding.do)?.[1]);
+  const listCommands = (): unknown[] => listOpenGrants(store.state).map((finding) => /`(.*?)`/.exec(finding.do)?.[1]);
   const closeDb = "roost vdc set db --pools none --partitions none";
   t.same(listCommands(), ["roost network set old --shared-with db", closeDb, "roost vdc set web --pools none --partitions none"]);
   await call(root, "UpdateNetwork", { name: "old", sharedWith: ["db"] });
