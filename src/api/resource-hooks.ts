@@ -58,12 +58,19 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   networks: {
     authorize: authorizeNetwork,
     async admit(network, before, view) {
+      if (network.lan !== undefined) {
+        const isStale =
+          network.dns?.join() !== before?.dns?.join() && [...view.leases.values()].some((one) => one.networkId === network.id);
+        return isStale
+          ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
+          : [];
+      }
       const isCutOff = (other: Network): boolean =>
         other.id !== network.id &&
         other.lan === undefined &&
         !canRoute(view, network, other) &&
         (before === undefined ? canUseNetwork(other, getNetworkVdc(network)) : canRoute(view, before, other));
-      const names = network.lan === undefined ? sortedRows(view.networks).flatMap((other) => (isCutOff(other) ? other.name : [])) : [];
+      const names = sortedRows(view.networks).flatMap((other) => (isCutOff(other) ? other.name : []));
       return names.length === 0
         ? []
         : [

@@ -210,9 +210,6 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
       ? []
       : [`${network.subnet6} has no NAT, so your router needs a route to it, and its VMs need a firewall (see \`roost docs ipv6\`)`]),
     ...(network.gateway === "" && network.size > 0 ? [`without a gateway, its VMs can only reach ${network.subnet}`] : []),
-    ...(network.hostBridge !== "" && network.size > 0 && network.leased > 0
-      ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
-      : []),
   ],
   validate: (network, view) => validateNetwork(network, clusterLevel(view) >= LEVEL_5),
   checkConflicts(network, view, before) {
