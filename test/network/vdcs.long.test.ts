@@ -134,6 +134,8 @@ t.test("vdcs", async (t) => {
     t.equal(ports.length, 2);
     for (const port of ports)
       t.notMatch(await site.sh("kiosk", `timeout 2 busybox nslookup atm.roost.internal ${gateways("kiosk")[0]}:${port}`), "Name:");
+    for (const server of [gateways("teller")[0], ...ports.map((port) => `${gateways("atm")[0]}:${port}`)])
+      t.notMatch(await site.sh("lan", `timeout 2 busybox nslookup vault.roost.internal ${server}`), "Name:", "nor from the LAN");
   });
 
   await t.test("a peering needs both sides, and ends with either", async (t) => {

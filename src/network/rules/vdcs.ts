@@ -10,10 +10,12 @@ import { IPV4, IPV6, nftSet, quote } from "./syntax.ts";
 
 export const VDC_TABLE = "inet roost_vdc";
 
+const RESOLVER_RANGE = `${RESOLVER_PORTS.first}-${RESOLVER_PORTS.first + RESOLVER_PORTS.count - 1}`;
+
 /** Empty in a cluster without tenants, which then pays nothing. */
 export function vdcTable({ networks }: NodeNetworks): string {
   const virtual = networks.filter(({ lan }) => lan === undefined);
-  const chains = zoneChains(virtual) + inboundChain(virtual) + resolverChains(virtual);
+  const chains = zoneChains(virtual) + inboundChain(virtual) + resolverChains(virtual) + outsideDnsChain(virtual);
   if (chains === "") return "";
   return `table ${VDC_TABLE} {\n${nftSet("interfaces", "ifname", virtual.flatMap(listInterfaces))}\n${chains}}\n`;
 }
@@ -101,7 +103,6 @@ function resolverChains(networks: readonly LocalNetwork[]): string {
     }),
   );
   if (targets.length === 0) return "";
-  const ports = `${RESOLVER_PORTS.first}-${RESOLVER_PORTS.first + RESOLVER_PORTS.count - 1}`;
   return `  chain dns_prerouting {
     type nat hook prerouting priority -110; policy accept;
 ${targets.map(({ match, to }) => `    ${match} th dport 53 dnat ${to}\n`).join("")}  }
@@ -111,7 +112,22 @@ ${targets.map(({ match, port }) => `    ${match} th dport ${port} accept\n`).joi
   }
   chain dns_input {
     type filter hook input priority -20; policy accept;
-    iifname @interfaces meta l4proto { tcp, udp } th dport ${ports} goto dns_clients
+    iifname @interfaces meta l4proto { tcp, udp } th dport ${RESOLVER_RANGE} goto dns_clients
   }
+`;
+}
+
+/** dnsmasq answers at the gateway's address on any interface, so a machine on a node's LAN could otherwise list a tenant's names. */
+function outsideDnsChain(networks: readonly LocalNetwork[]): string {
+  const gateways = networks
+    .filter(({ isTenantOwned, resolvers = [] }) => isTenantOwned === true || resolvers.length > 0)
+    .flatMap((network) => [bridgeAddress(network), ...listBridgeAddresses6(network).slice(0, 1)]);
+  if (gateways.length === 0) return "";
+  const query = `meta l4proto { tcp, udp } th dport { 53, ${RESOLVER_RANGE} }`;
+  return `  chain outside_dns {
+    type filter hook input priority -20; policy accept;
+    iifname @interfaces accept
+    iif lo accept
+${[IPV4, IPV6].flatMap(({ ip, pick }) => (pick(gateways).length === 0 ? [] : `    ${ip} daddr { ${pick(gateways).join(", ")} } ${query} drop\n`)).join("")}  }
 `;
 }
