@@ -8,7 +8,8 @@ import type { Store } from "../../cluster/store.ts";
 import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
-import { ALL_VDCS } from "../../model/network/tenancy.ts";
+import { VRRP_MAC_PREFIX } from "../../model/network/mac.ts";
+import { ALL_VDCS, getNetworkVdc } from "../../model/network/tenancy.ts";
 import { isRoot, rootUserName } from "../../model/access/user.ts";
 import {
   apiNames,
@@ -308,6 +309,7 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
   const view = unfiltered(callerView);
   for (const vdc of new Set(affectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
   if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
+  if (command.type === "resource.create") requireLanGrants(identity, view, command);
   const writers = indexWriters(view);
   for (const definition of requestedDefinitions(view, command)) {
     requirePriority(identity, view, definition);
@@ -333,6 +335,15 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
   if (before === definition.name) return;
   if ([...view.firewalls.values()].some(({ vdc, vms }) => vdc === undefined && (vms.includes(before) || vms.includes(definition.name))))
     requireRole(identity, view, { right: "operator", scope: null, what: "renaming a VM to or from a name that a firewall refers to" });
+}
+
+/** A network that predates grants is open to all vdcs, but a LAN never was. As for a NIC, a tenant needs an explicit grant. */
+function requireLanGrants(identity: UserIdentity, view: View, { kind, spec }: Command<"resource.create">): void {
+  for (const { networkId } of findKind(kind)?.addresses?.(spec, view) ?? []) {
+    const network = view.networks.get(networkId);
+    if (network?.lan !== undefined && network.sharedWith === undefined)
+      requireRole(identity, view, { right: "operator", scope: null, what: `taking an address from LAN network ${network.name}` });
+  }
 }
 
 /** The VM definitions that the command would introduce. */
@@ -400,11 +411,14 @@ function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinitio
  * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN, so a tenant needs an explicit grant and
  * cannot choose one. On a LAN with its own DHCP server, a VM could take any IP address.
  */
-function requireNetworks(identity: UserIdentity, view: View, { nics }: VmDefinition): void {
-  for (const { network, bridge, script, mac } of nics) {
+function requireNetworks(identity: UserIdentity, view: View, definition: VmDefinition): void {
+  for (const { network, bridge, script, mac } of definition.nics) {
     if (script !== undefined)
       requireRole(identity, view, { right: "operator", scope: null, what: "setting a NIC script (which runs on the hosts)" });
     const row = findNetworkByName(view, network ?? "");
+    // The VM would get the traffic of the owner's VRRP group.
+    if (row !== null && mac.startsWith(VRRP_MAC_PREFIX) && getNetworkVdc(row) !== getVdcName(definition))
+      requireRole(identity, view, { right: "operator", scope: null, what: `using a VRRP MAC address in network ${row.name}` });
     if (network !== undefined && (row?.lan === undefined || (row.sharedWith !== undefined && mac === "" && !hasExternalDhcp(row))))
       continue;
     const what = network === undefined ? `attaching a NIC to host bridge ${bridge}` : `attaching a NIC to LAN network ${network}`;

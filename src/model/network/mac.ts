@@ -2,6 +2,9 @@
 import { hash32 } from "../placement/hash.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 
+/** A virtual router's MAC address is this followed by its VRID (RFC 9568). CARP uses the same ones. */
+export const VRRP_MAC_PREFIX = "00:00:5e:00:01:";
+
 export interface NicRef {
   vm: string;
   /** Position of the NIC in the VM's `nics`. */

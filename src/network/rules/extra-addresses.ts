@@ -1,9 +1,9 @@
 /** Anti-spoofing for NICs that use more than their leased address: floating IPs, allowed ranges, and addresses from a LAN's DHCP server. Pure. */
+import { VRRP_MAC_PREFIX } from "../../model/network/mac.ts";
 import type { GuestNic } from "../fabric.ts";
 import { IPV4, IPV6, quote } from "./syntax.ts";
 
-/** 00:00:5e:00:01:VRID (RFC 9568), which CARP uses too. */
-const VIRTUAL_MAC = "ether saddr & ff:ff:ff:ff:ff:00 == 00:00:5e:00:01:00";
+const VIRTUAL_MAC = `ether saddr & ff:ff:ff:ff:ff:00 == ${VRRP_MAC_PREFIX}00`;
 
 /** The field `chaddr` of a DHCP message (RFC 2131), in bits from the start of the UDP header. */
 const DHCP_CLIENT_MAC = "@th,288,48";

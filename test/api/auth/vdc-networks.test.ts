@@ -101,6 +101,21 @@ await t.test("pools and partitions are granted, and not revoked while they are i
   t.match(await catchError(call(root, "UpdateVdc", { name: "shop", updateMask: ["partitions"] })), { reason: /gpu is used by VM shop1/ });
 });
 
+await t.test("a LAN that predates grants gives a tenant no addresses", async (t) => {
+  const network = { id: "lan", name: "lan", base: "10.8.0.9", size: 9, prefix: 24, mtu: 1_500, lan: { bridge: "br0" } };
+  await store.propose({ type: "network.create", network }, { actor: "test" });
+  const request = { name: "www", network: "lan" };
+  t.match(await catchError(call(olga, "CreateFloatingIp", request)), { kind: "denied" });
+  await call(root, "UpdateNetwork", { name: "lan", sharedWith: ["web"] });
+  await call(olga, "CreateFloatingIp", request);
+});
+
+await t.test("a tenant cannot take a VRRP group's MAC address in another vdc's network", async (t) => {
+  const definition = (network: string) => ({ ...vm("router", "web"), nics: [{ network, mac: "00:00:5e:00:01:33" }] });
+  t.match(await catchError(createVm(olga, definition("default"))), { kind: "denied" });
+  await createVm(olga, definition("web"));
+});
+
 await t.test("doctor reports what predates grants, until its command has been run", async (t) => {
   const network = { id: "old", name: "old", base: "10.9.0.0", size: 100, prefix: 24, mtu: 1_450 };
   await store.propose({ type: "network.create", network }, { actor: "test" });
