@@ -51,6 +51,7 @@ import type { CommandResult, Event, Outcome } from "./outcome.ts";
 import { eventKey } from "./events.ts";
 import { isKnownCommand, requireSupportedLevel, unknownCommandError, checkCommandLevel } from "./feature-levels.ts";
 import { requireGrants } from "./access/grants.ts";
+import { limitFirewallRules } from "./network/firewalls.ts";
 import { requireQuotas } from "./access/quotas.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests/deduplication.ts";
@@ -287,6 +288,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     diskReplicas.settleDiskReplicas(tx);
     requireValidDataPools(tx);
     requireGrants(tx);
+    limitFirewallRules(tx);
     requireQuotas(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

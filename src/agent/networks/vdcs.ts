@@ -8,8 +8,8 @@ import { type DnsRecord, type LocalNetwork, type NodeNetworks, RESOLVER_PORTS, t
 
 export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
   const zones = buildZones(view);
-  const getLeaseVdc = ({ holder, vmId }: Lease): string => holder?.vdc ?? getVdcName(view.vms.get(vmId)?.definition ?? {});
-  const leases = Map.groupBy(view.leases.values(), getLeaseVdc);
+  const getVdc = (lease: Lease): string => getLeaseVdc(view, lease);
+  const leases = Map.groupBy(view.leases.values(), getVdc);
   const localLeases = Map.groupBy(
     wanted.nics.flatMap(({ ip }) => view.leases.get(ip) ?? []),
     ({ networkId }) => networkId,
@@ -21,8 +21,11 @@ export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
     const owner = getNetworkVdc(network);
     const isolated = { ...local, zone: zones.get(vdcs.join())!, ...(owner !== DEFAULT_VDC && { isTenantOwned: true as const }) };
     // A network from before feature level 5 keeps answering for all of its VMs.
-    if (network.sharedWith === undefined) return isolated;
-    const clients = Map.groupBy(localLeases.get(network.id) ?? [], getLeaseVdc);
+    if (network.sharedWith === undefined) {
+      const all = local.hosts.flatMap(({ ip }) => view.leases.get(ip) ?? []);
+      return all.some(({ holder }) => holder !== undefined) ? { ...isolated, records: buildRecords(view, network, all) } : isolated;
+    }
+    const clients = Map.groupBy(localLeases.get(network.id) ?? [], getVdc);
     const listRecords = (vdc: string): DnsRecord[] => buildRecords(view, network, leases.get(vdc) ?? []);
     if (vdcs.join() === owner) return clients.size === 0 ? isolated : { ...isolated, records: listRecords(owner) };
     const resolvers: VdcResolver[] = [];
@@ -31,6 +34,16 @@ export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
     return { ...isolated, resolvers };
   });
   return { ...wanted, networks };
+}
+
+function getLeaseVdc({ vms }: View, { holder, vmId }: Lease): string {
+  return holder?.vdc ?? getVdcName(vms.get(vmId)?.definition ?? {});
+}
+
+/** Names are unique only within a kind. The default vdc has the first right to one, and then VMs, load balancers and the rest, in that order. */
+function rankNameOwner(view: View, lease: Lease): number {
+  const kindRank = lease.holder === undefined ? 0 : lease.holder.kind === "load-balancer" ? 1 : 2;
+  return (getLeaseVdc(view, lease) === DEFAULT_VDC ? 0 : 3) + kindRank;
 }
 
 /** By zone name. */
@@ -58,12 +71,15 @@ function buildZones(view: View): Map<string, Zone> {
  */
 function buildRecords(view: View, asking: Network, leases: readonly Lease[]): DnsRecord[] {
   const rank = (network: Network): number => (network.id === asking.id ? 0 : network.number);
-  const named = leases.flatMap(({ ip, networkId, holder, vmId }) => {
+  const named = leases.flatMap((lease) => {
+    const { ip, networkId, holder, vmId } = lease;
     const [network, name] = [view.networks.get(networkId), holder?.name ?? view.vms.get(vmId)?.definition.name];
-    return network === undefined || name === undefined ? [] : [{ ip, name, network }];
+    return network === undefined || name === undefined ? [] : [{ ip, name, network, owner: rankNameOwner(view, lease) }];
   });
+  const owners = new Map(named.toSorted((a, b) => b.owner - a.owner).map(({ name, owner }) => [name, owner]));
   const nearest = new Map<string, Network>();
   return named
+    .filter(({ name, owner }) => owners.get(name) === owner)
     .toSorted((a, b) => rank(a.network) - rank(b.network) || (a.ip < b.ip ? -1 : 1))
     .flatMap(({ ip, name, network }) => {
       if (!nearest.has(name)) nearest.set(name, network);

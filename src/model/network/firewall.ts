@@ -59,7 +59,7 @@ export interface RuleRef {
   rule: string;
 }
 
-const LIMITS = { vms: 1_000, rules: 64 } as const;
+const LIMITS = { vms: 1_000, rules: 64, ruleLength: 400 } as const;
 
 /** @param isLevel4 accept only what feature level 4 did */
 export function validateFirewall(firewall: Firewall, isLevel4 = false): Violation[] {
@@ -75,7 +75,7 @@ export function validateFirewall(firewall: Firewall, isLevel4 = false): Violatio
     if (!isValidName(vm) && (isLevel4 || vm !== ALL_VMS)) violations.push({ field: `vms[${i}]`, message: "expected a VM name" });
   for (const { field } of RULE_LISTS)
     for (const [i, rule] of (firewall[field] ?? []).entries()) {
-      if (isLevel4 ? isBasicRule(rule) : parseFirewallRule(rule) !== null) continue;
+      if (isLevel4 ? isBasicRule(rule) : rule.length <= LIMITS.ruleLength && parseFirewallRule(rule) !== null) continue;
       const message = `expected a rule such as tcp/80, tcp/22@10.0.0.0/8, udp/53@app=web or icmp, not ${JSON.stringify(rule.slice(0, 80))}`;
       violations.push({ field: `${field}[${i}]`, message });
     }

@@ -83,6 +83,14 @@ export function leaseAddresses(tx: Transaction, holder: LeaseHolder, requests: r
       throw invalid(field, `network ${network.name} has no address range`, "create a network on that LAN with `--subnet`");
     const ip = requested === undefined ? findFreeIp(tx, network, "") : requireFree(tx, network, requested, { field, vdc: holder.vdc });
     const lease = { ip, mac: listedMac(network, ip) ?? ipToMac(ip), networkId, vmId: "", holder };
+    // A VM that has asked for this MAC address would get the resource's traffic.
+    const rival = tx.get("leases", tx.state.leases.findByMac(networkId, lease.mac)?.ip ?? "");
+    if (rival !== undefined)
+      throw invalid(
+        field,
+        `the MAC address of ${ip} is already used by ${describeHolder(tx, rival, holder.vdc)}`,
+        "choose another address",
+      );
     tx.put("leases", ip, lease);
     return lease;
   });
