@@ -47,6 +47,7 @@ interface Instance extends LocalEdge, ClaimFile, ReturnType<EdgeReconcilerDeps["
   /** Monotonic times: of the last `start`, and since when its status cannot be read. */
   startedMs: number;
   failingSinceMs?: number;
+  announceUntilMs?: number;
 }
 
 const CLAIM_FILE = "claim.json";
@@ -55,6 +56,8 @@ const POLL_MS = 1_000;
 const COALESCE_MS = 50;
 /** `start` is repeated this often, to repair ports that other software has changed. */
 const RESYNC_MS = 30_000;
+/** On a busy host, a bridge may take seconds to start forwarding, and the first announcements are lost. */
+const ANNOUNCE_MS = 10_000;
 /** An edge whose service has been down for this long tries another node. */
 const GIVE_UP_MS = 10_000;
 
@@ -228,15 +231,19 @@ export class EdgeReconciler {
     });
     local.layout ??= JSON.stringify(ports);
     local.startedMs = clock.monotonicMs();
+    local.announceUntilMs ??= local.startedMs + ANNOUNCE_MS;
   }
 
   async #serve(edge: Edge): Promise<void> {
     const { store, clock } = this.#deps;
     const local = this.#locals.get(edge.id)!;
     const service = local.service!;
+    const ports = listNamespacePorts(store.view(), edge);
     // A network's gateway, prefix or MTU has changed.
-    if (JSON.stringify(listNamespacePorts(store.view(), edge)) !== local.layout) return this.#giveUp(edge, "");
+    if (JSON.stringify(ports) !== local.layout) return this.#giveUp(edge, "");
     if (clock.monotonicMs() - local.startedMs >= RESYNC_MS) return await this.#start(edge);
+    // If it fails, the ports are gone, and the next pass notices.
+    if (clock.monotonicMs() < (local.announceUntilMs ?? 0)) await local.namespace.announce(ports).catch(() => {});
     const describe = (thrown: unknown): string => asRoostError(thrown).message;
     const rejected = await service.configure(store.view(), edge).then(() => "", describe);
     let read: EdgeStatus;

@@ -48,7 +48,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "job.waiting": "A job in task # is waiting",
   "edge.active": "The % is active",
   "edge.failed": ["The % failed", "error"],
-  "edge.placed": "The % was placed on a node",
+  "edge.placed": "The % is starting",
   "edge.released": "The % left its node",
   "network.forward": "Port forwards for network % changed",
   "node.certificate": "Node % has a new certificate",

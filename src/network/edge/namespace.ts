@@ -77,8 +77,14 @@ export class EdgeNamespace {
   async activate(ports: readonly NamespacePort[]): Promise<void> {
     const steps = ports.map(({ ip, bridge }) => `link set dev ${tapName(ip)} master ${bridge} up\n`);
     await run(this.#host, ["ip", "-batch", "-"], steps.join(""));
-    // Looking up its own address sends a gratuitous ARP three times, so that switches and bridges learn where the address is now. The one
-    // that `arp_notify` sends is lost, because the bridge is not forwarding yet.
+    await this.announce(ports);
+  }
+
+  /**
+   * Tells switches and bridges where the addresses are now. Looking up its own address makes the kernel send a gratuitous ARP three times. The
+   * one that `arp_notify` sends would be lost, because the bridge is not forwarding yet.
+   */
+  async announce(ports: readonly NamespacePort[]): Promise<void> {
     const announcements = ports.map(({ ip }, i) => `neighbor replace ${ip} dev eth${i} use\n`);
     await this.run(["ip", "-batch", "-"], announcements.join(""));
   }

@@ -48,7 +48,15 @@ async function setUp(t: Test) {
       applyNetworks: record("networks"),
       open: (path) => {
         const remove = (): Promise<void> => rm(path, { recursive: true });
-        const namespace = { dir: path, prepare: record("prepare"), activate: record("activate"), deletePorts: record("withdraw"), remove };
+        const announce = async (): Promise<void> => hooks["announce"]?.();
+        const namespace = {
+          dir: path,
+          prepare: record("prepare"),
+          activate: record("activate"),
+          deletePorts: record("withdraw"),
+          announce,
+          remove,
+        };
         const readStatus = async () => (hooks["status"]?.(), { problem: "", members: { vm0: "healthy" } });
         const configure = async (): Promise<void> => hooks["configure"]?.();
         return { namespace: namespace as unknown as EdgeNamespace, service: { configure, readStatus, stop: record("stop") } };
@@ -83,6 +91,15 @@ t.test("an edge comes up after the keeper confirms, and is released only when no
   await store.propose({ type: "resource.delete", kind: "load-balancer", key: "web" }, { actor: "test" });
   await until("the release", () => edge() === undefined);
   t.strictSame(calls, ["withdraw", "stop", "unregister", "released"]);
+});
+
+t.test("an edge that has just come up announces its addresses repeatedly", async (t) => {
+  const { hooks, open, edge, until } = await setUp(t);
+  let count = 0;
+  hooks["announce"] = () => count++;
+  (await open()).start();
+  await until("a report", () => edge()?.status !== undefined);
+  await t.resolves(until("three announcements", () => count >= 3, 20));
 });
 
 t.test("a claim that expires during the start never comes up, and is not a failure", async (t) => {
