@@ -75,6 +75,17 @@ t.test("addresses besides a NIC's own", async (t) => {
     t.notOk(await reachesClient("10.244.0.2"), "the range is revoked at once");
   });
 
+  t.test("nor a port forward, by way of another network's gateway", async (t) => {
+    log.ok({ type: "network.create", network: { ...INNER, id: "other", name: "other", base: "10.201.0.0" } });
+    const spec = { name: "discard", protocol: "udp", port: 9, vmPort: 9, ip: client, vmId: "client" };
+    log.ok({ type: "resource.create", kind: "port-forward", spec });
+    await allow(["0.0.0.0/0"]);
+    const send = `ip neigh replace ${GATEWAY} dev eth0 lladdr ${ipToMac("10.201.255.254")}; ${sendFrom("198.51.100.1", "10.99.0.2")}`;
+    await site.reach("h2", client);
+    t.notOk(await arrives(site, { at: "client", match: `ip saddr != 198.51.100.1 udp dport 9` }, () => site.sh("b", send)));
+    await hosts.ip("b", `neigh delete ${GATEWAY} dev eth0`);
+  });
+
   t.test("the same holds for an IPv6 range", async (t) => {
     await allow(["fd00:244::/56"]);
     await hosts.ip("b", "address add fd00:244::2/128 dev eth0 nodad");

@@ -13,14 +13,14 @@ export function ipTable(wanted: NodeNetworks): string {
   const subnets = networks.filter(({ lan }) => lan === undefined).map(({ subnet }) => subnet);
   const bridges = networks.map((network) => quote(interfaceNames(network).bridge));
   const owns = networks.map((network) => quote(interfaceNames(network).own));
-  const bridgeMacs = networks.map((network) => ipToMac(bridgeAddress(network)));
+  const bridgeMacs = networks.map((network, i) => `${bridges[i]} . ${ipToMac(bridgeAddress(network))}`);
   const uplinks = networks.filter(({ lan }) => lan !== undefined).map((network) => quote(interfaceNames(network).uplink));
   const forwards = networks.flatMap((network) => network.forwards ?? []);
   return `table ip roost {
 ${nftSet("subnets", "ipv4_addr", subnets, " flags interval;")}
 ${nftSet("bridges", "ifname", bridges)}
 ${nftSet("owns", "ifname", owns)}
-${nftSet("bridge_macs", "ether_addr", bridgeMacs)}
+${nftSet("bridge_macs", "ifname . ether_addr", bridgeMacs)}
 ${nftSet("uplinks", "ifname", uplinks)}
 ${nftSet("nodes", "ipv4_addr", underlay.others)}
 ${nftSet(
@@ -31,12 +31,12 @@ ${nftSet(
 ${restrictionChains(restricted)}  chain prerouting {
     type filter hook prerouting priority -300; policy accept;
     # With br_netfilter, which Docker loads, a routed packet passes here again as it crosses the bridge. NAT would treat it
-    # as a new connection and rewrite its port.
-    iifname @bridges ether daddr != @bridge_macs notrack accept
+    # as a new connection and rewrite its port. Nor may a frame to another bridge's MAC address reach a port forward.
+    iifname @bridges iifname . ether daddr != @bridge_macs notrack accept
     iifname != "r*" accept
     ${DROP_UNBRIDGED}
     # NAT would give a VM's own VXLAN packets the address of this node, which the other nodes trust.
-    iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } ether daddr @bridge_macs drop
+    iifname @bridges udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
     iifname @owns udp dport ${VXLAN_PORT} @th,96,24 { ${ids} } drop
     # Otherwise the node would receive the LAN's broadcasts twice when a VLAN is used.
     iifname @uplinks drop
