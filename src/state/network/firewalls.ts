@@ -18,9 +18,9 @@ const MAX_TENANT_RULES = 4_000;
 export function limitFirewallRules(tx: Transaction): void {
   const { type } = tx.envelope.command;
   if (isNodeReport(type) || COMMANDS[type].byLeader) return;
-  const vdcs = new Set(tx.changes().map((change) => findChangedVdc(tx, change)));
+  const vdcs = new Set(tx.changes().flatMap((change) => findChangedVdc(tx, change) ?? []));
   for (const vdc of [...vdcs].toSorted()) {
-    if (vdc === undefined || vdc === DEFAULT_VDC) continue;
+    if (vdc === DEFAULT_VDC) continue;
     const firewalls = listCurrentRows(tx, "firewalls", (row) => row.vdc === vdc);
     if (firewalls.length === 0) continue;
     const sizes = new Map(firewalls.map((firewall) => [firewall, listRules(firewall).length]));
