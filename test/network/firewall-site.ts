@@ -58,7 +58,7 @@ export class FirewallSite {
       made.addresses.set(name, [ip, ip6]);
     }
     for (const name of made.addresses.keys()) {
-      const [program = "", ...args] = [...hosts.enterNetwork(name), process.execPath, join(import.meta.dirname, "fixtures/probe.ts")];
+      const [program, ...args] = [...hosts.enterNetwork(name), process.execPath, join(import.meta.dirname, "fixtures/probe.ts")];
       const probe = spawn(program, [...args, ...PORTS.map(String)], { stdio: ["ignore", "inherit", "inherit", "ipc"] });
       t.teardown(() => void probe.kill("SIGKILL"));
       made.#probes.set(

@@ -74,7 +74,7 @@ export async function serveEcho(t: Test, site: Site, name: string): Promise<void
 
 /** Opens a TCP connection to an echo server. The function returns the address that the server sees, or `closed`. */
 export function connect(t: Test, site: Site, from: string, address: string): () => Promise<string> {
-  const [program = "", ...args] = [...site.hosts.enterNetwork(from), "busybox", "nc", address, "7"];
+  const [program, ...args] = [...site.hosts.enterNetwork(from), "busybox", "nc", address, "7"];
   const client = spawn(program, args, { stdio: ["pipe", "pipe", "ignore"] });
   t.teardown(() => void client.kill("SIGKILL"));
   client.stdin.on("error", () => {});

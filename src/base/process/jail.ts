@@ -9,7 +9,7 @@ const ROOT = "/sys";
 
 /** There is no /proc, because /proc/1/root leads out again. */
 const SYSTEM_PATHS = [
-  ...["/usr", "/bin", "/sbin", "/lib", "/lib64"],
+  ...["usr", "bin", "sbin", "lib", "lib64"].map((name) => `/${name}`),
   ...["ld.so.cache", "alternatives", "hosts", "resolv.conf", "nsswitch.conf"].map((name) => `/etc/${name}`),
   ...["null", "urandom", "fuse"].map((name) => `/dev/${name}`),
 ];

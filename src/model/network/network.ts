@@ -280,11 +280,6 @@ export function findDefaultRouteNic<Nic extends { network?: string }>(view: View
   });
 }
 
-/** The addresses that a resource has leased, sorted by network. */
-export function listHeldLeases(view: Pick<View, "leases">, id: string): Lease[] {
-  return [...view.leases.values()].filter(({ holder }) => holder?.id === id).toSorted((a, b) => (a.networkId < b.networkId ? -1 : 1));
-}
-
 /** A resource that leases addresses, such as a load balancer. */
 export interface LeaseHolder {
   kind: string;
