@@ -30,13 +30,13 @@ t.test("isolation of real guests", { skip: await labSkipReason() }, async (t) =>
   }
   const leases = await cluster.json<{ vm: string; ip: string; ip6: string }[]>(["lease", "list"]);
   const addresses = (name: Guest): string[] => leases.filter(({ vm }) => vm === name).flatMap(({ ip, ip6 }) => [ip, ip6]);
-  /** Logs in from a node, over IPv4. */
+  /** Logs in over IPv4 from the node where it started, because a firewall lets only its own node through. */
   const sh = async (name: Guest, script: string): Promise<string> => {
     const options = ["StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null", "ConnectTimeout=30", "LogLevel=ERROR"].map(
       (one) => `-o${one}`,
     );
     const ssh = ["ssh", "-i", key, ...options, `root@${addresses(name)[0]}`, `exec 2>&1; ${script}`];
-    return (await lab.node("n1").exec(ssh, { timeoutMs: 90_000 })).stdout.trim();
+    return (await lab.node(GUESTS[name][1]).exec(ssh, { timeoutMs: 90_000 })).stdout.trim();
   };
   const reach = (from: Guest, targets: readonly string[]): Promise<unknown> =>
     waitFor(
