@@ -68,6 +68,8 @@ must('sh', '-ec', 'cp -a /dev/kvm /run; chgrp kvm /run/kvm; chmod 660 /run/kvm; 
 # What would reset this machine, and not the node, is out of the node's reach.
 must('mount', '--bind', '/dev/null', $_) for grep { -e } '/proc/sysrq-trigger', glob('/dev/watchdog*');
 if (open(my $fh, '>', '/proc/sys/kernel/hostname')) { print $fh $name; close $fh }
+# libvirt looks up the host's name in every migration. With a default route, asking DNS would take until it times out.
+must('sh', '-ec', '{ cat /etc/hosts; echo "127.0.1.1 $0"; } > /run/hosts; mount --bind /run/hosts /etc/hosts', $name);
 
 # One kernel runs all nodes, so its boot id alone would be the same before and after a reset of a node.
 my $boot = slurp('/proc/sys/kernel/random/boot_id') // '';
