@@ -26,7 +26,12 @@ t.test("connections survive a live migration", { skip: await labSkipReason() }, 
   const { key, definition } = await loginGuest(lab);
   await cluster.must(["vm", "create", "-f", "-", "--node", "n1", "--wait"], { input: `${definition("web")}ha: {enabled: false}\n` });
 
-  const server = createServer((client) => client.on("error", () => {}).on("data", () => client.write(`${client.remoteAddress}\n`)));
+  const server = createServer((client) =>
+    client
+      .unref()
+      .on("error", () => {})
+      .on("data", () => client.write(`${client.remoteAddress}\n`)),
+  );
   await once(server.listen(0, router), "listening");
   t.teardown(() => void server.close());
   const netcat = `nc ${router} ${(server.address() as AddressInfo).port}`;
