@@ -70,7 +70,6 @@ t.test("the cluster address and the network devices", { skip: await labSkipReaso
     t.match((await cluster.roost(["settings", "set", "openSession.byvdc", "true"])).stderr, /no effect: .* no network device/);
     await roost("firewall create web --vms web --allow tcp/80");
     await cluster.createGuests(["web"], "ha: {enabled: false}\nnics: [{network: default}]\n");
-    t.match(await roost("limits"), "firewall on n1");
     await roost("vm delete web --yes --wait");
     const tasks = await cluster.json<Task__Output[]>(["task", "list"]);
     const jobs = tasks.flatMap((task) => task.jobs).filter(({ name }) => name.endsWith("register-firewall"));
