@@ -66,7 +66,8 @@ t.test("guests with more than a leased address", { skip }, async (t) => {
       ["a", 200],
     ] as const) {
       await answersAs(name, () => ssh(name, "hostname"));
-      await ssh(name, `keepalived -PG -f /${priority}.conf`);
+      // keepalived refuses an executable configuration file.
+      await ssh(name, `chmod 644 /${priority}.conf && keepalived -PG -f /${priority}.conf`);
       await answersAs(name, askVip);
     }
     await waitFor("b to give up the address", async () => !(await ssh("b", "ip address")).includes(VIP), 60_000, { everyMs: 2_000 });
