@@ -116,5 +116,7 @@ async function runTransientUnit(
     ...[`Before=${AGENT_UNIT}`, "TimeoutStopSec=90", ...properties].map((property) => `--property=${property}`),
     ...Object.entries(env).map(([key, value]) => `--setenv=${key}=${value}`),
   ];
-  await runProgram("systemd-run", [...words, "--", ...command], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
+  // systemd would otherwise expand variables in the arguments.
+  const literal = command.map((word) => word.split("$").join("$$"));
+  await runProgram("systemd-run", [...words, "--", ...literal], { what: `starting ${name}`, timeoutMs: JOB_TIMEOUT_MS });
 }

@@ -60,6 +60,6 @@ export function toMember(view: Pick<View, "networks">, balancer: LoadBalancer, v
   const { id, state, claim, desired, definition } = vm;
   const network = view.networks.get(balancer.memberNetworkId);
   const ip = definition.nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
-  // A VM starts draining as soon as it is told to stop. While it boots, or its node is unreachable, the health check decides.
+  // A VM starts draining as soon as a stop is requested. While it boots, or its node is unreachable, the health check decides.
   return { vmId: id, name: definition.name, ip, isActive: ip !== null && claim !== null && desired.power === "on" && state !== "paused" };
 }
