@@ -25,7 +25,7 @@ exec "$@"`;
 const DIAL = `const { connectToGuest } = await import(${JSON.stringify(import.meta.resolve("../../../src/api/vm/guest-port.ts"))});
 for (const ip of process.argv.slice(1)) {
   const vm = { definition: { name: "web", nics: [{ bridge: "br0", mac: "${mac}" }] }, guest: { addresses: [{ ip, mac: "${mac}" }] } };
-  console.log(await connectToGuest(null, "n1", vm, 22).catch(String));
+  console.log(await connectToGuest({ networks: new Map(), networkIdByName: new Map() }, "n1", vm, 22).catch(String));
 }`;
 
 t.test("only its own address is dialled", { skip: await labSkipReason(), timeout: 120_000 }, async (t) => {
