@@ -29,11 +29,7 @@ t.test("guests on the network default", { skip: await labSkipReason() }, async (
   t.equal((await asked("hostname")).trim(), "web1", "it has moved with its address and its seed");
   t.equal((await cluster.must(["vm", "ssh", "web1", "-i", key, "--", "hostname"])).trim(), "web1", "a login from outside of the network");
   await cluster.must(["firewall", "create", "shut", "--vms", "web2"]);
-  await waitFor(
-    "the firewall",
-    async () => (await lab.node("n2").exec("nft list table bridge roost")).stdout.includes("chain to_rg"),
-    SOON_MS,
-  );
+  await waitFor("the firewall", async () => (await lab.node("n2").exec("nft list tables")).stdout.includes("roost_firewall"), SOON_MS);
   t.equal(
     (await cluster.must(["vm", "ssh", "web2", "-i", key, "--", "hostname"])).trim(),
     "web2",
