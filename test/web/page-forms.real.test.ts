@@ -22,6 +22,7 @@ import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
 import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
+import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -337,6 +338,7 @@ const CASES: Record<string, Case> = {
   detachFirewall: { at: "/vms/shop1?tab=network", press: ["Detach firewall web"], would: /shop1 would/, shows: "No firewall applies" },
   "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
   "deleteResource firewall": { at: "/networks", press: ["Delete firewall web"], would: /guest would accept all inbound connections/ },
+  ...listFloatingIpCases(must),
 
   "createResource policy": {
     at: "/policies",

@@ -33,6 +33,7 @@ interface Problem {
 
 /** These endpoints reject the `consistency` parameter: they query the nodes directly, or always read the latest state. */
 const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
+  "/firewalls/NAME/hits",
   "/caller",
   "/doctor",
   "/usage",
@@ -42,10 +43,14 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/audit/entries",
 ]);
 
+function toRoute(path: string): string {
+  return (path.split("?", 1)[0] ?? "").replace(/^\/firewalls\/[^/]+\//, "/firewalls/NAME/");
+}
+
 /** Reads from the serving node's copy of the state, so the web UI keeps working without a quorum. */
 export function read<T>(path: string, query: Record<string, string> = {}, signal: AbortSignal | null = null): Promise<T> {
   const all = new URLSearchParams({
-    ...(WITHOUT_CONSISTENCY.has(path.split("?", 1)[0] ?? "") ? {} : { consistency: "stale" }),
+    ...(WITHOUT_CONSISTENCY.has(toRoute(path)) ? {} : { consistency: "stale" }),
     ...query,
   }).toString();
   return send<T>("GET", all === "" ? path : `${path}${path.includes("?") ? "&" : "?"}${all}`, undefined, signal);
