@@ -86,13 +86,20 @@ t.test("a second daemon on the same socket is refused; a socket left behind is r
 t.test("without a certificate every method is refused but those that look at something else", async (t) => {
   const { cluster, address } = await started(t);
   const bare = grpc.credentials.createSsl(Buffer.from(cluster.ca.certificatePem));
-  const client = new grpc.Client(address, bare, { "grpc.ssl_target_name_override": "roost" });
+  const connect = (): grpc.Client =>
+    new grpc.Client(address, bare, { "grpc.ssl_target_name_override": "roost", "grpc.use_local_subchannel_pool": 1 });
+  let client = connect();
   t.teardown(() => client.close());
   const all = Object.entries(packageDefinition).filter(([name]) => /^roost\.v1\.\w+Service$/.test(name));
   const paths = all.flatMap(([, service]) => Object.values(service).map((method: { path: string }) => method.path));
   paths.push("/grpc.health.v1.Health/Check", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
   t.ok(paths.length > 25, "all services are looked at");
-  for (const path of paths) {
+  for (const [i, path] of paths.entries()) {
+    // There are more methods than an unauthenticated connection may call.
+    if (i % 100 === 99) {
+      client.close();
+      client = connect();
+    }
     const code = await new Promise<number>((resolve) => {
       const raw = (bytes: Buffer): Buffer => bytes;
       client.makeUnaryRequest(path, raw, raw, Buffer.alloc(0), new grpc.Metadata(), { deadline: Date.now() + 5_000 }, (error) =>
