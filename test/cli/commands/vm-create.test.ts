@@ -95,6 +95,6 @@ t.test("--password, --user-data and --ip configure the guest, and --wait ends wi
 
   await run("firewall create web --vms a --allow tcp/80 icmp");
   await run("port-forward create ssh-a --port 2222 --vm a --vm-port 22");
-  t.match((await run("vm show a")).out, "Firewall web: allows tcp/80, icmp\nPort forward ssh-a: tcp/2222 → 10.20.0.50:22\n");
+  t.match((await run("vm show a")).out, "Firewall web: allows icmp, tcp/80\nPort forward ssh-a: tcp/2222 → 10.20.0.50:22\n");
   t.notMatch((await run("vm show b")).out, /Firewall|Port forward/);
 });
