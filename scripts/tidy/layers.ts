@@ -5,7 +5,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ["gen"],
   ["base"],
   ["model"],
-  ["raft", "state", "scheduler", "hypervisor", "fencing", "storage", "network"],
+  ["raft", "state", "scheduler", "hypervisor", "fencing", "cloud", "storage", "network"],
   ["cluster"],
   ["tasks"],
   ["ha", "agent", "placing", "alerts"],

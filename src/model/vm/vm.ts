@@ -2,6 +2,8 @@
 import { storagePolicySchema } from "../storage/storage-policy.ts";
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Infer } from "../../base/schema.ts";
+import type { VmInstance } from "../cloud/cloud.ts";
+import type { Membership } from "../service/service.ts";
 import type { Guest } from "./guest-agent.ts";
 import type { MachineLayout } from "./machine-layout.ts";
 import type { VmDecision } from "../placement/plan-record.ts";
@@ -308,6 +310,10 @@ export interface Vm {
    * includes them.
    */
   backupDisks?: { target: string; backupId: string; disk: string }[];
+  /** Set if the VM belongs to a service. */
+  member?: Membership;
+  /** Set while the VM exists in a cloud. */
+  instance?: VmInstance;
   /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
   restoreTest?: { backupId: string; taskId: string; deadlineMs: number };
   /** Reported by the node that ran this generation. Absent until the VM has run at feature level 5. */

@@ -1,0 +1,76 @@
+/**
+ * The cloud driver contract. It is much smaller than a hypervisor's: there is no paused start, no migration and no keeper, and images take the
+ * place of paths. Only the leader calls it. Every implementation passes the contract suite in test/contract/cloud.ts.
+ *
+ * Rules for every driver:
+ * - It sends each request once, with a timeout. The caller retries, because it knows whether the request is still wanted.
+ * - It tags what it creates with the cluster's id, and never changes anything without that tag.
+ * - It throws RoostError: `denied` for wrong credentials, `exhausted` if the cloud has no capacity, `unavailable` or `timeout` if the request was
+ *   throttled or its outcome is unknown, and `invalid` if a retry cannot help.
+ * - Responses are untrusted input.
+ */
+import type { Clock } from "../base/clock.ts";
+import type { Logger } from "../base/log.ts";
+import type { CloudSpec } from "../model/cloud/cloud.ts";
+import type { ContextDefinition } from "../model/vm/vm.ts";
+
+export interface CloudContext {
+  /** With its secret decrypted. */
+  cloud: CloudSpec;
+  clusterId: string;
+  clock: Clock;
+  log: Logger;
+}
+
+export interface CloudDriver {
+  /** Checks the endpoint and the credentials, without changing anything. */
+  check(): Promise<void>;
+  /** This cluster's instances. A new one may be missing for a while, so absence proves nothing. Only the state `terminated` does. */
+  list(): Promise<Instance[]>;
+  /**
+   * Creates and starts the instance of this VM and generation, or returns it if it exists, even if it has been terminated. However often and from
+   * wherever this is called, there is at most one.
+   */
+  launch(spec: InstanceSpec): Promise<Instance>;
+  /** These return once the cloud has accepted the request. `list` shows the outcome. */
+  start(id: string): Promise<void>;
+  stop(id: string, how: "graceful" | "force"): Promise<void>;
+  reboot(id: string): Promise<void>;
+  /** Deletes the instance with its disks. Returns `terminated` if it is already gone for certain. */
+  terminate(id: string): Promise<InstanceState>;
+  /** Recent CPU load by instance id, where 1 is one busy vCPU. Absent: the cloud does not report it. */
+  readCpuLoad?(ids: readonly string[]): Promise<Map<string, number>>;
+  close(): Promise<void>;
+}
+
+/** What identifies an instance, and what its idempotency token is derived from. */
+export interface InstanceRef {
+  vmId: string;
+  generation: number;
+}
+
+export interface InstanceSpec extends InstanceRef {
+  name: string;
+  vdc: string;
+  /** Empty if the cloud has no instance types. */
+  type: string;
+  cpus: number;
+  memoryMib: number;
+  /** The cloud's own name of the image. */
+  image: string;
+  /** Null: the size of the image. */
+  diskBytes: number | null;
+  /** First-boot configuration, which already includes the tunnel's. */
+  context: ContextDefinition;
+  /** The UDP port of the instance that the cloud gateway must be able to reach. Null if the VM has no virtual network. */
+  tunnelPort: number | null;
+}
+
+export type InstanceState = "pending" | "running" | "stopping" | "stopped" | "terminating" | "terminated";
+
+export interface Instance extends InstanceRef {
+  id: string;
+  state: InstanceState;
+  /** The `HOST:PORT` that leads to its `tunnelPort`. Null while it has none. It can change at each start. */
+  tunnelEndpoint: string | null;
+}

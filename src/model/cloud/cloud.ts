@@ -1,0 +1,61 @@
+/**
+ * A cloud is a placement target that is not a host: an EC2 region or another roost cluster (docs/design/055-clouds.md). A VM that runs there has an
+ * ordinary claim, whose `nodeId` is the cloud's id. No node has that id, so no keeper, drain, failover or capacity calculation acts on it. Pure.
+ */
+import type { Micros } from "../pricing/money.ts";
+
+export const CLOUD_DRIVERS = ["ec2", "roost"] as const;
+
+export type CloudDriverName = (typeof CLOUD_DRIVERS)[number];
+
+/** In a VM's `clouds`: every cloud that its vdc may use. */
+export const ANY_CLOUD = "any";
+
+export interface CloudSpec {
+  id: string;
+  name: string;
+  driver: CloudDriverName;
+  /** For `ec2`, a URL, or empty for the region's public endpoint. For `roost`, API addresses separated by commas. */
+  endpoint: string;
+  /** Only for `ec2`. */
+  region: string;
+  accessKeyId: string;
+  /** Only for `roost`: the fingerprint of that cluster's CA. */
+  caFingerprint: string;
+  /** The secret access key or the API token. Encrypted in the state. */
+  secret: string;
+  /** The cloud's image for each source of a boot disk. A `roost` cloud defaults to its image of the same name. */
+  images: Record<string, string>;
+  /** A VM gets the cheapest type that is large enough. If there are none, which only `roost` allows, it gets the size that it asks for. */
+  instanceTypes: InstanceType[];
+  maxVms: number;
+  /** Absent: no limit. */
+  maxCostPerHour?: Micros;
+  /** The vdcs that may use it. */
+  vdcs: string[];
+}
+
+export interface Cloud extends CloudSpec {
+  revision?: number;
+}
+
+export interface InstanceType {
+  name: string;
+  cpus: number;
+  memoryMib: number;
+  costPerHour: Micros;
+}
+
+/** A VM's instance. It is set from the placement until the cloud has confirmed its termination, and so also while the VM is stopped. */
+export interface VmInstance {
+  cloudId: string;
+  /** The generation of the VM that launched it. */
+  generation: number;
+  /** Empty if the cloud has no instance types. */
+  type: string;
+  costPerHour: Micros;
+  /** The cloud's own id. Absent until the launch is confirmed. */
+  id?: string;
+  /** The `HOST:PORT` at which the cloud gateway reaches the instance's WireGuard interface. Absent while it has none. */
+  tunnelEndpoint?: string;
+}
