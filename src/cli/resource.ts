@@ -113,6 +113,7 @@ const PLACEHOLDERS = {
   mib: "size",
   bytes: "size",
   duration: "duration",
+  money: "amount",
 };
 
 function addOptions(command: RoostCommand, field: NamedField): void {

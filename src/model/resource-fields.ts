@@ -3,6 +3,7 @@ import { invalid, RoostError, type Violation } from "../base/errors.ts";
 import { parseKeyValue } from "../base/text/option-values.ts";
 import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
+import { parseAmount } from "./pricing/money.ts";
 
 export type PickSource =
   | "vms"
@@ -76,6 +77,16 @@ const duration: shape.FieldCodec = {
   write: (ms) => formatDurationExact(Number(ms)),
 };
 
+const money: shape.FieldCodec = {
+  read(value, field, violations) {
+    const parsed = parseAmount(typeof value === "number" || typeof value === "string" ? String(value) : "");
+    if (parsed.ok) return parsed.value;
+    violations.push({ field, message: `expected ${parsed.expected}, not ${JSON.stringify(value)}` });
+    return undefined;
+  },
+  write: (amount) => amount,
+};
+
 /** A limit of zero differs from no limit, so unlike the size of a disk it must be written out. */
 const withZero = (form: shape.FieldCodec): shape.FieldCodec => ({ ...form, write: (value) => form.write(value) ?? 0 });
 
@@ -88,6 +99,7 @@ const CODECS = {
   mib: withZero(shape.mib),
   bytes: withZero(shape.bytes),
   duration,
+  money,
 };
 
 interface HasFields {
