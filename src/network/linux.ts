@@ -8,7 +8,7 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { streamLines } from "../base/process/output-lines.ts";
-import { ProgramError, runProgram } from "../base/process/run.ts";
+import { ProgramError } from "../base/process/run.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
 import { formatPort } from "../model/network/port-forward.ts";
@@ -22,7 +22,7 @@ import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, check
 import { LIST_LISTENERS, parseListeningPorts } from "./listening-ports.ts";
 import { buildRuleset, LIST_TABLES, NFT_TABLES } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
-import { findPackage } from "./required-programs.ts";
+import { runNetworkTool } from "./run.ts";
 import { parseRoutes, type Route, ROUTES_PATH, formatRoute } from "./routes.ts";
 import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
 import type { ComponentHealth } from "../model/health/component.ts";
@@ -37,10 +37,7 @@ export interface LinuxEffects {
 }
 
 /** These commands normally finish within milliseconds. */
-const TIMEOUT_MS = 10_000;
 
-/** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
-const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 
 const UNGUARDED_WARNING =
   "running `nft flush ruleset` while the agent is stopped would leave VM traffic unfiltered, because the guard table could not be created; " +
@@ -294,16 +291,8 @@ export class LinuxFabric implements Fabric {
       this.#log.info("host firewall was dropping VM traffic; added rules to accept it", { chain: allowed.split("\n")[0] });
   }
 
-  async #run([program = "", ...args]: readonly string[], input?: string): Promise<string> {
-    const [first = "", ...rest] = [...this.#enter, program, ...args];
-    const packageName = findPackage(program);
-    const options = {
-      what: `configuring networks (${program})`,
-      timeoutMs: TIMEOUT_MS,
-      maxBytes: MAX_OUTPUT_BYTES,
-      ...(packageName === undefined ? {} : { package: packageName }),
-    };
-    return (await runProgram(first, rest, input === undefined ? options : { ...options, input })).stdout;
+  #run(command: readonly string[], input?: string): Promise<string> {
+    return runNetworkTool("configuring networks", this.#enter, command, input);
   }
 }
 

@@ -98,7 +98,7 @@ export class SupervisedProcess {
     });
     if (child.pid === undefined) return;
     await mkdir(dirname(pidPath), { recursive: true, mode: 0o700 });
-    await writeFile(pidPath, `${child.pid} ${readStartTicks(child.pid) ?? ""}\n`);
+    await writePidFile(pidPath, child.pid);
   }
 
   #scheduleRestart(how: string, words: string, ranMs: number): void {
@@ -114,13 +114,20 @@ export class SupervisedProcess {
   }
 }
 
-/** Kills the process group named in the PID file, unless the PID has been reused. */
+export async function writePidFile(path: string, pid: number): Promise<void> {
+  await writeFile(path, `${pid} ${readStartTicks(pid) ?? ""}\n`);
+}
+
+/** Null if the file is missing or its process has exited, even if the PID has been reused. */
+export async function readPidFile(path: string): Promise<number | null> {
+  const [, pid, ticks] = /^(\d+) (\d+)\n$/.exec(await readFile(path, "utf8").catch(() => "")) ?? [];
+  return ticks !== undefined && readStartTicks(Number(pid)) === ticks ? Number(pid) : null;
+}
+
+/** Kills the process group named in the PID file. */
 export async function killStaleProcess(pidPath: string): Promise<void> {
-  const text = await readFile(pidPath, "utf8").catch(() => "");
-  const [, pidText, ticks] = /^(\d+) (\d+)\n$/.exec(text) ?? [];
-  const pid = Number(pidText);
-  const runs = (): boolean => ticks !== undefined && readStartTicks(pid) === ticks;
-  if (!runs()) return;
+  const pid = await readPidFile(pidPath);
+  if (pid === null) return;
   killProcessGroup(pid, "SIGKILL");
-  for (let waitedMs = 0; runs() && waitedMs < GRACE_MS; waitedMs += POLL_MS) await sleep(POLL_MS);
+  for (let waitedMs = 0; waitedMs < GRACE_MS && (await readPidFile(pidPath)) === pid; waitedMs += POLL_MS) await sleep(POLL_MS);
 }

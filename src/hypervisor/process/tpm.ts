@@ -11,7 +11,7 @@ import { sleep } from "../../base/async/sleep.ts";
 import { unavailable } from "../../base/errors.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { cleanEnvironment, killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
-import { type DiskAddress, formatDiskAddress } from "../../model/storage/disk.ts";
+import { type DiskAddress, formatDiskAddress, listLocalPaths } from "../../model/storage/disk.ts";
 import { NETWORK_TPM_BYTES } from "../../model/storage/nvram.ts";
 import { jail } from "../../base/process/jail.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
@@ -106,8 +106,7 @@ async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, sw
     BLOCKDEV: JSON.stringify({ ...blockdev, "node-name": "state", size: NETWORK_TPM_BYTES, cache: { direct: true } }),
     EXPORT: JSON.stringify({ type: "fuse", id: "state", "node-name": "state", mountpoint, writable: true, "allow-other": "off" }),
   };
-  const secrets = state.kind === "network" && state.auth !== undefined ? [state.auth.secretPath] : [];
-  const started = startDetached(jail(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], [dir, ...secrets]), { logPath, env });
+  const started = startDetached(jail(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], [dir, ...listLocalPaths(state)]), { logPath, env });
   for (const deadlineMs = performance.now() + START_TIMEOUT_MS; !existsSync(runFile(dir, ref, "pid")); await sleep(POLL_MS)) {
     if (started.exitReason() === null && performance.now() < deadlineMs) continue;
     const reason = lastOutputLine(await readFile(logPath, "utf8")) || `${formatDiskAddress(state)} is not responding`;

@@ -49,6 +49,12 @@ export function formatDiskAddress(address: DiskAddress): string {
   return address.kind === "network" ? `${address.protocol}:${address.name}` : address.path;
 }
 
+/** The files of this node that a program needs in order to open the disk. */
+export function listLocalPaths(volume: DiskAddress): string[] {
+  if (volume.kind === "network") return volume.auth === undefined ? [] : [volume.auth.secretPath];
+  return [volume.kind === "nbd" ? volume.socketPath : volume.path];
+}
+
 /** Shared disks default to no caching, because a failed node could flush its page cache after the next owner has started writing. */
 export function getCacheMode(disk: Pick<DiskDefinition, "cache">, pool: { shared: boolean }): DiskDefinition["cache"] {
   return disk.cache === "default" && pool.shared ? "none" : disk.cache;

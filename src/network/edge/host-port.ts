@@ -4,12 +4,12 @@
  */
 import { networkInterfaces } from "node:os";
 import { precondition, type RoostError } from "../../base/errors.ts";
-import { runProgram } from "../../base/process/run.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { cidrRange, formatIp, isInCidr, parseCidr, parseIp } from "../../model/network/ipv4.ts";
 import { tapName } from "../../model/network/network.ts";
 import { type HostAddress, listHostAddresses } from "../host-interfaces.ts";
 import { probeNeighbor } from "../neighbor.ts";
+import { runNetworkTool } from "../run.ts";
 
 interface HostPort {
   ip: string;
@@ -80,6 +80,5 @@ function listSubnets(): { name: string; cidr: string }[] {
 }
 
 async function run(program: string, args: string[], input?: string): Promise<void> {
-  const options = { what: "configuring the cluster address", timeoutMs: 10_000, package: "iproute2" };
-  await runProgram(program, args, input === undefined ? options : { ...options, input });
+  await runNetworkTool("configuring the cluster address", [], [program, ...args], input);
 }

@@ -4,14 +4,12 @@
  *
  * A sleeping process keeps the namespace alive, so it outlives the agent and needs no mount.
  */
-import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { deleteLinksIn } from "../../base/process/delete-links.ts";
-import { runProgram } from "../../base/process/run.ts";
-import { readStartTicks } from "../../base/process/start-time.ts";
-import { killStaleProcess } from "../../base/process/supervised.ts";
+import { killStaleProcess, readPidFile, writePidFile } from "../../base/process/supervised.ts";
 import { tapName } from "../../model/network/network.ts";
-import { findPackage } from "../required-programs.ts";
+import { runNetworkTool } from "../run.ts";
 
 /** A port as the node creates it. Inside the namespace, the ports are `eth0`, `eth1` and so on. */
 export interface NamespacePort {
@@ -25,8 +23,6 @@ export interface NamespacePort {
   /** In a dual-stack network. The IPv6 default route comes from router advertisements. */
   ip6?: string;
 }
-
-const TIMEOUT_MS = 10_000;
 
 /** Prints the holder's pid once it is in the new namespace. */
 const START_HOLDER = ["setsid", "--fork", "unshare", "--net", "sh", "-c", "echo $$; exec sleep infinity > /dev/null 2>&1"];
@@ -57,7 +53,7 @@ export class EdgeNamespace {
 
   /** Creates the namespace and its ports, or adopts those of an earlier agent. New ports stay down until `activate`. */
   async prepare(ports: readonly NamespacePort[]): Promise<void> {
-    this.#pid = (await this.#findHolder()) ?? (await this.#startHolder());
+    this.#pid = (await readPidFile(this.#pidPath)) ?? (await this.#startHolder());
     const links = JSON.parse(await this.run(["ip", "-json", "link"])) as { ifname: string }[];
     for (const [i, { ip, ip6, prefix, mac, mtu, gateway }] of ports.entries()) {
       if (links.some(({ ifname }) => ifname === `eth${i}`)) continue;
@@ -96,7 +92,7 @@ export class EdgeNamespace {
 
   /** Deletes the ports and the namespace. Stop the programs inside first. */
   async remove(): Promise<void> {
-    this.#pid = (await this.#findHolder()) ?? 0;
+    this.#pid = (await readPidFile(this.#pidPath)) ?? 0;
     if (this.#pid !== 0) {
       // The kernel would delete them with the namespace, but only some time later, and never while wireguard-go runs inside.
       const links = JSON.parse(await this.run(["ip", "-json", "link"])) as { ifname: string }[];
@@ -113,28 +109,15 @@ export class EdgeNamespace {
     return join(this.dir, "namespace.pid");
   }
 
-  async #findHolder(): Promise<number | null> {
-    const [, pid, ticks] = /^(\d+) (\d+)\n$/.exec(await readFile(this.#pidPath, "utf8").catch(() => "")) ?? [];
-    return ticks !== undefined && readStartTicks(Number(pid)) === ticks ? Number(pid) : null;
-  }
-
   async #startHolder(): Promise<number> {
     await mkdir(this.dir, { recursive: true, mode: 0o755 });
     this.#pid = Number(await run(this.#host, START_HOLDER));
-    await writeFile(this.#pidPath, `${this.#pid} ${readStartTicks(this.#pid) ?? ""}\n`);
+    await writePidFile(this.#pidPath, this.#pid);
     await this.run(["sh", "-ec", SYSCTLS]);
     return this.#pid;
   }
 }
 
-async function run(enter: readonly string[], [program = "", ...args]: readonly string[], input?: string): Promise<string> {
-  const [first = "", ...rest] = [...enter, program, ...args];
-  const packageName = findPackage(program);
-  const { stdout } = await runProgram(first, rest, {
-    what: `configuring an edge (${program})`,
-    timeoutMs: TIMEOUT_MS,
-    ...(packageName !== undefined && { package: packageName }),
-    ...(input !== undefined && { input }),
-  });
-  return stdout;
+function run(enter: readonly string[], command: readonly string[], input?: string): Promise<string> {
+  return runNetworkTool("configuring an edge", enter, command, input);
 }

@@ -3,7 +3,7 @@
  * librbd has no option to forbid that. So a tool that opens one sees only the files of its own operation.
  */
 import { jail } from "../../base/process/jail.ts";
-import type { DiskAddress } from "../../model/storage/disk.ts";
+import { type DiskAddress, listLocalPaths } from "../../model/storage/disk.ts";
 
 type Command = readonly [string, ...string[]];
 
@@ -11,9 +11,4 @@ type Command = readonly [string, ...string[]];
 export function confine(command: Command, volumes: readonly DiskAddress[], paths: readonly string[] = []): Command {
   const opensRbd = volumes.some((volume) => volume.kind === "network" && volume.protocol === "rbd");
   return opensRbd ? jail(command, [...volumes.flatMap(listLocalPaths), ...paths]) : command;
-}
-
-function listLocalPaths(volume: DiskAddress): string[] {
-  if (volume.kind === "network") return volume.auth === undefined ? [] : [volume.auth.secretPath];
-  return [volume.kind === "nbd" ? volume.socketPath : volume.path];
 }
