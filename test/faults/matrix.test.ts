@@ -1,4 +1,4 @@
 // @lane background
 import { testMatrix } from "./suite.ts";
 
-testMatrix(5);
+testMatrix(11);

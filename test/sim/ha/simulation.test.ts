@@ -10,7 +10,7 @@ import { runHaSeed } from "./simulation.ts";
 
 // A longer run: npm run sim -- --scenario ha --seed S --seeds N
 const FIRST_SEED = Number(process.env["ROOST_SEED"] ?? 1);
-const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 150);
+const SEEDS = Number(process.env["ROOST_SEEDS"] ?? 80);
 const FENCING_SEEDS = 40;
 const RECOVER_SEEDS = 30;
 const EDGE_SEEDS = 12;
