@@ -38,7 +38,6 @@ export interface LinuxEffects {
 
 /** These commands normally finish within milliseconds. */
 
-
 const UNGUARDED_WARNING =
   "running `nft flush ruleset` while the agent is stopped would leave VM traffic unfiltered, because the guard table could not be created; " +
   "the table requires at least Linux 5.12 and nftables 0.9.9";

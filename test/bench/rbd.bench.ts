@@ -14,6 +14,7 @@ import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import { LibvirtDriver } from "../../src/hypervisor/libvirt/driver.ts";
+import { tcgCacheMib } from "../../src/hypervisor/libvirt/xml/domain.ts";
 import { openPool } from "../../src/storage/drivers.ts";
 import { rbdRow, run } from "../storage/rbd/support.ts";
 import { startCeph } from "../support/real/ceph.ts";
@@ -116,7 +117,9 @@ async function runWithRoost(name: string): Promise<number[]> {
 
 async function runByHand(name: string): Promise<number[]> {
   await run("rbd", ["-c", ceph.configPath, "create", "--size", `${sizeMib}M`, `roost/${name}`]);
-  const machine = `-M q35,accel=${acceleration} -m ${MEMORY_MIB} -nodefaults -display none -no-reboot -serial file:${join(dir, name)}`;
+  // The size of the translation cache sets the speed of an emulated CPU, which is not what this compares.
+  const accelerator = acceleration === "tcg" ? `tcg,tb-size=${tcgCacheMib(MEMORY_MIB)}` : acceleration;
+  const machine = `-M q35 -accel ${accelerator} -m ${MEMORY_MIB} -nodefaults -display none -no-reboot -serial file:${join(dir, name)}`;
   const drive = `file=rbd:roost/${name}:conf=${ceph.configPath},format=raw,if=virtio,cache=none`;
   const args = [...machine.split(" "), "-drive", drive, "-kernel", boot.kernelPath, "-initrd", boot.initrdPath, "-append", boot.cmdline];
   await run("qemu-system-x86_64", args, { timeout: RUN_TIMEOUT_MS });

@@ -12,7 +12,7 @@ const NAMESPACE = "urn:roost:domain:1";
  * Size of the translation cache of an emulated guest. QEMU's default takes a gigabyte of address space for each guest. With 4 MiB a Linux guest
  * translates the same code again and again (7.8 s of CPU to boot, 2.1 s with 16). A whole distribution does so with 16, so larger guests get more.
  */
-const tcgCacheMib = (memoryMib: number): number => (memoryMib < 1_024 ? 16 : Math.min(256, Math.floor(memoryMib / 8)));
+export const tcgCacheMib = (memoryMib: number): number => (memoryMib < 1_024 ? 16 : Math.min(256, Math.floor(memoryMib / 8)));
 
 /** The content of the mark in a domain's metadata. */
 export interface DomainMetadata extends DomainRef {
