@@ -156,6 +156,15 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListTrash: inVdc(view("vm", "GET /trash")),
     EmptyTrash: inVdc(operate("vm", "POST /trash/empty")),
   },
+  ServiceService: {
+    ListServices: inVdc(view("service", "GET /services")),
+    GetService: inVdc(view("service", "GET /services/{service}")),
+    ApplyService: inVdc(operate("service", "POST /services")),
+    ScaleService: inVdc(operate("service", "POST /services/{service}/scale")),
+    StartService: inVdc(operate("service", "POST /services/{service}/start")),
+    StopService: inVdc(operate("service", "POST /services/{service}/stop")),
+    DeleteService: inVdc(operate("service", "DELETE /services/{service}")),
+  },
   // Amounts to a login to the guest. Voters forward the call to the VM's node.
   ConsoleService: {
     ConnectVm: inVdc(allowVoters(operate("vm", null))),

@@ -39,6 +39,7 @@ import { usageService } from "./services/cluster/usage.ts";
 import { userService } from "./services/access/user.ts";
 import { resourceService } from "./resources.ts";
 import { vmService } from "./services/vm/vm.ts";
+import { serviceService } from "./services/service/service.ts";
 import { firewallService } from "./services/firewall.ts";
 import { networkService } from "./services/network.ts";
 import { volumeService } from "./services/storage/volume.ts";
@@ -107,6 +108,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   SchedulerService: schedulerService,
   StatusService: statusService,
   SubscriptionService: subscriptionService,
+  ServiceService: serviceService,
   TaskService: taskService,
   UsageService: usageService,
   UserService: userService,

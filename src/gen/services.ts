@@ -18,6 +18,7 @@ import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
 import type { ResourceService } from "./roost/v1/resource.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
+import type { ServiceService } from "./roost/v1/service.ts";
 import type { SnapshotService } from "./roost/v1/snapshot.ts";
 import type { StatusService } from "./roost/v1/status.ts";
 import type { StorageService } from "./roost/v1/storage.ts";
@@ -50,6 +51,7 @@ export interface Services {
   PoolService: PoolService;
   ResourceService: ResourceService;
   SchedulerService: SchedulerService;
+  ServiceService: ServiceService;
   SnapshotService: SnapshotService;
   StatusService: StatusService;
   StorageService: StorageService;

@@ -17,6 +17,7 @@ import type { Lease } from "./network/network.ts";
 import type { Node } from "./node/node.ts";
 import type { ZoneRole } from "./placement/policy.ts";
 import { type ResourceRows, RESOURCES, type ResourceTable } from "./resources.ts";
+import type { Service } from "./service/service.ts";
 import type { TrashedVm } from "./storage/trash.ts";
 import type { Volume } from "./storage/volume.ts";
 import type { Task } from "./task/task.ts";
@@ -35,6 +36,8 @@ export interface View extends ResourceTables {
   readonly cluster: Cluster | null;
   readonly nodes: ReadonlyMap<string, Node>;
   readonly vms: ReadonlyMap<string, Vm>;
+  /** By id. */
+  readonly services: ReadonlyMap<string, Service>;
   readonly volumes: ReadonlyMap<string, Volume>;
   /** Snapshots and templates, by id. */
   readonly snapshots: ReadonlyMap<string, Snapshot>;
@@ -112,6 +115,7 @@ export interface View extends ResourceTables {
 /** For views without a running cluster, such as plan files and what-if scenarios. */
 export const EMPTY_TABLES = {
   ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
+  services: new Map<string, never>(),
   volumes: new Map<string, never>(),
   snapshots: new Map<string, never>(),
   ceph: new Map<string, never>(),

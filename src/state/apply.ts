@@ -26,6 +26,7 @@ import * as recovery from "./cluster/recovery.ts";
 import * as attachments from "./restore/attach.ts";
 import * as restore from "./restore/restore.ts";
 import * as secrets from "./cluster/secrets.ts";
+import * as service from "./service/services.ts";
 import * as shutdown from "./cluster/shutdown.ts";
 import * as snapshot from "./storage/snapshots.ts";
 import * as subscription from "./cluster/subscriptions.ts";
@@ -179,6 +180,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "restore.fail-test": restore.failTest,
   "restore.attach": attachments.attach,
   "restore.detach": attachments.detach,
+  "service.scale": service.scale,
   "task.start": task.start,
   "task.cancel": task.cancel,
   "task.dispatch": task.dispatch,

@@ -21,6 +21,7 @@ import { VM_BACKUP_COMMANDS } from "./backup/commands.ts";
 import { TASK_COMMANDS } from "./tasks/commands.ts";
 import { RESOURCE_COMMANDS } from "./resource-commands.ts";
 import { RESTORE_COMMANDS } from "./restore/commands.ts";
+import { SERVICE_COMMANDS } from "./service/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -38,6 +39,7 @@ export const COMMANDS = {
   ...RESTORE_COMMANDS,
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,
+  ...SERVICE_COMMANDS,
   ...TASK_COMMANDS,
   ...USER_COMMANDS,
   ...PROVIDER_COMMANDS,

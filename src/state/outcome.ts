@@ -86,6 +86,7 @@ export type SpecificEventKind =
   | "vm.disk"
   | "vm.replica"
   | "vm.device-released"
+  | "service.scaled"
   | "task.started"
   | "task.rolling-back"
   | "task.done"

@@ -16,6 +16,7 @@ import type { Node } from "../model/node/node.ts";
 import type { ZoneRole } from "../model/placement/policy.ts";
 import { apiNames, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import type { Service } from "../model/service/service.ts";
 import { AuditRows } from "./access/audit-log.ts";
 import { VmBackupRows } from "./backup/rows.ts";
 import { BenchRows } from "./cluster/bench-rows.ts";
@@ -196,6 +197,7 @@ export const TABLES = {
   cephDisks: table({ prefix: "66", rows: () => new Table<CephDisk>(), level: 5, scheduler: "nothing" }),
   /** By the VM's id. */
   diskReplicas: table({ prefix: "68", rows: () => new Table<DiskReplica>(), level: 5, scheduler: "nothing" }),
+  services: table({ prefix: "48", rows: () => new Table<Service>(({ name }) => name), level: 5, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

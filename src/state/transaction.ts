@@ -187,6 +187,7 @@ export class Transaction {
     const vm = this.get("vms", id) ?? this.state.vms.get(id);
     if (vm !== undefined) return getVdcName(vm.definition);
     const snapshot = this.get("snapshots", id) ?? this.state.snapshots.get(id);
-    return (snapshot ?? this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
+    const service = this.get("services", id) ?? this.state.services.get(id);
+    return (snapshot ?? service ?? this.get("tasks", id) ?? this.get("volumes", id) ?? this.state.volumes.get(id))?.vdc;
   }
 }

@@ -130,6 +130,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     volumes: only(view.volumes, isShown),
     networkIdByName: only(view.networkIdByName, (id) => isVisible(identity, findKind("network")!, view.networks.get(id)!)),
     diskReplicas: only(view.diskReplicas, ({ vmId }) => vms.has(vmId)),
+    services: only(view.services, ({ vdc }) => vdcs.has(vdc)),
     edges: only(view.edges, ({ vdc }) => vdcs.has(vdc)),
     snapshots: only(view.snapshots, ({ vdc }) => vdcs.has(vdc)),
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
@@ -262,6 +263,8 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
         const backup = view.vmBackups.get(id);
         return backup === undefined || backup.foreign === true ? null : toStoreScope(view, backup.storeId, backup.vdc);
       });
+    case "service.scale":
+      return [view.services.get(command.serviceId)?.vdc ?? null];
     case "task.cancel":
       return [view.tasks.get(command.taskId)?.vdc ?? null];
     case "resource.create":

@@ -57,6 +57,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "node.role": "The role of node % changed",
   "node.state": "Node % changed state",
   "pool.taken-over": "Pool % was taken over",
+  "service.scaled": "Service % was scaled",
   "snapshot.damaged": ["A disk of snapshot % was lost", "error"],
   "task.cancelled": "Task # was cancelled",
   "task.done": "Task # finished",

@@ -61,5 +61,6 @@ export function toMember(view: Pick<View, "networks">, balancer: LoadBalancer, v
   const network = view.networks.get(balancer.memberNetworkId);
   const ip = definition.nics.find((nic) => network !== undefined && nic.network === network.name)?.ip ?? null;
   // A VM starts draining as soon as a stop is requested. While it boots, or its node is unreachable, the health check decides.
-  return { vmId: id, name: definition.name, ip, isActive: ip !== null && claim !== null && desired.power === "on" && state !== "paused" };
+  const isServing = claim !== null && desired.power === "on" && state !== "paused" && vm.member?.leaving === undefined;
+  return { vmId: id, name: definition.name, ip, isActive: ip !== null && isServing };
 }

@@ -2,7 +2,11 @@
  * A service is a group of VMs that is deployed, scaled and updated as one (docs/design/053-services.md). It has no state machine: the leader
  * compares the members that each role should have with those that it has. Pure.
  */
-import type { VmDefinition } from "../vm/vm.ts";
+import { list, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import type { View } from "../view.ts";
+import { type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
+
+export const SERVICE_LIMITS = { services: 200, roles: 16, members: 500, scalings: 20 } as const;
 
 export interface ServiceSpec {
   id: string;
@@ -12,11 +16,13 @@ export interface ServiceSpec {
 }
 
 export interface Service extends ServiceSpec {
-  power: "on" | "off";
+  /** `deleted`: the row goes once its members are gone. */
+  power: "on" | "off" | "deleted";
   /** By role: how many members it should have, always within its range. */
   counts: Record<string, number>;
   /** The latest changes of `counts`, oldest first. */
   scalings: Scaling[];
+  createdAtMs: number;
   revision?: number;
 }
 
@@ -24,6 +30,10 @@ export interface Role {
   name: string;
   /** What each member is created from. Its name and addresses are filled in for each one. */
   definition: VmDefinition;
+  /** A hash of `definition`. A member with another one is outdated. */
+  digest: string;
+  /** The name of the template that `definition` was derived from. */
+  template?: string;
   /** Both are the same for a fixed count. */
   min: number;
   max: number;
@@ -35,6 +45,9 @@ export interface Role {
   drain?: DrainCheck;
   /** Absent: the count changes only on request. */
   autoscale?: Autoscale;
+  /** Rows that the service owns. */
+  loadBalancerId?: string;
+  policyIds: string[];
 }
 
 /** Something that roost asks a member over its virtual network, so that the guest needs no agent. */
@@ -92,8 +105,70 @@ export interface Demand {
 export interface Membership {
   serviceId: string;
   role: string;
+  /** That of the role when the VM was created. */
+  digest: string;
   /** The last generation of the VM that passed the readiness check. */
   readyGeneration?: number;
   /** Set once it is being removed. From then on, load balancers send it no new connections. */
   leaving?: { sinceMs: number; isDrained?: true };
+}
+
+const endpoint = { port: wholeNumber, path: text };
+const check = objectSchema<ReadinessCheck>({ ...endpoint, timeoutMs: wholeNumber });
+
+const autoscale = objectSchema<Autoscale>({
+  cpuPercent: optional(number),
+  sessions: optional(number),
+  metric: optional(objectSchema<NonNullable<Autoscale["metric"]>>({ ...endpoint, role: text, target: number })),
+  windowMs: wholeNumber,
+});
+
+const role = objectSchema<Role>({
+  name: text,
+  definition: vmDefinitionSchema,
+  digest: text,
+  template: optional(text),
+  min: wholeNumber,
+  max: wholeNumber,
+  after: list(text),
+  ready: optional(check),
+  drain: optional(check),
+  autoscale: optional(autoscale),
+  loadBalancerId: optional(text),
+  policyIds: list(text),
+});
+
+export const serviceSpecSchema = objectSchema<ServiceSpec>({ id: text, name: text, vdc: text, roles: list(role) });
+
+export const demandSchema = objectSchema<Demand>({
+  signal: oneOf("cpu", "sessions", "metric"),
+  load: number,
+  target: number,
+  reporting: wholeNumber,
+  count: wholeNumber,
+});
+
+export type MemberVm = Vm & { member: Membership };
+
+export function findRole({ roles }: ServiceSpec, name: string): Role | undefined {
+  return roles.find((one) => one.name === name);
+}
+
+/** Returns the members of a service or of one of its roles, oldest first, including those that are leaving or being deleted. O(VMs). */
+export function listMembers(view: Pick<View, "vms">, { id }: Pick<Service, "id">, roleName?: string): MemberVm[] {
+  const members: MemberVm[] = [];
+  for (const vm of view.vms.values())
+    if (vm.member?.serviceId === id && (roleName === undefined || vm.member.role === roleName)) members.push(vm as MemberVm);
+  return members.sort((a, b) => a.number - b.number);
+}
+
+/** False once it is leaving or being deleted. */
+export function isStaying({ member, desired }: Vm): boolean {
+  return member?.leaving === undefined && !desired.deleted;
+}
+
+/** True if the member is running and staying, and has passed the readiness check in its current generation. */
+export function isReady(vm: Vm, { ready }: Pick<Role, "ready">): boolean {
+  const isUp = (vm.state === "running" || vm.state === "migrating") && vm.desired.power === "on";
+  return isUp && isStaying(vm) && (ready === undefined || vm.member?.readyGeneration === vm.claim?.generation);
 }

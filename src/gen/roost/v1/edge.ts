@@ -6,7 +6,7 @@ export interface EdgeInfo__Output {
   /** The node that holds the addresses. Empty while none does. */
   node: string;
   /** One of: pending, starting, active, failed. */
-  state: "pending" | "starting" | "active" | "failed";
+  state: string;
   /** Why it is pending or has failed. */
   problem: string;
   /** The health of a load balancer's members or a VPN's peers, by name. */

@@ -10,7 +10,7 @@ export interface LoadBalancer__Output {
   /** The port that clients connect to. */
   port: number;
   /** Defaults to tcp. One of: tcp, http. */
-  protocol: "tcp" | "http";
+  protocol: string;
   /** The members are the vdc's VMs with these names, and those that have all the labels. */
   vms: string[];
   labels: { [key: string]: string };
@@ -19,7 +19,7 @@ export interface LoadBalancer__Output {
   /** The HTTP path for health checks. If empty, a member is healthy when it accepts a TCP connection. */
   checkPath: string;
   /** Defaults to round-robin. One of: round-robin, least-connections, source-hash. */
-  algorithm: "round-robin" | "least-connections" | "source-hash";
+  algorithm: string;
   /** How long the connections to a removed member may continue. Defaults to 5 minutes. */
   drainTimeoutMs?: number | undefined;
   _drainTimeoutMs?: "drainTimeoutMs" | undefined;
@@ -46,6 +46,6 @@ export interface LoadBalancerMember__Output {
   /** Empty if the VM has no address in the member network. */
   ip: string;
   /** One of: healthy, unhealthy, checking, draining, inactive, unknown. */
-  health: "healthy" | "unhealthy" | "checking" | "draining" | "inactive" | "unknown";
+  health: string;
 }
 export type LoadBalancerMember = Sent<LoadBalancerMember__Output>;
