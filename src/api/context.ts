@@ -11,6 +11,8 @@ import type { Logger } from "../base/log.ts";
 import type { ReleaseSignature } from "../base/crypto/release-signature.ts";
 import type { LogLine } from "../base/log-format.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
+import type { CloudDriver } from "../cloud/driver.ts";
+import type { CloudSpec } from "../model/cloud/cloud.ts";
 import type { TableSnapshot } from "../cluster/persistence/digest.ts";
 import type { Addresses } from "../cluster/joining/addresses.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
@@ -87,6 +89,8 @@ export interface Hooks {
   fencing: FencingHook;
   /** Opens backup stores on the serving node. */
   backupStores: Pick<BackupStores, "check" | "readManifest">;
+  /** Opens a cloud's driver on the serving node. The cloud's secret must be decrypted, and the caller must close the driver. */
+  openCloud: (cloud: CloudSpec) => Promise<CloudDriver>;
   /** Returns, for each VM, the errors that preparing its disks on the serving node would hit. Creates nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;
   /** Describes an unmanaged VM on the serving node's hypervisor. */

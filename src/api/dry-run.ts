@@ -30,6 +30,7 @@ type EffectPath = keyof Vault | { [Name in keyof Hooks]: Name | `${Name}.${keyof
 const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "backupStores.readManifest",
   "checkDisks",
+  "openCloud",
   "describeUnmanaged",
   // Reads the metadata of a fence agent, without contacting the device.
   "fencing.validate",

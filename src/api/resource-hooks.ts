@@ -17,6 +17,7 @@ import { findDueTime, validateCrons } from "../tasks/cron.ts";
 import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
+import { checkCloud } from "./services/placement/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./vpn-keys.ts";
 import { waitForNodes } from "./wait-for-nodes.ts";
 
@@ -46,6 +47,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
   },
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
+  clouds: { admit: checkCloud },
   clusterAddresses: {
     async admit({ ip }, before, view, context) {
       // The applier refuses an address that the cluster itself uses, and names the holder.

@@ -78,6 +78,7 @@ const ROOT: Overview = {
       common: {},
       rare: {
         policy: "Manage placement policies, such as anti-affinity",
+        cloud: "Manage clouds that run VMs when the hosts are full",
         zone: "Manage availability zones",
         explain: "Explain why a VM was placed on its node",
         "what-if": "Simulate failures and changes without applying them",

@@ -3,6 +3,7 @@ import type { Secret } from "./cluster/keyring.ts";
 import { getResourceVdc, isTenantKind, kindNoun, listResources, listSecrets, type ResourceKind, type ResourceRow } from "./resource.ts";
 import { BACKUP_SCHEDULE } from "./resources/backup-schedule.ts";
 import { BACKUP_STORE } from "./resources/backup-store.ts";
+import { CLOUD } from "./resources/cloud.ts";
 import { CLUSTER_ADDRESS } from "./resources/cluster-address.ts";
 import { FIREWALL } from "./resources/firewall.ts";
 import { LOAD_BALANCER } from "./resources/load-balancer.ts";
@@ -23,6 +24,7 @@ import type { View } from "./view.ts";
 export const RESOURCES = {
   pools: POOL,
   vdcs: VDC,
+  clouds: CLOUD,
   networks: NETWORK,
   peerings: PEERING,
   firewalls: FIREWALL,

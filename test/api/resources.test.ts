@@ -26,6 +26,7 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   clusterAddresses: [{ ip: "192.0.2.10" }, { dnsName: "roost.example.org" }],
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
+  clouds: [{ driver: "roost", endpoint: "192.0.2.1:7443", caFingerprint: "ab".repeat(32), secret: "token" }, { maxVms: 3 }],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],
   backupSchedules: [{ cron: "0 2 * * *", store: "nas", vms: ["web1"] }, { keepDaily: 7 }],
 };

@@ -34,7 +34,7 @@ import { formatEdge, listNodeEdges } from "../../model/network/edge.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
-  return nodeId === null ? "" : (view.nodes.get(nodeId)?.name ?? nodeId);
+  return nodeId === null ? "" : ((view.nodes.get(nodeId) ?? view.clouds.get(nodeId))?.name ?? nodeId);
 }
 
 /** Replaces node IDs in stored text with names: `by node:00000003-…` becomes `by node:n2`. */

@@ -18,6 +18,7 @@ import { newId, newSecret } from "../../base/ids.ts";
 import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
 import { notFound } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
+import { openCloudDriver } from "../../cloud/drivers.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
 import { checkHostPort } from "../../network/edge/host-port.ts";
 import { readVolume } from "../../storage/copy/read-volume.ts";
@@ -159,6 +160,7 @@ function createHooks(
     checkHostPort: (ip) => checkHostPort(ip, identity.name),
     fencing: fencingHook(context),
     backupStores: part.backupStores,
+    openCloud: (cloud) => openCloudDriver({ cloud, clusterId: identity.clusterId, clock: context.clock, log: context.log.child("cloud") }),
     async checkDisks(definitions, signal) {
       const vms = definitions.map((definition) => ({ id: newId(), definition }));
       return await checkDisks(vms, await pools.current(), { signal });

@@ -3,10 +3,24 @@
  * ordinary claim, whose `nodeId` is the cloud's id. No node has that id, so no keeper, drain, failover or capacity calculation acts on it. Pure.
  */
 import type { Micros } from "../pricing/money.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
 
 export const CLOUD_DRIVERS = ["ec2", "roost"] as const;
 
 export type CloudDriverName = (typeof CLOUD_DRIVERS)[number];
+
+export interface CloudTraits {
+  /** It keeps vdcs apart, so `openSession.byvdc` applies. */
+  vdcs: boolean;
+  /** It also runs the device jobs of its VMs, in the same slots as their other jobs. */
+  devices: boolean;
+}
+
+export const CLOUD_TRAITS: Record<CloudDriverName, CloudTraits> = {
+  ec2: { vdcs: true, devices: true },
+  roost: { vdcs: false, devices: false },
+};
 
 /** In a VM's `clouds`: every cloud that its vdc may use. */
 export const ANY_CLOUD = "any";
@@ -24,7 +38,7 @@ export interface CloudSpec {
   caFingerprint: string;
   /** The secret access key or the API token. Encrypted in the state. */
   secret: string;
-  /** The cloud's image for each source of a boot disk. A `roost` cloud defaults to its image of the same name. */
+  /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. A `roost` cloud defaults to its image of the same name. */
   images: Record<string, string>;
   /** A VM gets the cheapest type that is large enough. If there are none, which only `roost` allows, it gets the size that it asks for. */
   instanceTypes: InstanceType[];
@@ -36,6 +50,11 @@ export interface CloudSpec {
 }
 
 export interface Cloud extends CloudSpec {
+  /** Why the leader's last attempts to list its instances failed. Absent while they succeed. */
+  problem?: string;
+  /** The ids of instances with this cluster's tag that belong to no VM. */
+  strays?: string[];
+  createdAtMs?: number;
   revision?: number;
 }
 
@@ -58,4 +77,21 @@ export interface VmInstance {
   id?: string;
   /** The `HOST:PORT` at which the cloud gateway reaches the instance's WireGuard interface. Absent while it has none. */
   tunnelEndpoint?: string;
+}
+
+/** The cloud in which the VM exists, even while it is stopped. */
+export function findCloud(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">): Cloud | undefined {
+  return vm.instance === undefined ? undefined : view.clouds.get(vm.instance.cloudId);
+}
+
+export type CloudVm = Vm & { instance: VmInstance };
+
+/** In order of creation. */
+export function listCloudVms(view: Pick<View, "vms">, cloudId: string): CloudVm[] {
+  return [...view.vms.values()].filter((vm): vm is CloudVm => vm.instance?.cloudId === cloudId).toSorted((a, b) => a.number - b.number);
+}
+
+/** A stopped instance is not billed by the hour. */
+export function sumCostPerHour(vms: readonly CloudVm[]): Micros {
+  return vms.reduce((sum, { claim, instance }) => sum + (claim === null ? 0 : instance.costPerHour), 0);
 }

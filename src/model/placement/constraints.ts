@@ -427,8 +427,9 @@ export function parsePoolName(reference: string): string {
   return slash === -1 ? reference : reference.slice(0, slash);
 }
 
+/** The name of a node, or of the cloud that holds a claim in its place. */
 export function nodeName(view: View, nodeId: string): string {
-  return view.nodes.get(nodeId)?.name ?? nodeId;
+  return (view.nodes.get(nodeId) ?? view.clouds.get(nodeId))?.name ?? nodeId;
 }
 
 /** The node's info, which every check after `node-unknown` can rely on. */

@@ -153,7 +153,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   checkConflicts(vdc, view, before) {
     if (before !== undefined) requireGrantsKept(vdc, before, view);
   },
-  usedBy({ name }, { vmBackups, backupStores, backupSchedules, vms, trash, volumes, snapshots }) {
+  usedBy({ name }, { vmBackups, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
@@ -168,6 +168,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
         .filter(({ vdc, foreign }) => vdc === name && foreign !== true)
         .map(({ vmName }) => `backups of VM ${vmName}`),
       ...[...backupStores.values()].filter(({ vdcs }) => vdcs.includes(name)).map((store) => `backup store ${store.name}`),
+      ...[...clouds.values()].filter(({ vdcs }) => vdcs.includes(name)).map((cloud) => `cloud ${cloud.name}`),
       ...[...backupSchedules.values()].filter(({ match }) => match?.vdc === name).map((schedule) => `backup schedule ${schedule.name}`),
       ...loose.filter(({ snapshotId = "" }) => !snapshots.has(snapshotId)).map(({ pool, file }) => `volume ${pool}/${file}`),
     ];

@@ -3,6 +3,7 @@ import type { Violation } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { formatMib, formatMibPair } from "../../base/units.ts";
 import { formatNetworkHint } from "../access/grants.ts";
+import { fitsAnyCloud, validateClouds } from "../cloud/offer.ts";
 import { fits, getNodeLimits } from "../placement/capacity.ts";
 import { splitReference } from "./validate.ts";
 import { listIdentifiers, formatExpressionError, parseDynamicName } from "../expression/check.ts";
@@ -26,7 +27,10 @@ export function createViewValidator(view: View, onlyNode: Node | null): (definit
     ...validateNetworkRefs(definition, view),
     ...validateVdcRef(definition, view),
     ...validateProbeRefs(definition, view),
-    ...(offer === null ? [] : [...validateSize(definition, offer), ...validateArch(definition, offer)]),
+    ...validateClouds(definition, view),
+    ...(offer === null
+      ? []
+      : [...(fitsAnyCloud(view, definition) ? [] : validateSize(definition, offer)), ...validateArch(definition, offer)]),
   ];
 }
 

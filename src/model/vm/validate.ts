@@ -94,6 +94,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   labels: { live: true, check: validateLabelsField },
   vdc: { live: true, check: (value, key, errors) => (value === "" || value === DEFAULT_VDC ? undefined : errors.name(key, value)) },
   partition: { live: true, check: (value, key, errors) => (value === "" ? undefined : errors.name(key, value)) },
+  clouds: { live: true, level: LEVEL_5, check: (value) => (value.length === 0 ? undefined : [...new Set(value)]) },
   requirements: { live: true, check: (value, key, errors) => errors.expression(key, value, checkRequirements) },
   rank: { live: true, check: (value, key, errors) => errors.expression(key, value, checkRank) },
   cpuPinning: {

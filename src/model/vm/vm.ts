@@ -145,6 +145,8 @@ export const vmDefinitionSchema = object({
   labels: record(text),
   /** The VM runs only on nodes in this partition. Absent: the unnamed partition. */
   partition: optional(text),
+  /** Names of the clouds in which it may run if no host fits, or `any`. Absent: it runs only on hosts. */
+  clouds: optional(list(text)),
   /** A condition over a node's values that must hold. */
   requirements: optional(nullable(text)),
   /** A number that replaces the score; the highest wins. */

@@ -2,6 +2,7 @@
 import type { Hooks } from "../../../src/api/context.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { createClient } from "../../../src/base/rpc/client.ts";
+import type { CloudDriver } from "../../../src/cloud/driver.ts";
 
 const notHere = (): Promise<never> => Promise.reject(unavailable("not here"));
 
@@ -20,6 +21,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
     check: ({ id, markerId }) => Promise.resolve(markerId || `marker-${id}`),
     readManifest: notHere,
   },
+  openCloud: () => Promise.resolve({ check: async () => {}, close: async () => {} } as CloudDriver),
   findPublished: notHere,
   fencing: { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") },
   checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),

@@ -28,6 +28,7 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
   ],
   "Storage policy": POLICY_OPTIONS,
   Replication: REPLICA_OPTIONS,
+  Placement: [["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"]],
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
@@ -52,6 +53,7 @@ export interface NewVmOptions extends PolicyOptions {
   user?: string;
   label?: string[];
   vdc?: string;
+  cloud?: string[];
   maxLoss?: string;
   replicaNode?: string;
 }
@@ -109,6 +111,7 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     ...(user === undefined ? {} : { context: { user } }),
     ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => parseKeyValue("--label", text))) }),
     ...(vdc === undefined ? {} : { vdc }),
+    ...(options.cloud === undefined ? {} : { clouds: options.cloud }),
     ...((options.maxLoss ?? options.replicaNode) === undefined ? {} : { ha: readReplicaOptions(options) }),
   };
 }

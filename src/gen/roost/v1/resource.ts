@@ -2,6 +2,7 @@
 import type { Rpc, Sent } from "../../message.ts";
 import type { Receiver__Output } from "./alert.ts";
 import type { BackupSchedule__Output, BackupStore__Output } from "./backup.ts";
+import type { Cloud__Output } from "./cloud.ts";
 import type { ClusterAddress__Output } from "./cluster_address.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { LoadBalancer__Output } from "./load_balancer.ts";
@@ -34,6 +35,16 @@ export interface ResourceService {
   UpdateVdc: Rpc<UpdateVdcRequest__Output, UpdateVdcResponse__Output>;
   /** Deletes a vdc. Users will lose their roles in it. */
   DeleteVdc: Rpc<DeleteVdcRequest__Output, DeleteVdcResponse__Output>;
+  /** Lists clouds, sorted by name. */
+  ListClouds: Rpc<ListCloudsRequest__Output, ListCloudsResponse__Output>;
+  /** Returns one cloud. */
+  GetCloud: Rpc<GetCloudRequest__Output, GetCloudResponse__Output>;
+  /** Creates a cloud. A cloud is an EC2 region or another roost cluster. VMs that allow it run there when no host fits. */
+  CreateCloud: Rpc<CreateCloudRequest__Output, CreateCloudResponse__Output>;
+  /** Updates the given fields of a cloud. */
+  UpdateCloud: Rpc<UpdateCloudRequest__Output, UpdateCloudResponse__Output>;
+  /** Deletes a cloud. The cluster will forget its credentials. Nothing in the cloud is deleted. */
+  DeleteCloud: Rpc<DeleteCloudRequest__Output, DeleteCloudResponse__Output>;
   /** Lists networks, sorted by name. */
   ListNetworks: Rpc<ListNetworksRequest__Output, ListNetworksResponse__Output>;
   /** Returns one network. */
@@ -423,6 +434,132 @@ export type DeleteVdcRequest = Sent<DeleteVdcRequest__Output>;
 
 export type DeleteVdcResponse__Output = Record<never, never>;
 export type DeleteVdcResponse = Sent<DeleteVdcResponse__Output>;
+
+export interface ListCloudsRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+}
+export type ListCloudsRequest = Sent<ListCloudsRequest__Output>;
+
+export interface ListCloudsResponse__Output {
+  clouds: Cloud__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListCloudsResponse = Sent<ListCloudsResponse__Output>;
+
+export interface GetCloudRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetCloudRequest = Sent<GetCloudRequest__Output>;
+
+export interface GetCloudResponse__Output {
+  cloud: Cloud__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetCloudResponse = Sent<GetCloudResponse__Output>;
+
+export interface CreateCloudRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. One of: ec2, roost. */
+  driver: string;
+  /** Only for ec2. */
+  region: string;
+  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. */
+  endpoint: string;
+  /** Only for ec2. */
+  accessKeyId: string;
+  /** Only for roost: the fingerprint of that cluster's CA. */
+  caFingerprint: string;
+  /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
+  secret: string;
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. A roost cloud defaults to its image of the same name. */
+  images: { [key: string]: string };
+  /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
+  instanceTypes: string[];
+  /** The most instances that the cluster may have there, including stopped ones. Defaults to 10. */
+  maxVms?: number | undefined;
+  _maxVms?: "maxVms" | undefined;
+  /** The most that its running instances may cost per hour. Unset: no limit. */
+  maxCostPerHour?: number | undefined;
+  _maxCostPerHour?: "maxCostPerHour" | undefined;
+  /** The vdcs whose VMs may use it. Defaults to `default`. */
+  vdcs: string[];
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateCloudRequest = Sent<CreateCloudRequest__Output>;
+
+export interface CreateCloudResponse__Output {
+  cloud: Cloud__Output | null;
+  warnings: string[];
+}
+export type CreateCloudResponse = Sent<CreateCloudResponse__Output>;
+
+export interface UpdateCloudRequest__Output {
+  /** Required. */
+  name: string;
+  /** One of: ec2, roost. */
+  driver: string;
+  /** Only for ec2. */
+  region: string;
+  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. */
+  endpoint: string;
+  /** Only for ec2. */
+  accessKeyId: string;
+  /** Only for roost: the fingerprint of that cluster's CA. */
+  caFingerprint: string;
+  /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
+  secret: string;
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. A roost cloud defaults to its image of the same name. */
+  images: { [key: string]: string };
+  /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
+  instanceTypes: string[];
+  /** The most instances that the cluster may have there, including stopped ones. Defaults to 10. */
+  maxVms?: number | undefined;
+  _maxVms?: "maxVms" | undefined;
+  /** The most that its running instances may cost per hour. Unset: no limit. */
+  maxCostPerHour?: number | undefined;
+  _maxCostPerHour?: "maxCostPerHour" | undefined;
+  /** The vdcs whose VMs may use it. Defaults to `default`. */
+  vdcs: string[];
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateCloudRequest = Sent<UpdateCloudRequest__Output>;
+
+export interface UpdateCloudResponse__Output {
+  cloud: Cloud__Output | null;
+  warnings: string[];
+}
+export type UpdateCloudResponse = Sent<UpdateCloudResponse__Output>;
+
+export interface DeleteCloudRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteCloudRequest = Sent<DeleteCloudRequest__Output>;
+
+export type DeleteCloudResponse__Output = Record<never, never>;
+export type DeleteCloudResponse = Sent<DeleteCloudResponse__Output>;
 
 export interface ListNetworksRequest__Output {
   consistency: Consistency;

@@ -82,6 +82,8 @@ export interface VmDefinition__Output {
   vdc: string;
   /** Run only on nodes in this partition. If empty, only on nodes without a partition. */
   partition: string;
+  /** The clouds in which the VM may run if no host fits, or `any` for all that its vdc may use. If empty, it runs only on hosts. */
+  clouds: string[];
   /** An expression that a node must satisfy to run the VM. */
   requirements: string;
   /** An expression that replaces the scheduler's score. The node with the highest value wins. */

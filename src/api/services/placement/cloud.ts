@@ -1,0 +1,26 @@
+/** What the API does for clouds besides the standard methods. */
+import { RoostError } from "../../../base/errors.ts";
+import { decryptCloud } from "../../../cluster/secrets/cloud-secrets.ts";
+import type { Cloud } from "../../../model/cloud/cloud.ts";
+import type { View } from "../../../model/view.ts";
+import type { CallContext } from "../../context.ts";
+
+const CONNECTION_FIELDS = ["endpoint", "accessKeyId", "caFingerprint", "secret"] as const;
+
+/** Tries new credentials before they are saved. Other changes, such as a lower cap, must work while the cloud is down. */
+export async function checkCloud(spec: Cloud, before: Cloud | undefined, view: View, context: CallContext): Promise<string[]> {
+  if (CONNECTION_FIELDS.every((field) => spec[field] === before?.[field])) return [];
+  // A secret that was carried over from the row is still encrypted.
+  const driver = await context.hooks.openCloud(spec.secret === before?.secret ? decryptCloud(context.vault, view, spec) : spec);
+  try {
+    await driver.check();
+    return [];
+  } catch (error) {
+    if (!(error instanceof RoostError)) throw error;
+    // As a violation, it is shown at its flag, or with its file and line. As `denied`, it would seem to be about the caller.
+    const field = error.fault.kind === "denied" ? "secret" : "endpoint";
+    throw new RoostError({ kind: "invalid", violations: [{ field, message: error.message }] }, error.hint);
+  } finally {
+    await driver.close();
+  }
+}

@@ -1,0 +1,13 @@
+/** The cloud drivers. Each is loaded on first use. What the rest of the cluster must know about them is in `CLOUD_TRAITS`. */
+import { precondition } from "../base/errors.ts";
+import type { CloudDriverName } from "../model/cloud/cloud.ts";
+import type { CloudContext, CloudDriver } from "./driver.ts";
+
+const DRIVERS: Partial<Record<CloudDriverName, (context: CloudContext) => Promise<CloudDriver>>> = {};
+
+/** Sends no request. The caller must close the driver. */
+export async function openCloudDriver(context: CloudContext): Promise<CloudDriver> {
+  const open = DRIVERS[context.cloud.driver];
+  if (open === undefined) throw precondition(`this version has no ${context.cloud.driver} driver`);
+  return await open(context);
+}

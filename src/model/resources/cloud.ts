@@ -1,0 +1,164 @@
+/** The resource kind `cloud`. The API checks the credentials before it saves the row (src/api/services/placement/cloud.ts). */
+import { invalid, type Violation } from "../../base/errors.ts";
+import { list, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+import { formatBytesExact, parseBytes } from "../../base/units.ts";
+import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
+import { ANY_CLOUD, type Cloud, CLOUD_DRIVERS, type CloudSpec, type InstanceType, listCloudVms, sumCostPerHour } from "../cloud/cloud.ts";
+import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
+import type { ResourceKind } from "../resource.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
+
+const DEFAULT_MAX_VMS = 10;
+const MAX_VMS = 1_000;
+const MIB = 2 ** 20;
+
+export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
+  name: "cloud",
+  plural: "clouds",
+  description: "A cloud is an EC2 region or another roost cluster. VMs that allow it run there when no host fits.",
+  table: { prefix: "51", level: 5 },
+  limit: 32,
+  scope: { sharedWith: ({ vdcs }) => vdcs },
+  permissions: { write: "admin", recentLogin: true },
+  fields: {
+    driver: { type: "text", label: "Driver", help: "kind of cloud", choices: CLOUD_DRIVERS, required: true, immutable: true },
+    region: { type: "text", label: "Region", help: "for ec2: the region", immutable: true, example: "eu-west-1" },
+    endpoint: { type: "text", label: "Endpoint", help: "for roost: API addresses, separated by commas; for ec2: a URL, if it is not AWS" },
+    accessKeyId: { type: "text", label: "Access key ID", help: "for ec2: the access key ID" },
+    caFingerprint: { type: "text", label: "CA fingerprint", help: "for roost: the fingerprint of that cluster's CA" },
+    secret: { type: "text", label: "Secret", help: "secret access key for ec2, or API token for roost", secret: true },
+    images: {
+      type: "labels",
+      flag: "--image",
+      label: "Images",
+      help: "the cloud's image for each of yours, as NAME=ID",
+      example: "debian-12=ami-0abc",
+    },
+    instanceTypes: {
+      type: "list",
+      flag: "--instance-type",
+      label: "Instance types",
+      help: "types that VMs may get, as NAME:CPUS:MEMORY:PRICE with the price per hour",
+      example: "t3.small:2:2GiB:0.0228",
+    },
+    maxVms: { type: "integer", label: "Maximum VMs", help: "most instances, including stopped ones", default: String(DEFAULT_MAX_VMS) },
+    maxCostPerHour: { type: "money", label: "Maximum cost per hour", help: "most that the running instances may cost per hour" },
+    vdcs: { type: "list", picks: "vdcs", label: "Tenants", help: "vdcs whose VMs may use it", default: DEFAULT_VDC },
+  },
+  advancedFields: ["vdcs"],
+  columns: [
+    { label: "Driver", cell: ({ driver }) => driver },
+    { label: "Location", cell: ({ region, endpoint }) => region || endpoint },
+    { label: "VMs", cell: ({ vms, maxVms }) => `${vms.length}/${maxVms}`, numeric: true },
+    { label: "Cost/hour", cell: formatSpending, numeric: true },
+    { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
+    { label: "Problem", cell: ({ problem, strays }) => problem || (strays.length > 0 ? `stray instances: ${strays.length}` : "") },
+  ],
+  details: ({ vms, strays }) => [
+    ["Instances", vms.join(", ")],
+    ["Strays", strays.join(", ")],
+  ],
+  example: "aws --driver ec2 --region eu-west-1 --access-key-id ID --secret-file key.txt --instance-type t3.small:2:2GiB:0.0228",
+  deleteWarning: "The cluster will forget its credentials. Nothing in the cloud is deleted.",
+
+  schema: objectSchema<CloudSpec>({
+    id: text,
+    name: text,
+    driver: oneOf(...CLOUD_DRIVERS),
+    endpoint: text,
+    region: text,
+    accessKeyId: text,
+    caFingerprint: text,
+    secret: text,
+    images: record(text),
+    instanceTypes: list(objectSchema<InstanceType>({ name: text, cpus: wholeNumber, memoryMib: wholeNumber, costPerHour: wholeNumber })),
+    maxVms: wholeNumber,
+    maxCostPerHour: optional(wholeNumber),
+    vdcs: list(text),
+  }),
+  toSpec(input, { before, newId }) {
+    const { name, endpoint, region, accessKeyId, caFingerprint, images, maxCostPerHour } = input;
+    const driver = CLOUD_DRIVERS.find((one) => one === input.driver);
+    if (driver === undefined) throw invalid("driver", `expected one of ${CLOUD_DRIVERS.join(", ")}`);
+    if (maxCostPerHour !== undefined && !isValidAmount(maxCostPerHour)) throw invalid("maxCostPerHour", "expected an amount such as 2.50");
+    // Otherwise whoever can change the cloud could have its stored secret sent to a server of their own.
+    const isSamePeer = driver === "roost" ? before?.caFingerprint === caFingerprint : before?.endpoint === endpoint;
+    return {
+      id: before?.id ?? newId(),
+      name,
+      driver,
+      endpoint,
+      region,
+      accessKeyId,
+      caFingerprint,
+      secret: input.secret.trim() || (isSamePeer ? (before?.secret ?? "") : ""),
+      images,
+      instanceTypes: input.instanceTypes.map(parseInstanceType),
+      maxVms: input.maxVms ?? DEFAULT_MAX_VMS,
+      ...(maxCostPerHour !== undefined && { maxCostPerHour: toMicros(maxCostPerHour) }),
+      vdcs: input.vdcs.length === 0 ? [DEFAULT_VDC] : [...new Set(input.vdcs)].toSorted(),
+    };
+  },
+  toMessage({ maxCostPerHour, instanceTypes, problem = "", strays = [], createdAtMs = 0, revision = 0, ...cloud }, view) {
+    const { id, name, driver, endpoint, region, accessKeyId, caFingerprint, images, maxVms, vdcs } = cloud;
+    const vms = listCloudVms(view, id);
+    return {
+      ...{ id, name, driver, endpoint, region, accessKeyId, caFingerprint, secret: "", images, maxVms, vdcs },
+      instanceTypes: instanceTypes.map(formatInstanceType),
+      maxCostPerHour: maxCostPerHour === undefined ? undefined : fromMicros(maxCostPerHour),
+      vms: vms.map(({ definition }) => definition.name),
+      costPerHour: fromMicros(sumCostPerHour(vms)),
+      problem,
+      strays,
+      createdAtMs,
+      revision,
+    };
+  },
+  validate: (cloud, view) => [
+    ...validateCloud(cloud),
+    ...cloud.vdcs
+      .filter((vdc) => vdc !== DEFAULT_VDC && !view.vdcs.has(vdc))
+      .map((vdc) => ({ field: "vdcs", message: `vdc ${vdc} does not exist` })),
+  ],
+  summarize: ({ driver, region, endpoint }) => `${driver} cloud at ${region || endpoint}`,
+  usedBy: ({ id }, view) => listCloudVms(view, id).map(({ definition }) => `VM ${definition.name}`),
+  mapSecrets: (cloud, replace) => ({ ...cloud, secret: replace({ place: `cloud/${cloud.id}/secret`, text: cloud.secret }) }),
+};
+
+function formatSpending({ costPerHour, maxCostPerHour }: Cloud__Output): string {
+  return `${formatRate(costPerHour)}${maxCostPerHour === undefined ? "" : `/${formatRate(maxCostPerHour)}`}`;
+}
+
+function parseInstanceType(given: string, index: number): InstanceType {
+  const [, name, cpus, memory = "", price = ""] = /^([\w.-]{1,64}):([1-9]\d{0,3}):([^:]+):([^:]+)$/.exec(given) ?? [];
+  const [bytes, cost] = [parseBytes(memory), parseAmount(price)];
+  if (name === undefined || !bytes.ok || bytes.value < MIB || !cost.ok)
+    throw invalid(
+      `instanceTypes[${index}]`,
+      `expected NAME:CPUS:MEMORY:PRICE, such as t3.small:2:2GiB:0.0228, not ${JSON.stringify(given)}`,
+    );
+  return { name, cpus: Number(cpus), memoryMib: Math.floor(bytes.value / MIB), costPerHour: toMicros(cost.value) };
+}
+
+function formatInstanceType({ name, cpus, memoryMib, costPerHour }: InstanceType): string {
+  return `${name}:${cpus}:${formatBytesExact(memoryMib * MIB)}:${fromMicros(costPerHour)}`;
+}
+
+function validateCloud(cloud: CloudSpec): Violation[] {
+  const { name, driver, endpoint, region, instanceTypes, maxVms } = cloud;
+  const isEc2 = driver === "ec2";
+  const required = isEc2 ? (["region", "accessKeyId", "instanceTypes"] as const) : (["endpoint", "caFingerprint"] as const);
+  const unused = isEc2 ? (["caFingerprint"] as const) : (["region", "accessKeyId"] as const);
+  const rules: (readonly [isBroken: boolean, field: string, message: string])[] = [
+    [name === ANY_CLOUD, "name", `\`${ANY_CLOUD}\` is reserved, because it stands for every cloud`],
+    ...required.map((field) => [cloud[field].length === 0, field, `is required for the ${driver} driver`] as const),
+    ...unused.map((field) => [cloud[field] !== "", field, `does not apply to the ${driver} driver`] as const),
+    [cloud.secret === "", "secret", `is required, and must be given again when the ${isEc2 ? "endpoint" : "CA fingerprint"} changes`],
+    [!/^[a-z0-9-]{0,32}$/.test(region), "region", "expected a region such as eu-west-1"],
+    [isEc2 && !/^(?:https?:\/\/[^\s/@?#]+\/?)?$/.test(endpoint), "endpoint", "expected a URL such as https://ec2.example.org"],
+    [new Set(instanceTypes.map((type) => type.name)).size < instanceTypes.length, "instanceTypes", "lists a type twice"],
+    [maxVms < 0 || maxVms > MAX_VMS, "maxVms", `expected a number from 0 to ${MAX_VMS}`],
+    [cloud.maxCostPerHour !== undefined && instanceTypes.length === 0, "maxCostPerHour", "needs instance types with prices"],
+  ];
+  return rules.flatMap(([isBroken, field, message]) => (isBroken ? { field, message } : []));
+}
