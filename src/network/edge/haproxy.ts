@@ -22,6 +22,16 @@ export interface Server {
   ageMs: number;
 }
 
+export interface Sessions {
+  /** Includes those that are waiting for a member. */
+  open: number;
+  /** Since the process started. */
+  total: number;
+  /** New ones in the last second. */
+  perSecond: number;
+}
+
+const STATS_TYPES = { backend: 2, servers: 4 };
 const BALANCE = { "round-robin": "roundrobin", "least-connections": "leastconn", "source-hash": "source" } as const;
 const CHECK = "check inter 2s fastinter 500ms downinter 1s rise 2 fall 3";
 /** Separates the settings from the servers in the configuration file. */
@@ -101,15 +111,25 @@ export class Haproxy {
 
   /** Returns null if HAProxy is not running. */
   async listServers(): Promise<Server[] | null> {
-    const [header = "", ...rows] = (await this.#send("show stat lb 4 -1").catch(() => "")).trim().split("\n");
-    if (!header.startsWith("# ")) return null;
-    const columns = header.split(",");
-    return rows.map((row) => {
-      const cells = row.split(",");
-      const get = (column: string): string => cells[columns.indexOf(column)] ?? "";
+    const servers = (await this.#readStats(STATS_TYPES.servers))?.map((get) => {
       const health = toHealth(get("status"), get("check_status"));
       return { address: get("svname"), health, connections: Number(get("scur")), ageMs: Number(get("lastchg")) * 1_000 };
     });
+    return servers ?? null;
+  }
+
+  /** In HTTP mode, each request is a session. Returns null if HAProxy is not running. */
+  async readSessions(): Promise<Sessions | null> {
+    const [get] = (await this.#readStats(STATS_TYPES.backend)) ?? [];
+    return get === undefined ? null : { open: Number(get("scur")), total: Number(get("stot")), perSecond: Number(get("rate")) };
+  }
+
+  /** Returns a function for each row that reads a column by its name. */
+  async #readStats(type: number): Promise<((column: string) => string)[] | null> {
+    const [header = "", ...rows] = (await this.#send(`show stat lb ${type} -1`).catch(() => "")).trim().split("\n");
+    if (!header.startsWith("# ")) return null;
+    const columns = header.split(",");
+    return rows.map((row) => row.split(",")).map((cells) => (column) => cells[columns.indexOf(column)] ?? "");
   }
 
   /**

@@ -19,7 +19,7 @@ import { requireRole } from "../../auth/authorize.ts";
 import { issueTicket, redeemTicket } from "../../auth/console-tickets.ts";
 import { withViewerUpdates } from "../../vm/console-viewers.ts";
 import { type CallContext, readState } from "../../context.ts";
-import { connectToGuest, hasNoLease } from "../../vm/guest-port.ts";
+import { connectToGuest, hasNoLease } from "../../../network/guest-port.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { findVm } from "../../lookup.ts";
 import { waitForChange } from "../../watch.ts";

@@ -1,7 +1,7 @@
 /** A guest on a bridge of its host names its address itself. It cannot lead a connection to another machine by that. */
 import t from "tap";
-import { run } from "../../../scripts/lab/run.ts";
-import { labSkipReason } from "../../support/real/lab.ts";
+import { run } from "../../scripts/lab/run.ts";
+import { labSkipReason } from "../support/real/lab.ts";
 
 const mac = "52:54:00:00:00:05";
 
@@ -22,7 +22,7 @@ ip route add 10.1.0.0/16 via 192.168.77.6
 for n in 5 6; do until bridge link show dev port$n | grep -q forwarding && ip link show dev br0 | grep -q "state UP"; do sleep 0.1; done; done
 exec "$@"`;
 
-const DIAL = `const { connectToGuest } = await import(${JSON.stringify(import.meta.resolve("../../../src/api/vm/guest-port.ts"))});
+const DIAL = `const { connectToGuest } = await import(${JSON.stringify(import.meta.resolve("../../src/network/guest-port.ts"))});
 for (const ip of process.argv.slice(1)) {
   const vm = { definition: { name: "web", nics: [{ bridge: "br0", mac: "${mac}" }] }, guest: { addresses: [{ ip, mac: "${mac}" }] } };
   console.log(await connectToGuest({ networks: new Map(), networkIdByName: new Map() }, "n1", vm, 22).catch(String));

@@ -1,11 +1,11 @@
 /** Connections from this node to a port of a guest. */
 import { connect, type Socket } from "node:net";
-import { invalid, precondition, RoostError } from "../../base/errors.ts";
-import { findNetworkByName } from "../../model/network/network.ts";
-import type { View } from "../../model/view.ts";
-import { listDisplayAddresses } from "../../model/vm/guest-agent.ts";
-import type { Vm } from "../../model/vm/vm.ts";
-import { checkNeighbor } from "../../network/neighbor.ts";
+import { invalid, precondition, RoostError } from "../base/errors.ts";
+import { findNetworkByName } from "../model/network/network.ts";
+import type { View } from "../model/view.ts";
+import { listDisplayAddresses } from "../model/vm/guest-agent.ts";
+import type { Vm } from "../model/vm/vm.ts";
+import { checkNeighbor } from "./neighbor.ts";
 
 const DIAL_TIMEOUT_MS = 5_000;
 

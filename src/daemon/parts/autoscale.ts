@@ -1,0 +1,47 @@
+/** Checks and measures the members of services on this node, and on the leader, scales their roles. */
+import { join } from "node:path";
+import { MemberProber, GUEST_TIMEOUT_MS, type ProberDeps } from "../../agent/services/prober.ts";
+import { LoadSampler } from "../../agent/services/sampler.ts";
+import type { UsageSource } from "../../agent/usage/meter.ts";
+import type { Hooks } from "../../api/context.ts";
+import { unavailable } from "../../base/errors.ts";
+import { createClient } from "../../base/rpc/client.ts";
+import { runWhileLeading } from "../../cluster/leadership.ts";
+import type { Store } from "../../cluster/store.ts";
+import { formatNodeState, isResponsive } from "../../model/node/node.ts";
+import type { Sample } from "../../model/service/load.ts";
+import { Haproxy } from "../../network/edge/haproxy.ts";
+import { EdgeNamespace } from "../../network/edge/namespace.ts";
+import { connectToGuest } from "../../network/guest-port.ts";
+import { Autoscaler } from "../../placing/autoscaler.ts";
+import { type PartContext, publicDir } from "./context.ts";
+
+const NODE_TIMEOUT_MS = GUEST_TIMEOUT_MS + 3_000;
+
+export function startAutoscaling(context: PartContext, store: Store, usage: UsageSource): Hooks["autoscaling"] {
+  const { identity, certificate, stopping, components, clock, log } = context;
+  const { nodeId } = identity;
+  const deps: ProberDeps = { nodeId, store, connect: (vm, port) => connectToGuest(store.view(), nodeId, vm, port), clock };
+  const prober = new MemberProber(deps);
+  const sampler = new LoadSampler({
+    ...deps,
+    usage,
+    prober,
+    readSessions: (edgeId) => new Haproxy(new EdgeNamespace(join(publicDir(context), "edges", edgeId))).readSessions(),
+  });
+  const readNodeLoad = async (id: string): Promise<Sample[]> => {
+    if (id === nodeId) return await sampler.measure();
+    const node = store.view().nodes.get(id)!;
+    if (!isResponsive(node)) throw unavailable(`node ${node.name} is ${formatNodeState(node.state)}`);
+    const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: id });
+    try {
+      return (await client.call("AutoscaleService", "GetNodeLoad", {}, { timeoutMs: NODE_TIMEOUT_MS })).samples;
+    } finally {
+      client.close();
+    }
+  };
+  const autoscaler = new Autoscaler({ store, readNodeLoad, readCloudLoad: () => Promise.resolve(new Map()), clock });
+  stopping.onStop(prober.start());
+  stopping.onStop(runWhileLeading(store, [autoscaler], { clock, log, components }));
+  return { measure: () => sampler.measure(), findLoad: (serviceId, role) => autoscaler.findLoad(serviceId, role) };
+}

@@ -1,0 +1,19 @@
+/** Appliers for what nodes and the autoscaler have found out about a service. */
+import { precondition } from "../../base/errors.ts";
+import { findPendingCheck, findProbingNodeId } from "../../model/service/probes.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function recordCheck(tx: Transaction, { vmId, generation, passed }: Command<"member.report">): CommandResult {
+  const vm = tx.requireVm(vmId);
+  const { member, definition } = vm;
+  const { origin } = tx.envelope;
+  if (member === undefined || vm.claim?.generation !== generation || findProbingNodeId(tx.state, vm) !== origin)
+    throw precondition(`node ${origin} does not check generation ${generation} of VM ${definition.name}`);
+  if (findPendingCheck(tx.state, vm)?.kind !== passed) return { ids: [] };
+  const change = passed === "ready" ? { readyGeneration: generation } : { leaving: { ...member.leaving!, isDrained: true as const } };
+  tx.putVm({ ...vm, member: { ...member, ...change } });
+  tx.emit("vm.guest", vmId, definition.name, passed === "ready" ? "passed its readiness check" : "has finished its work", origin);
+  return { ids: [vmId] };
+}
