@@ -25,6 +25,7 @@ import type { Inspection } from "../model/health/doctor.ts";
 import type { FenceDevice } from "../model/ha/fencing.ts";
 import type { NodeRuns } from "../model/ha/run.ts";
 import { formatDuration } from "../base/units.ts";
+import type { RoleLoad, Sample } from "../model/service/load.ts";
 import type { View } from "../model/view.ts";
 import type { VmDefinition } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
@@ -101,6 +102,12 @@ export interface Hooks {
   sendAlert: SendNotification;
   /** Resource usage of the serving node and its VMs. */
   usage: UsageSource;
+  autoscaling: {
+    /** Measures the members and load balancers that the serving node is responsible for. */
+    measure: () => Promise<Sample[]>;
+    /** Undefined unless the serving node is the leader and the service is running. */
+    findLoad: (serviceId: string, role: string) => RoleLoad | undefined;
+  };
   /** The packets that each firewall rule has matched on the serving node, by `getCounterName`. */
   readFirewallHits: () => Promise<ReadonlyMap<string, number>>;
   /** Runs the health checks of this node's internal services. */

@@ -300,6 +300,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   SubscriptionService: {
     AcknowledgeEvents: inVdc(view("user", "POST /subscriptions/{subscription}/acknowledge")),
   },
+  AutoscaleService: {
+    ExplainService: inVdc(allowNodes(view("service", "GET /services/{service}/explain"))),
+    GetNodeLoad: allowVoters(admin("node", null)),
+  },
   UsageService: {
     ListUsage: inVdc(allowNodes(view("vm", "GET /usage"))),
     GetUsageHistory: inVdc(allowNodes(view("vm", "GET /usage/history"))),

@@ -12,6 +12,8 @@ import { getSettings } from "../model/placement/constraints.ts";
 import { getVdcName } from "../model/access/vdc.ts";
 import { measureCapacity } from "../model/storage/ceph-capacity.ts";
 import { findCeph } from "../model/storage/ceph.ts";
+import type { RoleLoad } from "../model/service/load.ts";
+import { isReady, listMembers } from "../model/service/service.ts";
 import type { View } from "../model/view.ts";
 import { evaluateClusterHa, VERDICT_CODES } from "../placing/ha-verdict.ts";
 import { State } from "../state/state.ts";
@@ -38,6 +40,7 @@ export interface MetricsInput {
   nodeId: string;
   leadership: Pick<Leadership, "leading" | "term" | "silentMs">;
   usage: Pick<UsageSource, "node" | "vms">;
+  findLoad?: (serviceId: string, role: string) => RoleLoad | undefined;
   /** Wall clock. */
   nowMs: number;
   /** Statistics of the agent process. */
@@ -110,6 +113,7 @@ function collectMetrics(measured: MetricsInput): Metric[] {
           ...storageMetrics(view, measured.nowMs),
           ...backupMetrics(view),
           ...replicaMetrics(view),
+          ...serviceMetrics(measured),
           ...schedulerMetrics(view),
         ]
       : []),
@@ -351,6 +355,32 @@ function replicaMetrics(view: View): Metric[] {
       "1 if the VM's disk replica lacks more writes than that, or has not completed its first sync.",
       replicas.map(({ labels, point, isBehind }) => ({ labels, value: Number(point === null || isBehind === true) })),
     ),
+  ];
+}
+
+function serviceMetrics({ view, findLoad }: MetricsInput): Metric[] {
+  const roles = [...view.services.values()].flatMap((service) => {
+    const members = listMembers(view, service);
+    return service.roles.map((role) => ({
+      labels: { service: service.name, role: role.name, vdc: service.vdc },
+      wanted: service.counts[role.name] ?? 0,
+      max: role.max,
+      ready: members.filter((vm) => vm.member.role === role.name && isReady(vm, role)).length,
+      demands: findLoad?.(service.id, role.name)?.input?.peaks.at(-1)?.demands ?? [],
+    }));
+  });
+  const perRole = (field: "wanted" | "max" | "ready"): Sample[] => roles.map((role) => ({ labels: role.labels, value: role[field] }));
+  const perSignal = (field: "load" | "target" | "count"): Sample[] =>
+    roles.flatMap(({ labels, demands }) =>
+      demands.flatMap((one) => (one.reporting === 0 ? [] : { labels: { ...labels, signal: one.signal }, value: one[field] })),
+    );
+  return [
+    gauge("roost_service_members_wanted{service,role,vdc}", "Number of members that the role should have.", perRole("wanted")),
+    gauge("roost_service_members_ready{service,role,vdc}", "Number of the role's members that are ready.", perRole("ready")),
+    gauge("roost_service_members_max{service,role,vdc}", "Highest number of members that the role may have.", perRole("max")),
+    gauge("roost_service_load{service,role,vdc,signal}", "Total load of an autoscaled role. Absent while it is unknown.", perSignal("load")),
+    gauge("roost_service_load_target{service,role,vdc,signal}", "Load per member that the autoscaler aims for.", perSignal("target")),
+    gauge("roost_service_demand{service,role,vdc,signal}", "Number of members that the load currently needs.", perSignal("count")),
   ];
 }
 

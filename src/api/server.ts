@@ -35,6 +35,7 @@ import { poolService } from "./services/storage/pool.ts";
 import { schedulerService } from "./services/placement/scheduler.ts";
 import { statusService } from "./services/cluster/status.ts";
 import { subscriptionService } from "./services/cluster/subscription.ts";
+import { autoscaleService } from "./services/service/autoscale.ts";
 import { usageService } from "./services/cluster/usage.ts";
 import { userService } from "./services/access/user.ts";
 import { resourceService } from "./resources.ts";
@@ -86,6 +87,7 @@ export interface ApiDispatcher {
 const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, CallContext> } = {
   AlertService: alertService,
   AuditService: auditService,
+  AutoscaleService: autoscaleService,
   BackupService: backupService,
   BenchService: benchService,
   ClusterService: clusterService,

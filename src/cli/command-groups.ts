@@ -80,7 +80,7 @@ const ROOT: Overview = {
         policy: "Manage placement policies, such as anti-affinity",
         cloud: "Manage clouds that run VMs when the hosts are full",
         zone: "Manage availability zones",
-        explain: "Explain why a VM was placed on its node",
+        explain: "Explain a VM's placement or a service's size",
         "what-if": "Simulate failures and changes without applying them",
         scheduler: "Replay scheduling decisions, or plan offline",
       },

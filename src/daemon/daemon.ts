@@ -36,6 +36,7 @@ import { maintainSerialLogs, openSerialLogs } from "./parts/serial-logs.ts";
 import { loadState } from "./parts/state.ts";
 import { Lifecycle } from "./parts/shutdown.ts";
 import { startTransfer } from "./parts/transfer.ts";
+import { startAutoscaling } from "./parts/autoscale.ts";
 import { startUsageMeter } from "./parts/usage.ts";
 import { startLogRotation } from "./service/logs.ts";
 import { openServices } from "./service/services.ts";
@@ -106,7 +107,8 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   });
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, guests, networks });
+  const autoscaling = startAutoscaling(context, replica, usage);
+  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, autoscaling, guests, networks });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);
   startLogRotation(context);

@@ -3,12 +3,11 @@ import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
-import { listRoleSources, measureRole, type Sample, type Source } from "../model/service/load.ts";
+import { listRoleSources, measureRole, type RoleLoad, type Sample, type Source } from "../model/service/load.ts";
 import {
   addPeak,
   AUTOSCALER,
   computeDemand,
-  type CountInput,
   decideCount,
   findHeldScaling,
   getRange,
@@ -32,13 +31,6 @@ export interface AutoscalerDeps {
   /** By instance id, where 1 is one busy vCPU. */
   readCloudLoad: (cloudId: string, instanceIds: string[]) => Promise<ReadonlyMap<string, number>>;
   clock: Clock;
-}
-
-/** What the leader currently knows about a role. */
-export interface RoleLoad {
-  /** Null if the role does not autoscale. */
-  input: CountInput | null;
-  problems: { source: Source; problem: string }[];
 }
 
 /** The latest answer of a node or cloud. Times are monotonic. */
@@ -169,7 +161,7 @@ export class Autoscaler implements LeaderService {
     if (input === null) return commands;
     const { count, demands } = decideCount(input);
     if (count !== input.current)
-      commands.push({ type: "service.scale", serviceId, counts: { [name]: count }, ifCounts: { [name]: input.current }, by: AUTOSCALER, demands });
+      commands.push({ type: "service.scale", serviceId, counts: { [name]: count }, ifCount: input.current, by: AUTOSCALER, demands });
     return commands;
   }
 }

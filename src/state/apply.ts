@@ -26,6 +26,7 @@ import * as recovery from "./cluster/recovery.ts";
 import * as attachments from "./restore/attach.ts";
 import * as restore from "./restore/restore.ts";
 import * as secrets from "./cluster/secrets.ts";
+import { recordCheck, recordScalingProblem } from "./service/reports.ts";
 import * as service from "./service/services.ts";
 import * as shutdown from "./cluster/shutdown.ts";
 import * as snapshot from "./storage/snapshots.ts";
@@ -163,6 +164,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.unplugs": deviceReports.recordUnplugs,
   "guest.addresses": guests.recordAddresses,
   "guest.lease": recordObservedLease,
+  "member.report": recordCheck,
+  "service.scaling-problem": recordScalingProblem,
   "guest.quiesce": guests.quiesce,
   "guest.quiesce-own": guests.quiesceOwn,
   "guest.unquiesced": guests.recordThaw,

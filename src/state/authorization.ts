@@ -24,6 +24,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "guest.lease",
   "guest.quiesce-own",
   "guest.unquiesced",
+  "member.report",
   "task.begin",
   "task.progress",
   "task.answer",

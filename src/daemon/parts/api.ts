@@ -52,6 +52,7 @@ export interface ApiDeps {
   agent: AgentPart;
   transfer: TransferPart;
   usage: UsageSource;
+  autoscaling: Hooks["autoscaling"];
   guests: GuestManager | null;
   serialLogs: SerialLogs;
   networks: NetworkReconciler;
@@ -106,7 +107,7 @@ export async function serveApi(context: PartContext, needs: ApiDeps): Promise<Se
 
 function createHooks(
   context: PartContext,
-  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, guests, networks }: ApiDeps,
+  { consensus, keeper, hypervisor, serialLogs, agent: part, usage, autoscaling, guests, networks }: ApiDeps,
 ): Omit<Hooks, "readdress"> {
   const { identity, certificate, stopping, components } = context;
   const { replica } = consensus;
@@ -175,6 +176,7 @@ function createHooks(
     },
     readLog: (wish, signal) => readLogs(context.config, wish, signal),
     usage,
+    autoscaling,
     guests,
     sendAlert: sendNotification,
     runs: () => hypervisor.runs(),

@@ -2,7 +2,7 @@
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { findPendingCheck, findProbingNodeId } from "./probes.ts";
-import type { Measurement } from "./scaling.ts";
+import type { CountInput, Measurement } from "./scaling.ts";
 import { findRole, type GuestEndpoint, isReady, type MemberVm, type Role, type Service } from "./service.ts";
 
 /** One thing to measure. The leader and the nodes each derive these from the state. */
@@ -26,6 +26,13 @@ export interface Sample {
   value: number;
   /** Why the value is not valid, or empty. */
   problem: string;
+}
+
+/** What the leader currently knows about a role. */
+export interface RoleLoad {
+  /** Null if the role does not autoscale. */
+  input: CountInput | null;
+  problems: { source: Source; problem: string }[];
 }
 
 /**

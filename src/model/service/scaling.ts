@@ -1,4 +1,5 @@
 /** How many members a role should have, given its load (docs/design/054-autoscaling.md). Pure. */
+import { formatCount } from "../../base/text/plural.ts";
 import type { Demand, Role, Scaling } from "./service.ts";
 
 /** The highest value that one source may report. */
@@ -72,4 +73,12 @@ export function decideCount({ current, min, max, peaks, held }: CountInput): Pic
   let count = isGrowing ? latest.count : Math.min(current, highest.count);
   if (held !== undefined) count = held.to < held.from ? Math.min(count, held.to) : Math.max(count, held.to);
   return { count: Math.max(min, Math.min(max, count)), demands: (isGrowing ? latest : highest).demands };
+}
+
+/** `cpu: 240% from 3 members, target 60% → 4` */
+export function formatDemand({ signal, load, target, reporting, count }: Demand): string {
+  if (reporting === 0) return `${signal}: no values`;
+  const unit = signal === "cpu" ? "%" : "";
+  const from = signal === "sessions" ? "" : ` from ${formatCount(reporting, "member")}`;
+  return `${signal}: ${Math.round(load * 10) / 10}${unit}${from}, target ${target}${unit} → ${count}`;
 }

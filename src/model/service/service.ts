@@ -22,6 +22,8 @@ export interface Service extends ServiceSpec {
   counts: Record<string, number>;
   /** The latest changes of `counts`, oldest first. */
   scalings: Scaling[];
+  /** What has been keeping the autoscaler from following the load for some minutes. */
+  scalingProblems?: { role: string; problem: ScalingProblem }[];
   createdAtMs: number;
   revision?: number;
 }
@@ -91,6 +93,8 @@ export interface Scaling {
   /** The numbers behind an automatic change. */
   demands: Demand[];
 }
+
+export type ScalingProblem = "at-maximum" | "no-measurements";
 
 export interface Demand {
   signal: "cpu" | "sessions" | "metric";

@@ -1,6 +1,7 @@
 /** Appliers for what nodes and the autoscaler have found out about a service. */
 import { precondition } from "../../base/errors.ts";
 import { findPendingCheck, findProbingNodeId } from "../../model/service/probes.ts";
+import { findRole } from "../../model/service/service.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
@@ -16,4 +17,12 @@ export function recordCheck(tx: Transaction, { vmId, generation, passed }: Comma
   tx.putVm({ ...vm, member: { ...member, ...change } });
   tx.emit("vm.guest", vmId, definition.name, passed === "ready" ? "passed its readiness check" : "has finished its work", origin);
   return { ids: [vmId] };
+}
+
+export function recordScalingProblem(tx: Transaction, { serviceId, role, problem }: Command<"service.scaling-problem">): CommandResult {
+  const service = tx.get("services", serviceId);
+  if (service === undefined || findRole(service, role) === undefined) return { ids: [] };
+  const others = (service.scalingProblems ?? []).filter((one) => one.role !== role && findRole(service, one.role) !== undefined);
+  tx.put("services", serviceId, { ...service, scalingProblems: problem === undefined ? others : [...others, { role, problem }] });
+  return { ids: [serviceId] };
 }

@@ -34,6 +34,7 @@ interface Problem {
 /** These endpoints reject the `consistency` parameter: they query the nodes directly, or always read the latest state. */
 const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/firewalls/NAME/hits",
+  "/services/NAME/explain",
   "/caller",
   "/doctor",
   "/usage",

@@ -28,6 +28,7 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   describeUnmanaged: notHere,
   async *readLog() {},
   usage: { node: () => null, vms: () => [], since: () => [] },
+  autoscaling: { measure: () => Promise.resolve([]), findLoad: () => undefined },
   readFirewallHits: () => Promise.resolve(new Map()),
   checkComponents: () => Promise.resolve([]),
   sendAlert: async () => {},

@@ -26,6 +26,7 @@ import { type CallContext, propose, readState, timeLeftMs } from "../../context.
 import { findNode } from "../../lookup.ts";
 import { replicaFindings } from "../../../model/health/disk-replicas.ts";
 import { edgeFindings } from "../../../model/health/edges.ts";
+import { scalingFindings } from "../../../model/health/scaling.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -73,7 +74,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
     // These come from the state alone and need no confirmation.
-    findings.push(...edgeFindings(look.view));
+    findings.push(...edgeFindings(look.view), ...scalingFindings(look.view, context.nowMs()));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     findings.push(...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.

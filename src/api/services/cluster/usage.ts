@@ -78,6 +78,7 @@ export const usageService: ServiceMethods<"UsageService", CallContext> = {
         nodeId,
         leadership: store.leadership(),
         usage: hooks.usage,
+        findLoad: hooks.autoscaling.findLoad,
         nowMs: context.nowMs(),
         process: own,
       }),

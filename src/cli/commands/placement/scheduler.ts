@@ -18,6 +18,7 @@ import { printValue } from "../../output/format.ts";
 import { type Session, withSession } from "../../client/session.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 import { parseVmFile } from "../../input/definition-file.ts";
+import { explainService } from "./explain-service.ts";
 import { addRebalanceLimits, type RebalanceFlags, rebalanceLimits } from "./rebalance.ts";
 
 export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
@@ -32,20 +33,33 @@ export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Ha
 
 function addExplain(program: RoostCommand, io: Io): void {
   program
-    .command("explain <vm>")
+    .command("explain <name>")
     .description(
-      "Explain why a VM was placed on its node, or why it is pending. Shows which nodes could run it and how each node scored at the time of the decision.",
+      "Explain why a VM was placed on its node, or why it is pending. Shows which nodes could run it and how each node scored at the time of the decision. For a service, shows its current load and the numbers behind each change in size.",
     )
     .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
-    .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n")
-    .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string }) => {
+    .option("--service", "Explain the service with this name, even if a VM has the same name")
+    .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n  roost explain shop --service\n")
+    .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string; service?: boolean }) => {
+      const isForVm = options.whyNot !== undefined || options.revision !== undefined;
+      if (options.service === true && isForVm) throw invalid("--service", "cannot be combined with `--why-not` or `--revision`");
+      if (options.service === true) return await explainService(session, vm);
       const revision = parseCount("--revision", options.revision ?? "0");
       const whyNot = options.whyNot ?? "";
-      const answer = await session.call("SchedulerService", "ExplainVm", { vm, revision, whyNot, consistency: session.consistency });
+      const request = { vm, revision, whyNot, consistency: session.consistency };
+      const answer = await session.call("SchedulerService", "ExplainVm", request).catch(async (thrown: unknown) => {
+        if (isForVm || !isNotFound(thrown)) throw thrown;
+        await explainService(session, vm).catch((other: unknown) => Promise.reject(isNotFound(other) ? thrown : other));
+      });
+      if (answer === undefined) return;
       if (session.isStructured) return session.print(session.json("ExplainVmResponse")(answer));
       io.out(whyNot === "" ? formatExplanation(io, answer) : formatWhyNot(answer.whyNot));
     });
+}
+
+function isNotFound(thrown: unknown): boolean {
+  return thrown instanceof RoostError && thrown.fault.kind === "not-found";
 }
 
 function addWhatIf(program: RoostCommand, io: Io): void {
