@@ -378,7 +378,11 @@ function serviceMetrics({ view, findLoad }: MetricsInput): Metric[] {
     gauge("roost_service_members_wanted{service,role,vdc}", "Number of members that the role should have.", perRole("wanted")),
     gauge("roost_service_members_ready{service,role,vdc}", "Number of the role's members that are ready.", perRole("ready")),
     gauge("roost_service_members_max{service,role,vdc}", "Highest number of members that the role may have.", perRole("max")),
-    gauge("roost_service_load{service,role,vdc,signal}", "Total load of an autoscaled role. Absent while it is unknown.", perSignal("load")),
+    gauge(
+      "roost_service_load{service,role,vdc,signal}",
+      "Total load of an autoscaled role. Absent while it is unknown.",
+      perSignal("load"),
+    ),
     gauge("roost_service_load_target{service,role,vdc,signal}", "Load per member that the autoscaler aims for.", perSignal("target")),
     gauge("roost_service_demand{service,role,vdc,signal}", "Number of members that the load currently needs.", perSignal("count")),
   ];

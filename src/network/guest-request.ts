@@ -31,12 +31,17 @@ export async function readGuestNumber(request: GuestRequest): Promise<number> {
       text += chunk.toString("latin1");
       if (text.length > MAX_BODY_BYTES) throw precondition(`the response is longer than ${MAX_BODY_BYTES} bytes`);
     }
-    if (!/^\d+(\.\d+)?$/.test(text.trim()) || Number(text) > MAX_LOAD) throw precondition(`the response is not a number from 0 to ${MAX_LOAD}`);
+    if (!/^\d+(\.\d+)?$/.test(text.trim()) || Number(text) > MAX_LOAD)
+      throw precondition(`the response is not a number from 0 to ${MAX_LOAD}`);
     return Number(text);
   });
 }
 
-async function exchange<T>({ connect, path, timeoutMs }: GuestRequest, maxStatus: number, read: (body: Readable) => Promise<T>): Promise<T> {
+async function exchange<T>(
+  { connect, path, timeoutMs }: GuestRequest,
+  maxStatus: number,
+  read: (body: Readable) => Promise<T>,
+): Promise<T> {
   const signal = AbortSignal.timeout(timeoutMs);
   const connecting = connect();
   try {

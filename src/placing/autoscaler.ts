@@ -122,7 +122,9 @@ export class Autoscaler implements LeaderService {
     );
     const ids = instances.map(({ id }) => id);
     const load = await this.#deps.readCloudLoad(feedId, ids);
-    return instances.flatMap(({ key, id, cpus }) => (load.has(id) ? [{ key, value: Math.min(100, (load.get(id)! * 100) / cpus), problem: "" }] : []));
+    return instances.flatMap(({ key, id, cpus }) =>
+      load.has(id) ? [{ key, value: Math.min(100, (load.get(id)! * 100) / cpus), problem: "" }] : [],
+    );
   }
 
   #findSample(source: Source): Sample | undefined {
@@ -146,7 +148,9 @@ export class Autoscaler implements LeaderService {
     const latest: Peak = { atMs, count: Math.max(0, ...demands.map(({ count }) => count)), demands };
     const peaks = addPeak(before?.input?.peaks ?? [{ atMs, count: current, demands: [] }], latest, role.autoscale.windowMs);
     const input = { current, ...getRange(role), peaks, held: findHeldScaling(service.scalings, role, clock.wallMs()) };
-    const isBlind = measurements.some(({ values, isPerMember }) => values.every((value) => value === null) && (values.length > 0 || !isPerMember));
+    const isBlind = measurements.some(
+      ({ values, isPerMember }) => values.every((value) => value === null) && (values.length > 0 || !isPerMember),
+    );
     const problem = latest.count > role.max ? "at-maximum" : isBlind ? "no-measurements" : undefined;
     const isSame = before !== undefined && before.observed.problem === problem;
     return { input, problems, observed: isSame ? before.observed : { problem, sinceMs: atMs } };

@@ -83,6 +83,9 @@ export class MemberProber {
   async #check(vm: Vm, { kind, port, path }: PendingCheck): Promise<void> {
     const { nodeId, store, connect } = this.#deps;
     await requireGuestSuccess({ connect: () => connect(vm, port), path, timeoutMs: GUEST_TIMEOUT_MS }, kind === "ready" ? 399 : 200);
-    await store.propose({ type: "member.report", vmId: vm.id, generation: vm.claim!.generation, passed: kind }, { actor: `node:${nodeId}` });
+    await store.propose(
+      { type: "member.report", vmId: vm.id, generation: vm.claim!.generation, passed: kind },
+      { actor: `node:${nodeId}` },
+    );
   }
 }

@@ -17,10 +17,21 @@ export function scalingFindings(view: View, nowMs: number): Finding[] {
     const explain = `\`roost explain ${service.name} --service\``;
     for (const { name, max, autoscale } of service.roles) {
       const add = (code: Finding["code"], what: string, todo: string): void =>
-        void found.push({ code, severity: "warning", where: "cluster", subject: `role ${name} of service ${service.name}`, what, do: todo });
+        void found.push({
+          code,
+          severity: "warning",
+          where: "cluster",
+          subject: `role ${name} of service ${service.name}`,
+          what,
+          do: todo,
+        });
       const problem = autoscale === undefined ? undefined : service.scalingProblems?.find(({ role }) => role === name)?.problem;
       if (problem === "at-maximum")
-        add("role-at-maximum", `its load needs more than ${formatCount(max, "member")}`, `see the load with ${explain}; raise \`max\` in the service file and apply it`);
+        add(
+          "role-at-maximum",
+          `its load needs more than ${formatCount(max, "member")}`,
+          `see the load with ${explain}; raise \`max\` in the service file and apply it`,
+        );
       if (problem === "no-measurements")
         add("role-unmeasured", "one of its signals has no values, so it will not scale in", `see why with ${explain}`);
       const pending = unplaced.filter(({ member }) => member.role === name);

@@ -44,7 +44,12 @@ function listSources(view: View, service: Service, role: Role, members: readonly
   const { cpuPercent, sessions, metric } = role.autoscale ?? {};
   const listServing = (of: Role | undefined): Vm[] =>
     members.filter((vm) => vm.member.role === of?.name && isReady(vm.state === "unknown" ? { ...vm, state: "running" } : vm, of));
-  const describe = (vm: Vm, what: string) => ({ key: `${vm.id}/${what}`, name: vm.definition.name, nodeId: findProbingNodeId(view, vm), vm });
+  const describe = (vm: Vm, what: string) => ({
+    key: `${vm.id}/${what}`,
+    name: vm.definition.name,
+    nodeId: findProbingNodeId(view, vm),
+    vm,
+  });
   const sources: Source[] = members
     .filter((vm) => vm.member.role === role.name && findPendingCheck(view, vm) !== null)
     .map((vm) => ({ kind: "check", ...describe(vm, "check") }));
@@ -64,7 +69,11 @@ export function listRoleSources(view: View): { service: Service; role: Role; sou
   if (running.length === 0) return [];
   const members = Map.groupBy(view.vms.values(), ({ member }) => member?.serviceId);
   return running.flatMap((service) =>
-    service.roles.map((role) => ({ service, role, sources: listSources(view, service, role, (members.get(service.id) ?? []) as MemberVm[]) })),
+    service.roles.map((role) => ({
+      service,
+      role,
+      sources: listSources(view, service, role, (members.get(service.id) ?? []) as MemberVm[]),
+    })),
   );
 }
 

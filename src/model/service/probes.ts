@@ -14,7 +14,9 @@ export function findProbingNodeId(view: View, vm: Vm): string | null {
   if (vm.instance === undefined) return vm.claim.nodeId;
   const networks = new Set(vm.definition.nics.map(({ network }) => network));
   const isInNetwork = ({ networkId }: { networkId: string }): boolean => networks.has(view.networks.get(networkId)?.name);
-  return [...view.edges.values()].find(({ kind, ports }) => (kind as string) === "cloud-gateway" && ports.some(isInNetwork))?.nodeId ?? null;
+  return (
+    [...view.edges.values()].find(({ kind, ports }) => (kind as string) === "cloud-gateway" && ports.some(isInNetwork))?.nodeId ?? null
+  );
 }
 
 /** The check that the member has yet to pass, if any. */

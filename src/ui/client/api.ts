@@ -45,7 +45,7 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
 ]);
 
 function toRoute(path: string): string {
-  return (path.split("?", 1)[0] ?? "").replace(/^\/firewalls\/[^/]+\//, "/firewalls/NAME/");
+  return (path.split("?", 1)[0] ?? "").replace(/^\/(firewalls|services)\/[^/]+\//, "/$1/NAME/");
 }
 
 /** Reads from the serving node's copy of the state, so the web UI keeps working without a quorum. */

@@ -62,12 +62,14 @@ function describeDecision(input: CountInput, windowMs: number): string {
   const { count } = decideCount(input);
   const window = formatDuration(windowMs);
   const unknown = latest.demands.find((one) => one.reporting === 0 && one.count === count);
-  if (count === latest.count) return unknown === undefined ? `the load needs ${count}` : `the ${unknown.signal} signal has no values, so the count is unchanged`;
+  if (count === latest.count)
+    return unknown === undefined ? `the load needs ${count}` : `the ${unknown.signal} signal has no values, so the count is unchanged`;
   const needs = `the load needs ${latest.count}, but`;
   if (count === max && latest.count > max) return `${needs} the maximum is ${max}`;
   if (count === min && latest.count < min) return `${needs} the minimum is ${min}`;
   if (held?.to === count) return `${needs} ${held.actor} set ${count}, which holds for ${window}`;
   const left = formatDuration(Math.ceil((highest.atMs + windowMs - latest.atMs) / 1_000) * 1_000);
-  const why = highest.demands.length === 0 ? `it has been measured for less than ${window}` : `it needed ${highest.count} within the last ${window}`;
+  const why =
+    highest.demands.length === 0 ? `it has been measured for less than ${window}` : `it needed ${highest.count} within the last ${window}`;
   return `${needs} ${why}; the role can scale in after ${left}`;
 }

@@ -17,7 +17,8 @@ export async function explainService(session: Session, service: string): Promise
     actor,
     demands.map(formatDemand).join("; "),
   ]);
-  const changes = rows.length === 0 ? `Service ${answer.name} has not been scaled.\n` : formatTable(["TIME", "ROLE", "CHANGE", "BY", "LOAD"], rows);
+  const changes =
+    rows.length === 0 ? `Service ${answer.name} has not been scaled.\n` : formatTable(["TIME", "ROLE", "CHANGE", "BY", "LOAD"], rows);
   session.io.out([...answer.roles.map(formatRole), changes].join("\n"));
 }
 

@@ -40,7 +40,10 @@ function addExplain(program: RoostCommand, io: Io): void {
     .option("--why-not <node>", "Show the smallest change that would let the VM fit on this node (use `all` to check every node)")
     .option("--revision <n>", "Explain the decision at this revision (default: the latest)")
     .option("--service", "Explain the service with this name, even if a VM has the same name")
-    .addHelpText("after", "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n  roost explain shop --service\n")
+    .addHelpText(
+      "after",
+      "\nExamples:\n  roost explain web\n  roost explain web --why-not n3\n  roost explain web --why-not all -o json\n  roost explain shop --service\n",
+    )
     .sessionAction(async (session, vm: string, options: { whyNot?: string; revision?: string; service?: boolean }) => {
       const isForVm = options.whyNot !== undefined || options.revision !== undefined;
       if (options.service === true && isForVm) throw invalid("--service", "cannot be combined with `--why-not` or `--revision`");
