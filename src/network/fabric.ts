@@ -127,6 +127,8 @@ export interface GuestNic {
   mac: string;
   /** On a LAN with its own DHCP server: the observed lease, or else 0.0.0.0. */
   ip: string;
+  /** A cloud VM. It shares `port` and `mac` with its cloud gateway, so only its address tells its packets apart. */
+  isBehindGateway?: true;
   extra?: ExtraAddresses;
   /** On a dual-stack network. */
   ip6?: string;

@@ -1,5 +1,5 @@
 /** Encrypts VXLAN traffic with WireGuard, for untrusted networks. See wg(8) for its settings. */
-import { createPrivateKey, generateKeyPairSync, type KeyObject } from "node:crypto";
+import { createPrivateKey, generateKeyPairSync, hkdfSync, type KeyObject } from "node:crypto";
 import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { type RoostError, precondition } from "../base/errors.ts";
@@ -14,8 +14,11 @@ import { isInstalled } from "./required-programs.ts";
 /** 169.254.64.0/19, just below the addresses of DHCP servers (interface-names.ts). */
 const TUNNEL_SUBNET = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
 
+/** What precedes the 32 bytes of a private key in DER (RFC 8410). */
+const X25519_PKCS8_PREFIX = Buffer.from("302e020100300506032b656e04220420", "hex");
+
 /** In base64, as wg prints them. */
-interface Keys {
+export interface Keys {
   privateKey: string;
   publicKey: string;
 }
@@ -92,6 +95,20 @@ export async function addWireguardInterface(name: string, run: Run): Promise<voi
 
 export function generateKeys(): Keys {
   return formatKeys(generateKeyPairSync("x25519").privateKey);
+}
+
+/** Derives a key pair from a secret in base64. Each label gives another one, and none reveals the secret. */
+export function deriveKeys(secret: string, label: string): Keys {
+  const key = Buffer.from(hkdfSync("sha256", Buffer.from(secret, "base64"), "", `roost wireguard ${label}`, 32));
+  // Clamped as in RFC 7748, so that WireGuard reports the same key that it was given.
+  key[0] = key[0]! & 248;
+  key[31] = (key[31]! & 127) | 64;
+  return formatKeys(createPrivateKey({ key: Buffer.concat([X25519_PKCS8_PREFIX, key]), format: "der", type: "pkcs8" }));
+}
+
+/** The keys of a cloud VM follow from its gateway's private key, so they are stored nowhere. */
+export function deriveInstanceKeys(gatewayKey: string, { vmId, generation }: { vmId: string; generation: number }): Keys {
+  return deriveKeys(gatewayKey, `${vmId}/${generation}`);
 }
 
 function formatKeys(key: KeyObject): Keys {

@@ -41,7 +41,7 @@ export function exportPlanFile(state: State, { history }: { history: boolean }):
 function toRecording(state: State): Recording {
   const rows = [...cloneSchedulerState(state).rows()].map((change): RowChange => {
     if (change.table !== "cluster" || change.row === null) return change;
-    const { keyring: _, ...row } = change.row;
+    const { keyring: _, tunnelSeed: _seed, ...row } = change.row;
     return { ...change, row: { ...row, caCertificate: "", caKey: "" } };
   });
   for (const [key, row] of state.history) rows.push({ table: "history", key, row });

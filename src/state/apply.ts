@@ -18,6 +18,7 @@ import * as diskMove from "./storage/disk-move.ts";
 import * as drain from "./node/drain.ts";
 import { LEVEL_4_APPLIERS } from "./level-4/appliers.ts";
 import * as edges from "./network/edge-claims.ts";
+import { settleCloudGateways } from "./network/cloud-gateways.ts";
 import * as node from "./node/node.ts";
 import * as removal from "./node/removal.ts";
 import * as policy from "./vm/policies.ts";
@@ -88,6 +89,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "level.raise": cluster.raiseLevel,
   "secrets.seal": secrets.seal,
   "secrets.share": secrets.share,
+  "secrets.tunnel-seed": secrets.setTunnelSeed,
   "secrets.recovery": secrets.setRecovery,
   "ca.rotate": ca.rotate,
   "ca.issue": ca.issue,
@@ -291,6 +293,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     vmBackup.settleBackups(tx);
     settleStorage(tx);
     diskReplicas.settleDiskReplicas(tx);
+    settleCloudGateways(tx);
     requireValidDataPools(tx);
     requireGrants(tx);
     limitFirewallRules(tx);

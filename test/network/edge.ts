@@ -4,6 +4,7 @@ import type { Test } from "tap";
 import { type EdgeContext, type EdgeService, listNamespacePorts } from "../../src/agent/edges/service.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
+import { decryptEdgeKey } from "../../src/cluster/secrets/edge-keys.ts";
 import { EdgeNamespace } from "../../src/network/edge/namespace.ts";
 import type { Site } from "./site.ts";
 
@@ -24,7 +25,7 @@ export async function startEdge(
   const { edges } = site.log.state;
   edges.write(id, { ...edges.get(id)!, nodeId: `n${host}`, generation: edges.get(id)!.generation + 1 });
   const namespace = new EdgeNamespace(join(site.folder, `h${host}`, "edges", id), site.hosts.enterNetwork(`h${host}`));
-  const service = create({ namespace, clock: systemClock, log: silentLogger, readVpnKey: async (_view, { privateKey }) => privateKey });
+  const service = create({ namespace, clock: systemClock, log: silentLogger, readEdgeKey: async (view) => decryptEdgeKey({ open: (_view, { text }) => text }, view, id) });
   const stop = async (): Promise<void> => {
     await service.stop();
     await namespace.remove();
@@ -38,5 +39,6 @@ export async function startEdge(
   await namespace.prepare(ports);
   await configure();
   await namespace.activate(ports);
+  await service.activate?.();
   return { service, namespace, configure, stop };
 }

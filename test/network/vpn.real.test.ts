@@ -107,7 +107,7 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
     const service = new VpnService({
       namespace: edge.namespace,
       clock: systemClock,
-      readVpnKey: () => Promise.reject(new Error("no voter")),
+      readEdgeKey: () => Promise.reject(new Error("no voter")),
     });
     await service.configure(log.state, log.state.edges.get("office")!);
     t.notOk(await hosts.canReach("laptop", web));

@@ -3,7 +3,6 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Edge, EdgeStatus } from "../../model/network/edge.ts";
 import { getGateway, networkBridgeName, toIpv6 } from "../../model/network/network.ts";
-import type { Vpn } from "../../model/network/vpn.ts";
 import type { View } from "../../model/view.ts";
 import type { EdgeNamespace, NamespacePort } from "../../network/edge/namespace.ts";
 
@@ -13,8 +12,8 @@ export interface EdgeContext {
   serveApiAt?: (ip: string | null) => Promise<void>;
   clock: Clock;
   log: Logger;
-  /** Decrypts the private key of a VPN that this node holds, or asks a voter for it. */
-  readVpnKey: (view: View, vpn: Vpn) => Promise<string>;
+  /** Decrypts the WireGuard key of an edge that this node holds, or asks a voter for it. */
+  readEdgeKey: (view: View, edgeId: string) => Promise<string>;
 }
 
 /** One generation of an edge on this node. Calls never overlap. */
@@ -25,7 +24,7 @@ export interface EdgeService {
    * @throws RoostError with the previous configuration still in force
    */
   configure(view: View, edge: Edge): Promise<void>;
-  /** Brings up an interface that the first `configure` created outside the namespace. It must fail if that interface is gone. */
+  /** Called once the ports are up. If it brings up an interface outside the namespace, it must fail if that interface is gone. */
   activate?(): Promise<void>;
   /** Polled about once a second. If it keeps throwing, the edge moves to another node. */
   readStatus(): Promise<EdgeStatus>;

@@ -1,6 +1,7 @@
 /** The service that each kind of edge runs. */
 import { EDGE_KINDS, EDGE_PROGRAMS, type EdgeKind } from "../../model/network/edge.ts";
 import { isInstalled } from "../../network/required-programs.ts";
+import { CloudGatewayService } from "./cloud-gateway.ts";
 import { ClusterAddressService } from "./cluster-address.ts";
 import { LoadBalancerService } from "./load-balancer.ts";
 import { NatService } from "./nat.ts";
@@ -8,6 +9,7 @@ import type { EdgeContext, EdgeService } from "./service.ts";
 import { VpnService } from "./vpn.ts";
 
 export const EDGE_SERVICES: Partial<Record<EdgeKind, (context: EdgeContext) => EdgeService>> = {
+  "cloud-gateway": (context) => new CloudGatewayService(context),
   "cluster-address": (context) => new ClusterAddressService(context),
   "floating-ip": (context) => new NatService(context),
   "nat-gateway": (context) => new NatService(context),

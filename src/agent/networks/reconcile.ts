@@ -1,5 +1,7 @@
 /** Computes this node's desired networks from the cluster state. Pure. */
+import { findCloudGateway, listGatewayVms } from "../../model/network/cloud-gateway.ts";
 import { isUnregistered } from "../../model/network/devices.ts";
+import { listNodeEdges } from "../../model/network/edge.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
 import { CLOSED_POLICY, type FirewallPolicy, PolicyResolver } from "../../model/network/firewall-policy.ts";
@@ -164,14 +166,17 @@ function allowsForward({ inbound }: FirewallPolicy, { protocol, vmPort }: Forwar
   return !isDenied && inbound.layers.every(({ allow }) => allow.some((rule) => coversService(rule, number, vmPort)));
 }
 
-/** The NICs of all VMs that are running on or moving to this node. */
+/** The NICs of all VMs that are running on or moving to this node, and of the cloud VMs whose gateway it holds. */
 function listGuestNics(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
+  const gateways = listNodeEdges(view, nodeId).filter(({ kind }) => kind === "cloud-gateway");
+  vms.push(...gateways.flatMap((edge) => listGatewayVms(view, edge).map(({ vm }) => vm)));
   const forwardsByIp = groupForwardsByIp(view);
   const resolver = new PolicyResolver(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
     const policy = isUnregistered(view, vm.id, "firewall") ? CLOSED_POLICY : resolver.getPolicy(vm);
+    const [gateway] = findCloudGateway(view, vm)?.ports ?? [];
     // Include NICs that are about to be added, so that they are never without rules.
     const nics = new Map(listDefinitions(vm).flatMap((definition) => definition.nics.map((nic) => [nicPortName(nic), nic])));
     return [...nics.values()].flatMap((nic) => {
@@ -188,10 +193,10 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
         }));
       return [
         {
-          port: nicPortName(nic),
-          ...findExtraAddresses(view, { vm, nic, network }, hosts),
+          ...(gateway === undefined
+            ? { port: nicPortName(nic), mac, ...findExtraAddresses(view, { vm, nic, network }, hosts) }
+            : { port: tapName(gateway.ip), mac: gateway.mac, isBehindGateway: true as const }),
           number: network.number,
-          mac,
           ip,
           ...(policy !== undefined && { firewall: { policy, forwarded } }),
         },
@@ -205,7 +210,7 @@ function withIp6(nics: readonly GuestNic[], networks: readonly Network[]): Guest
   const byNumber = new Map(networks.map((network) => [network.number, network]));
   return nics.map((nic) => {
     const ip6 = toIpv6(byNumber.get(nic.number) ?? {}, nic.ip);
-    return ip6 === null ? nic : { ...nic, ip6 };
+    return ip6 === null || nic.isBehindGateway === true ? nic : { ...nic, ip6 };
   });
 }
 

@@ -84,7 +84,9 @@ function buildRecords(view: View, asking: Network, leases: readonly Lease[]): Dn
     .flatMap(({ ip, name, network }) => {
       if (!nearest.has(name)) nearest.set(name, network);
       const label = nearest.get(name) === network ? name : `${name}.${network.name}`;
-      return [ip, toIpv6(network, ip) ?? []].flat().map((address) => ({ name: label, ip: address }));
+      // The tunnel to a cloud VM carries only IPv4.
+      const ip6 = view.vms.get(view.leases.get(ip)?.vmId ?? "")?.instance === undefined ? toIpv6(network, ip) : null;
+      return [ip, ip6 ?? []].flat().map((address) => ({ name: label, ip: address }));
     });
 }
 

@@ -1,7 +1,7 @@
 /** The addresses that VMs have in virtual networks. */
 import { denied } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { decryptVpnKey } from "../../cluster/secrets/vpn-secrets.ts";
+import { decryptEdgeKey } from "../../cluster/secrets/edge-keys.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { toIpv6 } from "../../model/network/network.ts";
 import { type CallContext, readState } from "../context.ts";
@@ -12,10 +12,9 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
   async GetVpnSecrets({ vpnId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { identity, vault } = context;
-    const vpn = view.vpns.get(vpnId);
-    if (vpn === undefined || identity.kind !== "node" || view.edges.get(vpnId)?.nodeId !== identity.nodeId)
-      throw denied("only the node that runs a VPN can read its key");
-    return { secrets: { privateKey: decryptVpnKey(vault, view, vpn) } };
+    if (identity.kind !== "node" || view.edges.get(vpnId)?.nodeId !== identity.nodeId)
+      throw denied("only the node that runs a VPN or a cloud gateway can read its key");
+    return { secrets: { privateKey: decryptEdgeKey(vault, view, vpnId) } };
   },
 
   async ListLeases(request, context) {

@@ -44,7 +44,7 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { DEVICE_CONNECTIONS } from "../../model/task/device-jobs.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
-import { readVpnKey } from "../../cluster/secrets/vpn-secrets.ts";
+import { readEdgeKey } from "../../cluster/secrets/edge-keys.ts";
 import type { Pool } from "../../model/storage/pool.ts";
 import { readStoreId } from "../../storage/backup/header.ts";
 import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
@@ -214,7 +214,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const listeners = new ApiListeners(identity.apiListen);
   const edges = await openEdges(context, {
     listeners,
-    readVpnKey: (view, vpn) => readVpnKey(vault, certificate.tls, view, vpn),
+    readEdgeKey: (view, edgeId) => readEdgeKey(vault, certificate.tls, view, edgeId),
     replica,
     networks,
     run,

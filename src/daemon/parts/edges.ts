@@ -12,14 +12,14 @@ import { type PartContext, publicDir } from "./context.ts";
 
 interface EdgesPartDeps extends Pick<EdgeReconcilerDeps, "run" | "keeper" | "onChange"> {
   replica: Replica;
-  readVpnKey: EdgeContext["readVpnKey"];
+  readEdgeKey: EdgeContext["readEdgeKey"];
   networks: NetworkReconciler;
   listeners: ApiListeners;
 }
 
 export async function openEdges(
   context: PartContext,
-  { replica, networks, listeners, readVpnKey, ...deps }: EdgesPartDeps,
+  { replica, networks, listeners, readEdgeKey, ...deps }: EdgesPartDeps,
 ): Promise<EdgeReconciler> {
   const { identity, stopping, clock } = context;
   const { nodeId } = identity;
@@ -33,7 +33,7 @@ export async function openEdges(
     applyNetworks: () => networks.applied(),
     open(dir, kind) {
       const namespace = new EdgeNamespace(dir);
-      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log, readVpnKey, serveApiAt }) };
+      return { namespace, service: EDGE_SERVICES[kind]?.({ namespace, clock, log, readEdgeKey, serveApiAt }) };
     },
     clock,
     log,

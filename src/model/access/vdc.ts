@@ -165,9 +165,11 @@ export class UsageByVdc {
     if (row !== null) this.#add(row.vdc, volumeUsage(row), 1);
   }
 
+  /** A cloud gateway's address is free, because nobody asked for it. */
   replaceLease(before: Lease | null, row: Lease | null): void {
-    if (before?.holder !== undefined) this.#add(before.holder.vdc, { ips: 1 }, -1);
-    if (row?.holder !== undefined) this.#add(row.holder.vdc, { ips: 1 }, 1);
+    const [was, is] = [before, row].map((lease) => (lease?.holder?.kind === "cloud-gateway" ? undefined : lease?.holder));
+    if (was !== undefined) this.#add(was.vdc, { ips: 1 }, -1);
+    if (is !== undefined) this.#add(is.vdc, { ips: 1 }, 1);
   }
 
   /** Takes the vdcs of the old and the new row. */

@@ -21,6 +21,8 @@ export interface Cluster {
   nextCa?: { certificate: string; key: string };
   /** The outgoing CA during a rotation, as PEM. It is still trusted, but no longer signs. */
   formerCa?: string;
+  /** Sealed. The keys of cloud gateways and cloud VMs are derived from it. Absent until the first cloud VM is launched. */
+  tunnelSeed?: string;
   /** Absent in state from older versions, whose secrets are in plain text. */
   keyring?: Keyring;
   /** Some settings are present only once they are set. Read them through `resolveSettings`. */

@@ -57,6 +57,7 @@ export function isSealedTo(publicKey: string, secret: string): boolean {
 
 export const CA_KEY = "ca-key";
 export const NEXT_CA_KEY = "next-ca-key";
+export const TUNNEL_SEED = "tunnel-seed";
 
 export function fencingSecretPath(nodeId: string, device: string, option: string): string {
   return `fencing/${nodeId}/${device}/${option}`;
@@ -64,9 +65,10 @@ export function fencingSecretPath(nodeId: string, device: string, option: string
 
 /** Maps every secret in the cluster row. This is the only list of them. */
 export function mapClusterSecrets(cluster: Cluster, replace: (secret: Secret) => string): Cluster {
-  const { caKey, nextCa } = cluster;
+  const { caKey, nextCa, tunnelSeed } = cluster;
   const next = nextCa === undefined ? {} : { nextCa: { ...nextCa, key: replace({ place: NEXT_CA_KEY, text: nextCa.key }) } };
-  return { ...cluster, caKey: replace({ place: CA_KEY, text: caKey }), ...next };
+  const seed = tunnelSeed === undefined ? {} : { tunnelSeed: replace({ place: TUNNEL_SEED, text: tunnelSeed }) };
+  return { ...cluster, caKey: replace({ place: CA_KEY, text: caKey }), ...next, ...seed };
 }
 
 export const PROVIDER_SECRET = "provider/secret";

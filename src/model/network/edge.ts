@@ -1,16 +1,16 @@
 /**
- * An edge is a network service whose addresses exactly one node holds at a time: a load balancer, a NAT gateway, a floating IP, a VPN endpoint
- * or the cluster's own address. Like a VM, it has a claim with a generation, and the keeper withdraws it at the deadline
+ * An edge is a network service whose addresses exactly one node holds at a time: a load balancer, a NAT gateway, a floating IP, a VPN endpoint,
+ * a cloud gateway or the cluster's own address. Like a VM, it has a claim with a generation, and the keeper withdraws it at the deadline
  * (docs/design/045-edges.md). Pure.
  */
 
-/** The resource kinds that run as edges. */
-export const EDGE_KINDS = ["load-balancer", "nat-gateway", "floating-ip", "vpn", "cluster-address"] as const;
+/** The resource kinds that run as edges, and the cloud gateway, which roost creates by itself. */
+export const EDGE_KINDS = ["load-balancer", "nat-gateway", "floating-ip", "vpn", "cluster-address", "cloud-gateway"] as const;
 
 export type EdgeKind = (typeof EDGE_KINDS)[number];
 
 /** The programs that a kind needs on its node, besides those that networks need. */
-export const EDGE_PROGRAMS: Partial<Record<EdgeKind, readonly string[]>> = { "load-balancer": ["haproxy"], vpn: ["wg"] };
+export const EDGE_PROGRAMS: Partial<Record<EdgeKind, readonly string[]>> = { "load-balancer": ["haproxy"], vpn: ["wg"], "cloud-gateway": ["wg"] };
 
 /** An address that a resource leases from a network's range. */
 export interface AddressRequest {
@@ -90,6 +90,7 @@ const EDGE_NOUNS: Record<EdgeKind, string> = {
   "floating-ip": "floating IP",
   vpn: "VPN",
   "cluster-address": "cluster address",
+  "cloud-gateway": "cloud gateway of network",
 };
 
 const CLAIM_PREFIX = "edge/";

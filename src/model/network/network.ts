@@ -103,6 +103,8 @@ export const DNS_DOMAIN = "roost.internal";
 
 /** What VXLAN over IPv4 adds to each packet, bytes (RFC 7348): outer Ethernet, IP and UDP headers, and its own. */
 export const VXLAN_OVERHEAD_BYTES = 50;
+/** What WireGuard adds to a packet at most, with its padding. */
+export const WIREGUARD_OVERHEAD_BYTES = 80;
 export const MTU = { usual: 1_500 - VXLAN_OVERHEAD_BYTES, lan: 1_500, min: 576, max: 9_000 } as const;
 
 export const PREFIX_LENGTH = { shortest: 8, longest: 30 } as const;

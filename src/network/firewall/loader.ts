@@ -48,7 +48,7 @@ export class FirewallLoader {
   isEnforced(nic: GuestNic): boolean {
     return isDeepStrictEqual(
       nic,
-      this.#loaded?.nics.find(({ port }) => port === nic.port),
+      this.#loaded?.nics.find(({ port, ip }) => port === nic.port && ip === nic.ip),
     );
   }
 

@@ -5,6 +5,7 @@
 import { type Direction, type Filter, formatRuleKey } from "../../model/network/firewall.ts";
 import { FIRST_EPHEMERAL_PORT, type FirewallPolicy, hasOpenHighPorts, type ResolvedRule } from "../../model/network/firewall-policy.ts";
 import { isUla } from "../../model/network/ipv6.ts";
+import { tapName } from "../../model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, listBridgeAddresses6 } from "../interface-names.ts";
 import { matchService } from "../rules/firewall.ts";
@@ -95,9 +96,11 @@ class BridgeTable extends FirewallTable {
     const dispatch = (direction: Direction, port: string): string[] => {
       const entries = nics.flatMap((nic) => {
         const rules = this.#filterNic(nic, direction);
-        return rules.length === 0 ? [] : [`${quote(nic.port)} : goto ${this.objects.addChain(rules)}`];
+        const byAddress = [`${port} . ip ${PEER_FIELD[OPPOSITE[direction]]}`, `${quote(nic.port)} . ${nic.ip}`];
+        const [key, value] = nic.isBehindGateway === true ? byAddress : [port, quote(nic.port)];
+        return rules.length === 0 ? [] : [{ key, verdict: `${value} : goto ${this.objects.addChain(rules)}` }];
       });
-      return entries.length === 0 ? [] : [`${port} vmap { ${entries.join(", ")} }`];
+      return [...Map.groupBy(entries, ({ key }) => key)].map(([key, all]) => `${key} vmap { ${all.map(({ verdict }) => verdict).join(", ")} }`);
     };
     const outbound = dispatch("outbound", "iifname");
     const learnHost = this.#essentials.has("outbound") ? [`meta mark ${HOST_MARK} jump ${this.#learnHostAddresses()}`] : [];
@@ -144,10 +147,11 @@ class BridgeTable extends FirewallTable {
   }
 
   /** Each NIC has its own sets of UDP flows, so that one guest cannot fill another's. */
-  #listFlowSets({ port, ip6 }: GuestNic, openedIn: Direction): [IpFamily, string][] {
+  #listFlowSets({ port, ip, ip6, isBehindGateway }: GuestNic, openedIn: Direction): [IpFamily, string][] {
+    const owner = isBehindGateway === true ? tapName(ip) : port;
     return (ip6 === undefined ? [IPV4] : FAMILIES).map((family) => {
       const body = `type inet_service . ${family.type} . inet_service; flags dynamic, timeout; timeout 3m;`;
-      return [family, this.objects.add("set", body, `${openedIn}_${family.ip}_${port}`)];
+      return [family, this.objects.add("set", body, `${openedIn}_${family.ip}_${owner}`)];
     });
   }
 

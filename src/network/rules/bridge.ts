@@ -1,5 +1,5 @@
 /** The bridge table, which filters traffic between bridge ports. Pure. */
-import { ipToMac } from "../../model/network/network.ts";
+import { ipToMac, WIREGUARD_OVERHEAD_BYTES } from "../../model/network/network.ts";
 import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { antiSpoofingChain } from "./anti-spoofing.ts";
@@ -7,8 +7,7 @@ import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
 import { foreignVrrpRule } from "./extra-addresses.ts";
 import { FILTERED_MARK, nftSet, quote } from "./syntax.ts";
 
-/** What WireGuard adds to a packet at most, with its padding, and the headers of a TCP segment. */
-const WIREGUARD_OVERHEAD_BYTES = 80;
+/** The headers of a TCP segment. */
 const TCP_IP_BYTES = 40;
 const IPV6_EXTRA_BYTES = 20;
 

@@ -20,6 +20,7 @@ import { problemSchema } from "../../model/health/alert.ts";
 import { newNetworkSchema } from "../../model/network/network.ts";
 import { partialSettingsSchema } from "../../model/settings.ts";
 import { newPoolSchema } from "../../model/storage/pool.ts";
+import { LEVEL_5 } from "../../model/cluster/feature-level.ts";
 import { command } from "../define-command.ts";
 import { joiningNodeSchema } from "../node/commands.ts";
 
@@ -129,6 +130,8 @@ export const SECRETS_COMMANDS = {
   }),
   /** These voters have the key from now on, by node id. */
   "secrets.share": command({ publicKey: text, copies: record(keyCopySchema) }),
+  /** The seed is sealed. Only the first one is kept. */
+  "secrets.tunnel-seed": command({ seed: text }, { level: LEVEL_5, byLeader: true }),
   /** Starts a rotation to this CA, whose key is sealed. */
   "ca.rotate": command({ certificate: text, key: text }),
   /** The next CA signs from now on. `key`: its key, sealed for its new place. */

@@ -74,6 +74,13 @@ export function setRecovery(tx: Transaction, command: Command<"secrets.recovery"
   return { ids: [cluster.id] };
 }
 
+export function setTunnelSeed(tx: Transaction, { seed }: Command<"secrets.tunnel-seed">): CommandResult {
+  const cluster = tx.requireCluster();
+  requireSealedText(tx, seed);
+  tx.put("cluster", "self", { tunnelSeed: seed, ...cluster });
+  return { ids: [cluster.id] };
+}
+
 /** Rejects a device whose secrets are in plain text or sealed to the wrong key. */
 export function requireSealed(tx: Transaction, { secrets }: FenceDevice): void {
   for (const secret of Object.values(secrets)) requireSealedText(tx, secret);

@@ -1,7 +1,7 @@
 /** Keeps the leases and the edge of a resource in step with its spec. */
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import type { Edge, EdgeKind } from "../../model/network/edge.ts";
-import { ipToMac } from "../../model/network/network.ts";
+import type { Edge, EdgeKind, EdgeRequest } from "../../model/network/edge.ts";
+import { ipToMac, type Lease } from "../../model/network/network.ts";
 import { getResourceVdc, resourceKey, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
@@ -14,6 +14,12 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
   const vdc = getResourceVdc(kind, row) ?? DEFAULT_VDC;
   const leases = leaseAddresses(tx, { kind: kind.name, id, name: row.name, vdc }, isDeleted ? [] : kind.addresses(row, tx.state));
   const request = isDeleted ? null : (kind.edge?.(row, tx.state) ?? null);
+  putEdge(tx, { id, kind: kind.name as EdgeKind, name: row.name, vdc }, leases, request);
+}
+
+/** Creates or updates an edge with a port for each lease. Without a request, it deletes the edge as soon as its claim has ended. */
+export function putEdge(tx: Transaction, identity: Pick<Edge, "id" | "kind" | "name" | "vdc">, leases: readonly Lease[], request: EdgeRequest | null): void {
+  const { id } = identity;
   const before = tx.get("edges", id);
   if (request === null) {
     if (before !== undefined)
@@ -26,10 +32,7 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
     nodeId: null,
     generation: 0,
     ...claim,
-    id,
-    kind: kind.name as EdgeKind,
-    name: row.name,
-    vdc,
+    ...identity,
     ports: [...leases, ...hostPorts].map(({ networkId, ip, mac }) => ({ networkId, ip, mac, sources: request.sources?.[networkId] ?? [] })),
     ...(request.followsVmId !== undefined && { followsVmId: request.followsVmId }),
   };

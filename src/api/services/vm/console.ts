@@ -8,6 +8,7 @@ import { asRoostError, invalid, precondition, RoostError, unavailable } from "..
 import { SharedIterator } from "../../../base/async/handover.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../../gen/roost/v1/console.ts";
+import { findAccessNodeId } from "../../../model/network/cloud-gateway.ts";
 import { listVmFirewalls } from "../../../model/network/firewall.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { getVdcName } from "../../../model/access/vdc.ts";
@@ -58,11 +59,12 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
         return yield* streamSerial(context, vm.id, target, typed);
       case "vnc":
       case "tcp": {
-        const { claim } = yield* waitForRunning(context, vm, target.waitMs);
-        // Connecting from this node survives migrations. But a firewall admits only the VM's own node.
+        const running = yield* waitForRunning(context, vm, target.waitMs);
+        // Connecting from this node survives migrations. But a firewall admits only the VM's own node, or its cloud gateway's.
         const isDirect = target.kind === "tcp" && !hasNoLease(vm) && listVmFirewalls(view, vm.definition).length === 0;
-        const from = requireNode(view, isDirect ? context.nodeId : claim.nodeId);
-        return yield* streamFromNode(context, from, vm, { target, typed, signal: context.signal });
+        const nodeId = isDirect ? context.nodeId : findAccessNodeId(context.store.view(), running);
+        if (nodeId === null) throw unavailable(`VM ${name} is in a cloud, and has no running cloud gateway`);
+        return yield* streamFromNode(context, requireNode(view, nodeId), vm, { target, typed, signal: context.signal });
       }
       default:
         throw invalid("target.kind", `expected serial, vnc or tcp, not ${JSON.stringify(target.kind)}`);

@@ -1,0 +1,62 @@
+/** The WireGuard keys of VPNs, cloud gateways and cloud VMs. Only voters can decrypt them, and they give an edge's key to its holder. */
+import { randomBytes } from "node:crypto";
+import { unavailable } from "../../base/errors.ts";
+import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { TUNNEL_SEED } from "../../model/cluster/keyring.ts";
+import { findTunnelNic, toGatewayId, TUNNEL_PORT } from "../../model/network/cloud-gateway.ts";
+import { formatTunnelScript } from "../../model/network/tunnel-script.ts";
+import { VPN } from "../../model/resources/vpn.ts";
+import type { View } from "../../model/view.ts";
+import { combineUserData } from "../../model/vm/user-data.ts";
+import type { ContextDefinition, Vm } from "../../model/vm/vm.ts";
+import { deriveInstanceKeys, deriveKeys, type Keys } from "../../network/wireguard.ts";
+import type { Store } from "../store.ts";
+import { askVoters } from "./pool-secrets.ts";
+import { sealSecret, type Vault } from "./vault.ts";
+
+type Opener = Pick<Vault, "open">;
+
+/** @throws RoostError `precondition` if this node does not have the cluster's key */
+export function decryptEdgeKey(vault: Opener, view: View, edgeId: string): string {
+  const vpn = view.vpns.get(edgeId);
+  if (vpn !== undefined) return VPN.mapSecrets!(vpn, (secret) => vault.open(view, secret)).privateKey;
+  if (view.edges.get(edgeId)?.kind !== "cloud-gateway") throw unavailable("this edge has no WireGuard key");
+  return deriveGatewayKeys(vault, view, edgeId).privateKey;
+}
+
+/** Decrypts it on a voter, and asks the voters on any other node. @throws RoostError `denied` unless this node holds the edge */
+export async function readEdgeKey(vault: Vault, tls: TlsIdentity, view: View, edgeId: string): Promise<string> {
+  if (vault.canRead(view)) return decryptEdgeKey(vault, view, edgeId);
+  const secrets = await askVoters(tls, view, (client, limits) => client.call("NetworkService", "GetVpnSecrets", { vpnId: edgeId }, limits));
+  return secrets["privateKey"] ?? "";
+}
+
+/**
+ * Adds the tunnel to the first-boot configuration of a VM's instance. The keys are the same at every call. Only the leader may call it.
+ * @returns also the UDP port that the cloud must open, or null if the VM has no virtual network
+ */
+export async function addTunnel(
+  { store, vault, term }: { store: Pick<Store, "view" | "propose">; vault: Opener; term: number },
+  { id: vmId, definition, instance }: Vm,
+  context: ContextDefinition,
+): Promise<{ context: ContextDefinition; tunnelPort: number | null }> {
+  const nic = findTunnelNic(store.view(), definition);
+  if (nic === null || instance === undefined) return { context, tunnelPort: null };
+  const { cluster } = store.view();
+  if (cluster?.tunnelSeed === undefined) {
+    const seed = sealSecret(cluster, { place: TUNNEL_SEED, text: randomBytes(32).toString("base64") });
+    await store.propose({ type: "secrets.tunnel-seed", seed }, { actor: "leader", term });
+  }
+  const view = store.view();
+  const gateway = deriveGatewayKeys(vault, view, toGatewayId(nic.network.id));
+  const { privateKey } = deriveInstanceKeys(gateway.privateKey, { vmId, generation: instance.generation });
+  const script = formatTunnelScript(view, { ...nic, privateKey, gatewayPublicKey: gateway.publicKey });
+  const userData = combineUserData([`Content-Type: text/cloud-boothook\n\n${script}`, context.userData ?? []].flat());
+  return { context: { ...context, userData }, tunnelPort: TUNNEL_PORT };
+}
+
+function deriveGatewayKeys(vault: Opener, view: View, edgeId: string): Keys {
+  const text = view.cluster?.tunnelSeed;
+  if (text === undefined) throw unavailable("the cluster has no key for cloud gateways yet");
+  return deriveKeys(vault.open(view, { place: TUNNEL_SEED, text }), edgeId);
+}

@@ -1,0 +1,54 @@
+/** The WireGuard interface of an edge, with the routes that lead into it. Its private key is never written to disk. */
+import { tapName } from "../../model/network/network.ts";
+import { addWireguardInterface } from "../wireguard.ts";
+import type { EdgeNamespace } from "./namespace.ts";
+
+/** WireGuard rejects a session that is older than this, and a peer with a keepalive renews it every two minutes. */
+const SESSION_MS = 180_000;
+
+export class EdgeWireguard {
+  readonly device: string;
+  readonly #namespace: EdgeNamespace;
+
+  /** @param ip of one of the edge's ports. It makes the name unique, because wireguard-go keeps all namespaces' sockets in one directory. */
+  constructor(namespace: EdgeNamespace, ip: string) {
+    this.#namespace = namespace;
+    this.device = tapName(ip).replace("rg", "wg");
+  }
+
+  /** Creates the interface if it is missing. Returns its private key if it has one, so that changing a peer never has to wait for a voter. */
+  async open(): Promise<string | null> {
+    const key = (await this.#namespace.run(["wg", "show", this.device, "private-key"]).catch(() => null))?.trim();
+    if (key === undefined) await addWireguardInterface(this.device, (command) => this.#namespace.run(command));
+    return key === undefined || key === "(none)" ? null : key;
+  }
+
+  /** Also turns on forwarding. @param peers `[Peer]` sections, as in wg(8) */
+  async configure({ key, port, mtu, peers }: { key: string; port: number; mtu: number; peers: readonly string[] }): Promise<void> {
+    // `cat` turns Node's socket into a pipe, which wg can open by name.
+    const script = `cat | wg syncconf ${this.device} /dev/stdin
+echo 1 > /proc/sys/net/ipv4/ip_forward
+ip link set dev ${this.device} mtu ${mtu} up`;
+    await this.#namespace.run(["sh", "-ec", script], `[Interface]\nPrivateKey = ${key}\nListenPort = ${port}\n${peers.join("")}`);
+  }
+
+  /** @param routes each starts with its destination. The protocol `static` marks them, so that stale ones can be found. */
+  async setRoutes(routes: readonly string[], table = "main"): Promise<void> {
+    const wanted = new Set(routes.map((route) => route.split(" ")[0]?.replace(/\/32$/, "")));
+    // Listing only one table fails until it has had a route.
+    const listed = await this.#namespace.run(["ip", "-json", "route", "show", "table", "all", "protocol", "static"]);
+    const found = (JSON.parse(listed) as { dst: string; table?: string }[]).filter((route) => (route.table ?? "main") === table);
+    const steps = [
+      ...found.flatMap(({ dst }) => (wanted.has(dst) ? [] : `route delete ${dst}`)),
+      ...routes.map((route) => `route replace ${route}`),
+    ];
+    await this.#namespace.run(["ip", "-batch", "-"], steps.map((step) => `${step} table ${table} protocol static\n`).join(""));
+  }
+
+  /** Returns the peers that have a session. @throws RoostError if wireguard-go has crashed */
+  async filterConnected<Peer extends { publicKey: string }>(peers: readonly Peer[], wallMs: number): Promise<Peer[]> {
+    const output = await this.#namespace.run(["wg", "show", this.device, "latest-handshakes"]);
+    const handshakes = new Map(output.split("\n").map((line) => line.split("\t") as [publicKey: string, seconds: string]));
+    return peers.filter(({ publicKey }) => wallMs - Number(handshakes.get(publicKey)) * 1_000 < SESSION_MS);
+  }
+}
