@@ -1015,7 +1015,7 @@ export const comments: Readonly<Record<string, string>> = {
   "NetworkNode.address": "The address from which the node reaches VMs, if any.",
   "NetworkNode.mode": "`bridged`: full connectivity. `outgoing`: the node cannot create bridges, so VMs have outbound access only. Empty if the network is not\nset up.",
   "NetworkNode.problem": "Why the network is not working on this node. Empty if it is.",
-  "NetworkService.GetVpnSecrets": "Returns a VPN's private key to the agent of the node that holds it. No user can call it.",
+  "NetworkService.GetVpnSecrets": "Returns the private key of a VPN or a cloud gateway to the agent of the node that holds it. No user can call it.",
   "Nic.allowedAddresses": "Further addresses and CIDR blocks that the NIC may send from, as a router or a Kubernetes node does. 0.0.0.0/0 stands for all that are\nnot protected. Changes apply immediately.",
   "Nic.bridge": "An existing bridge on the hosts, instead of a virtual network.",
   "Nic.ip": "The address in that network. By default, a free one.",

@@ -63,7 +63,10 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
     await inCloudVm(site, "a", `wg set roost0 peer "$(wg show roost0 peers)" allowed-ips 0.0.0.0/0; ip route add ${nic.ip} dev roost0`);
     const before = [await countPings("web"), await countPings("spy"), await countPings("a")];
     for (const forged of [b.ip, "10.200.0.200"])
-      await site.sh("a", `ip address add ${forged} dev lo; busybox ping -c1 -W1 -I ${forged} ${web}; ip address delete ${forged}/32 dev lo`);
+      await site.sh(
+        "a",
+        `ip address add ${forged} dev lo; busybox ping -c1 -W1 -I ${forged} ${web}; ip address delete ${forged}/32 dev lo`,
+      );
     await Promise.all([hosts.canReach("a", nic.ip!), hosts.canReach("spy", a.ip)]);
     t.same([await countPings("web"), await countPings("spy"), await countPings("a")], before);
   });
@@ -73,7 +76,12 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
     const spec = { name: "a", vms: ["a"], labels: {}, allow: ["tcp/80"], allowOutbound: ["tcp/81"], defaultOutbound: "deny" } as Firewall;
     log.ok({ type: "resource.create", kind: "firewall", spec });
     t.same(await site.apply(), []);
-    for (const [from, to, open, closed] of [["web", a.ip, 80, 81], ["b", a.ip, 80, 81], ["a", web, 81, 80], ["a", b.ip, 81, 80]] as const) {
+    for (const [from, to, open, closed] of [
+      ["web", a.ip, 80, 81],
+      ["b", a.ip, 80, 81],
+      ["a", web, 81, 80],
+      ["a", b.ip, 81, 80],
+    ] as const) {
       t.match(await site.ask(from, to, open), /^(a|b|web)$/, `${from} to ${to}:${open}`);
       t.match(await site.sh(from, `busybox nc -w 1 ${to} ${closed}`), "timed out", `${from} to ${to}:${closed}`);
     }

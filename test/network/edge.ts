@@ -25,7 +25,12 @@ export async function startEdge(
   const { edges } = site.log.state;
   edges.write(id, { ...edges.get(id)!, nodeId: `n${host}`, generation: edges.get(id)!.generation + 1 });
   const namespace = new EdgeNamespace(join(site.folder, `h${host}`, "edges", id), site.hosts.enterNetwork(`h${host}`));
-  const service = create({ namespace, clock: systemClock, log: silentLogger, readEdgeKey: async (view) => decryptEdgeKey({ open: (_view, { text }) => text }, view, id) });
+  const service = create({
+    namespace,
+    clock: systemClock,
+    log: silentLogger,
+    readEdgeKey: async (view) => decryptEdgeKey({ open: (_view, { text }) => text }, view, id),
+  });
   const stop = async (): Promise<void> => {
     await service.stop();
     await namespace.remove();

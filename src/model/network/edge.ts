@@ -10,7 +10,11 @@ export const EDGE_KINDS = ["load-balancer", "nat-gateway", "floating-ip", "vpn",
 export type EdgeKind = (typeof EDGE_KINDS)[number];
 
 /** The programs that a kind needs on its node, besides those that networks need. */
-export const EDGE_PROGRAMS: Partial<Record<EdgeKind, readonly string[]>> = { "load-balancer": ["haproxy"], vpn: ["wg"], "cloud-gateway": ["wg"] };
+export const EDGE_PROGRAMS: Partial<Record<EdgeKind, readonly string[]>> = {
+  "load-balancer": ["haproxy"],
+  vpn: ["wg"],
+  "cloud-gateway": ["wg"],
+};
 
 /** An address that a resource leases from a network's range. */
 export interface AddressRequest {

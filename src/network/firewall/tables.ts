@@ -100,7 +100,9 @@ class BridgeTable extends FirewallTable {
         const [key, value] = nic.isBehindGateway === true ? byAddress : [port, quote(nic.port)];
         return rules.length === 0 ? [] : [{ key, verdict: `${value} : goto ${this.objects.addChain(rules)}` }];
       });
-      return [...Map.groupBy(entries, ({ key }) => key)].map(([key, all]) => `${key} vmap { ${all.map(({ verdict }) => verdict).join(", ")} }`);
+      return [...Map.groupBy(entries, ({ key }) => key)].map(
+        ([key, all]) => `${key} vmap { ${all.map(({ verdict }) => verdict).join(", ")} }`,
+      );
     };
     const outbound = dispatch("outbound", "iifname");
     const learnHost = this.#essentials.has("outbound") ? [`meta mark ${HOST_MARK} jump ${this.#learnHostAddresses()}`] : [];

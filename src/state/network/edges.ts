@@ -18,7 +18,12 @@ export function syncEdge(tx: Transaction, kind: ResourceKind, row: ResourceRow, 
 }
 
 /** Creates or updates an edge with a port for each lease. Without a request, it deletes the edge as soon as its claim has ended. */
-export function putEdge(tx: Transaction, identity: Pick<Edge, "id" | "kind" | "name" | "vdc">, leases: readonly Lease[], request: EdgeRequest | null): void {
+export function putEdge(
+  tx: Transaction,
+  identity: Pick<Edge, "id" | "kind" | "name" | "vdc">,
+  leases: readonly Lease[],
+  request: EdgeRequest | null,
+): void {
   const { id } = identity;
   const before = tx.get("edges", id);
   if (request === null) {

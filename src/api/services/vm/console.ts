@@ -54,6 +54,10 @@ export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
       context,
       `${name} (${target.kind === "tcp" ? `port ${target.port}` : target.kind === "serial" && target.noFollow ? "last output" : target.kind})`,
     );
+    // `roost vm ssh` asks for the last output, and does without.
+    if (vm.instance !== undefined && target.kind === "serial" && target.noFollow) return;
+    if (vm.instance !== undefined && target.kind !== "tcp")
+      throw precondition(`VM ${name} is in a cloud, where roost has no console`, `log in with \`roost vm ssh ${name}\``);
     switch (target.kind) {
       case "serial":
         return yield* streamSerial(context, vm.id, target, typed);

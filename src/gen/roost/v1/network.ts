@@ -4,7 +4,7 @@ import type { Consistency, ReadInfo__Output } from "./common.ts";
 
 export interface NetworkService {
   ListLeases: Rpc<ListLeasesRequest__Output, ListLeasesResponse__Output>;
-  /** Returns a VPN's private key to the agent of the node that holds it. No user can call it. */
+  /** Returns the private key of a VPN or a cloud gateway to the agent of the node that holds it. No user can call it. */
   GetVpnSecrets: Rpc<GetVpnSecretsRequest__Output, GetVpnSecretsResponse__Output>;
 }
 
