@@ -29,7 +29,7 @@ export interface CloudDriver {
   list(): Promise<Instance[]>;
   /**
    * Creates and starts the instance of this VM and generation, or returns it if it exists, even if it has been terminated. However often and from
-   * wherever this is called, there is at most one.
+   * wherever this is called, there is at most one. The id is empty if the cloud remembers only that it was terminated.
    */
   launch(spec: InstanceSpec): Promise<Instance>;
   /** These return once the cloud has accepted the request. `list` shows the outcome. */
@@ -40,6 +40,8 @@ export interface CloudDriver {
   terminate(id: string): Promise<InstanceState>;
   /** Recent CPU load by instance id, where 1 is one busy vCPU. Absent: the cloud does not report it. */
   readCpuLoad?(ids: readonly string[]): Promise<Map<string, number>>;
+  /** Deletes what the driver has created besides instances, such as networks, before the cloud is deleted. It can be repeated. */
+  release?(): Promise<void>;
   close(): Promise<void>;
 }
 

@@ -3,7 +3,9 @@ import { precondition } from "../base/errors.ts";
 import type { CloudDriverName } from "../model/cloud/cloud.ts";
 import type { CloudContext, CloudDriver } from "./driver.ts";
 
-const DRIVERS: Partial<Record<CloudDriverName, (context: CloudContext) => Promise<CloudDriver>>> = {};
+const DRIVERS: Partial<Record<CloudDriverName, (context: CloudContext) => Promise<CloudDriver>>> = {
+  ec2: async (context) => new (await import("./ec2/driver.ts")).Ec2Driver(context),
+};
 
 /** Sends no request. The caller must close the driver. */
 export async function openCloudDriver(context: CloudContext): Promise<CloudDriver> {

@@ -43,6 +43,32 @@ export function validateSshKeys(keys: readonly string[]): Violation[] {
   return keys.flatMap((key, i) => (PUBLIC_KEY.test(key) && isPrintable(key) ? [] : [{ field: `ssh-keys[${i}]`, message }]));
 }
 
+/** The cloud-config that creates the user, keys and files of a context. */
+export function toCloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefinition): object {
+  // cloud-init warns of an empty list.
+  const keys = sshKeys.length === 0 ? {} : { ssh_authorized_keys: sshKeys };
+  const account = {
+    name: user,
+    shell: "/bin/bash",
+    sudo: "ALL=(ALL) NOPASSWD:ALL",
+    ...keys,
+    ...(password === undefined ? {} : { hashed_passwd: password, lock_passwd: false }),
+  };
+  // Without a user, they apply to the image's default user.
+  const ofDefault = {
+    ...keys,
+    ...(password === undefined ? {} : { password, chpasswd: { expire: false } }),
+  };
+  const written = Object.entries(files).map(([path, content]) => ({ path, content }));
+  return {
+    manage_etc_hosts: true,
+    // By default cloud-init configures the network once per instance id. A new id would also replace the SSH host keys and rerun user-data.
+    updates: { network: { when: ["boot-new-instance", "boot"] } },
+    ...(user === undefined ? ofDefault : { users: [account] }),
+    ...(written.length === 0 ? {} : { write_files: written }),
+  };
+}
+
 type ContextInput = NonNullable<ReceivedDefinition["context"]>;
 
 const EMPTY: ContextInput = { hostname: "", user: "", sshKeys: [], password: "", userData: "", files: {}, format: "", reruns: 0 };

@@ -6,8 +6,9 @@ import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
 import type { DiskAttachment } from "../../../hypervisor/driver.ts";
 import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName, toIpv6 } from "../../../model/network/network.ts";
 import { resolveSettings } from "../../../model/settings.ts";
+import { toCloudConfig } from "../../../model/vm/cloud-init.ts";
 import type { View } from "../../../model/view.ts";
-import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.ts";
+import type { NicDefinition, Vm } from "../../../model/vm/vm.ts";
 import { SEED_FORMATS, type SeedNic } from "./formats.ts";
 
 /** The last target, so that disks added later cannot displace it. Virtio, because Debian's cloud kernel lacks SATA and IDE. */
@@ -25,34 +26,9 @@ export function seedFiles(view: View, nodeId: string, vm: Pick<Vm, "id" | "insta
     nics: nics.map((nic, i) => toSeedNic(view, nodeId, nic, i, nic === findDefaultRouteNic(view, nics))),
     // The user's own user-data is passed unchanged, and takes precedence over roost's vendor-data.
     userData: context.userData ?? "#cloud-config\n{}\n",
-    vendorData: `#cloud-config\n${JSON.stringify(cloudConfig({ ...context, sshKeys }))}\n`,
+    vendorData: `#cloud-config\n${JSON.stringify(toCloudConfig({ ...context, sshKeys }))}\n`,
   });
   return new Map(Object.entries(files));
-}
-
-function cloudConfig({ user, sshKeys = [], password, files = {} }: ContextDefinition): object {
-  // cloud-init warns of an empty list.
-  const keys = sshKeys.length === 0 ? {} : { ssh_authorized_keys: sshKeys };
-  const account = {
-    name: user,
-    shell: "/bin/bash",
-    sudo: "ALL=(ALL) NOPASSWD:ALL",
-    ...keys,
-    ...(password === undefined ? {} : { hashed_passwd: password, lock_passwd: false }),
-  };
-  // Without a user, they apply to the image's default user.
-  const ofDefault = {
-    ...keys,
-    ...(password === undefined ? {} : { password, chpasswd: { expire: false } }),
-  };
-  const written = Object.entries(files).map(([path, content]) => ({ path, content }));
-  return {
-    manage_etc_hosts: true,
-    // By default cloud-init configures the network once per instance id. A new id would also replace the SSH host keys and rerun user-data.
-    updates: { network: { when: ["boot-new-instance", "boot"] } },
-    ...(user === undefined ? ofDefault : { users: [account] }),
-    ...(written.length === 0 ? {} : { write_files: written }),
-  };
 }
 
 /** Uses network-config version 1, which cloud-init renders correctly on every distribution, unlike version 2. */

@@ -1,0 +1,223 @@
+/** Sends signed requests to the AWS APIs, and translates their errors. It never looks for credentials on the host. */
+import { Agent, type IncomingMessage, request } from "node:http";
+import { Agent as TlsAgent } from "node:https";
+import { createSecureContext, getCACertificates } from "node:tls";
+import aws4 from "aws4";
+import { XMLParser } from "fast-xml-parser";
+import { withTimeout } from "../../base/async/timeout.ts";
+import { asRoostError, denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
+import { sanitize } from "../../base/text/sanitize.ts";
+import type { CloudContext } from "../driver.ts";
+
+const API_VERSIONS = { ec2: "2016-11-15", elasticloadbalancing: "2015-12-01" } as const;
+export const REQUEST_TIMEOUT_MS = 30_000;
+const MAX_RESPONSE_BYTES = 16 * 2 ** 20;
+const MAX_PAGES = 1_000;
+/** AWS accepts a signature for 5 minutes. */
+const MAX_SKEW_MS = 240_000;
+
+const THROTTLED = /^(?:RequestLimitExceeded|Throttling|RequestThrottled|TooManyRequests)/;
+const DENIED =
+  /^(?:AuthFailure|Unauthorized|AccessDenied|InvalidClientTokenId|InvalidSignature|SignatureDoesNotMatch|OptInRequired|Blocked)/;
+const EXHAUSTED = /^(?:Insufficient|TooMany)|(?:Limit|Quota)Exceeded/;
+/** What one request has created may be unknown to the next one for a while. Images are not created right before their use. */
+const TRANSIENT = /^(?!InvalidAMI).*NotFound|^(?:Incorrect|DependencyViolation|ResourceInUse|IdempotentParameterMismatch|RequestExpired)/;
+
+const parser = new XMLParser({ parseTagValue: false, ignoreDeclaration: true, isArray: (name) => name === "item" || name === "member" });
+
+/** An element of a response. Whatever is missing or has an unexpected shape reads as empty. */
+export class Element {
+  readonly #value: unknown;
+
+  constructor(value: unknown) {
+    this.#value = value;
+  }
+
+  get(...path: string[]): Element {
+    const descend = (value: unknown, name: string): unknown => (value as Record<string, unknown> | undefined)?.[name] ?? undefined;
+    return new Element(path.reduce(descend, this.#value ?? undefined));
+  }
+
+  text(...path: string[]): string {
+    const value = this.get(...path).#value;
+    return typeof value === "string" ? value : "";
+  }
+
+  /** For identifiers, which end up in the state and in messages. */
+  id(...path: string[]): string {
+    const text = this.text(...path);
+    if (/^[\w:/.-]{1,256}$/.test(text)) return text;
+    throw unavailable(`the cloud sent a response without a valid ${path.join(".")}`, "check that the endpoint serves the EC2 API");
+  }
+
+  list(name: string): Element[] {
+    const items = this.get(name, "item").#value ?? this.get(name, "member").#value;
+    return Array.isArray(items) ? items.map((item) => new Element(item)) : [];
+  }
+
+  get exists(): boolean {
+    return this.#value !== undefined;
+  }
+}
+
+type Parameter = string | number | boolean | undefined | readonly Parameter[] | Parameters;
+export interface Parameters {
+  [name: string]: Parameter;
+}
+
+export class AwsError extends RoostError {
+  readonly code: string;
+
+  constructor({ fault, hint }: RoostError, code: string) {
+    super(fault, hint);
+    this.code = code;
+  }
+}
+
+/** Returns a rejection handler that turns these error codes into null. */
+export function ignore(codes: RegExp): (error: unknown) => null {
+  return (error) => {
+    if (error instanceof AwsError && codes.test(error.code)) return null;
+    throw error;
+  };
+}
+
+export interface HttpRequest {
+  method: string;
+  path: string;
+  headers?: Record<string, string>;
+  body: string | Buffer;
+}
+
+export class AwsClient {
+  readonly #context: CloudContext;
+  readonly #agent: Agent;
+  #clockOffsetMs = 0;
+
+  constructor(context: CloudContext) {
+    this.#context = context;
+    // A request on a connection that the server has just closed would have an unknown outcome, so idle ones are closed first.
+    const options = { keepAlive: true, timeout: 4_000 };
+    const trust = () => createSecureContext({ ca: [...getCACertificates("bundled"), ...getCACertificates("system")] });
+    this.#agent = context.cloud.endpoint.startsWith("http:") ? new Agent(options) : new TlsAgent({ ...options, secureContext: trust() });
+  }
+
+  /** Calls an action of the Query API. */
+  async call(action: string, parameters: Parameters = {}, service: keyof typeof API_VERSIONS = "ec2"): Promise<Element> {
+    const pairs = flatten({ Action: action, Version: API_VERSIONS[service], ...parameters }, "", service === "ec2" ? "." : ".member.");
+    const text = await this.send(service, action, { method: "POST", path: "/", body: new URLSearchParams(pairs).toString() });
+    const response = parseXml(text).get(`${action}Response`);
+    // A truncated listing must not pass for an empty one.
+    if (!response.exists)
+      throw unavailable(`the cloud sent an invalid response to ${action}`, "check that the endpoint serves the EC2 API");
+    return service === "ec2" ? response : response.get(`${action}Result`);
+  }
+
+  /** Returns the items of the list `name` from all pages. */
+  async list(action: string, name: string, parameters: Parameters = {}, service: keyof typeof API_VERSIONS = "ec2"): Promise<Element[]> {
+    const [parameter, field] = service === "ec2" ? ["NextToken", "nextToken"] : ["Marker", "NextMarker"];
+    const items: Element[] = [];
+    for (let page = 0, token = ""; page < MAX_PAGES; page++) {
+      const response = await this.call(action, { ...parameters, [parameter]: token || undefined }, service);
+      items.push(...response.list(name));
+      token = response.text(field);
+      if (token === "") return items;
+    }
+    throw unavailable(`the cloud sent more than ${MAX_PAGES} pages in response to ${action}`);
+  }
+
+  /** Returns the body of a successful response. */
+  async send(service: string, action: string, http: HttpRequest): Promise<string> {
+    let reply = await this.#exchange(service, action, http);
+    // A request with an expired signature was not executed, so it is safe to send it again.
+    if (this.#correctClock(reply.message)) reply = await this.#exchange(service, action, http);
+    if ((reply.message.statusCode ?? 0) < 300) return reply.text;
+    throw toError(action, reply.message, reply.text);
+  }
+
+  /** The wall time of the cloud, within a few minutes. */
+  get nowMs(): number {
+    return this.#context.clock.wallMs() + this.#clockOffsetMs;
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  #correctClock({ statusCode = 0, headers }: IncomingMessage): boolean {
+    const skewMs = Date.parse(headers.date ?? "") - this.nowMs;
+    const isSkewed = [400, 401, 403].includes(statusCode) && Math.abs(skewMs) > MAX_SKEW_MS;
+    if (isSkewed) this.#clockOffsetMs += skewMs;
+    return isSkewed;
+  }
+
+  async #exchange(service: string, action: string, { method, path, body, headers }: HttpRequest) {
+    const { cloud, clock } = this.#context;
+    const { region } = cloud;
+    const url = new URL(path, cloud.endpoint || `https://${service}.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`);
+    const date = new Date(this.nowMs).toISOString().replace(/[:-]|\.\d{3}/g, "");
+    const signed = aws4.sign(
+      { host: url.host, service, region, method, path, body, headers: { ...headers, "X-Amz-Date": date } },
+      { accessKeyId: cloud.accessKeyId, secretAccessKey: cloud.secret },
+    );
+    const outgoing = request(url, { method, headers: signed.headers, agent: this.#agent });
+    const receive = async (): Promise<{ message: IncomingMessage; text: string }> => {
+      const message = await new Promise<IncomingMessage>((resolve, reject) =>
+        outgoing.on("response", resolve).on("error", reject).end(body),
+      );
+      let text = "";
+      for await (const part of message.setEncoding("utf8") as AsyncIterable<string>)
+        if ((text += part).length > MAX_RESPONSE_BYTES) throw new Error("the response is too large");
+      return { message, text };
+    };
+    try {
+      return await withTimeout(receive(), REQUEST_TIMEOUT_MS, `the request ${action} to ${url.host}`, clock);
+    } catch (error) {
+      outgoing.destroy();
+      if (error instanceof RoostError) throw error;
+      const reason = asRoostError(error).message || String((error as NodeJS.ErrnoException).code);
+      throw unavailable(`no response to ${action} from ${url.host}: ${reason}`, "check the endpoint, and that the voters can reach it");
+    }
+  }
+}
+
+/** `{ A: [{ B: 1 }] }` becomes `A.1.B=1` for EC2, and `A.member.1.B=1` for the other services. */
+function flatten(value: Parameter, path: string, separator: string): [string, string][] {
+  if (value === undefined) return [];
+  if (typeof value !== "object") return [[path, String(value)]];
+  if (Array.isArray(value)) return value.flatMap((item: Parameter, i) => flatten(item, `${path}${separator}${i + 1}`, separator));
+  return Object.entries(value).flatMap(([key, item]) => flatten(item, path === "" ? key : `${path}.${key}`, separator));
+}
+
+function parseXml(text: string): Element {
+  try {
+    return new Element(text.includes("<!DOCTYPE") ? undefined : parser.parse(text.trimStart(), true));
+  } catch {
+    return new Element(undefined);
+  }
+}
+
+export function parseJson(text: string): Element {
+  try {
+    return new Element(JSON.parse(text));
+  } catch {
+    return new Element(undefined);
+  }
+}
+
+function toError(action: string, { statusCode: status = 0, headers }: IncomingMessage, text: string): AwsError {
+  const xml = parseXml(text);
+  const shapes = [xml.get("Response", "Errors", "Error"), xml.get("ErrorResponse", "Error"), parseJson(text)];
+  const error = shapes.find((shape) => shape.exists) ?? xml;
+  const code = /^[\w.]{1,64}/.exec(error.text("Code") || String(headers["x-amzn-errortype"] ?? ""))?.[0] ?? `HTTP ${status}`;
+  const message = sanitize((error.text("Message") || error.text("message")).slice(0, 300)).replace(/\.$/, "");
+  return new AwsError(classify(code, status, `${action} failed with ${code}${message === "" ? "" : `: ${message}`}`), code);
+}
+
+function classify(code: string, status: number, reason: string): RoostError {
+  if (THROTTLED.test(code) || status === 429) return unavailable(`the cloud is throttling requests: ${reason}`);
+  if (DENIED.test(code) || status === 401 || status === 403)
+    return denied(reason, "check the access key, the secret key and their IAM policy; see `roost docs ec2`");
+  if (EXHAUSTED.test(code)) return new RoostError({ kind: "exhausted", reason: `the cloud has no capacity: ${reason}` });
+  return TRANSIENT.test(code) || status !== 400 ? unavailable(reason) : invalid("", reason);
+}
