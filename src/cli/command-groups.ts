@@ -50,6 +50,7 @@ const ROOT: Overview = {
         uninstall: "Remove the roost system service",
         config: "Show the configuration of this host's agent",
         state: "Back up and restore the cluster state",
+        datacenter: "Show the health of all datacenters",
       },
     },
     {

@@ -30,6 +30,7 @@ import { addNodeCommands } from "./commands/node/node.ts";
 import { addPolicyVerbs, addZoneCommands } from "./commands/placement/policy.ts";
 import { addSubscriptionVerbs } from "./commands/cluster/subscription.ts";
 import { addTaskCommands } from "./commands/task.ts";
+import { addDatacenterCommands } from "./commands/cluster/datacenter.ts";
 import { addStatusCommand } from "./commands/cluster/status.ts";
 import { addTopCommand } from "./commands/cluster/top.ts";
 import { addTrashCommands } from "./commands/vm/trash.ts";
@@ -129,6 +130,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addAuditCommands(program, io);
   addSchedulerCommands(program, io, handlers);
   addStatusCommand(program);
+  addDatacenterCommands(program);
   addTopCommand(program, io);
   addAlertCommands(program, io);
   addEventCommands(program, io);

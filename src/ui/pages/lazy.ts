@@ -6,6 +6,7 @@ export { Backups } from "./backups/list.tsx";
 export { BackupSchedules, BackupStores } from "./backups/stores.tsx";
 export { ClusterStorage } from "./storage/cluster.tsx";
 export { CreateVm } from "./vm/create.tsx";
+export { Datacenters } from "./datacenters.tsx";
 export { Failovers } from "./ha/failovers.tsx";
 export { Images } from "./storage/images.tsx";
 export { Networks, Resources, Vdcs } from "./resources.tsx";

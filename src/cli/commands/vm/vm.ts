@@ -30,6 +30,7 @@ import { addVmVerbs } from "./lifecycle.ts";
 import { type FetchedVm, getVm, listAllVms, SELECTOR } from "./select.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { printVmsByDatacenter } from "../cluster/datacenter.ts";
 import { addCloneCommand } from "./clone.ts";
 import { formatReplica, formatReplicaAge } from "../../../model/storage/replica-status.ts";
 import { addFailoverCommand } from "./failover.ts";
@@ -239,7 +240,9 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .option(...SELECTOR)
     .addOption(new Option("--label <key=value...>").hideHelp())
     .option("--foreign", "List libvirt VMs that roost does not manage; adopt them with `roost vm adopt`")
-    .sessionAction(async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean }) => {
+    .addOption(new Option("--all-datacenters", "Also list the VMs of other datacenters").conflicts(["node", "selector", "label", "foreign"]))
+    .sessionAction(async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean; allDatacenters?: boolean }) => {
+      if (options.allDatacenters === true) return await printVmsByDatacenter(session);
       if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
       const labels = [...(options.selector ?? []), ...(options.label ?? [])];
       const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });

@@ -1,0 +1,108 @@
+/** A connection to another roost cluster as an ordinary API client. Nothing that the other side sends is trusted. */
+import { X509Certificate } from "node:crypto";
+import { asRoostError, denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
+import { createClient, type RpcClient } from "../../base/rpc/client.ts";
+import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
+import { fetchServerChain } from "../../base/rpc/server-certificates.ts";
+import { sanitize } from "../../base/text/sanitize.ts";
+import type { CloudSpec } from "../../model/cloud/cloud.ts";
+
+const MAX_TEXT_LENGTH = 300;
+const PAGE_SIZE = 500;
+/** A hostile cluster could return page tokens forever. */
+const MAX_PAGES = 20;
+
+export const LINEARIZABLE = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
+
+export type RemoteSpec = Pick<CloudSpec, "endpoint" | "caFingerprint" | "secret">;
+
+export class RemoteCluster {
+  readonly endpoints: string[];
+  readonly #spec: RemoteSpec;
+  readonly #timeoutMs: number;
+  #client: Promise<RpcClient> | null = null;
+
+  /** @param spec with its secret decrypted */
+  constructor(spec: RemoteSpec, timeoutMs: number) {
+    this.endpoints = spec.endpoint.split(",").map((endpoint) => endpoint.trim());
+    this.#spec = spec;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** @throws RoostError of one of the kinds that the driver contract allows, with the other cluster's own error as its cause */
+  async call<S extends ServiceName, M extends UnaryMethod<S>>(service: S, method: M, request: Request<S, M>): Promise<ResponseOut<S, M>> {
+    const client = await (this.#client ??= this.#connect().catch((error: unknown) => {
+      this.#client = null;
+      throw error;
+    }));
+    return await client.call(service, method, request, { timeoutMs: this.#timeoutMs }).catch((thrown: unknown) => {
+      throw toCloudError(asRoostError(thrown));
+    });
+  }
+
+  async close(): Promise<void> {
+    const client = this.#client;
+    this.#client = null;
+    (await client?.catch(() => null))?.close();
+  }
+
+  /** The token is only ever sent over a connection that the pinned CA has verified. */
+  async #connect(): Promise<RpcClient> {
+    const ca = await Promise.any(this.endpoints.map((endpoint) => this.#fetchCa(endpoint))).catch(({ errors }: AggregateError) => {
+      const failures = (errors as unknown[]).map(asRoostError);
+      throw failures.find(({ fault }) => fault.kind === "denied") ?? unavailable(failures.map(({ message }) => message).join("; "));
+    });
+    return createClient({ endpoints: this.endpoints, tls: { ca }, token: this.#spec.secret });
+  }
+
+  async #fetchCa(endpoint: string): Promise<string> {
+    const chain = await fetchServerChain(endpoint, this.#timeoutMs).catch((error: Error) => {
+      throw unavailable(`${endpoint}: ${cleanText(error.message)}`);
+    });
+    const pinned = normalizeFingerprint(this.#spec.caFingerprint);
+    const ca = chain.map((der) => new X509Certificate(der)).find(({ fingerprint256 }) => normalizeFingerprint(fingerprint256) === pinned);
+    if (ca !== undefined) return ca.toString();
+    throw denied(
+      `the CA of ${endpoint} does not have the configured fingerprint`,
+      "compare the fingerprint with the output of `roost cluster show` in that cluster",
+    );
+  }
+}
+
+function normalizeFingerprint(text: string): string {
+  return text.replaceAll(":", "").toLowerCase();
+}
+
+/** Makes the other cluster's text safe to store and display. */
+export function cleanText(text: string): string {
+  return sanitize(text.slice(0, MAX_TEXT_LENGTH));
+}
+
+/** Its hints are dropped, because their commands would run against the wrong cluster. */
+function toCloudError(cause: RoostError): RoostError {
+  const reason = cleanText(cause.message);
+  const { kind } = cause.fault;
+  if (kind === "denied" || kind === "exhausted") return new RoostError({ kind, reason }, undefined, { cause });
+  if (kind === "invalid" || kind === "not-found" || kind === "unsupported")
+    return new RoostError({ kind: "invalid", violations: [{ field: "", message: reason }] }, undefined, { cause });
+  return unavailable(reason, undefined, { cause });
+}
+
+/** For `catch`: turns this kind of error from the other cluster into null. */
+export function nullIf(kind: "not-found" | "exists"): (error: unknown) => null {
+  return (error) => {
+    if (error instanceof Error && error.cause instanceof RoostError && error.cause.fault.kind === kind) return null;
+    throw error;
+  };
+}
+
+export async function fetchPages<Page extends { nextPageToken: string }>(
+  fetchPage: (page: { pageSize: number; pageToken: string }) => Promise<Page>,
+): Promise<Page[]> {
+  const pages: Page[] = [];
+  do {
+    if (pages.length === MAX_PAGES) throw invalid("", `the other cluster returned more than ${MAX_PAGES * PAGE_SIZE} rows`);
+    pages.push(await fetchPage({ pageSize: PAGE_SIZE, pageToken: pages.at(-1)?.nextPageToken ?? "" }));
+  } while (pages.at(-1)?.nextPageToken !== "");
+  return pages;
+}

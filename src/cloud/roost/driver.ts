@@ -1,0 +1,241 @@
+/**
+ * Another roost cluster as a cloud (docs/design/058-datacenters.md). An instance is an ordinary VM there, with the id `VDC/VM_ID`. Its name is
+ * derived from this cluster, the VM and the generation, so the other cluster's unique names rule out a second one.
+ */
+import { createHash } from "node:crypto";
+import { denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
+import { newRequestId } from "../../base/ids.ts";
+import type { Vm__Output as RemoteVm, VmDefinition } from "../../gen/roost/v1/vm.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { CloudContext, CloudDriver, Instance, InstanceRef, InstanceSpec, InstanceState } from "../driver.ts";
+import { cleanText, fetchPages, LINEARIZABLE, nullIf, RemoteCluster } from "./client.ts";
+import { LABELS } from "./labels.ts";
+import { type Access, chooseNetwork, findTunnelEndpoints, forwardTunnelPort } from "./tunnel.ts";
+
+const TIMEOUT_MS = 15_000;
+/** How long `list` keeps showing a terminated instance. */
+const TERMINATED_LISTED_MS = 3_600_000;
+
+const STATES: Readonly<Record<RemoteVm["state"], InstanceState>> = {
+  pending: "pending",
+  prolog: "pending",
+  boot: "pending",
+  recovering: "pending",
+  running: "running",
+  paused: "running",
+  migrating: "running",
+  unknown: "running",
+  shutdown: "stopping",
+  suspended: "stopped",
+  stopped: "stopped",
+  failed: "stopped",
+  epilog: "terminating",
+  deleted: "terminating",
+};
+
+export class RoostDriver implements CloudDriver {
+  readonly #context: CloudContext;
+  readonly #remote: RemoteCluster;
+  /** The instances that this driver has seen. A deleted VM leaves no row in the other cluster's list, so `list` has to ask about it. */
+  readonly #seen = new Map<string, InstanceRef & { terminatedAtMs?: number }>();
+
+  constructor(context: CloudContext) {
+    this.#context = context;
+    this.#remote = new RemoteCluster(context.cloud, TIMEOUT_MS);
+  }
+
+  async check(): Promise<void> {
+    await this.#readAccess();
+  }
+
+  async list(): Promise<Instance[]> {
+    const labels = [`${LABELS.cluster}=${this.#context.clusterId}`];
+    const pages = await fetchPages((page) => this.#remote.call("VmService", "ListVms", { ...LINEARIZABLE, ...page, labels }));
+    const instances = await this.#toInstances(pages.flatMap(({ vms }) => vms));
+    const listed = new Set(instances.map(({ id }) => id));
+    const nowMs = this.#context.clock.monotonicMs();
+    for (const [id, seen] of this.#seen) {
+      if (listed.has(id)) continue;
+      if (seen.terminatedAtMs === undefined && (await this.#findVm(id)) !== null) continue;
+      if (nowMs - (seen.terminatedAtMs ??= nowMs) > TERMINATED_LISTED_MS) this.#seen.delete(id);
+      else instances.push(toTerminated(id, seen));
+    }
+    return instances;
+  }
+
+  async launch(spec: InstanceSpec): Promise<Instance> {
+    const access = await this.#readAccess();
+    const name = getRemoteName(this.#context.clusterId, spec);
+    let vm = await this.#getVm(name);
+    if (vm === null) {
+      // The other cluster remembers a deleted VM for as long as it stores the task that deleted it.
+      const past = await this.#remote.call("VmService", "GetVmHistory", { ...LINEARIZABLE, vm: name }).catch(nullIf("not-found"));
+      if (past?.deleted === true) return toTerminated(cleanText(`${access.vdc}/${past.vmId}`), spec);
+      vm = await this.#create(name, spec, access);
+    }
+    const ref = this.#parseRef(vm);
+    if (ref?.vmId !== spec.vmId || ref.generation !== spec.generation)
+      throw invalid("name", `the other cluster already has a VM named ${name} that this cluster did not create`);
+    await forwardTunnelPort(this.#remote, vm);
+    return (await this.#toInstances([vm]))[0]!;
+  }
+
+  async start(id: string): Promise<void> {
+    const vm = await this.#requireVm(id);
+    if (vm.desired !== "on" || STATES[vm.state] === "stopped") await this.#remote.call("VmService", "StartVm", this.#toRequest(vm));
+  }
+
+  async stop(id: string, how: "graceful" | "force"): Promise<void> {
+    const vm = await this.#requireVm(id);
+    if (STATES[vm.state] === "stopped" || (vm.state === "shutdown" && how === "graceful")) return;
+    // A guest that has not started yet cannot be asked.
+    const force = how === "force" || vm.state === "prolog" || vm.state === "recovering";
+    await this.#remote.call("VmService", "ShutdownVm", { ...this.#toRequest(vm), force });
+  }
+
+  async reboot(id: string): Promise<void> {
+    await this.#remote.call("VmService", "RestartVm", this.#toRequest(await this.#requireVm(id)));
+  }
+
+  async terminate(id: string): Promise<InstanceState> {
+    const vm = await this.#findVm(id);
+    if (vm === null) return "terminated";
+    if (vm.desired !== "deleted")
+      await this.#remote.call("VmService", "DeleteVm", { ...this.#toRequest(vm), now: true, force: true }).catch(nullIf("not-found"));
+    return "terminating";
+  }
+
+  async readCpuLoad(ids: readonly string[]): Promise<Map<string, number>> {
+    const { vms } = await this.#remote.call("UsageService", "ListUsage", {});
+    const loads = new Map(vms.map(({ vmId, cpus, usage }) => [vmId, ((usage?.cpuPercent ?? Number.NaN) / 100) * cpus]));
+    const found = ids.map((id) => [id, loads.get(parseId(id).vmId) ?? Number.NaN] as const);
+    return new Map(found.filter(([, load]) => Number.isFinite(load) && load >= 0));
+  }
+
+  close(): Promise<void> {
+    return this.#remote.close();
+  }
+
+  /** The token decides where VMs are created: in the one vdc that it operates, or else in `default`. */
+  async #readAccess(): Promise<Access> {
+    const { grants, clusterId } = await this.#remote.call("UserService", "GetCaller", {});
+    if (clusterId === this.#context.clusterId) throw invalid("endpoint", "expected another cluster, but this is the cluster itself");
+    const role = grants?.role ?? "";
+    const vdcs = Object.entries(grants?.vdcs ?? {}).flatMap(([vdc, granted]) => (isOperator(granted) ? [vdc] : []));
+    const [vdc = isOperator(role) ? DEFAULT_VDC : undefined, ...others] = vdcs;
+    if (vdc === undefined || others.length > 0)
+      throw denied("the API token needs the operator role in exactly one vdc, or in the whole cluster", "see `roost docs datacenters`");
+    return { vdc, isAdmin: role === "admin", canSee: (name) => !["", "none"].includes(role) || Object.hasOwn(grants?.vdcs ?? {}, name) };
+  }
+
+  async #create(name: string, spec: InstanceSpec, access: Access): Promise<RemoteVm> {
+    const network = spec.tunnelPort === null ? null : await chooseNetwork(this.#remote, access);
+    // It has no `clouds`, so the other cluster never passes it on.
+    const definition: VmDefinition = {
+      name,
+      vdc: access.vdc,
+      cpus: spec.cpus,
+      memoryMib: spec.memoryMib,
+      disks: [{ image: spec.image, sizeBytes: spec.diskBytes ?? 0 }],
+      nics: network === null ? [] : [{ network }],
+      context: { hostname: spec.name, ...spec.context },
+      labels: {
+        [LABELS.cluster]: this.#context.clusterId,
+        [LABELS.vm]: spec.vmId,
+        [LABELS.generation]: String(spec.generation),
+        [LABELS.name]: spec.name,
+        ...(spec.tunnelPort !== null && { [network === null ? LABELS.forwardedPort : LABELS.directPort]: String(spec.tunnelPort) }),
+      },
+    };
+    try {
+      // A full cluster would accept the VM and leave it pending, while another cloud might have capacity.
+      const { vms } = await this.#remote.call("VmService", "CreateVm", { definitions: [definition], dryRun: true });
+      const [reason] = vms[0]?.pendingReasons ?? [];
+      if (reason !== undefined)
+        throw new RoostError({ kind: "exhausted", reason: `no node of the other cluster can run the VM (${cleanText(reason.detail)})` });
+      const created = await this.#remote.call("VmService", "CreateVm", { definitions: [definition], requestId: this.#newRequestId() });
+      if (created.vms[0] === undefined) throw unavailable(`the other cluster did not return VM ${name}`);
+      return created.vms[0];
+    } catch (error) {
+      // Another attempt may have created it in the meantime.
+      const existing = await this.#getVm(name);
+      if (existing === null) throw error;
+      return existing;
+    }
+  }
+
+  async #getVm(vm: string): Promise<RemoteVm | null> {
+    return (await this.#remote.call("VmService", "GetVm", { ...LINEARIZABLE, vm }).catch(nullIf("not-found")))?.vm ?? null;
+  }
+
+  /**
+   * Null proves that the instance is terminated: the read is linearizable, the other cluster removes a VM's row only after its claim has ended,
+   * and the token could see the row if it existed.
+   */
+  async #findVm(id: string): Promise<RemoteVm | null> {
+    const { vdc, vmId } = parseId(id);
+    const vm = await this.#getVm(vmId);
+    if (vm !== null && this.#parseRef(vm) === null) throw invalid("id", `VM ${id} of the other cluster does not belong to this cluster`);
+    if (vm === null && !(await this.#readAccess()).canSee(vdc))
+      throw denied(`the API token has no role in vdc ${vdc} anymore, so the state of VM ${vmId} is unknown`);
+    return vm;
+  }
+
+  async #requireVm(id: string): Promise<RemoteVm> {
+    const vm = await this.#findVm(id);
+    if (vm === null || vm.desired === "deleted") throw invalid("id", `VM ${id} of the other cluster has been deleted`);
+    return vm;
+  }
+
+  /** Null unless this cluster created the VM. */
+  #parseRef({ definition }: RemoteVm): InstanceRef | null {
+    const labels = definition?.labels ?? {};
+    const generation = Number(labels[LABELS.generation]);
+    if (labels[LABELS.cluster] !== this.#context.clusterId || !Number.isSafeInteger(generation)) return null;
+    return { vmId: cleanText(labels[LABELS.vm] ?? ""), generation };
+  }
+
+  async #toInstances(vms: readonly RemoteVm[]): Promise<Instance[]> {
+    const endpoints = await findTunnelEndpoints(this.#remote, vms);
+    return vms.flatMap((vm) => {
+      const ref = this.#parseRef(vm);
+      if (ref === null) return [];
+      const id = cleanText(`${vm.definition?.vdc || DEFAULT_VDC}/${vm.id}`);
+      this.#seen.set(id, { ...ref });
+      return [{ ...ref, id, state: toState(vm), tunnelEndpoint: endpoints.get(vm.id) ?? null }];
+    });
+  }
+
+  #toRequest({ id }: RemoteVm): { vm: string; requestId: string } {
+    return { vm: id, requestId: this.#newRequestId() };
+  }
+
+  /** With an id, a request that fails over to another endpoint is executed once. */
+  #newRequestId(): string {
+    return newRequestId(this.#context.clock.wallMs());
+  }
+}
+
+function getRemoteName(clusterId: string, { vmId, generation }: InstanceRef): string {
+  return `burst-${createHash("sha256").update(`${clusterId}/${vmId}/${generation}`).digest("hex").slice(0, 16)}`;
+}
+
+function parseId(id: string): { vdc: string; vmId: string } {
+  const [, vdc, vmId] = /^([a-z\d-]+)\/([\da-f-]{36})$/.exec(id) ?? [];
+  if (vdc === undefined || vmId === undefined) throw invalid("id", `expected VDC/VM_ID, not ${JSON.stringify(id)}`);
+  return { vdc, vmId };
+}
+
+function isOperator(role: string): boolean {
+  return role === "operator" || role === "admin";
+}
+
+function toState({ state, desired }: RemoteVm): InstanceState {
+  if (desired === "deleted") return "terminating";
+  // A newer version may have more states.
+  return Object.hasOwn(STATES, state) ? STATES[state] : "pending";
+}
+
+function toTerminated(id: string, { vmId, generation }: InstanceRef): Instance {
+  return { id, vmId, generation, state: "terminated", tunnelEndpoint: null };
+}

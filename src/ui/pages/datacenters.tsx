@@ -1,0 +1,98 @@
+/** The health and the VMs of all datacenters. Each one loads on its own, so one that is unreachable does not delay the others. */
+import type { JSX } from "preact";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatBytes } from "../../base/units.ts";
+import type {
+  Datacenter__Output,
+  DatacenterRef__Output,
+  GetDatacenterResponse__Output,
+  ListDatacentersResponse__Output,
+} from "../../gen/roost/v1/datacenter.ts";
+import { formatNodeState } from "../../model/node/node.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
+import { PERIODIC, useQuery } from "../client/store.ts";
+import { ErrorMessage, type Shape, StatusBadge } from "../components/basics.tsx";
+import { Table, Timestamp } from "../components/table.tsx";
+
+const HEALTH: Readonly<Record<Datacenter__Output["health"], readonly [Shape, string]>> = {
+  ok: ["run", "Healthy"],
+  warning: ["wait", "Needs attention"],
+  error: ["bad", "Error"],
+  unreachable: ["bad", "Unreachable"],
+};
+
+const VM_SHAPES: ReadonlyMap<string, Shape> = new Map([
+  ["running", "run"],
+  ["pending", "wait"],
+  ["unknown", "wait"],
+  ["stopped", "off"],
+  ["suspended", "off"],
+  ["paused", "off"],
+  ["failed", "bad"],
+]);
+
+export function Datacenters(): JSX.Element {
+  const { value, error } = useQuery<ListDatacentersResponse__Output>("/datacenters", ["cloud"]).value;
+  return (
+    <>
+      <h1>Datacenters</h1>
+      {error !== null && <ErrorMessage what="Could not load the datacenters." error={error} />}
+      {value?.datacenters.length === 1 && (
+        <p>
+          This cluster is the only datacenter. To add another roost cluster, <a href="/resources/cloud">create a cloud</a> with the driver{" "}
+          <code>roost</code>.
+        </p>
+      )}
+      {value?.datacenters.map((one) => (
+        <DatacenterSection key={one.id} {...one} />
+      ))}
+    </>
+  );
+}
+
+function DatacenterSection({ id, name, local }: DatacenterRef__Output): JSX.Element {
+  const { value, error } = useQuery<GetDatacenterResponse__Output>(`/datacenters/${id}`, [PERIODIC]).value;
+  const datacenter = value?.datacenter ?? undefined;
+  return (
+    <section class="stack">
+      <h2>{local ? `${name} (this cluster)` : name}</h2>
+      {datacenter !== undefined && <Summary {...datacenter} />}
+      <Table
+        rows={datacenter?.vms}
+        error={error}
+        rowKey={(vm) => vm.name}
+        searchTerms={(vm) => [vm.name, vm.instanceOf, vm.vdc, vm.node, vm.ip]}
+        columns={[
+          ["VM", (vm) => (local || vm.instanceOf !== "" ? <VmLink name={vm.instanceOf || vm.name} /> : vm.name)],
+          ["State", ({ state }) => <StatusBadge shape={VM_SHAPES.get(state) ?? "go"}>{formatVmState(state)}</StatusBadge>],
+          ["Node", (vm) => vm.node, "lo"],
+          ["VDC", (vm) => vm.vdc, "lo"],
+          ["Address", (vm) => vm.ip, "lo"],
+          ["CPUs", (vm) => vm.cpus, "n lo"],
+          ["Memory", (vm) => formatBytes(vm.memoryMib * 2 ** 20), "n lo"],
+        ]}
+      />
+    </section>
+  );
+}
+
+function VmLink({ name }: { name: string }): JSX.Element {
+  return <a href={`/vms/${encodeURIComponent(name)}`}>{name}</a>;
+}
+
+function Summary({ health, problems, nodes, vms, seenAtMs }: Datacenter__Output): JSX.Element {
+  const [shape, label] = HEALTH[health];
+  const counts = [...nodes.map(({ state, count }) => `${formatCount(count, "node")} ${formatNodeState(state)}`), formatCount(vms.length, "VM")];
+  return (
+    <>
+      <p>
+        <StatusBadge shape={shape}>{label}</StatusBadge> {problems.join("; ")}
+      </p>
+      {seenAtMs !== 0 && (
+        <p class="soft">
+          {counts.join(", ")}. Last response: <Timestamp ms={seenAtMs} />
+        </p>
+      )}
+    </>
+  );
+}
