@@ -23,6 +23,7 @@ const PATHS = [
   "/vms/web1?tab=snapshots",
   "/snapshots",
   "/templates",
+  "/datacenters",
   "/vms/nobody",
   "/nodes",
   "/nodes/n2",

@@ -39,7 +39,7 @@ export function Datacenters(): JSX.Element {
       {error !== null && <ErrorMessage what="Could not load the datacenters." error={error} />}
       {value?.datacenters.length === 1 && (
         <p>
-          This cluster is the only datacenter. To add another roost cluster, <a href="/resources/cloud">create a cloud</a> with the driver{" "}
+          This cluster is the only datacenter. To add another roost cluster, <a href="/resources/clouds">create a cloud</a> with the driver{" "}
           <code>roost</code>.
         </p>
       )}
