@@ -5,6 +5,7 @@ import type { CloudContext, CloudDriver } from "./driver.ts";
 
 const DRIVERS: Partial<Record<CloudDriverName, (context: CloudContext) => Promise<CloudDriver>>> = {
   ec2: async (context) => new (await import("./ec2/driver.ts")).Ec2Driver(context),
+  roost: async (context) => new (await import("./roost/driver.ts")).RoostDriver(context),
 };
 
 /** Sends no request. The caller must close the driver. */

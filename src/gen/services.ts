@@ -6,6 +6,7 @@ import type { BackupService } from "./roost/v1/backup.ts";
 import type { BenchService } from "./roost/v1/bench.ts";
 import type { ClusterService } from "./roost/v1/cluster.ts";
 import type { ConsoleService } from "./roost/v1/console.ts";
+import type { DatacenterService } from "./roost/v1/datacenter.ts";
 import type { DoctorService } from "./roost/v1/doctor.ts";
 import type { DryRunService } from "./roost/v1/dry_run.ts";
 import type { FirewallService } from "./roost/v1/firewall.ts";
@@ -40,6 +41,7 @@ export interface Services {
   BenchService: BenchService;
   ClusterService: ClusterService;
   ConsoleService: ConsoleService;
+  DatacenterService: DatacenterService;
   DoctorService: DoctorService;
   DryRunService: DryRunService;
   FirewallService: FirewallService;

@@ -2,10 +2,10 @@
 import { withTimeout } from "../../../base/async/timeout.ts";
 import { asRoostError, notFound } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { decryptCloud } from "../../../cluster/secrets/cloud-secrets.ts";
 import type { Consistency } from "../../../gen/roost/v1/common.ts";
 import type { Datacenter, DatacenterRef__Output } from "../../../gen/roost/v1/datacenter.ts";
 import type { Cloud } from "../../../model/cloud/cloud.ts";
-import { CLOUD } from "../../../model/resources/cloud.ts";
 import type { View } from "../../../model/view.ts";
 import { DEFAULT_VDC } from "../../../model/vm/vm.ts";
 import { type CallContext, readState } from "../../context.ts";
@@ -54,8 +54,8 @@ async function readLocal(context: CallContext, consistency: Consistency): Promis
   );
   const vms = rows.map((vm) => {
     const { name, vdc = DEFAULT_VDC, cpus, memoryMib } = vm.definition;
-    const { node = "", addresses = [] } = toVm(view, vm, context.identity);
-    return { name, vdc, state: vm.state, node, cpus, memoryMib, ip: addresses[0]?.ip ?? "" };
+    const { node, addresses } = toVm(view, vm, context.identity);
+    return { name, vdc, state: vm.state, node, cpus, memoryMib, ip: addresses?.[0]?.ip };
   });
   return { health, problems, nodes, vms, seenAtMs: context.nowMs() };
 }
@@ -73,6 +73,6 @@ function readShared(context: CallContext, view: View, cloud: Cloud): Promise<Dat
 
 async function readRemote({ vault, nowMs }: CallContext, view: View, cloud: Cloud): Promise<Datacenter> {
   const { readDatacenter } = await import("../../../cloud/roost/overview.ts");
-  const spec = CLOUD.mapSecrets!(cloud, (secret) => vault.open(view, secret));
+  const spec = decryptCloud(vault, view, cloud);
   return { ...(await readDatacenter(spec, view.cluster?.id ?? "", TIMEOUT_MS)), seenAtMs: nowMs() };
 }

@@ -1,0 +1,105 @@
+/** The `roost` cloud driver, against the real API of a cluster in memory. */
+import t, { type Test } from "tap";
+import { systemClock } from "../../src/base/clock.ts";
+import { silentLogger } from "../../src/base/log.ts";
+import type { CloudDriver, InstanceSpec } from "../../src/cloud/driver.ts";
+import { RoostDriver } from "../../src/cloud/roost/driver.ts";
+import type { CloudSpec } from "../../src/model/cloud/cloud.ts";
+import { catchError, LIMITS } from "../support/api/users.ts";
+import { startOtherCluster } from "./other-cluster.ts";
+
+const SPEC: InstanceSpec = {
+  vmId: "vm-1",
+  generation: 1,
+  name: "web1",
+  vdc: "default",
+  type: "",
+  cpus: 2,
+  memoryMib: 512,
+  image: "debian-13",
+  diskBytes: null,
+  context: { userData: "#!/bin/sh\n" },
+  tunnelPort: 51_820,
+};
+
+function open(t: Test, cloud: CloudSpec, clusterId = "home"): CloudDriver {
+  const driver = new RoostDriver({ cloud, clusterId, clock: systemClock, log: silentLogger });
+  t.teardown(() => driver.close());
+  return driver;
+}
+
+t.test("it trusts only the pinned CA, and skips an endpoint that is down", async (t) => {
+  const { cloud, cluster } = await startOtherCluster(t);
+  t.equal(await catchError(open(t, { ...cloud, endpoint: `127.0.0.1:1,${cloud.endpoint}` }).check()), null);
+  t.match(await catchError(open(t, { ...cloud, caFingerprint: "ab".repeat(32) }).check()), { kind: "denied", reason: /fingerprint/ });
+  t.match(await catchError(open(t, { ...cloud, secret: "wrong" }).check()), { kind: "denied" });
+  t.match(await catchError(open(t, { ...cloud, endpoint: "127.0.0.1:1" }).check()), { kind: "unavailable" });
+  t.match(await catchError(open(t, cloud, cluster.clusterId).check()), { kind: "invalid" }, "a cluster is not its own cloud");
+});
+
+t.test("with an admin's token, the tunnel goes through a port forward that is deleted with the VM", async (t) => {
+  const { cloud, cluster } = await startOtherCluster(t);
+  const { state } = cluster.store;
+  const driver = open(t, cloud);
+  const [first, second] = await Promise.all([driver.launch(SPEC), open(t, cloud).launch(SPEC)]);
+  t.same(second, first, "two leaders get the same instance");
+  t.match(first.tunnelEndpoint, /^127\.0\.0\.1:29\d{3}$/);
+  t.match([...state.portForwards.values()], [{ protocol: "udp", vmPort: 51_820 }]);
+  const [vm, ...others] = state.vms.values();
+  t.same(others, []);
+  t.match(vm?.definition.context, { hostname: "web1", userData: "#!/bin/sh\n" });
+  t.equal(vm?.definition.clouds, undefined, "it cannot burst onwards");
+  await cluster.settle();
+
+  t.match(await catchError(open(t, cloud, "another").terminate(first.id)), { kind: "invalid" }, "only its own cluster may delete it");
+  t.equal(await driver.terminate(first.id), "terminating");
+  await cluster.settle();
+  t.match(await driver.list(), [{ id: first.id, state: "terminated" }]);
+  t.match(await open(t, cloud).launch(SPEC), { id: first.id, state: "terminated" }, "a late launch creates nothing");
+  t.same([state.vms.size, state.portForwards.size], [0, 0]);
+});
+
+t.test("with a tenant's token, the tunnel goes to a routed network that is shared with the vdc", async (t) => {
+  const { cloud, cluster, root, tenantToken } = await startOtherCluster(t);
+  const driver = open(t, { ...cloud, secret: tenantToken });
+  t.match(await catchError(driver.launch(SPEC)), { kind: "invalid", hint: /share one/ });
+  t.equal(cluster.store.state.vms.size, 0);
+
+  const wanted = { name: "outer", subnet: "192.0.2.0/24", routed: true, sharedWith: ["east"] };
+  const { network } = await root.call("ResourceService", "CreateNetwork", wanted, LIMITS);
+  const node = cluster.store.state.nodes.get(cluster.nodeIds[0]!)!;
+  cluster.store.state.write({ table: "nodes", key: node.id, row: { ...node, info: { ...node.info!, bridges: [network!.bridge] } } });
+  const { id, tunnelEndpoint } = await driver.launch(SPEC);
+  t.match(id, /^east\//);
+  t.match(tunnelEndpoint, /^192\.0\.2\.\d+:51820$/);
+});
+
+t.test("a VM that the token cannot see anymore is not terminated", async (t) => {
+  const { cloud, cluster, tenantToken } = await startOtherCluster(t);
+  const { id } = await open(t, cloud).launch(SPEC);
+  await cluster.settle();
+  t.match(await catchError(open(t, { ...cloud, secret: tenantToken }).terminate(id)), { kind: "denied" });
+});
+
+t.test("a full cluster and a used-up quota are `exhausted`, and nothing is created", async (t) => {
+  const { cloud, cluster, root } = await startOtherCluster(t);
+  const driver = open(t, cloud);
+  await driver.launch({ ...SPEC, memoryMib: 1_500 });
+  await cluster.settle();
+  t.match(await catchError(driver.launch({ ...SPEC, vmId: "vm-2" })), { kind: "exhausted", reason: /memory|MiB/ });
+  await root.call("ResourceService", "UpdateVdc", { name: "default", maxVms: 1 }, LIMITS);
+  t.match(await catchError(driver.launch({ ...SPEC, vmId: "vm-2", memoryMib: 64 })), { kind: "exhausted", reason: /quota/ });
+  t.equal(cluster.store.state.vms.size, 1);
+});
+
+t.test("CPU load is in busy vCPUs", async (t) => {
+  const { cloud, cluster } = await startOtherCluster(t);
+  const driver = open(t, cloud);
+  const { id } = await driver.launch(SPEC);
+  await cluster.settle();
+  const { hooks } = cluster.server;
+  const [vmId] = cluster.store.state.vms.keys();
+  const measured = [{ total: { vmId, cpus: 2 }, rates: { cpuPercent: 75 } }] as unknown as ReturnType<typeof hooks.usage.vms>;
+  hooks.usage = { ...hooks.usage, vms: () => measured };
+  t.same(await driver.readCpuLoad!([id]), new Map([[id, 1.5]]));
+});
