@@ -1,10 +1,13 @@
 /** The `roost` cloud driver, against the real API of a cluster in memory. */
 import t, { type Test } from "tap";
 import { systemClock } from "../../src/base/clock.ts";
+import { unavailable } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
 import type { CloudDriver, InstanceSpec } from "../../src/cloud/driver.ts";
+import { openCloudDriver } from "../../src/cloud/drivers.ts";
 import { RoostDriver } from "../../src/cloud/roost/driver.ts";
 import type { CloudSpec } from "../../src/model/cloud/cloud.ts";
+import { cloudContract } from "../contract/cloud.ts";
 import { catchError, LIMITS } from "../support/api/users.ts";
 import { startOtherCluster } from "./other-cluster.ts";
 
@@ -27,6 +30,28 @@ function open(t: Test, cloud: CloudSpec, clusterId = "home"): CloudDriver {
   t.teardown(() => driver.close());
   return driver;
 }
+
+t.test("the contract", async (t) => {
+  const { cloud, cluster } = await startOtherCluster(t);
+  const { store } = cluster;
+  let settling: Promise<void> | null = null;
+  const timer = setInterval(() => (settling ??= cluster.settle().finally(() => (settling = null))), 10);
+  t.teardown(() => clearInterval(timer));
+  let losesResponse = false;
+  const propose = store.propose.bind(store);
+  store.propose = async (command, options) => {
+    const result = await propose(command, options);
+    if (command.type !== "vm.create" || !losesResponse) return result;
+    losesResponse = false;
+    throw unavailable("the leader has changed");
+  };
+  cloudContract(t, {
+    open: ({ clusterId, secret = cloud.secret }) =>
+      openCloudDriver({ cloud: { ...cloud, secret }, clusterId, clock: systemClock, log: silentLogger }),
+    spec: { image: "debian-13" },
+    loseNextLaunchResponse: () => (losesResponse = true),
+  });
+});
 
 t.test("it trusts only the pinned CA, and skips an endpoint that is down", async (t) => {
   const { cloud, cluster } = await startOtherCluster(t);

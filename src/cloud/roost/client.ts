@@ -83,7 +83,7 @@ function toCloudError(cause: RoostError): RoostError {
   const reason = cleanText(cause.message);
   const { kind } = cause.fault;
   if (kind === "denied" || kind === "exhausted") return new RoostError({ kind, reason }, undefined, { cause });
-  if (kind === "invalid" || kind === "not-found" || kind === "unsupported")
+  if (kind === "invalid" || kind === "not-found" || kind === "exists" || kind === "unsupported")
     return new RoostError({ kind: "invalid", violations: [{ field: "", message: reason }] }, undefined, { cause });
   return unavailable(reason, undefined, { cause });
 }

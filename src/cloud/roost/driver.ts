@@ -3,7 +3,7 @@
  * derived from this cluster, the VM and the generation, so the other cluster's unique names rule out a second one.
  */
 import { createHash } from "node:crypto";
-import { denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
 import { newRequestId } from "../../base/ids.ts";
 import type { Vm__Output as RemoteVm, VmDefinition } from "../../gen/roost/v1/vm.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
@@ -56,7 +56,8 @@ export class RoostDriver implements CloudDriver {
     const nowMs = this.#context.clock.monotonicMs();
     for (const [id, seen] of this.#seen) {
       if (listed.has(id)) continue;
-      if (seen.terminatedAtMs === undefined && (await this.#findVm(id)) !== null) continue;
+      // Without a proof it is only missing, which must not hide the others.
+      if (seen.terminatedAtMs === undefined && (await this.#findVm(id).catch(() => "unknown")) !== null) continue;
       if (nowMs - (seen.terminatedAtMs ??= nowMs) > TERMINATED_LISTED_MS) this.#seen.delete(id);
       else instances.push(toTerminated(id, seen));
     }
@@ -157,8 +158,8 @@ export class RoostDriver implements CloudDriver {
       if (created.vms[0] === undefined) throw unavailable(`the other cluster did not return VM ${name}`);
       return created.vms[0];
     } catch (error) {
-      // Another attempt may have created it in the meantime.
-      const existing = await this.#getVm(name);
+      // If another attempt has just created it, this one fails because of the name, or because of the capacity that the VM itself uses.
+      const existing = asRoostError(error).fault.kind === "unavailable" ? null : await this.#getVm(name);
       if (existing === null) throw error;
       return existing;
     }

@@ -82,7 +82,10 @@ function VmLink({ name }: { name: string }): JSX.Element {
 
 function Summary({ health, problems, nodes, vms, seenAtMs }: Datacenter__Output): JSX.Element {
   const [shape, label] = HEALTH[health];
-  const counts = [...nodes.map(({ state, count }) => `${formatCount(count, "node")} ${formatNodeState(state)}`), formatCount(vms.length, "VM")];
+  const counts = [
+    ...nodes.map(({ state, count }) => `${formatCount(count, "node")} ${formatNodeState(state)}`),
+    formatCount(vms.length, "VM"),
+  ];
   return (
     <>
       <p>

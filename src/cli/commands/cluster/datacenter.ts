@@ -51,7 +51,9 @@ async function printDatacenters(session: Session): Promise<void> {
     if (!isStructured) io.out(`${name.padEnd(width)}  ${status}  ${nodes.padStart(7)}  ${vms.padStart(9)}  ${problems}\n`);
   };
   printRow("NAME", "HEALTH", "NODES", "VMS", "PROBLEMS");
-  const all = await fetchEach(session, refs, (one) => printRow(one.name, one.health, countNodes(one), countVms(one), describe(io, one) || "-"));
+  const all = await fetchEach(session, refs, (one) =>
+    printRow(one.name, one.health, countNodes(one), countVms(one), describe(io, one) || "-"),
+  );
   if (isStructured) await session.print(all.map(session.json("Datacenter")));
   requireReachable(all);
 }
@@ -84,7 +86,14 @@ function fetchEach(session: Session, refs: DatacenterRef__Output[], onResponse: 
   const fetchOne = async (ref: DatacenterRef__Output): Promise<Datacenter> => {
     const one = await session.call("DatacenterService", "GetDatacenter", { datacenter: ref.id, consistency: session.consistency }).then(
       ({ datacenter }) => datacenter!,
-      (thrown): Datacenter => ({ ...ref, health: "unreachable", problems: [asRoostError(thrown).message], nodes: [], vms: [], seenAtMs: 0 }),
+      (thrown): Datacenter => ({
+        ...ref,
+        health: "unreachable",
+        problems: [asRoostError(thrown).message],
+        nodes: [],
+        vms: [],
+        seenAtMs: 0,
+      }),
     );
     onResponse(one);
     return one;

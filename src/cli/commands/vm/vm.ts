@@ -240,24 +240,28 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
     .option(...SELECTOR)
     .addOption(new Option("--label <key=value...>").hideHelp())
     .option("--foreign", "List libvirt VMs that roost does not manage; adopt them with `roost vm adopt`")
-    .addOption(new Option("--all-datacenters", "Also list the VMs of other datacenters").conflicts(["node", "selector", "label", "foreign"]))
-    .sessionAction(async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean; allDatacenters?: boolean }) => {
-      if (options.allDatacenters === true) return await printVmsByDatacenter(session);
-      if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
-      const labels = [...(options.selector ?? []), ...(options.label ?? [])];
-      const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
-      const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
-      const hasBackups = vms.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
-      await session.printList(
-        "Vm",
-        shown,
-        columns(
-          io,
-          hasBackups,
-          vms.some(({ replica }) => replica !== null),
-        ),
-      );
-    });
+    .addOption(
+      new Option("--all-datacenters", "Also list the VMs of other datacenters").conflicts(["node", "selector", "label", "foreign"]),
+    )
+    .sessionAction(
+      async (session, options: { node?: string; selector?: string[]; label?: string[]; foreign?: boolean; allDatacenters?: boolean }) => {
+        if (options.allDatacenters === true) return await printVmsByDatacenter(session);
+        if (options.foreign === true) return await printUnmanaged(session, options.node ?? "");
+        const labels = [...(options.selector ?? []), ...(options.label ?? [])];
+        const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
+        const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
+        const hasBackups = vms.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
+        await session.printList(
+          "Vm",
+          shown,
+          columns(
+            io,
+            hasBackups,
+            vms.some(({ replica }) => replica !== null),
+          ),
+        );
+      },
+    );
 
   vm.command("show <vm...>")
     .alias("info")
