@@ -20,6 +20,7 @@ import { planWithReserve } from "./admission.ts";
 import { nodesToAvoid } from "./request.ts";
 import { PendingQueue } from "./pending-vms.ts";
 import type { Command } from "../state/commands.ts";
+import { CloudPlacer, mergeReasons } from "../model/cloud/placement.ts";
 
 /** Most VMs in one plan. Limits the time for planning and the size of the command. */
 const MAX_BATCH = 500;
@@ -76,7 +77,7 @@ export function placementService(store: Store, effects: PlacementEffects): Leade
     const longestMs = getSettings(view)["scheduler.retryMs"];
     const nowMs = effects.clock.monotonicMs();
     for (const { vmId, reasons } of made.rejections) waiting.onRejected(view.vms.get(vmId)!, reasons, nowMs, longestMs);
-    const command = toPlaceCommand(view, made);
+    const command = toPlaceCommand(view, made, new CloudPlacer(view, effects.clock.wallMs()));
     if (command === null) return;
     command.certificate = toCertificate(made, request);
     const flight: InFlightPlan = {
@@ -125,7 +126,10 @@ export function placementService(store: Store, effects: PlacementEffects): Leade
         const chooses = kind === "recover" || getSettings(store.view())["scheduler.enabled"] === "on";
         const due = waiting
           .due(store.view(), state, effects.clock.monotonicMs())
-          .filter((vm) => (chooses || vm.desired.nodeId !== null) && ![...flying].some(({ vmIds }) => vmIds.has(vm.id)));
+          .filter(
+            (vm) =>
+              (chooses || vm.desired.nodeId !== null || vm.instance !== undefined) && ![...flying].some(({ vmIds }) => vmIds.has(vm.id)),
+          );
         for (const batch of toBatches(due)) {
           while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
           propose(term, kind, filterPending(store.view(), batch));
@@ -176,11 +180,16 @@ function addReservation(sums: Map<string, Reservation>, nodeId: string, { memory
 }
 
 /** Null if nothing is placed and the reasons are unchanged, so that pending VMs do not flood the log. */
-function toPlaceCommand(view: View, made: Plan): Command<"vm.place"> | null {
+function toPlaceCommand(view: View, made: Plan, clouds: CloudPlacer): Command<"vm.place"> | null {
   const generationOf = (vmId: string): number => view.vms.get(vmId)?.generation ?? 0;
   const placements = made.placements.map((placement) => ({ ...placement, generation: generationOf(placement.vmId) }));
   const rejections = made.rejections
-    .filter(({ vmId, reasons }) => !hasSameReasons(view.vms.get(vmId)?.pendingReasons ?? [], reasons))
+    .filter(({ vmId, reasons }) => {
+      const vm = view.vms.get(vmId)!;
+      // The applier places a rejected VM in a cloud, if one can take it.
+      const verdict = clouds.choose(vm, reasons);
+      return verdict.choice !== null || !hasSameReasons(vm.pendingReasons, mergeReasons(vm, reasons, verdict));
+    })
     .map(({ vmId, reasons }) => ({ vmId, generation: generationOf(vmId), reasons }));
   return placements.length === 0 && rejections.length === 0 ? null : { type: "vm.place", placements, rejections };
 }

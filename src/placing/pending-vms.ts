@@ -209,5 +209,14 @@ function nodeFingerprint({ info, labels, partition, zone, state }: Node): string
 function clusterFingerprint(view: View): string {
   const pools = [...view.pools.values()].map(({ id, revision }) => [id, revision]);
   const policies = [...view.policies.values()].map(({ id, enabled, revision }) => [id, enabled, revision]);
-  return JSON.stringify([view.cluster?.settings, view.cluster?.vdcSettings, view.cluster?.outage, pools, policies, [...view.zoneRoles]]);
+  const clouds = [...view.clouds.values()].map(({ id, revision, problem }) => [id, revision, problem, view.claimsByNode.get(id)?.size]);
+  return JSON.stringify([
+    view.cluster?.settings,
+    view.cluster?.vdcSettings,
+    view.cluster?.outage,
+    pools,
+    policies,
+    clouds,
+    [...view.zoneRoles],
+  ]);
 }

@@ -50,7 +50,8 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   partition: (_context, vm) => vm.definition.partition ?? "",
   requirements: (_context, vm) => vm.definition.requirements ?? "",
   policy: (context, vm) => policyKey(context, vm),
-  "home-node": (context, vm) => (vm.homeNodeId !== null && findLocalPool(context.view, vm.definition) !== null ? vm.homeNodeId : ""),
+  "home-node": (context, vm) =>
+    vm.instance?.cloudId ?? (vm.homeNodeId !== null && findLocalPool(context.view, vm.definition) !== null ? vm.homeNodeId : ""),
 };
 
 const currentNodeFilter: Filter = {

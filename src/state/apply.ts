@@ -11,6 +11,8 @@ import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
 import * as ceph from "./storage/ceph.ts";
 import * as certificates from "./node/certificates.ts";
+import * as cloud from "./cloud/clouds.ts";
+import { refuseHostOnlyCommand } from "./cloud/instances.ts";
 import * as cluster from "./cluster/cluster.ts";
 import * as fencing from "./node/fencing.ts";
 import * as digest from "./cluster/digest.ts";
@@ -186,6 +188,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "restore.attach": attachments.attach,
   "restore.detach": attachments.detach,
   "service.scale": service.scale,
+  "cloud.observe": cloud.observe,
+  "cloud.report": cloud.report,
+  "cloud.terminate-strays": cloud.terminateStrays,
+  "cloud.abandon": cloud.abandon,
   "task.start": task.start,
   "task.cancel": task.cancel,
   "task.dispatch": task.dispatch,
@@ -280,6 +286,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     const violation = validateCommand(command);
     if (violation !== null) throw new TypeError(violation);
     fencing.cancelFenceAttempt(tx, tx.envelope.origin);
+    refuseHostOnlyCommand(tx, command);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, command);
     suspension.discardStaleImages(tx);
     settleDiskTransfers(tx);

@@ -22,6 +22,7 @@ import { TASK_COMMANDS } from "./tasks/commands.ts";
 import { RESOURCE_COMMANDS } from "./resource-commands.ts";
 import { RESTORE_COMMANDS } from "./restore/commands.ts";
 import { SERVICE_COMMANDS } from "./service/commands.ts";
+import { CLOUD_COMMANDS } from "./cloud/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -40,6 +41,7 @@ export const COMMANDS = {
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,
   ...SERVICE_COMMANDS,
+  ...CLOUD_COMMANDS,
   ...TASK_COMMANDS,
   ...USER_COMMANDS,
   ...PROVIDER_COMMANDS,

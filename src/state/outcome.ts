@@ -87,6 +87,8 @@ export type SpecificEventKind =
   | "vm.replica"
   | "vm.device-released"
   | "service.scaled"
+  | "cloud.health"
+  | "cloud.cleanup"
   | "task.started"
   | "task.rolling-back"
   | "task.done"

@@ -123,6 +123,7 @@ export const TABLES = {
         "warnings",
         "retryAtMs",
         "heldTries",
+        "cloudFailures",
         "endedSoon",
         "mayStillObey",
         "history",

@@ -1,5 +1,5 @@
 /** Finds the jobs that are only waiting for a slot: their predecessors are done and their node is responding. Pure. */
-import type { Slot } from "../model/task/limits.ts";
+import { findExecutor, type Slot } from "../model/task/limits.ts";
 import { listExcludedNodes } from "../model/node/node.ts";
 import { canRunGuest, listReadyJobs } from "../model/task/flow.ts";
 import { admitJob, getJobTarget } from "../model/task/target.ts";
@@ -58,7 +58,7 @@ export function* listTaskCandidates(
   for (const { job, undo } of listReadyJobs(task)) {
     if (jobRetryAtMs(task, job, atMs, backOff) > atMs || (canRunGuest(job, undo) && !isKnownWhatRuns)) continue;
     const target = getJobTarget(vm, task, job);
-    const node = target === null ? undefined : view.nodes.get(target.nodeId);
+    const node = findExecutor(view, target?.nodeId);
     if (target === null || node === undefined) continue;
     const kind = `${node.id} ${job.name} ${task.action} ${undo} ${task.connection ?? ""} ${task.vdc}`;
     const admission = admitted.get(kind) ?? admitJob(view, task, job, node, NONE_USED);

@@ -10,6 +10,7 @@ import {
   getJobSlot,
   storeConnection,
   type Connection,
+  findExecutor,
 } from "../model/task/limits.ts";
 import { JOBS } from "../model/task/definitions.ts";
 import { findJob, findPlaceJob } from "../model/task/flow.ts";
@@ -72,13 +73,15 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
     const connections = [computeConnection(view, node), ...devices.map((device) => deviceConnection(view, node, device))];
     for (const connection of connections) if (!getSlotPool(view.cluster, connection, "").byVdc) add(connection, "");
   }
+  for (const connection of [...view.clouds.values()].map((cloud) => computeConnection(view, cloud)))
+    if (!getSlotPool(view.cluster, connection, "").byVdc) add(connection, "");
   for (const { name } of view.backupStores.values())
     if (!getSlotPool(view.cluster, storeConnection(name), "").byVdc) add(storeConnection(name), "");
   for (const ids of view.tasksByNode.values()) {
     for (const id of ids) {
       const task = view.tasks.get(id);
       for (const job of task?.jobs ?? []) {
-        const node = view.nodes.get(job.nodeId ?? "");
+        const node = findExecutor(view, job.nodeId);
         const connection = task === undefined || node === undefined ? null : findJobConnection(view, task, job, node);
         if (task === undefined || connection === null || !isDispatched(job) || job.slot === null) continue;
         const pool = add(connection, task.vdc);
@@ -91,7 +94,7 @@ export function listSlotPools(view: View, atMs: number): PoolView[] {
   const waiting = new Map<PoolView, JobCandidate[]>();
   for (const candidate of listJobCandidates(view, atMs)) {
     if (candidate.slot === null || candidate.slot.size === null) continue;
-    const node = view.nodes.get(candidate.send.nodeId);
+    const node = findExecutor(view, candidate.send.nodeId);
     const connection = node === undefined ? null : findJobConnection(view, candidate.task, candidate.job, node);
     if (connection === null) continue;
     const pool = add(connection, candidate.task.vdc);
@@ -115,7 +118,7 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
     const base = { path: job.path, job: job.name, state: job.state, pool: null, place: 0, expectedMs: -1 };
     if (JOBS[job.name].takes === "none") return { ...base, why: "it does not need a slot" };
     const target = getJobTarget(view.vms.get(task.object.id), task, job);
-    const node = view.nodes.get(target?.nodeId ?? "") ?? view.nodes.get(job.nodeId ?? "");
+    const node = findExecutor(view, target?.nodeId) ?? findExecutor(view, job.nodeId);
     if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
     if (node === undefined) return { ...base, why: "its node and slot pool are unknown until the VM is placed" };
     const connection = findJobConnection(view, task, job, node);
@@ -148,7 +151,7 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
   const wished = Number(view.cluster?.limits?.[own] ?? view.cluster?.settings[base as "openSession"] ?? size);
   const capped = sessions !== null && sessions < wished;
-  const node = view.nodes.get(id.slice(id.indexOf("/") + 1))?.name ?? id;
+  const node = findExecutor(view, id.slice(id.indexOf("/") + 1))?.name ?? id;
   const name = { compute: node, device: `${driver} on ${node}`, backup: id }[pool];
   const why = capped
     ? `the ${driver} driver allows ${sessions} (${setting} is ${wished})`

@@ -20,7 +20,7 @@ export function setInstance(log: CommandLog, name: string, host: string | null):
   const envelope = { requestId: "", origin: "n1", atMs: 0, actor: "test", term: 0, command: { type: "vm.retry", vmId: name } } as const;
   const tx = new Transaction(state, envelope, { index: state.index, term: 1 });
   const { instance: _, ...vm } = log.vm(name);
-  const instance = { cloudId: "cloud", generation: 1, type: "", costPerHour: 0, tunnelEndpoint: `${host}:${TUNNEL_PORT}` };
+  const instance = { cloudId: "cloud", generation: 1, type: "", image: "image", costPerHour: 0, tunnelEndpoint: `${host}:${TUNNEL_PORT}` };
   tx.putVm(host === null ? vm : { ...vm, instance });
   settleCloudGateways(tx);
   for (const change of tx.changes()) state.write(change);

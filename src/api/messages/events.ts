@@ -20,6 +20,8 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "backup-schedule.pruned": "Backup schedule % deleted old backups",
   "backup-schedule.ran": "Backup schedule % ran",
   "cluster.backup": "Cluster state backup",
+  "cloud.cleanup": "Cloud % was cleaned up",
+  "cloud.health": "Cloud % changed state",
   "cluster.ca": "CA rotation",
   "cluster.diverged": ["The cluster state on % differs from that on the other nodes", "error"],
   "cluster.level": "The feature level was raised",

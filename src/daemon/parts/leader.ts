@@ -20,6 +20,10 @@ import { tasksService } from "../../tasks/loop.ts";
 import { trashService } from "../../tasks/trash-purge.ts";
 import type { PartContext } from "./context.ts";
 import { replicationService } from "../../placing/disk-replicas.ts";
+import { openCloudDriver } from "../../cloud/drivers.ts";
+import { decryptCloud } from "../../cluster/secrets/cloud-secrets.ts";
+import { CloudService } from "../../placing/cloud/service.ts";
+import { addTunnel } from "../../cluster/secrets/edge-keys.ts";
 
 export function startLeaderServices(
   { identity, vault, stopping, components, clock, log }: PartContext,
@@ -31,6 +35,15 @@ export function startLeaderServices(
   stopping.onStop(() => supervisor.stop());
   supervisor.start();
   components.add("ha-monitor", () => supervisor.health());
+  const clouds = new CloudService({
+    store: replica,
+    clock,
+    log: log.child("cloud"),
+    addTunnel: (vm, context, term) => addTunnel({ store: replica, vault, term }, vm, context),
+    open: (cloud) =>
+      openCloudDriver({ cloud: decryptCloud(vault, replica.view(), cloud), clusterId: identity.clusterId, clock, log: log.child("cloud") }),
+  });
+  stopping.onStop(() => clouds.stop());
   const services = [
     joiningService(replica, clock),
     maintenanceService(replica, clock),
@@ -43,6 +56,7 @@ export function startLeaderServices(
     shutdownService(replica, { clock, log, nodeId }),
     replicationService(replica, { clock }),
     tasksService(replica, { clock }),
+    clouds,
     trashService(replica, { clock }),
     backupScheduleService(replica, { clock, newId }),
     backupStoreService(replica, { clock }),

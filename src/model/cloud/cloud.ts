@@ -2,6 +2,7 @@
  * A cloud is a placement target that is not a host: an EC2 region or another roost cluster (docs/design/055-clouds.md). A VM that runs there has an
  * ordinary claim, whose `nodeId` is the cloud's id. No node has that id, so no keeper, drain, failover or capacity calculation acts on it. Pure.
  */
+import { precondition } from "../../base/errors.ts";
 import type { Micros } from "../pricing/money.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
@@ -54,6 +55,10 @@ export interface Cloud extends CloudSpec {
   problem?: string;
   /** The ids of instances with this cluster's tag that belong to no VM. */
   strays?: string[];
+  /** The ids of VMs whose instances the cloud has stopped listing, without ever showing them as terminated. */
+  missing?: string[];
+  /** Instances, by id or launch key, that the leader terminates if it finds them without a VM. Oldest first. */
+  unwanted?: string[];
   createdAtMs?: number;
   revision?: number;
 }
@@ -73,6 +78,10 @@ export interface VmInstance {
   /** Empty if the cloud has no instance types. */
   type: string;
   costPerHour: Micros;
+  /** The cloud's own name of its image. */
+  image: string;
+  /** Set before the first launch request. Without it, the instance certainly does not exist. */
+  isLaunched?: true;
   /** The cloud's own id. Absent until the launch is confirmed. */
   id?: string;
   /** The `HOST:PORT` at which the cloud gateway reaches the instance's WireGuard interface. Absent while it has none. */
@@ -94,4 +103,31 @@ export function listCloudVms(view: Pick<View, "vms">, cloudId: string): CloudVm[
 /** A stopped instance is not billed by the hour. */
 export function sumCostPerHour(vms: readonly CloudVm[]): Micros {
   return vms.reduce((sum, { claim, instance }) => sum + (claim === null ? 0 : instance.costPerHour), 0);
+}
+
+/** The last failed start of a VM in one cloud. */
+export interface CloudFailure {
+  cloudId: string;
+  /** In a row. */
+  times: number;
+  /** By the leader's wall clock. */
+  retryAtMs: number;
+  message: string;
+}
+
+export const MAX_UNWANTED = 200;
+
+/** Identifies an instance before its id is known. */
+export function formatLaunchKey({ vmId, generation }: { vmId: string; generation: number }): string {
+  return `${vmId}/${generation}`;
+}
+
+/** @param what a verb phrase, such as `migrate it` @throws RoostError `precondition` for a cloud VM */
+export function requireOnHost(view: Pick<View, "clouds">, vm: Vm, what: string): void {
+  if (vm.instance === undefined) return;
+  const where = `cloud ${findCloud(view, vm)?.name ?? vm.instance.cloudId}`;
+  throw precondition(
+    `VM ${vm.definition.name} is in ${where}, where roost cannot ${what}`,
+    "see `roost docs clouds` for what a cloud VM supports",
+  );
 }

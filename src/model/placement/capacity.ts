@@ -122,6 +122,7 @@ function floorUnits(value: number): number {
 }
 
 function adjustUsage(usage: Usage, vm: Vm, sign: 1 | -1): void {
+  if (vm.instance !== undefined) return;
   const { memoryMib, cpus } = getVmSize(vm);
   for (const claim of listClaims(vm)) {
     const row = ensureNodeUsage(usage, claim.nodeId);

@@ -185,6 +185,7 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
     kind: "fixed",
     about: "a VM with local volumes stays on the node that stores them",
     check: (context, vm, node) => {
+      if (vm.instance !== undefined) return rejection("home-node", node, "the VM's disk is in a cloud");
       if (vm.homeNodeId === null || vm.homeNodeId === node.id) return null;
       const pool = findLocalPool(context.view, vm.definition);
       return pool === null

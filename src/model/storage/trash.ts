@@ -23,7 +23,7 @@ export function getTrashTime({ nodes }: Pick<View, "nodes">, { removed, nodeId }
   return node === undefined || isResponsive(node) ? (removed?.atMs ?? null) : null;
 }
 
-/** True if the VM has its own disks and they have been created. */
-export function hasDataToKeep({ definition, homeNodeId, claim }: Vm): boolean {
-  return (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
+/** True if the VM has its own disks and they have been created in a pool. */
+export function hasDataToKeep({ definition, homeNodeId, claim, instance }: Vm): boolean {
+  return instance === undefined && (claim !== null || homeNodeId !== null) && definition.disks.some(isOwnDisk);
 }

@@ -7,6 +7,7 @@ import type { View } from "../view.ts";
 import { DEVICE_KINDS } from "./device-jobs.ts";
 import { parseLimitKey } from "./limit-settings.ts";
 import { computeConnection } from "./limits.ts";
+import { CLOUD_TRAITS, type CloudDriverName } from "../cloud/cloud.ts";
 
 /** The general settings that depend on what the cluster has. */
 const CONDITIONAL_KEYS = ["openSession.byvdc", "device.openSession", "device.openSession.byvdc"] as const;
@@ -30,6 +31,9 @@ function explain(view: View, base: SettingKey, kind: string | null): string {
     return [...view.backupStores.values()].some(({ name }) => name === kind) ? "" : `there is no backup store named ${kind}`;
   const hosts = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.witness !== true && node.info !== null);
   const nodes = hosts.filter(({ info }) => kind === null || info?.driver === kind);
+  const clouds = [...view.clouds.values()].filter(({ driver }) => kind === null || driver === kind);
+  if (kind !== null && clouds[0] !== undefined) return explainForCloud(view, base, clouds[0].driver);
+  if (base === "openSession.byvdc" && clouds.some(({ driver }) => CLOUD_TRAITS[driver].vdcs)) return "";
   if (base.startsWith("device.")) {
     const cloud = nodes.every(({ info }) => info?.devices === true) ? nodes[0]?.info?.driver : undefined;
     if (cloud !== undefined) return `${cloud} manages both VMs and devices, so ${cloud}.openSession applies to both`;
@@ -44,6 +48,16 @@ function explain(view: View, base: SettingKey, kind: string | null): string {
   const isOff = kind !== null && view.cluster?.limits?.[`${kind}.${base}`] === "false";
   if (base !== "openSession.byvdc" || isOff || nodes.some((node) => computeConnection(view, node).vdcs)) return "";
   return `the ${nodes[0]?.info?.driver} driver does not support vdcs and ${NO_DEVICE}, so the limit applies per node`;
+}
+
+function explainForCloud(view: View, base: SettingKey, driver: CloudDriverName): string {
+  const { devices, vdcs } = CLOUD_TRAITS[driver];
+  if (base.startsWith("device."))
+    return devices
+      ? `${driver} manages both VMs and devices, so ${driver}.openSession applies to both`
+      : `the ${driver} driver has no devices`;
+  const isIgnored = base === "openSession.byvdc" && !vdcs && view.cluster?.limits?.[`${driver}.${base}`] !== "false";
+  return isIgnored ? `the ${driver} driver does not support vdcs, so the limit applies per cloud` : "";
 }
 
 export function ignoredLimitFindings(view: View): Finding[] {

@@ -13,6 +13,7 @@ import type { Cluster } from "../cluster/cluster.ts";
 import { hasDevice } from "../network/devices.ts";
 import type { View } from "../view.ts";
 import type { DeviceKind } from "./device-jobs.ts";
+import { type Cloud, CLOUD_TRAITS } from "../cloud/cloud.ts";
 
 /** What a job needs to be sent. */
 export interface Slot {
@@ -27,7 +28,7 @@ export interface Slot {
 /** Where a job of a pool goes. */
 export interface Connection {
   pool: PoolKind;
-  /** The id of a node, `KIND/NODE` for a device, or the name of a backup store. */
+  /** The id of a node or cloud, `KIND/NODE` for a device, or the name of a backup store. */
   id: string;
   driver: string;
   /** The driver's session limit, if it reports one. */
@@ -38,8 +39,19 @@ export interface Connection {
   recovery?: true;
 }
 
+/** What a job is sent to. The leader runs the jobs of a cloud. */
+export type Executor = Node | Cloud;
+
+export function findExecutor(view: Pick<View, "nodes" | "clouds">, id: string | null | undefined): Executor | undefined {
+  return view.nodes.get(id ?? "") ?? view.clouds.get(id ?? "");
+}
+
+export function isCloud(executor: Executor): executor is Cloud {
+  return "driver" in executor;
+}
+
 /** The connection that a job on that node needs, or null if it needs none. */
-export function findJobConnection(view: View, task: Task, job: Job, node: Node): Connection | null {
+export function findJobConnection(view: View, task: Task, job: Job, node: Executor): Connection | null {
   const { pool, device } = JOBS[job.name];
   if (pool === null) return null;
   if (pool === "backup") return storeConnection(task.connection ?? "");
@@ -49,9 +61,9 @@ export function findJobConnection(view: View, task: Task, job: Job, node: Node):
 }
 
 /** Each node has its own slots for a device, so the jobs of an unreachable node hold up no other node. */
-export function deviceConnection(view: View, node: Node, device: DeviceKind): Connection {
+export function deviceConnection(view: View, node: Executor, device: DeviceKind): Connection {
   // Compute and network operations share one pool if they use the same endpoint.
-  if (node.info?.devices === true) return computeConnection(view, node);
+  if (isCloud(node) || node.info?.devices === true) return computeConnection(view, node);
   return { pool: "device", id: `${device}/${node.id}`, driver: device, sessions: null, vdcs: true };
 }
 
@@ -60,7 +72,8 @@ export function storeConnection(name: string): Connection {
   return { pool: "backup", id: name, driver: name, sessions: null, vdcs: true };
 }
 
-export function computeConnection(view: View, node: Node): Connection {
+export function computeConnection(view: View, node: Executor): Connection {
+  if (isCloud(node)) return { pool: "compute", id: node.id, driver: node.driver, sessions: null, vdcs: CLOUD_TRAITS[node.driver].vdcs };
   const { info } = node;
   const sessions = info === null ? null : Math.min(info.maxSessions ?? info.cpus, info.cpus);
   // A network device that separates vdcs does so for any hypervisor.

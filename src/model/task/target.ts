@@ -1,10 +1,10 @@
 /** Chooses a job's node and generation. Shared by the orchestrator and the appliers, so that they agree. */
-import { findJobConnection, isSlotFree, getJobSlot, type Slot } from "./limits.ts";
+import { findJobConnection, isSlotFree, getJobSlot, type Slot, type Executor, isCloud } from "./limits.ts";
 import { isStopTask } from "./flow.ts";
 import { JOBS } from "./definitions.ts";
 import type { Job, Task } from "./task.ts";
 import type { View } from "../view.ts";
-import { isResponsive, type Node } from "../node/node.ts";
+import { isResponsive } from "../node/node.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 
 /** In these states a VM has no node yet, or its disks may not be ready there. */
@@ -33,6 +33,7 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   // Both nodes must have the same devices until the migration finishes.
   if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
+  if (vm.instance !== undefined && job.name === "unconfigure") return { nodeId: vm.instance.cloudId, generation: vm.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
   // Jobs for a stopped VM, such as its backup.
   if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };
@@ -44,11 +45,11 @@ export function admitJob(
   view: View,
   task: Task,
   job: Job,
-  node: Node,
+  node: Executor,
   used: (key: string) => number,
 ): { ok: true; slot: Slot | null } | { ok: false; why: string; slot: Slot | null } {
   // A job sent to an unreachable node would only tie up a slot.
-  if (!isResponsive(node)) return { ok: false, why: `node ${node.name} is ${node.state}`, slot: null };
+  if (!isCloud(node) && !isResponsive(node)) return { ok: false, why: `node ${node.name} is ${node.state}`, slot: null };
   const connection = findJobConnection(view, task, job, node);
   if (connection === null) return { ok: true, slot: null };
   const slot = getJobSlot(view.cluster, task, job, connection);

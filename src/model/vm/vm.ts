@@ -2,7 +2,7 @@
 import { storagePolicySchema } from "../storage/storage-policy.ts";
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Infer } from "../../base/schema.ts";
-import type { VmInstance } from "../cloud/cloud.ts";
+import type { CloudFailure, VmInstance } from "../cloud/cloud.ts";
 import type { Membership } from "../service/service.ts";
 import type { Guest } from "./guest-agent.ts";
 import type { MachineLayout } from "./machine-layout.ts";
@@ -316,6 +316,8 @@ export interface Vm {
   member?: Membership;
   /** Set while the VM exists in a cloud. */
   instance?: VmInstance;
+  /** The clouds in which it has failed to start since it last ran. */
+  cloudFailures?: CloudFailure[];
   /** Set on the temporary VM that tests a backup. It is deleted when the task ends. */
   restoreTest?: { backupId: string; taskId: string; deadlineMs: number };
   /** Reported by the node that ran this generation. Absent until the VM has run at feature level 5. */

@@ -11,6 +11,7 @@ import { releaseLeases } from "../network/release.ts";
 import type { Transaction } from "../transaction.ts";
 import { updateTask, tryUpdateTask } from "./queue.ts";
 import { removeVolumes, setVolumesPrepared } from "./vm-volumes.ts";
+import { onCloudStartUndone } from "../cloud/instances.ts";
 
 export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boolean): void {
   const vm = tx.get("vms", task.object.id);
@@ -98,9 +99,15 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
   setVolumesPrepared(tx, vm, false);
   const { error } = ended;
   const what = error?.message ?? "";
-  if (error?.code === "disk-held") release(tx, claim, markDiskLocked(tx, vm, what));
+  const retry = (): Vm => scheduleRetry(tx, vm, vm.failures + 1, what === "" ? "failed to start" : `failed to start: ${what}`);
+  if (vm.instance !== undefined) {
+    // A lack of capacity is not the VM's fault, so it never gives up.
+    const isFull = error?.code === "exhausted";
+    const released = isFull ? releaseVm(tx, vm, { to: "wait", why: what, retryAtMs: 0 }) : retry();
+    release(tx, claim, onCloudStartUndone(tx, released, ended));
+  } else if (error?.code === "disk-held") release(tx, claim, markDiskLocked(tx, vm, what));
   else if (isPermanentError(error)) release(tx, claim, releaseVm(tx, vm, { to: "fail", why: `${what}; ${error.hint}` }));
-  else release(tx, claim, scheduleRetry(tx, vm, vm.failures + 1, what === "" ? "failed to start" : `failed to start: ${what}`));
+  else release(tx, claim, retry());
 }
 
 function release(tx: Transaction, { nodeId }: Claim, vm: Vm): void {

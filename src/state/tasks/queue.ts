@@ -22,6 +22,7 @@ import type { Transaction } from "../transaction.ts";
 import { listTaskDevices, withDeviceJobs } from "./devices.ts";
 import { reduce, type TaskEvent } from "./reduce.ts";
 import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
+import { findExecutor } from "../../model/task/limits.ts";
 
 /** What a task can be about. A new kind of object is added here. */
 type TaskSubject = { vm: Vm } | { volume: Volume } | { store: BackupStoreRow; vdc: string } | { storage: { id: string; name: string } };
@@ -171,7 +172,7 @@ function emitTaskChanges(tx: Transaction, before: Task, after: Task): void {
 }
 
 function describeJobChange(tx: Transaction, job: Job, before: JobState): [EventKind, string] {
-  const node = tx.get("nodes", job.nodeId ?? "")?.name ?? job.nodeId;
+  const node = findExecutor(tx.state, job.nodeId)?.name ?? job.nodeId;
   const on = node === null ? "" : ` on ${node}`;
   const why = job.error === null ? "" : `: ${job.error.message}`;
   const undo = JOBS[job.name].undo ?? "";

@@ -27,6 +27,8 @@ import type { Command } from "../commands.ts";
 import { getOffState } from "../../model/vm/memory-image.ts";
 import { requireResumeCancellable } from "../vm/suspend.ts";
 import { onDisksFetched, onDisksMirrored } from "../storage/disk-transfer.ts";
+import { findExecutor } from "../../model/task/limits.ts";
+import { requireLeader } from "../cloud/clouds.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -73,7 +75,7 @@ function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][
   if (task === undefined) return "the task no longer exists";
   const job = findJob(task, send.path);
   const vm = tx.get("vms", task.object.id);
-  const node = tx.get("nodes", send.nodeId);
+  const node = findExecutor(tx.state, send.nodeId);
   if (job === undefined || (vm === undefined && task.object.kind === "vm") || node === undefined)
     return "the job, its VM or the node no longer exists";
   const [head] = tx.listOpenTasks(queueKey(task));
@@ -92,10 +94,12 @@ function checkDispatch(tx: Transaction, send: Command<"task.dispatch">["sends"][
 
 export function begin(tx: Transaction, command: Command<"task.begin">): CommandResult {
   const { path, attempt, run } = command;
-  // Reports of an earlier run of the agent do not count for what this job starts.
-  const node = tx.requireNode(command.nodeId);
-  const present = recordAgentRun(node, command);
-  if (present !== node) tx.putNode(present);
+  if (!tx.state.clouds.has(command.nodeId)) {
+    // Reports of an earlier run of the agent do not count for what this job starts.
+    const node = tx.requireNode(command.nodeId);
+    const present = recordAgentRun(node, command);
+    if (present !== node) tx.putNode(present);
+  }
   const task = requireWorkerTask(tx, command);
   const job = findJob(task, path);
   const unknown = listExcludedNodes(tx.state);
@@ -178,7 +182,9 @@ function requireWorkerTask(tx: Transaction, key: JobKey & { nodeId: string }): T
 
 /** The task of a job that was sent to exactly this node, because no node can report for another. */
 function requireDispatchedTask(tx: Transaction, { taskId, path, nodeId }: JobKey & { nodeId: string }): Task {
-  const node = requireOwnNode(tx, nodeId);
+  const cloud = tx.get("clouds", nodeId);
+  if (cloud !== undefined) requireLeader(tx);
+  const node = cloud ?? requireOwnNode(tx, nodeId);
   const task = requireTask(tx, taskId);
   if (findJob(task, path)?.nodeId !== nodeId)
     throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${taskId} was not sent to node ${node.name}` });

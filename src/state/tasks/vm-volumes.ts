@@ -78,6 +78,7 @@ function detach(tx: Transaction, vm: Vm, volumeId: string): void {
 
 /** The VM's disks were prepared, or this was undone. Disks to which a guest may have written stay. */
 export function setVolumesPrepared(tx: Transaction, vm: Vm, areThere: boolean): void {
+  if (vm.instance !== undefined) return;
   for (const disk of vm.definition.disks) {
     const volume = tx.get("volumes", diskVolumeId(vm.id, disk));
     if (volume === undefined || volume.vmId !== vm.id || volume.standalone === true) continue;

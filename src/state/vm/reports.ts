@@ -98,7 +98,7 @@ export function markVmStarted(tx: Transaction, vm: Vm): Vm {
 }
 
 export function markVmRunning(tx: Transaction, vm: Vm, claim: Claim): Vm {
-  const { heldTries: _, definedOn: _before, ...rest } = vm;
+  const { heldTries: _, definedOn: _before, cloudFailures: _failures, ...rest } = vm;
   // The VM runs on the node that was asked for. From now on it may be recovered elsewhere.
   const row = rest.desired.nodeId === null ? rest : { ...rest, desired: { ...rest.desired, nodeId: null } };
   const moved = tx.transitionVm(

@@ -175,6 +175,7 @@ export function redefineVm(tx: Transaction, vm: Vm, shape: VmSpec): Vm {
  * loses HA only when the claim ends, because a deadline is never disarmed.
  */
 export function reassessHa(tx: Transaction, vm: Vm): Vm {
+  if (vm.instance !== undefined) return vm;
   const { underHa, warnings } = computeHaStatus(vm.definition, listLocalPools(tx, vm));
   if (vm.claim === null) return { ...vm, warnings, underHa };
   return { ...vm, warnings, underHa: vm.underHa || (underHa && tx.hasLevel(LEVEL_5)) };
@@ -196,6 +197,7 @@ export function listLocalPools(tx: Transaction, vm: Pick<Vm, "definition">): str
  * Returns null if the row can be deleted now.
  */
 export function startCleanup(tx: Transaction, vm: UnclaimedVm): Vm | null {
+  if (vm.instance !== undefined) return tx.transitionVm(vm, "epilog", "being deleted");
   if (vm.homeNodeId === null) return null;
   const home = tx.get("nodes", vm.homeNodeId);
   // Its disks are gone together with their node.

@@ -22,6 +22,7 @@ import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../storage/volume-attachments.ts";
 import { requireImagesKept } from "./suspend.ts";
+import { requireOnHost } from "../../model/cloud/cloud.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -44,6 +45,8 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
   // Retry the hot plug: the guest may now release a device that it held on to before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
+  const pending = diffDefinitions(applyLiveFields(vm.definition, wanted), wanted);
+  if (pending.length > 0) requireOnHost(tx.state, vm, `change its ${formatList(pending)}`);
   requireNoDiskMove(tx, vm);
   requireImagesKept(tx, vm, wanted);
   requireNamesFree(tx, vm, wanted);

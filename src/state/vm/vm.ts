@@ -1,5 +1,5 @@
 /** VMs: what users want, what the scheduler decides, and what agents report. */
-import { grantClaim, hasDeadline, isUnclaimed } from "../../model/ha/claim.ts";
+import { grantClaim, hasDeadline, isUnclaimed, type UnclaimedVm } from "../../model/ha/claim.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -8,7 +8,7 @@ import { formatVmState, allowedActions, type VmAction } from "../../model/vm/lif
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
-import { verifyPlacement, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
+import { verifyPlacement, checkPlacement, listRequiredPools, nodeName } from "../../model/placement/constraints.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
 import { localPoolHint } from "../../model/storage/disk-move.ts";
 import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/storage/trash.ts";
@@ -38,6 +38,8 @@ import { discardImage, requireImagesKept } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/storage/disk-transfer.ts";
 import { startColdMigration } from "../storage/disk-transfer.ts";
 import { requireNotSuspended } from "./suspended.ts";
+import { type CloudChoice, CloudPlacer, mergeReasons } from "../../model/cloud/placement.ts";
+import { grantCloudClaim } from "../cloud/instances.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -288,13 +290,33 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     updateTask(tx, planned, { kind: "placed", nodeId, generation: next, prepared: start.action === "recover" && hasRun(vm) });
   }
   for (const nodeId of touched) tx.touchClaims(nodeId);
+  const clouds = new CloudPlacer(tx.state, tx.atMs);
   for (const { vmId, generation, reasons } of command.rejections) {
     const vm = tx.get("vms", vmId);
     if (vm === undefined || vm.generation !== generation || (vm.state !== "pending" && vm.state !== "recovering")) continue;
-    tx.putVm({ ...vm, ...decided(vm), pendingReasons: reasons });
-    tx.emit("vm.pending", vm.id, vm.definition.name, reasons.map((reason) => reason.detail).join("; "));
+    const row = { ...vm, ...decided(vm) };
+    const verdict = clouds.choose(vm, reasons);
+    if (verdict.choice !== null && isUnclaimed(row) && unknown.length === 0) {
+      placeInCloud(tx, row, verdict.choice, Math.max(vm.generation, floor) + 1);
+      placed.push(vmId);
+      continue;
+    }
+    const pendingReasons = mergeReasons(vm, reasons, verdict);
+    tx.putVm({ ...row, pendingReasons });
+    tx.emit("vm.pending", vm.id, vm.definition.name, pendingReasons.map((reason) => reason.detail).join("; "));
   }
   return { ids: placed, refused };
+}
+
+function placeInCloud(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number): void {
+  const { cloudId: nodeId, type } = choice;
+  const row = grantCloudClaim(tx, vm, choice, generation);
+  const why = `placed in cloud ${nodeName(tx.state, nodeId)}${type === "" ? "" : ` as ${type}`}${vm.instance === undefined ? ", because no host fits" : ""}`;
+  tx.emit("vm.placed", vm.id, vm.definition.name, `${why} (generation ${formatGeneration(generation)})`, nodeId);
+  tx.putVm(tx.transitionVm(row, "prolog", why));
+  const start = findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });
+  const planned = setDeviceJobs(tx, start, listTaskDevices(tx, start.action, row));
+  updateTask(tx, planned, { kind: "placed", nodeId, generation, prepared: vm.instance !== undefined });
 }
 
 /** If the disks were prepared in the current generation and not deleted since, configure can be skipped. Power-on rechecks them. */

@@ -1,0 +1,101 @@
+/** Chooses a cloud for a VM that no host fits. The applier decides with it, and the leader uses it to see whether that is worth a proposal. Pure. */
+import { getVdcName } from "../access/vdc.ts";
+import { formatRate, fromMicros, type Micros } from "../pricing/money.ts";
+import type { View } from "../view.ts";
+import type { PendingReason, Vm } from "../vm/vm.ts";
+import { type Cloud, findCloud, listCloudVms, sumCostPerHour, type VmInstance } from "./cloud.ts";
+import { getOffer, listAllowedClouds, listCloudBlockers } from "./offer.ts";
+import { checkTunnel } from "../network/cloud-gateway.ts";
+
+/** How long a VM avoids a cloud in which it failed to start. */
+export const CLOUD_BACKOFF = { minMs: 2_000, maxMs: 60_000 };
+
+export type CloudChoice = Omit<VmInstance, "generation">;
+
+export interface CloudVerdict {
+  /** The cheapest cloud that can take the VM. */
+  choice: CloudChoice | null;
+  /** Why the others cannot. */
+  reasons: PendingReason[];
+}
+
+/** A host that gives only these reasons is about to be usable, which is not worth paying for a cloud. */
+const TRANSIENT_CODES: ReadonlySet<string> = new Set(["node-unknown", "bridge"]);
+
+export class CloudPlacer {
+  readonly #view: View;
+  readonly #nowMs: number;
+  /** By cloud id, with the choices that this placer has made. */
+  readonly #used = new Map<string, { vms: number; cost: Micros }>();
+
+  /** @param nowMs the leader's wall clock */
+  constructor(view: View, nowMs: number) {
+    this.#view = view;
+    this.#nowMs = nowMs;
+  }
+
+  /** The choice counts against the cloud's caps in later calls. @param hostReasons why the hosts refused the VM */
+  choose(vm: Vm, hostReasons: readonly PendingReason[]): CloudVerdict {
+    const { instance, definition } = vm;
+    if (instance === undefined && definition.clouds === undefined) return { choice: null, reasons: [] };
+    const obstacle = instance === undefined ? this.#checkVm(vm, hostReasons) : null;
+    if (obstacle !== null) return { choice: null, reasons: [toReason(obstacle)] };
+    const own = findCloud(this.#view, vm);
+    const results = (own === undefined ? listAllowedClouds(this.#view, definition) : [own]).map((cloud) => this.#checkCloud(vm, cloud));
+    const [choice = null] = results.filter((one) => typeof one !== "string").toSorted((a, b) => a.costPerHour - b.costPerHour);
+    if (choice !== null) {
+      const used = this.#getUsed(choice.cloudId);
+      used.vms += instance === undefined ? 1 : 0;
+      used.cost += choice.costPerHour;
+    }
+    return { choice, reasons: results.filter((one) => typeof one === "string").map(toReason) };
+  }
+
+  #checkVm({ definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[]): string | null {
+    const codes = hostReasons.map(({ code }) => code);
+    if (desired.nodeId !== null) return "no cloud is used, because a node was requested";
+    if (homeNodeId !== null || memoryImage !== undefined) return "no cloud is used, because the VM has data on the hosts";
+    if (codes.includes("outage") || (codes.length > 0 && codes.every((code) => TRANSIENT_CODES.has(code))))
+      return "no cloud is used while the hosts are getting ready";
+    if (listAllowedClouds(this.#view, definition).length === 0) return `vdc ${getVdcName(definition)} has no cloud that the VM allows`;
+    return listCloudBlockers(this.#view, definition)[0]?.message ?? checkTunnel(this.#view, definition);
+  }
+
+  #checkCloud({ definition, instance, cloudFailures = [] }: Vm, cloud: Cloud): CloudChoice | string {
+    const { id, name, maxVms, maxCostPerHour = Infinity } = cloud;
+    const choice = instance ?? toChoice(cloud, getOffer(cloud, definition));
+    if (typeof choice === "string") return choice;
+    if (!cloud.vdcs.includes(getVdcName(definition))) return `vdc ${getVdcName(definition)} may no longer use cloud ${name}`;
+    if (cloud.problem !== undefined) return `cloud ${name} is unavailable: ${cloud.problem}`;
+    const used = this.#getUsed(id);
+    if (instance === undefined && used.vms >= maxVms) return `cloud ${name} has reached its limit of VMs (${maxVms})`;
+    if (used.cost + choice.costPerHour > maxCostPerHour)
+      return `cloud ${name} would exceed its cost limit (${formatRate(fromMicros(maxCostPerHour))} per hour)`;
+    const failure = cloudFailures.find(({ cloudId }) => cloudId === id);
+    const waitMs = (failure?.retryAtMs ?? 0) - this.#nowMs;
+    // A longer wait is due to the clock of an earlier leader.
+    return waitMs > 0 && waitMs <= CLOUD_BACKOFF.maxMs ? `cloud ${name} will be retried: ${failure?.message}` : choice;
+  }
+
+  #getUsed(cloudId: string): { vms: number; cost: Micros } {
+    let used = this.#used.get(cloudId);
+    if (used === undefined) {
+      const vms = listCloudVms(this.#view, cloudId);
+      this.#used.set(cloudId, (used = { vms: vms.length, cost: sumCostPerHour(vms) }));
+    }
+    return used;
+  }
+}
+
+function toChoice({ id }: Cloud, offer: ReturnType<typeof getOffer>): CloudChoice | string {
+  return offer.ok ? { cloudId: id, image: offer.image, type: offer.type.name, costPerHour: offer.type.costPerHour } : offer.detail;
+}
+
+function toReason(detail: string): PendingReason {
+  return { code: "cloud", nodes: 0, detail };
+}
+
+/** A VM that can start only in its cloud is not waiting for a host. */
+export function mergeReasons(vm: Vm, hostReasons: readonly PendingReason[], { reasons }: CloudVerdict): PendingReason[] {
+  return vm.instance === undefined ? [...hostReasons, ...reasons] : reasons;
+}

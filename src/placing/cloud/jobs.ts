@@ -1,0 +1,230 @@
+/** Runs the jobs of cloud VMs. Each observes the instance and then converges, so a new leader simply runs the same attempt again. */
+import { asRoostError, isRetryable, precondition, RoostError } from "../../base/errors.ts";
+import { formatDuration } from "../../base/units.ts";
+import type { CloudDriver, Instance, InstanceSpec } from "../../cloud/driver.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import type { CloudVm } from "../../model/cloud/cloud.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { JOBS, STEPS } from "../../model/task/definitions.ts";
+import { findJob } from "../../model/task/flow.ts";
+import { isDispatched, type Job, type JobName, type Step, type Task, TASK_LIMITS } from "../../model/task/task.ts";
+import type { Command } from "../../state/commands.ts";
+import { type CloudSession, POLL_MS } from "./session.ts";
+import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
+
+const MAX_BACKOFF_MS = 30_000;
+
+type Handler = (run: CloudJob) => Promise<void>;
+
+const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
+  configure: {
+    run: launch,
+    // The instance of an earlier generation holds the VM's data.
+    undo: async (run) => (run.vm.instance.generation === run.job.generation ? await terminate(run) : undefined),
+  },
+  "power-on": { run: powerOn, undo: powerOff },
+  shutdown: {
+    async run(run) {
+      await run.call((driver) => driver.stop(run.instanceId, "graceful"));
+      run.step(STEPS.askedToPowerOff);
+    },
+  },
+  "wait-for-power-off": { run: (run) => run.waitFor(async (instance) => isOff(instance)) },
+  // Stopping an instance can take minutes, which is pointless right before it is terminated.
+  "power-off": { run: (run) => (run.task.action === "delete" ? terminate(run) : powerOff(run)) },
+  reboot: { run: reboot },
+  unconfigure: { run: terminate },
+};
+
+async function launch(run: CloudJob): Promise<void> {
+  if (run.vm.instance.id === undefined) {
+    const instance = await requestInstance(run);
+    requireAlive(instance);
+    run.step("instance launched", instance.id);
+  }
+  await run.waitFor(async (instance) => requireAlive(instance).state !== "pending");
+}
+
+/** Returns the one instance of the VM's generation, and creates it if there is none. */
+async function requestInstance(run: CloudJob): Promise<Instance> {
+  const { session, vm } = run;
+  const spec = await toInstanceSpec(session, vm);
+  let mayExist = vm.instance.isLaunched === true;
+  if (!mayExist) await session.observe(vm, { kind: "launching" });
+  const instance = await run.call((driver) =>
+    driver.launch(spec).catch(async (thrown: unknown) => {
+      const { kind } = asRoostError(thrown).fault;
+      // With wrong credentials, the cloud does not say what became of an earlier request.
+      if (kind === "exhausted" || kind === "invalid" || (kind === "denied" && !mayExist)) await session.observe(vm, { kind: "refused" });
+      mayExist = true;
+      throw thrown;
+    }),
+  );
+  await session.record(vm, instance);
+  return instance;
+}
+
+async function toInstanceSpec({ effects, term }: CloudSession, vm: CloudVm): Promise<InstanceSpec> {
+  const { name, cpus, memoryMib, disks, context = {} } = vm.definition;
+  const { generation, type, image } = vm.instance;
+  const hardware = { type, cpus, memoryMib, image, diskBytes: disks[0]?.sizeBytes ?? null };
+  const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(getSettings(effects.store.view())["vm.sshKeys"])])];
+  const tunnel = await effects.addTunnel(vm, { ...context, ...(sshKeys.length > 0 && { sshKeys }) }, term);
+  return { vmId: vm.id, generation, name, vdc: getVdcName(vm.definition), ...hardware, ...tunnel };
+}
+
+async function terminate(run: CloudJob): Promise<void> {
+  if (run.vm.instance.id === undefined && run.vm.instance.isLaunched === true) {
+    // A listing may lag behind, so only repeating the request tells whether it has created an instance.
+    await requestInstance(run).catch((thrown: unknown) => {
+      if (run.vm.instance.isLaunched === true) throw thrown;
+    });
+  }
+  const { id } = run.vm.instance;
+  if (id === undefined) return;
+  while ((await run.call((driver) => driver.terminate(id))) !== "terminated") await run.session.sleep(POLL_MS);
+  run.step("instance terminated", id);
+}
+
+async function powerOn(run: CloudJob): Promise<void> {
+  await run.waitFor(async (instance) => {
+    if (requireAlive(instance).state === "stopped") await run.call((driver) => driver.start(instance.id));
+    return instance.state === "running";
+  });
+  run.step("instance running", run.instanceId);
+}
+
+async function powerOff(run: CloudJob): Promise<void> {
+  let isRequested = false;
+  await run.waitFor(async (instance) => {
+    // A forced stop also ends a graceful one that is stuck.
+    if (instance.state === "running" || (instance.state === "stopping" && !isRequested)) {
+      await run.call((driver) => driver.stop(instance.id, "force"));
+      isRequested = true;
+    }
+    return isOff(instance);
+  });
+  run.step("instance stopped", run.instanceId);
+}
+
+/** It is sent once, because a second reboot would interrupt the first. */
+async function reboot(run: CloudJob): Promise<void> {
+  const { session, job } = run;
+  if (job.begunBy !== null) throw new UnknownOutcome("the cloud's connection changed while the reboot was being requested");
+  await session.propose({ type: "task.begin", ...run.key, run: `term ${session.term}` });
+  await (await session.getDriver()).reboot(run.instanceId).catch((thrown: unknown) => {
+    const { fault, message } = asRoostError(thrown);
+    throw isRetryable(fault) ? new UnknownOutcome(message) : thrown;
+  });
+  run.step(STEPS.askedToReboot);
+}
+
+class UnknownOutcome extends Error {}
+
+const isOff = ({ state }: Instance): boolean => state === "stopped" || state === "terminated";
+
+function requireAlive(instance: Instance): Instance {
+  if (instance.state === "terminating" || instance.state === "terminated") throw precondition("the cloud has terminated its instance");
+  return instance;
+}
+
+/** One attempt of a job or of its undo. */
+export class CloudJob {
+  readonly session: CloudSession;
+  readonly task: Task;
+  readonly job: Job;
+  readonly key: { taskId: string; path: string; attempt: number; nodeId: string };
+  readonly #steps: Step[] = [];
+  readonly #startedAtMs: number;
+
+  constructor(session: CloudSession, task: Task, job: Job) {
+    this.session = session;
+    this.task = task;
+    this.job = job;
+    this.key = { taskId: task.id, path: job.path, attempt: job.attempt, nodeId: session.cloud.id };
+    this.#startedAtMs = session.effects.clock.monotonicMs();
+  }
+
+  /** The current row. */
+  get vm(): CloudVm {
+    const vm = this.session.effects.store.view().vms.get(this.task.object.id);
+    if (vm?.instance?.cloudId !== this.key.nodeId) throw precondition("the VM is no longer in this cloud");
+    return vm as CloudVm;
+  }
+
+  get instanceId(): string {
+    return this.vm.instance.id ?? "";
+  }
+
+  /** Runs the job and reports its result, unless another leader or session has taken over. Never rejects. */
+  async run(): Promise<void> {
+    const { session, job } = this;
+    let outcome: Command<"task.answer">["outcome"] = { ok: true };
+    try {
+      const handler = HANDLERS[job.name]?.[job.state === "undo-sent" ? "undo" : "run"];
+      if (handler === undefined) throw new RoostError({ kind: "unsupported", what: `${job.name} in a cloud` });
+      await handler(this);
+    } catch (thrown) {
+      const { fault, message, hint = "" } = asRoostError(thrown);
+      outcome = { ok: false, error: { code: thrown instanceof UnknownOutcome ? "unknown" : fault.kind, message, hint } };
+    }
+    if (!session.isOpen) return;
+    try {
+      await session.propose({ type: "task.answer", ...this.key, generation: job.generation, outcome, steps: this.#steps });
+    } catch (thrown) {
+      session.effects.log.debug("job result arrived too late", { task: this.task.id, reason: asRoostError(thrown).message });
+      // If the job is still dispatched, this keeps it from being rerun in a tight loop.
+      await session.sleep(POLL_MS);
+    }
+  }
+
+  step(name: string, detail = ""): void {
+    this.#steps.push({ atMs: this.session.effects.clock.wallMs(), name, detail });
+    this.#steps.splice(0, this.#steps.length - TASK_LIMITS.stepsPerJob);
+  }
+
+  /** Sends a request that can be repeated. While it is throttled or unanswered, it is retried with backoff, and the task shows that. */
+  async call<T>(request: (driver: CloudDriver) => Promise<T>): Promise<T> {
+    const { session } = this;
+    for (let tries = 0, problem = ""; ; tries++) {
+      this.#requireWanted(problem);
+      try {
+        return await request(await session.getDriver());
+      } catch (thrown) {
+        const { fault, message } = asRoostError(thrown);
+        if (!isRetryable(fault) || !session.isOpen) throw thrown;
+        problem = message;
+      }
+      const delayMs = Math.min(MAX_BACKOFF_MS, POLL_MS * 2 ** tries);
+      this.step(STEPS.waits, `${problem}; retrying in ${formatDuration(delayMs)}`);
+      await session.propose({ type: "task.progress", ...this.key, steps: this.#steps.slice(-1), progress: null });
+      await session.sleep(delayMs);
+    }
+  }
+
+  /** Calls `isDone` each time the cloud lists the VM's instance. */
+  async waitFor(isDone: (instance: Instance) => Promise<boolean>): Promise<void> {
+    for (;;) {
+      const instance = (await this.call(() => this.session.list())).find(({ id }) => id === this.instanceId);
+      if (instance === undefined) continue;
+      await this.session.record(this.vm, instance);
+      if (await isDone(instance)) return;
+    }
+  }
+
+  /** @param problem the last error, for the message of a timeout */
+  #requireWanted(problem: string): void {
+    const { job, session } = this;
+    const view = session.effects.store.view();
+    const task = view.tasks.get(this.task.id);
+    const now = task && findJob(task, job.path);
+    if (now?.attempt !== job.attempt || !isDispatched(now) || (now.state === "sent" && task?.cancel !== null))
+      throw precondition("cancelled");
+    // A cloud takes as long to force an instance off as a guest takes to shut down.
+    const setting = job.name === "power-off" ? "vm.shutdownTimeoutMs" : (JOBS[job.name].limit ?? "vm.operationTimeoutMs");
+    const afterMs = Number(getSettings(view)[setting]);
+    if (session.effects.clock.monotonicMs() - this.#startedAtMs < afterMs) return;
+    const what = `${job.name} in cloud ${session.cloud.name}${problem === "" ? "" : ` (${problem})`}`;
+    throw new RoostError({ kind: "timeout", what, afterMs, setting });
+  }
+}

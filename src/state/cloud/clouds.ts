@@ -1,0 +1,91 @@
+/** Applies what the leader observes in clouds, and what operators decide about them. */
+import { denied, notFound, precondition } from "../../base/errors.ts";
+import { formatList } from "../../base/text/format-list.ts";
+import type { Cloud, VmInstance } from "../../model/cloud/cloud.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { removeVm } from "../tasks/effects.ts";
+import type { Transaction } from "../transaction.ts";
+import { applyObservation } from "../vm/reports.ts";
+import { releaseVm } from "../vm/transitions.ts";
+import type { InstanceObservation } from "./commands.ts";
+import { addUnwanted, dropInstance, onLaunchRefused } from "./instances.ts";
+
+/** A deposed leader may still be acting on an old view, and any node can send a job's result. */
+export function requireLeader(tx: Transaction): void {
+  const { origin, term } = tx.envelope;
+  if (term !== tx.term || tx.get("nodes", origin)?.role !== "voter") throw denied("only the current leader can report on a cloud");
+}
+
+export function observe(tx: Transaction, { vmId, generation, observed }: Command<"cloud.observe">): CommandResult {
+  requireLeader(tx);
+  const vm = tx.requireVm(vmId);
+  if (vm.instance?.generation !== generation) throw precondition(`VM ${vm.definition.name} no longer has that instance`);
+  tx.putVm(applyInstanceObservation(tx, vm, vm.instance, observed));
+  return { ids: [vmId] };
+}
+
+/** While a VM is starting, stopping or being deleted, its job finds out what became of the instance. */
+function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance, observed: InstanceObservation): Vm {
+  const claim = vm.state === "running" ? vm.claim : null;
+  switch (observed.kind) {
+    case "launching":
+      return { ...vm, instance: { ...instance, isLaunched: true } };
+    case "refused":
+      return instance.id === undefined ? onLaunchRefused(tx, vm, instance) : vm;
+    case "present": {
+      const { tunnelEndpoint: _, ...rest } = instance;
+      const { id, tunnelEndpoint } = observed;
+      return { ...vm, instance: { ...rest, isLaunched: true, id, ...(tunnelEndpoint !== null && { tunnelEndpoint }) } };
+    }
+    case "stopped":
+      if (claim?.generation !== observed.claimGeneration) return vm;
+      return applyObservation(tx, vm, claim, { kind: "gone", cause: "shutdown", detail: "" });
+    case "terminated": {
+      if (vm.desired.deleted || (vm.claim !== null && claim === null)) return vm;
+      const detail = `its instance in cloud ${tx.get("clouds", instance.cloudId)?.name} was terminated`;
+      tx.emit("vm.disk", vm.id, vm.definition.name, `${detail}; the VM gets a new disk at its next start`);
+      const gone = { kind: "gone", cause: "destroyed", detail } as const;
+      return dropInstance(tx, claim === null ? { ...vm, reason: detail } : applyObservation(tx, vm, claim, gone));
+    }
+  }
+}
+
+export function report(tx: Transaction, { cloudId, problem, strays, missing }: Command<"cloud.report">): CommandResult {
+  requireLeader(tx);
+  const { problem: before = null, ...cloud } = requireCloud(tx, cloudId);
+  tx.put("clouds", cloudId, { ...cloud, ...(problem !== null && { problem }), strays: [...strays], missing: [...missing] });
+  if (problem !== before) tx.emit("cloud.health", cloudId, cloud.name, problem === null ? "available again" : `unavailable: ${problem}`);
+  return { ids: [cloudId] };
+}
+
+export function terminateStrays(tx: Transaction, { cloudId, ids }: Command<"cloud.terminate-strays">): CommandResult {
+  const { name, strays = [] } = requireCloud(tx, cloudId);
+  const unknown = ids.find((id) => !strays.includes(id));
+  if (unknown !== undefined) throw notFound("stray instance", unknown, `list the strays with \`roost cloud show ${name}\``);
+  addUnwanted(tx, cloudId, ids);
+  tx.emit("cloud.cleanup", cloudId, name, `terminating the strays ${formatList(ids)}`);
+  return { ids: [cloudId] };
+}
+
+export function abandon(tx: Transaction, { cloudId, vmIds }: Command<"cloud.abandon">): CommandResult {
+  const { name } = requireCloud(tx, cloudId);
+  const why = `${tx.envelope.actor} confirmed that its instance in cloud ${name} is gone`;
+  const names = [...new Set(vmIds)].map((vmId) => {
+    const vm = tx.requireVm(vmId);
+    if (vm.instance?.cloudId !== cloudId) throw precondition(`VM ${vm.definition.name} has no instance in cloud ${name}`);
+    const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, vm, { to: "stop", why }));
+    if (row.desired.deleted) removeVm(tx, row);
+    else tx.putVm({ ...row, reason: why });
+    return vm.definition.name;
+  });
+  tx.emit("cloud.cleanup", cloudId, name, `abandoned the instances of ${formatList(names)}`);
+  return { ids: [...vmIds] };
+}
+
+function requireCloud(tx: Transaction, id: string): Cloud {
+  const cloud = tx.get("clouds", id);
+  if (cloud === undefined) throw notFound("cloud", id);
+  return cloud;
+}

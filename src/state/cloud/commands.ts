@@ -1,0 +1,34 @@
+/** Commands for clouds. VMs are placed in them by `vm.place`, and their jobs use the ordinary task commands. */
+import { nullable, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { command } from "../define-command.ts";
+
+export type InstanceObservation =
+  /** Committed before the first launch request, so that every later leader knows that an instance may exist. */
+  | { kind: "launching" }
+  /** The cloud has refused the launch, so none exists. */
+  | { kind: "refused" }
+  | { kind: "present"; id: string; tunnelEndpoint: string | null }
+  /** Outside of any job, while the VM had the claim of this generation. */
+  | { kind: "stopped"; claimGeneration: number }
+  | { kind: "terminated" };
+
+const observation = tagged<InstanceObservation, "kind">("kind", {
+  launching: {},
+  refused: {},
+  present: { id: text, tunnelEndpoint: nullable(text) },
+  stopped: { claimGeneration: wholeNumber },
+  terminated: {},
+});
+
+const BY_LEADER = { level: 5, byLeader: true };
+
+export const CLOUD_COMMANDS = {
+  /** `generation` is that of the VM's instance. */
+  "cloud.observe": command({ vmId: text, generation: wholeNumber, observed: observation }, BY_LEADER),
+  /** The fields of the cloud's row. */
+  "cloud.report": command({ cloudId: text, problem: nullable(text), strays: readonlyList(text), missing: readonlyList(text) }, BY_LEADER),
+  /** Has the leader terminate these strays. */
+  "cloud.terminate-strays": command({ cloudId: text, ids: readonlyList(text) }, { level: 5 }),
+  /** An operator confirms that the instances of these VMs are gone, although the cloud does not. */
+  "cloud.abandon": command({ cloudId: text, vmIds: readonlyList(text) }, { level: 5 }),
+};

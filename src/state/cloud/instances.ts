@@ -1,0 +1,79 @@
+/** When a VM gets an instance, and when it loses it. */
+import { formatLaunchKey, MAX_UNWANTED, requireOnHost, type VmInstance } from "../../model/cloud/cloud.ts";
+import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/placement.ts";
+import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
+import type { Task } from "../../model/task/task.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { Command, CommandType } from "../commands.ts";
+import type { Transaction } from "../transaction.ts";
+import { reassessHa } from "../vm/transitions.ts";
+
+/** A stopped cloud VM keeps its instance. */
+export function grantCloudClaim(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number): Vm {
+  const instance: VmInstance = vm.instance ?? { ...choice, generation };
+  const claim = { nodeId: choice.cloudId, generation, deadline: false, sinceMs: tx.atMs };
+  return grantClaim({ ...vm, instance, pendingReasons: [], underHa: false, warnings: [] }, claim);
+}
+
+/** For a VM without a claim whose instance is gone. It can then start anywhere, with a new disk. */
+export function dropInstance(tx: Transaction, vm: Vm): Vm {
+  const { instance: _, ...row } = vm;
+  return reassessHa(tx, row);
+}
+
+/** @param vm without its claim, after the start was rolled back */
+export function onCloudStartUndone(tx: Transaction, vm: Vm, { jobs, error, cancel }: Task): Vm {
+  const { instance, cloudFailures = [] } = vm;
+  // The delete task still needs to know where to send its last job.
+  if (instance === undefined || vm.desired.deleted) return vm;
+  const { cloudId } = instance;
+  const times = (cloudFailures.find((one) => one.cloudId === cloudId)?.times ?? 0) + 1;
+  const retryAtMs = tx.atMs + Math.min(CLOUD_BACKOFF.maxMs, CLOUD_BACKOFF.minMs * 2 ** Math.min(times - 1, 30));
+  const failures = [
+    ...cloudFailures.filter((one) => one.cloudId !== cloudId),
+    { cloudId, times, retryAtMs, message: error?.message ?? "" },
+  ];
+  const row = cancel === null ? { ...vm, cloudFailures: failures } : vm;
+  const isKept = instance.generation !== vm.generation || jobs.some(({ name, state }) => name === "configure" && state === "done");
+  return isKept ? row : dropInstance(tx, row);
+}
+
+/** Has the leader terminate these instances, by id or launch key, whenever it finds them without a VM. */
+export function addUnwanted(tx: Transaction, cloudId: string, keys: readonly string[]): void {
+  const cloud = tx.get("clouds", cloudId);
+  if (cloud === undefined) return;
+  tx.put("clouds", cloudId, { ...cloud, unwanted: [...new Set([...(cloud.unwanted ?? []), ...keys])].slice(-MAX_UNWANTED) });
+}
+
+/** A request that timed out earlier may still reach the cloud after it has refused a later one. */
+export function onLaunchRefused(tx: Transaction, vm: Vm, { isLaunched: _, ...instance }: VmInstance): Vm {
+  addUnwanted(tx, instance.cloudId, [formatLaunchKey({ vmId: vm.id, generation: instance.generation })]);
+  return { ...vm, instance };
+}
+
+/** What these commands do, if it needs a hypervisor or disks on a host. */
+const HOST_ONLY: { [Type in CommandType]?: string | ((command: Command<Type>) => string | undefined) } = {
+  "vm.desire": ({ action, nodeId }) =>
+    nodeId === null ? { pause: "pause it", "force-restart": "reset it" }[action as string] : "start it on a node",
+  "vm.suspend": "suspend it",
+  "vm.migrate": "migrate it",
+  "vm.rehome": "migrate it",
+  "vm.move-disks": "move its disk",
+  "vm.replace-disks": "replace its disk",
+  "vm.clone": "clone it",
+  "vm-backup.create": "back it up",
+  "snapshot.create": "take a snapshot of it",
+  "volume.attach": "attach a volume to it",
+  "volume.detach": "detach its disk",
+  "restore.attach": "attach a backup to it",
+  "guest.quiesce": "freeze its file systems",
+  "task.start": "run this job",
+};
+
+export function refuseHostOnlyCommand(tx: Transaction, command: Command): void {
+  const rule = HOST_ONLY[command.type];
+  const vm = rule !== undefined && "vmId" in command ? tx.get("vms", command.vmId ?? "") : undefined;
+  if (vm?.instance === undefined) return;
+  const what = typeof rule === "function" ? rule(command as never) : rule;
+  if (what !== undefined) requireOnHost(tx.state, vm, what);
+}

@@ -1,0 +1,98 @@
+/** One host with 1792 MiB for VMs, the CLI, and the leader's real services for clouds, on a manual clock. Jobs on the host succeed at once. */
+import { setImmediate } from "node:timers/promises";
+import type { Test } from "tap";
+import { silentLogger } from "../../../src/base/log.ts";
+import { decryptCloud } from "../../../src/cluster/secrets/cloud-secrets.ts";
+import { addTunnel } from "../../../src/cluster/secrets/edge-keys.ts";
+import { isDispatched } from "../../../src/model/task/task.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
+import { CloudService } from "../../../src/placing/cloud/service.ts";
+import { placementService } from "../../../src/placing/loop.ts";
+import { tasksService } from "../../../src/tasks/loop.ts";
+import { cliHost } from "../api/cli.ts";
+import { nodeInfo } from "../api/cluster.ts";
+import { FakeCloud } from "../fakes/cloud.ts";
+import { ManualClock } from "../fakes/manual-clock.ts";
+
+const STEP_MS = 250;
+const EC2 = "--driver ec2 --access-key-id ID --secret-file secret --image debian=ami-1";
+const TYPES = "--instance-type large:4:8GiB:0.4 --instance-type small:2:2GiB:0.1";
+
+export type CloudCluster = Awaited<ReturnType<typeof cloudCluster>>;
+
+export async function cloudCluster(t: Test) {
+  const host = await cliHost();
+  const { store, server, nodeIds } = host.cluster;
+  const nodeId = nodeIds[0]!;
+  const { vault } = server;
+  const clock = new ManualClock();
+  clock.wallMs = () => store.nowMs;
+  const byName = new Map<string, FakeCloud>();
+  const getCloud = (name: string): FakeCloud => byName.get(name) ?? byName.set(name, new FakeCloud(clock)).get(name)!;
+  server.hooks.openCloud = async ({ name, secret }) => getCloud(name).open(secret);
+  host.files.set("secret", "secret");
+
+  const pool = { id: "p", name: "default", kind: "dir", path: "/pool", shared: true } as const;
+  await store.propose({ type: "pool.create", pool }, { actor: "test" });
+  const network = { id: "n", name: "default", base: "10.200.0.0", size: 65_000, prefix: 16, mtu: 1_450 };
+  await store.propose({ type: "network.create", network }, { actor: "test" });
+  const image = { id: "debian", pool: "default", file: "image-debian", image: "debian", format: "qcow2", sizeBytes: 2 ** 30 } as const;
+  const status = { nodeId: null, vdc: "default", vmId: null, state: "ready", source: "", createdAtMs: 0, revision: 1 } as const;
+  store.state.write({ table: "volumes", key: "debian", row: { ...image, ...status } });
+  const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }];
+  await store.propose({ type: "node.info", nodeId, info: nodeInfo({ pools, bridges: ["roost1"] }) }, { actor: "test" });
+  store.state.write({ table: "nodes", key: nodeId, row: { ...store.state.nodes.get(nodeId)!, role: "voter" } });
+
+  const clouds = new CloudService({
+    store,
+    clock,
+    log: silentLogger,
+    open: (cloud) => server.hooks.openCloud(decryptCloud(vault, store.view(), cloud)),
+    addTunnel: (vm, context, term) => addTunnel({ store, vault, term }, vm, context),
+  });
+  const services = [placementService(store, { clock, newId: server.newId }), tasksService(store, { clock }), clouds];
+
+  t.teardown(async () => {
+    await clouds.stop();
+    await host.close();
+  });
+
+  const step = async (): Promise<void> => {
+    for (const service of services) await service.run(store.term);
+    for (const taskId of [...(store.state.tasksByNode.get(nodeId) ?? [])])
+      for (const { path, attempt, generation } of store.state.tasks.get(taskId)!.jobs.filter(isDispatched)) {
+        const result = { taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [] as never[] } as const;
+        await store.propose({ type: "task.answer", ...result }, { actor: "test" });
+      }
+    await setImmediate();
+    store.nowMs += STEP_MS;
+    clock.advance(STEP_MS);
+  };
+  const run = (line: string) => host.run(line.split(" "));
+  /** @throws if the command fails */
+  const roost = async (line: string): Promise<string> => {
+    const { out, err, code } = await run(line);
+    if (code !== 0) throw new Error(`roost ${line}: ${err}`);
+    return out;
+  };
+  return {
+    host,
+    store,
+    run,
+    roost,
+    vm: (name: string): Vm => store.state.vms.get(store.state.vmIdByName.get(name) ?? "")!,
+    async addCloud(name: string, flags = TYPES): Promise<FakeCloud> {
+      await roost(`cloud create ${name} --region ${name}-1 ${EC2} ${flags}`);
+      return getCloud(name);
+    },
+    /** By default, one that is too large for the host. */
+    createVm: (name: string, flags = "--memory 2GiB --cloud any") => roost(`vm create ${name} --image debian ${flags}`),
+    async pass(seconds: number): Promise<void> {
+      for (let ms = 0; ms < seconds * 1_000; ms += STEP_MS) await step();
+    },
+    /** The old leader's requests are still in flight. */
+    changeLeader(): void {
+      store.leads = { ...store.leads, term: ++store.term };
+    },
+  };
+}
