@@ -28,6 +28,7 @@ const ROOT: Overview = {
       },
       rare: {
         export: "Print the cluster's resources as a manifest",
+        service: "Deploy and scale groups of VMs",
         template: "Manage templates for new VMs",
         trash: "List and purge deleted VMs",
       },

@@ -21,6 +21,7 @@ const ARGUMENT_KINDS: Record<string, CompletionKind> = {
   volume: "volumes",
   image: "images",
   backup: "backups",
+  service: "services",
   template: "templates",
 };
 

@@ -58,6 +58,7 @@ import { parseFormat, printValue } from "./output/format.ts";
 import { addResourceCommands, listResources } from "./resource.ts";
 import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
 import { addSnapshotCommands } from "./commands/storage/snapshot.ts";
+import { addServiceCommands, listServices } from "./commands/service/service.ts";
 import { addTemplateCommands, listTemplates } from "./commands/storage/template.ts";
 
 export interface ProgramOptions {
@@ -123,6 +124,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addImageCommands(program, io, handlers);
   addSnapshotCommands(program);
   addTemplateCommands(program);
+  addServiceCommands(program);
   addLeaseCommands(program);
   addTrashCommands(program, io);
   addZoneCommands(program, io);
@@ -243,6 +245,7 @@ async function namesInCluster(session: Session, kind: string): Promise<string[]>
   if (kind === "vms") return namesOf(await listAllVms(session, {}));
   if (kind === "nodes") return namesOf((await call("NodeService", "ListNodes", { consistency })).nodes);
   if (kind === "images") return namesOf(await listImages(session));
+  if (kind === "services") return namesOf(await listServices(session));
   if (kind === "templates") return namesOf(await listTemplates(session));
   if (kind === "backups") return (await listBackups(session, {})).map(({ id }) => id);
   if (kind === "volumes") return namesOf(await listVolumes(session));

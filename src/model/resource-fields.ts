@@ -67,7 +67,7 @@ export interface NamedField extends Field {
 /** Field values by API name. */
 export type Values = Record<string, unknown>;
 
-const duration: shape.FieldCodec = {
+export const duration: shape.FieldCodec = {
   read(value, field, violations) {
     const parsed = parseDuration(value === 0 ? "0s" : typeof value === "string" ? value : "");
     if (parsed.ok) return parsed.value;

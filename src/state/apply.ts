@@ -30,6 +30,7 @@ import * as attachments from "./restore/attach.ts";
 import * as restore from "./restore/restore.ts";
 import * as secrets from "./cluster/secrets.ts";
 import { recordCheck, recordScalingProblem } from "./service/reports.ts";
+import { applyStep } from "./service/members.ts";
 import * as service from "./service/services.ts";
 import * as shutdown from "./cluster/shutdown.ts";
 import * as snapshot from "./storage/snapshots.ts";
@@ -187,6 +188,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "restore.fail-test": restore.failTest,
   "restore.attach": attachments.attach,
   "restore.detach": attachments.detach,
+  "service.apply": service.applySpec,
+  "service.power": service.setPower,
+  "service.step": applyStep,
   "service.scale": service.scale,
   "cloud.observe": cloud.observe,
   "cloud.report": cloud.report,
@@ -302,6 +306,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     diskReplicas.settleDiskReplicas(tx);
     settleCloudGateways(tx);
     requireValidDataPools(tx);
+    service.requireSourcesKept(tx);
     requireGrants(tx);
     limitFirewallRules(tx);
     requireQuotas(tx);

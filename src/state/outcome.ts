@@ -89,6 +89,8 @@ export type SpecificEventKind =
   | "service.scaled"
   | "cloud.health"
   | "cloud.cleanup"
+  | "service.member"
+  | "service.blocked"
   | "task.started"
   | "task.rolling-back"
   | "task.done"

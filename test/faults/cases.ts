@@ -1,6 +1,7 @@
 /** Every task definition as a case: how the VM or volume stands before, how the task is asked for, and what must be so after it was done. */
 import type { DomainStatus } from "../../src/hypervisor/driver.ts";
 import { TASK_DEFINITIONS } from "../../src/model/task/definitions.ts";
+import { SERVICE_TASKS } from "../../src/model/task/service-tasks.ts";
 import { STORAGE_TASKS } from "../../src/model/task/storage-tasks.ts";
 import type { TaskAction } from "../../src/model/task/task.ts";
 import { mapVmJobs } from "../../src/model/task/worker-jobs.ts";
@@ -37,6 +38,7 @@ export const NOT_COVERED: Partial<Record<TaskAction, string>> = {
   "finish-restore": "it follows a live restore, whose case includes it",
   "copy-image": "it has the one job of import-volume",
   ...Object.fromEntries(Object.keys(STORAGE_TASKS).map((action) => [action, "no agent is sent it: test/state/storage/ceph.test.ts"])),
+  ...Object.fromEntries(Object.keys(SERVICE_TASKS).map((action) => [action, "its members run the jobs: test/placing/services.test.ts"])),
   ...mapVmJobs(() => "it runs in the background lane: test/state/tasks/background.test.ts"),
 };
 

@@ -263,6 +263,10 @@ function affectedVdcs(view: View, command: Command): readonly (string | null)[] 
         const backup = view.vmBackups.get(id);
         return backup === undefined || backup.foreign === true ? null : toStoreScope(view, backup.storeId, backup.vdc);
       });
+    case "service.apply":
+      // A tenant may keep the members apart or together, but not choose nodes or zones for them.
+      return [command.spec.vdc, ...command.policies.flatMap(({ target }) => (target.kind === "vms" ? [] : [null]))];
+    case "service.power":
     case "service.scale":
       return [view.services.get(command.serviceId)?.vdc ?? null];
     case "task.cancel":
@@ -313,6 +317,8 @@ export function requireInVdcs(identity: Identity, callerView: View, { command, w
   for (const vdc of new Set(affectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
   if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
   if (command.type === "resource.create") requireLanGrants(identity, view, command);
+  if (command.type === "service.apply")
+    for (const spec of command.loadBalancers) requireLanGrants(identity, view, { type: "resource.create", kind: "load-balancer", spec });
   const writers = indexWriters(view);
   for (const definition of requestedDefinitions(view, command)) {
     requirePriority(identity, view, definition);
@@ -352,6 +358,7 @@ function requireLanGrants(identity: UserIdentity, view: View, { kind, spec }: Co
 /** The VM definitions that the command would introduce. */
 function requestedDefinitions(view: View, command: Command): VmDefinition[] {
   if (command.type === "vm.create" || command.type === "vm.clone") return command.vms.map(({ definition }) => definition);
+  if (command.type === "service.apply") return command.spec.roles.map(({ definition }) => definition);
   if (command.type === "snapshot.rollback") {
     // An admin may have taken something away from the VM since. The applier checks the sources of own disks and CDs.
     const { config = null, source } = view.snapshots.get(command.snapshotId) ?? {};

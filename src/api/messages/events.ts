@@ -59,6 +59,8 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "node.role": "The role of node % changed",
   "node.state": "Node % changed state",
   "pool.taken-over": "Pool % was taken over",
+  "service.blocked": ["Service % is blocked", "warning"],
+  "service.member": "Members of service % changed",
   "service.scaled": "Service % was scaled",
   "snapshot.damaged": ["A disk of snapshot % was lost", "error"],
   "task.cancelled": "Task # was cancelled",

@@ -8,6 +8,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { findStorageWait } from "../../model/storage/ceph-progress.ts";
 import { findCeph } from "../../model/storage/ceph.ts";
+import { getRoleParams, SERVICE_JOBS } from "../../model/task/service-tasks.ts";
 import { getTaskDisks, STORAGE_TASKS, type StorageJob } from "../../model/task/storage-tasks.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
@@ -20,13 +21,14 @@ import { VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { listSlotPools, type PoolView } from "../../tasks/queue-view.ts";
+import { describeRoleJobs } from "./service.ts";
 import { nodeName, resolveNodeNames } from "./convert.ts";
 import { isGeneratedFileName } from "../../model/storage/volume-names.ts";
 
 export interface Wait {
   /** Path of the job; empty: the task as a whole. */
   path: string;
-  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage";
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage" | "members";
   text: string;
   /** 0: not known. */
   untilMs: number;
@@ -64,6 +66,7 @@ export function describeTask(view: View, task: Task, nowMs: number): TaskDescrip
 
 /** The effect of rolling back each job. */
 const UNDO_LABELS: Partial<Record<JobName, string>> = {
+  "deploy-role": "members deleted",
   place: "claim released",
   configure: "new disks deleted",
   "power-on": "domain removed",
@@ -111,6 +114,8 @@ function listStorageWaits(view: View, task: Task, nowMs: number): Wait[] {
 }
 
 function listTaskWaits(view: View, task: Task, nowMs: number): Wait[] {
+  if (task.object.kind === "service")
+    return describeRoleJobs(view, task).map((wait) => ({ ...wait, kind: "members", untilMs: 0, pool: "", place: 0 }));
   if (task.object.kind === "storage") return listStorageWaits(view, task, nowMs);
   const before = findBlockingTask(view, task);
   if (before !== undefined) {
@@ -221,6 +226,7 @@ function unreachableWaits(node: Node, job: Job, wait: WaitFactory, nowMs: number
 
 /** For example `configure on n2`. */
 function jobLabel(view: View, job: Job): string {
+  if (Object.hasOwn(SERVICE_JOBS, job.name)) return `${job.name} ${getRoleParams(job).role}`;
   return `${job.name}${job.nodeId === null ? "" : ` on ${nodeName(view, job.nodeId)}`}`;
 }
 
@@ -229,7 +235,11 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
   const failure =
     task.error === null ? "" : `${culprit === undefined ? "the task" : jobLabel(view, culprit)} failed: ${task.error.message}`;
   const undone = task.jobs.filter((job) => job.state === "undone");
-  const undoText = undone.toReversed().map((job) => `${job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`);
+  const undoText = undone
+    .toReversed()
+    .map(
+      (job) => `${task.object.kind === "service" ? jobLabel(view, job) : job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`,
+    );
   const left = task.jobs.filter((job) => job.state === "undo-waiting" || job.state === "undo-sent");
   const lines: string[] = [];
   switch (task.state) {
@@ -283,6 +293,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
 
 /** Describes what remains after jobs that have no rollback. */
 function describeLeftovers(view: View, task: Task): string {
+  if (task.object.kind === "service") return `\`roost service show ${task.object.name}\` lists its members.`;
   if (task.object.kind === "storage") return "`roost storage disk list` shows which disks are in use.";
   if (task.action === "live-move-disks" && task.jobs.every(({ attempt }) => attempt > 0))
     return `The move ended while the VM was switching to the copies. \`roost vm show ${task.object.name}\` lists the pool that each disk is in.`;
@@ -310,6 +321,8 @@ function describeRetry(task: Task): string {
 /** The command that retries the task, or null if no single command does. */
 export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
   if (Object.hasOwn(STORAGE_TASKS, action) || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
+  if (action === "deploy-service" || action === "update-service") return "roost service apply -f FILE";
+  if (kind === "service") return action === "scale-service" ? null : `roost service ${action.replace("-service", "")} ${name}`;
   if (action === "finish-restore") return `roost restore ${name} --resume`;
   if (action === "detach-backup") return `roost backup detach ${name}`;
   if (action === "test-backup" || action === "attach-backup") return null;
@@ -364,6 +377,7 @@ function listAdvice(view: View, task: Task, waits: readonly Wait[], followedBy: 
     if (wait.kind === "turn") add(`to stop waiting, cancel the earlier task with \`roost task cancel ${wait.text.split(" ")[0] ?? ""}\``);
     if (wait.kind === "back-off" && job !== undefined && isUndoing(job))
       add(`fix the error on ${node}; the rollback then continues automatically, and other tasks for ${name} wait until it finishes`);
+    if (wait.kind === "members") add(`run \`roost service show ${name}\` to see the state of each member`);
     if (wait.kind === "storage") add("run `roost storage show` to see the state of the disks and monitors");
     if (wait.kind === "guest") add(`to stop the VM immediately, run \`roost vm stop --force ${name}\``);
   }

@@ -32,8 +32,18 @@ export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
     summary,
     advice,
     followedBy,
+    parent: task.parentId ?? "",
     uses: (task.uses ?? []).map((use) => ({ ...use })),
   };
+}
+
+/** It reads all tasks, so lists do not use it. */
+export function toTaskWithSubtasks(view: View, task: Task, nowMs: number): TaskMessage {
+  const nested = task.object.kind === "service" ? [...view.tasks.values()].filter(({ parentId }) => parentId === task.id) : [];
+  const subtasks = nested
+    .toSorted((a, b) => a.number - b.number)
+    .map(({ id, action, object, state, error }) => ({ id, action, vm: object.name, state, error: error?.message ?? "" }));
+  return { ...toTask(view, task, nowMs), subtasks };
 }
 
 function toJob(view: View, job: Job): JobMessage {

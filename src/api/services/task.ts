@@ -9,7 +9,8 @@ import type { View } from "../../model/view.ts";
 import { explainLimits, listSlotPools, type PoolView } from "../../tasks/queue-view.ts";
 import { type CallContext, propose, readState } from "../context.ts";
 import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
-import { toTask } from "../messages/task.ts";
+import type { Change } from "../../cluster/store.ts";
+import { toTask, toTaskWithSubtasks } from "../messages/task.ts";
 import { watchChanges } from "../watch.ts";
 
 const STATES: readonly TaskState[] = ["waiting", "running", "rolling-back", "done", "failed", "cancelled", "unknown"];
@@ -79,7 +80,7 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
 
   async GetTask(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { task: toTask(view, findTask(view, request.task), context.nowMs()), read: info };
+    return { task: toTaskWithSubtasks(view, findTask(view, request.task), context.nowMs()), read: info };
   },
 
   async StartTask({ vm, job, params, requestId }, context) {
@@ -104,14 +105,15 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     // The VM's row says why the scheduler has found no node.
     // What a storage task waits for follows from Ceph's status and the nodes' reports.
     const isStorage = object.kind === "storage";
-    for await (const now of watchChanges(
-      context.store,
-      [id, object.id, ...(isStorage ? ["self", ...view.nodes.keys()] : [])],
-      context.signal,
-    )) {
+    const ids = [id, object.id, ...(isStorage ? ["self", ...view.nodes.keys()] : [])];
+    // What the task of a service waits for follows from the states of its members.
+    const isService = object.kind === "service";
+    const concerns = ({ changedIds, events }: Change): boolean =>
+      ids.some((one) => changedIds.has(one)) || (isService && events.some(({ kind }) => kind.startsWith("vm.")));
+    for await (const now of watchChanges(context.store, concerns, context.signal)) {
       const task = now.tasks.get(id);
       if (task === undefined) return;
-      const revision = isStorage ? now.index : (now.vms.get(object.id)?.revision ?? 0);
+      const revision = isStorage || isService ? now.index : (now.vms.get(object.id)?.revision ?? 0);
       if (task === last && revision === lastRevision) continue;
       last = task;
       lastRevision = revision;

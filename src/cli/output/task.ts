@@ -1,5 +1,6 @@
 /** Formats a task: its jobs, what was rolled back, what it is waiting for, and what to do next. */
 import type { TransferRate } from "../../base/async/transfer-rate.ts";
+import { parseJsonFields } from "../../base/text/input-shape.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import type { Job__Output, Task__Output } from "../../gen/roost/v1/task.ts";
 import { colorize, type Io, statePainter } from "../io.ts";
@@ -50,8 +51,9 @@ function jobNote(job: Job__Output): string {
 }
 
 /** The name of a job, indented by its depth in the tree. */
-function indentedName({ path, name }: Job__Output): string {
-  return `${"  ".repeat(path.split(".").length - 1)}${name}`;
+function indentedName({ path, name, paramsJson }: Job__Output): string {
+  const { role } = parseJsonFields(paramsJson);
+  return `${"  ".repeat(path.split(".").length - 1)}${name}${typeof role === "string" ? ` ${role}` : ""}`;
 }
 
 function jobTable(io: Io, task: Task__Output): string {
@@ -81,6 +83,7 @@ export function formatTask(io: Io, task: Task__Output): string {
   let text = head;
   text += formatFields([
     ["Requested by", `${task.actor}${task.cause === "" || task.cause === "asked" ? "" : `: ${task.cause}`}`],
+    ["Part of", task.parent],
     ["VDC", task.vdc],
     ["Created", formatTime(task.createdAtMs)],
     ["Queued for", waited === null || waited < 1_000 ? "" : formatElapsed(waited)],
@@ -90,6 +93,8 @@ export function formatTask(io: Io, task: Task__Output): string {
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
   text += `\n${jobTable(io, task)}`;
+  const subtasks = task.subtasks.map(({ id, action, vm, state, error }) => [id, action, vm, colorTaskState(io, state), error]);
+  if (subtasks.length > 0) text += `\n${formatTable(["TASK", "ACTION", "VM", "STATE", "NOTE"], subtasks)}`;
   for (const { name, resultJson } of task.jobs) if (resultJson !== "") text += `\nResult of ${name}: ${resultJson}\n`;
   const steps = task.jobs.flatMap((job) => job.steps.map((step) => ({ job, step }))).toSorted((a, b) => a.step.atMs - b.step.atMs);
   if (steps.length > 0) {
@@ -108,7 +113,7 @@ export function formatTask(io: Io, task: Task__Output): string {
 }
 
 export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
-  const name = task.jobs.find((job) => job.path === wait.path)?.name;
+  const name = wait.kind === "members" ? undefined : task.jobs.find((job) => job.path === wait.path)?.name;
   const left = wait.untilMs - io.nowMs();
   const until = wait.untilMs > 0 && left > 0 ? ` (${formatElapsed(left)} left)` : "";
   return `${name === undefined ? "" : `${name}: `}${wait.text}${until}`;
@@ -116,7 +121,8 @@ export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits
 
 /** The task's progress on one line, for lists and `--wait`. */
 export function formatTaskLine(io: Io, task: Task__Output): string {
-  const open = task.jobs.filter((job) => job.state === "sent" || job.state === "undo-sent");
+  const isAwaited = ({ path }: Job__Output): boolean => task.waits.some((wait) => wait.kind === "members" && wait.path === path);
+  const open = task.jobs.filter((job) => (job.state === "sent" || job.state === "undo-sent") && !isAwaited(job));
   if (task.endedAtMs !== 0) return task.summary === "" ? task.state : `${task.state}: ${firstSentence(task.summary)}`;
   const doing = open.map((job) => {
     const progress = formatProgress(job);

@@ -12,6 +12,7 @@ import { drainService } from "../../placing/drain.ts";
 import { edgeService } from "../../placing/edges.ts";
 import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
+import { serviceController } from "../../placing/services.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
 import { backupScheduleService } from "../../tasks/backup-schedules.ts";
 import { backupStoreService } from "../../tasks/backup-stores.ts";
@@ -52,6 +53,7 @@ export function startLeaderServices(
     outageService(replica, boots, { clock, log }),
     placementService(replica, { clock, newId }),
     edgeService(replica, { clock, nodeId }),
+    serviceController(replica, { clock }),
     drainService(replica, { clock, nodeId }),
     shutdownService(replica, { clock, log, nodeId }),
     replicationService(replica, { clock }),

@@ -153,12 +153,13 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   checkConflicts(vdc, view, before) {
     if (before !== undefined) requireGrantsKept(vdc, before, view);
   },
-  usedBy({ name }, { vmBackups, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots }) {
+  usedBy({ name }, { vmBackups, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots, services }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, inPlace }) => vdc === name && vmId === null && inPlace !== true);
     return [
       ...live.map(({ definition }) => `VM ${definition.name}`),
+      ...sortedRows(services).flatMap((service) => (service.vdc === name ? `service ${service.name}` : [])),
       ...trashed.map(({ vm }) => `VM ${vm.definition.name} in the trash`),
       ...sortedRows(snapshots)
         .filter(({ vdc }) => vdc === name)

@@ -25,6 +25,14 @@ export interface Service extends ServiceSpec {
   /** What has been keeping the autoscaler from following the load for some minutes. */
   scalingProblems?: { role: string; problem: ScalingProblem }[];
   createdAtMs: number;
+  /** When it was last applied, started or stopped. */
+  changedAtMs: number;
+  /** Why no more outdated members are replaced until it is applied again. */
+  halted?: string;
+  /** Why the controller's latest step was refused, for example because of a quota. */
+  refusal?: string;
+  /** For a deleted service: its members bypass the trash. */
+  isPurged?: true;
   revision?: number;
 }
 
@@ -39,6 +47,8 @@ export interface Role {
   /** Both are the same for a fixed count. */
   min: number;
   max: number;
+  /** Its definition has only a count, so a user who scales it moves both bounds. */
+  hasNoRange?: true;
   /** Roles that must be ready before this one starts. */
   after: string[];
   /** Absent: a member is ready once it is running. */
@@ -115,6 +125,8 @@ export interface Membership {
   readyGeneration?: number;
   /** Set once it is being removed. From then on, load balancers send it no new connections. */
   leaving?: { sinceMs: number; isDrained?: true };
+  /** When the controller asked it to shut down. */
+  stoppingSinceMs?: number;
 }
 
 const endpoint = { port: wholeNumber, path: text };
@@ -134,6 +146,7 @@ const role = objectSchema<Role>({
   template: optional(text),
   min: wholeNumber,
   max: wholeNumber,
+  hasNoRange: optional(oneOf(true)),
   after: list(text),
   ready: optional(check),
   drain: optional(check),

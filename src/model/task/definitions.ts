@@ -1,5 +1,6 @@
 /** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
 import type { JobRule } from "./job-rule.ts";
+import { SERVICE_JOBS, SERVICE_TASKS, type ServiceAction } from "./service-tasks.ts";
 import { STORAGE_JOBS, STORAGE_TASKS, type StorageAction } from "./storage-tasks.ts";
 import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
 import { mapVmJobs, WORKER_JOBS } from "./worker-jobs.ts";
@@ -10,6 +11,9 @@ const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
 const START = sequence(job("place"), job("configure"), job("power-on"));
 
 const STORAGE = Object.fromEntries(Object.entries(STORAGE_TASKS).map(([action, jobs]) => [action, sequence(...jobs.map(job))]));
+
+/** Each role of the service gets this job. */
+const SERVICES = Object.fromEntries(Object.entries(SERVICE_TASKS).map(([action, name]) => [action, job(name)]));
 
 export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   deploy: START,
@@ -47,6 +51,7 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "attach-backup": job("attach-backup"),
   "detach-backup": job("detach-backup"),
   ...(STORAGE as Record<StorageAction, JobTree>),
+  ...(SERVICES as Record<ServiceAction, JobTree>),
   ...mapVmJobs(job),
 };
 
@@ -167,6 +172,7 @@ export const JOBS: Record<JobName, JobRule> = {
   "switch-disks": { limit: null, undo: null, pool: "compute", takes: "none", onFailure: "retry", repeatable: true },
   ...WORKER_JOBS,
   ...STORAGE_JOBS,
+  ...SERVICE_JOBS,
 };
 
 export function isHypervisorJob(name: JobName): name is HypervisorJob {

@@ -1,13 +1,15 @@
 /** Which jobs of a task may be sent next, as far as the task itself decides. Pure functions of the row. */
+import { SERVICE_TASKS } from "./service-tasks.ts";
 import { STORAGE_TASKS } from "./storage-tasks.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task } from "./task.ts";
 
-/** Jobs that are not sent to a worker. Their state follows from what is applied to the VM or the cluster storage. */
+/** Jobs that are not sent to a worker. Their state follows from what is applied to the VM, the service or the cluster storage. */
 export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>([
   "place",
   "migrate",
   "switch-disks",
   ...Object.values(STORAGE_TASKS).flat(),
+  ...Object.values(SERVICE_TASKS),
 ]);
 
 export interface ReadyJob {

@@ -6,6 +6,7 @@ import type { StoreAction } from "../backup/store.ts";
 import type { CopyAction, VolumeCopy } from "../storage/volume-copy.ts";
 import { objectSchema, nullable, number, oneOf, text } from "../../base/schema.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
+import type { ServiceAction, ServiceJob } from "./service-tasks.ts";
 import type { StorageAction, StorageJob } from "./storage-tasks.ts";
 import type { VmJob, WorkerJob } from "./worker-jobs.ts";
 
@@ -49,9 +50,10 @@ export type TaskAction =
   | "attach-backup"
   | "detach-backup"
   | StorageAction
+  | ServiceAction
   | VmJob;
 
-export type JobName = HypervisorJob | WorkerJob | StorageJob;
+export type JobName = HypervisorJob | WorkerJob | StorageJob | ServiceJob;
 
 /** Jobs on a VM, which the agent's reconciler carries out. */
 export type HypervisorJob =
@@ -173,7 +175,7 @@ export type TaskState = "waiting" | "running" | "rolling-back" | "done" | "faile
 export const FINISHED_STATES: ReadonlySet<TaskState> = new Set<TaskState>(["done", "failed", "cancelled", "unknown"]);
 
 /** What a task can be about. */
-export type ObjectKind = "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
+export type ObjectKind = "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage" | "service";
 
 /** Something that a task needs besides its object: `shared` with other readers, or `exclusive`. */
 export interface ResourceUse {
@@ -197,6 +199,8 @@ export interface Task {
   actor: string;
   /** Why it was created: `asked` for a plain user request, or a description such as `n1 stopped responding`. */
   cause: string;
+  /** The task of a service that this task of a member is part of. */
+  parentId?: string;
   /** It stops a VM that a separate task then starts again. */
   restarts?: true;
   createdAtMs: number;

@@ -1,9 +1,55 @@
 /** Commands for services. */
-import { list, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
-import { demandSchema } from "../../model/service/service.ts";
+import { flag, list, oneOf, optional, record, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { LOAD_BALANCER } from "../../model/resources/load-balancer.ts";
+import { POLICY } from "../../model/resources/policy.ts";
+import { demandSchema, serviceSpecSchema } from "../../model/service/service.ts";
 import { command } from "../define-command.ts";
 
+/** `leave` begins a removal. `trash` and `purge` delete, with and without keeping the disks. */
+export type MemberStep = "start" | "leave" | "stop" | "force-stop" | "trash" | "purge";
+
+export type ServiceStep =
+  /** Creates stopped members. */
+  | { kind: "add"; role: string; count: number }
+  | { [Kind in MemberStep]: { kind: Kind; vmIds: string[] } }[MemberStep]
+  /** Ends a job of the service's task. */
+  | { kind: "end-job"; path: string; error?: string }
+  /** Sets or clears `Service.refusal`. */
+  | { kind: "report"; refusal?: string }
+  /** Removes the row of a deleted service. */
+  | { kind: "forget" };
+
+const members = { vmIds: list(text) };
+
+const step = tagged<ServiceStep, "kind">("kind", {
+  add: { role: text, count: wholeNumber },
+  start: members,
+  leave: members,
+  stop: members,
+  "force-stop": members,
+  trash: members,
+  purge: members,
+  "end-job": { path: text, error: optional(text) },
+  report: { refusal: optional(text) },
+  forget: {},
+});
+
 export const SERVICE_COMMANDS = {
+  /** Creates a service or replaces its spec, together with the rows that it owns. */
+  "service.apply": command(
+    {
+      spec: serviceSpecSchema,
+      /** By role. An existing role with a range keeps its own count. */
+      counts: record(wholeNumber),
+      loadBalancers: list(LOAD_BALANCER.schema),
+      policies: list(POLICY.schema),
+    },
+    { level: 5 },
+  ),
+  /** `purge` is only for `deleted`: the members bypass the trash. */
+  "service.power": command({ serviceId: text, power: oneOf("on", "off", "deleted"), purge: optional(flag) }, { level: 5 }),
+  /** From the controller. It is not marked `byLeader`, so that quotas and grants apply to the members that it creates. */
+  "service.step": command({ serviceId: text, revision: wholeNumber, step }, { level: 5 }),
   /** A member has passed its readiness check or its drain check. */
   "member.report": command({ vmId: text, generation: wholeNumber, passed: oneOf("ready", "drained") }, { level: 5 }),
   /** Without `problem`, the role no longer has one. */

@@ -1,18 +1,110 @@
-/** Appliers for what users ask of a service. The leader carries it out in members.ts. */
-import { invalid, RoostError } from "../../base/errors.ts";
+/** Appliers for what users ask of a service. The controller carries it out, through members.ts. */
+import { invalid, precondition, RoostError } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
-import { findRole, type Service, SERVICE_LIMITS } from "../../model/service/service.ts";
-import type { Command } from "../commands.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { findRole, isStaying, listMembers, type Service, SERVICE_LIMITS } from "../../model/service/service.ts";
+import { findFault, hasBeenReady } from "../../model/service/status.ts";
+import type { Volume } from "../../model/storage/volume.ts";
+import { getRoleParams } from "../../model/task/service-tasks.ts";
+import type { Task } from "../../model/task/task.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { requireVdc } from "../access/quotas.ts";
+import { requireNoShutdown } from "../cluster/shutdown.ts";
+import type { Command, CommandType } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
+import { createResource, updateResource } from "../resources.ts";
 import type { Transaction } from "../transaction.ts";
+import { addMembers, deleteOwnedRows, putService, resetStop, startMember, updateMember } from "./members.ts";
+import { findOpenTask, startServiceTask } from "./tasks.ts";
+
+const POWER_ACTIONS = { on: "start-service", off: "stop-service", deleted: "delete-service" } as const;
+
+/** The result's `ids` are empty if nothing has changed. */
+export function applySpec(tx: Transaction, command: Command<"service.apply">): CommandResult {
+  const { spec } = command;
+  const before = tx.get("services", spec.id) && requireLiveService(tx, spec.id);
+  if (before === undefined) return createService(tx, command);
+  if (before.vdc !== spec.vdc) throw invalid("vdc", "cannot be changed after the service is created");
+  deleteOwnedRows(tx, before.roles, spec.roles);
+  const hasChangedRows = writeOwnedRows(tx, command);
+  const counts = Object.fromEntries(
+    spec.roles.map(({ name, min, max }) => {
+      const count = (findRole(before, name) === undefined ? command.counts : before.counts)[name] ?? min;
+      return [name, Math.min(max, Math.max(min, count))];
+    }),
+  );
+  const { halted, ...kept } = before;
+  if (!hasChangedRows && halted === undefined && isDeepEqual(before.roles, spec.roles))
+    return { ids: [], taskIds: tx.listOpenTasks(spec.id).map(({ id }) => id) };
+  const scalings = spec.roles.flatMap(({ name: role }) => {
+    const [from, to] = [findRole(before, role) && before.counts[role], counts[role] ?? 0];
+    return from === undefined || from === to ? [] : { atMs: tx.atMs, role, from, to, actor: tx.envelope.actor, demands: [] };
+  });
+  const service = putService(tx, {
+    ...kept,
+    ...spec,
+    counts,
+    scalings: [...before.scalings, ...scalings].slice(-SERVICE_LIMITS.scalings),
+    changedAtMs: tx.atMs,
+  });
+  // The member at which an update has stopped gets another try, as a new VM.
+  for (const vm of halted === undefined ? [] : listMembers(tx.state, before).filter(isStaying)) {
+    const role = findRole(before, vm.member.role);
+    if (role !== undefined && !hasBeenReady(vm, role) && findFault(before, role, vm, tx.atMs) !== null)
+      updateMember(tx, vm, { digest: "" });
+  }
+  tx.emit("service.changed", spec.id, spec.name, "its definition was applied");
+  const taskIds = service.power === "on" ? [startServiceTask(tx, service, "update-service").id] : [];
+  addMembers(tx, service);
+  return { ids: [spec.id], taskIds };
+}
+
+/** All members are created at once, so that they know each other's addresses, and so that a quota refuses the whole service. */
+function createService(tx: Transaction, command: Command<"service.apply">): CommandResult {
+  const { spec, counts } = command;
+  if (tx.state.services.idByName.has(spec.name)) throw new RoostError({ kind: "exists", what: "service", name: spec.name });
+  if (tx.state.services.size >= SERVICE_LIMITS.services)
+    throw new RoostError(
+      { kind: "exhausted", reason: `service limit reached (${SERVICE_LIMITS.services})` },
+      "delete one with `roost service delete NAME`",
+    );
+  requireVdc(tx, spec.vdc);
+  requireNoShutdown(tx);
+  writeOwnedRows(tx, command);
+  const service = putService(tx, { ...spec, power: "on", counts, scalings: [], createdAtMs: tx.atMs, changedAtMs: tx.atMs });
+  tx.emit("service.created", spec.id, spec.name, `created with ${formatCount(spec.roles.length, "role")}`);
+  const task = startServiceTask(tx, service, "deploy-service");
+  for (const vm of addMembers(tx, service)) if (findRole(service, vm.member?.role ?? "")?.after.length === 0) startMember(tx, vm);
+  return { ids: [spec.id], taskIds: [task.id] };
+}
+
+/** A policy names the members by id, because a VM in any vdc could have their labels. @returns whether a row has changed */
+function writeOwnedRows(tx: Transaction, { spec: service, loadBalancers, policies }: Command<"service.apply">): boolean {
+  const listMemberIds = (policyId: string): string[] => {
+    const role = service.roles.find(({ policyIds }) => policyIds.includes(policyId));
+    return listMembers(tx.state, service, role?.name).map(({ id }) => id);
+  };
+  const rows = [
+    ...loadBalancers.map((spec) => ({ kind: "load-balancer", table: "loadBalancers" as const, spec })),
+    ...policies.map((spec) => ({ kind: "policy", table: "policies" as const, spec: { ...spec, members: listMemberIds(spec.id) } })),
+  ];
+  const written = tx.events.length;
+  for (const { kind, table, spec } of rows)
+    if (tx.get(table, spec.id) === undefined) createResource(tx, { kind, spec });
+    else updateResource(tx, { type: "resource.update", kind, spec });
+  return tx.events.length > written;
+}
 
 export function scale(tx: Transaction, { serviceId, counts, by, demands = [], ifCount }: Command<"service.scale">): CommandResult {
-  let service = requireService(tx, serviceId);
+  const before = requireLiveService(tx, serviceId);
+  let service = before;
   for (const [name, to] of Object.entries(counts)) {
     const role = findRole(service, name);
     const names = service.roles.map((one) => one.name);
     if (role === undefined) throw invalid("role", `service ${service.name} has no role ${name}${didYouMean(name, names)}`);
-    if (to < role.min || to > role.max) throw invalid(name, `expected ${role.min} to ${role.max} members, not ${to}`);
+    if (role.hasNoRange === true) service = resizeRole(service, name, to);
+    else if (to < role.min || to > role.max)
+      throw invalid(name, `expected ${role.min} to ${role.max} members, not ${to}`, "change `min` or `max` in the service's file");
     const from = service.counts[name] ?? 0;
     if (ifCount !== undefined && ifCount !== from)
       throw new RoostError({ kind: "conflict", reason: `role ${name} has ${from} members by now, not ${ifCount}` });
@@ -23,7 +115,87 @@ export function scale(tx: Transaction, { serviceId, counts, by, demands = [], if
     tx.put("services", service.id, service);
     tx.emit("service.scaled", service.id, service.name, `role ${name} scaled from ${from} to ${to}`);
   }
-  return { ids: [serviceId] };
+  return { ids: [serviceId], taskIds: by === undefined ? followScaling(tx, before, service) : [] };
+}
+
+function resizeRole(service: Service, name: string, count: number): Service {
+  const roles = service.roles.map((role) => (role.name === name ? { ...role, min: count, max: count } : role));
+  if (count < 0 || roles.reduce((sum, { max }) => sum + max, 0) > SERVICE_LIMITS.members)
+    throw invalid(name, `expected a count that gives the service 0 to ${SERVICE_LIMITS.members} members, not ${count}`);
+  return { ...service, roles };
+}
+
+/** Creates the new members at once, so that the user learns of an exceeded quota. */
+function followScaling(tx: Transaction, before: Service, service: Service): string[] {
+  const changed = Object.entries(before.counts).filter(([name, count]) => service.counts[name] !== count);
+  const open = findOpenTask(tx, service);
+  const isNeeded = changed.length > 0 && service.power === "on" && (open === undefined || open.action === "scale-service");
+  const task = isNeeded ? startServiceTask(tx, service, "scale-service", Object.fromEntries(changed)) : open;
+  if (changed.some(([name, count]) => service.counts[name]! > count)) addMembers(tx, service);
+  return task === undefined ? [] : [task.id];
+}
+
+export function setPower(tx: Transaction, { serviceId, power, purge = false }: Command<"service.power">): CommandResult {
+  const before = power === "deleted" ? requireService(tx, serviceId) : requireLiveService(tx, serviceId);
+  const action = POWER_ACTIONS[power];
+  const open = findOpenTask(tx, before);
+  // A service that is being deployed or updated is on already.
+  if (open !== undefined && before.power === power && (open.action === action || power === "on") && !purge)
+    return { ids: [serviceId], taskIds: [open.id] };
+  if (power === "on") requireNoShutdown(tx);
+  const kept = power === "deleted" ? listMembers(tx.state, before).find(({ definition }) => definition.protected === true) : undefined;
+  if (kept !== undefined)
+    throw precondition(
+      `VM ${kept.definition.name} has deletion protection`,
+      `turn it off with \`roost vm unprotect ${kept.definition.name}\``,
+    );
+  const service = switchPower(tx, { ...before, ...(purge && power === "deleted" && { isPurged: true }) }, power);
+  return { ids: [serviceId], taskIds: [startServiceTask(tx, service, action).id] };
+}
+
+function switchPower(tx: Transaction, service: Service, power: Service["power"]): Service {
+  for (const vm of listMembers(tx.state, service)) resetStop(tx, vm);
+  return putService(tx, { ...service, power, changedAtMs: tx.atMs });
+}
+
+/** Withdraws the request, because the controller would otherwise carry on without the task. */
+export function cancelServiceTask(tx: Transaction, task: Task): void {
+  const service = requireService(tx, task.object.id);
+  if (task.state === "rolling-back") return;
+  if (task.action === "deploy-service") switchPower(tx, service, "deleted");
+  if (task.action === "start-service") switchPower(tx, service, "off");
+  if (task.action === "stop-service") switchPower(tx, service, "on");
+  if (task.action === "update-service") putService(tx, { ...service, halted: `task ${task.id} was cancelled` });
+  if (task.action === "scale-service") {
+    const counts = Object.fromEntries(task.jobs.map(getRoleParams).map(({ role, count }) => [role, count]));
+    scale(tx, { type: "service.scale", serviceId: service.id, counts, by: tx.envelope.actor });
+  }
+}
+
+const DELETIONS: readonly CommandType[] = ["snapshot.delete", "image.delete", "volume.delete", "volume.trash"];
+
+/** Runs after every command. A service needs its images and templates for as long as it may create members. */
+export function requireSourcesKept(tx: Transaction): void {
+  const { command } = tx.envelope;
+  if (tx.state.services.size === 0 || !DELETIONS.includes(command.type)) return;
+  const isGone = ({ id, snapshotId }: Volume): boolean => {
+    const row = tx.get("volumes", id);
+    if (command.type === "snapshot.delete") return snapshotId === command.snapshotId;
+    return row !== tx.state.volumes.get(id) && (row === undefined || row.state === "deleting" || row.removed !== undefined);
+  };
+  for (const { name, roles } of tx.rows("services", ({ power }) => power !== "deleted"))
+    for (const { boot, disks } of roles.map(({ definition }) => definition))
+      for (const reference of [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)]) {
+        const copies = tx.state.volumes.findByReference(reference ?? "");
+        if (copies.length > 0 && copies.every(isGone))
+          throw precondition(`service ${name} creates its members from it`, "change the service with `roost service apply`, or delete it");
+      }
+}
+
+function requireLiveService(tx: Transaction, id: string): Service {
+  const service = requireService(tx, id);
+  if (service.power === "deleted") throw precondition(`service ${service.name} is being deleted`, "wait until it is gone");
+  return service;
 }
 
 function requireService(tx: Transaction, id: string): Service {

@@ -2,6 +2,7 @@
 import { formatNoun, RoostError } from "../../base/errors.ts";
 import { volumeName, type Volume } from "../../model/storage/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
+import type { ServiceSpec } from "../../model/service/service.ts";
 import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../model/task/definitions.ts";
 import type { DeviceKind } from "../../model/task/device-jobs.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
@@ -25,7 +26,12 @@ import { onDiskMoveEnded, onVolumeTaskEnded } from "./volumes.ts";
 import { findExecutor } from "../../model/task/limits.ts";
 
 /** What a task can be about. A new kind of object is added here. */
-type TaskSubject = { vm: Vm } | { volume: Volume } | { store: BackupStoreRow; vdc: string } | { storage: { id: string; name: string } };
+type TaskSubject =
+  | { vm: Vm }
+  | { volume: Volume }
+  | { store: BackupStoreRow; vdc: string }
+  | { storage: { id: string; name: string } }
+  | { service: ServiceSpec; jobs: Job[] };
 
 export type NewTask = TaskSubject & {
   action: TaskAction;
@@ -54,6 +60,7 @@ function toTaskObject(about: TaskSubject): { object: Task["object"]; vdc: string
     const { id, definition } = about.vm;
     return { object: { kind: "vm", id, name: definition.name }, vdc: getVdcName(definition) };
   }
+  if ("service" in about) return { object: { kind: "service", id: about.service.id, name: about.service.name }, vdc: about.service.vdc };
   if ("storage" in about) return { object: { kind: "storage", ...about.storage }, vdc: "" };
   if ("store" in about) return { object: { kind: "backup-store", id: about.store.id, name: about.store.name }, vdc: about.vdc };
   return { object: { kind: "volume", id: about.volume.id, name: volumeName(about.volume) }, vdc: about.volume.vdc };
@@ -71,6 +78,13 @@ function listSourceUses(tx: Transaction, { definition }: Vm): ResourceUse[] {
   );
 }
 
+const NESTED_ACTIONS: readonly TaskAction[] = ["deploy", "shutdown", "force-shutdown", "delete"];
+
+function findParent(tx: Transaction, action: TaskAction, { member }: Vm): Pick<Task, "parentId"> {
+  const parent = member === undefined || !NESTED_ACTIONS.includes(action) ? undefined : tx.listOpenTasks(member.serviceId).at(-1);
+  return parent === undefined ? {} : { parentId: parent.id };
+}
+
 /** @throws RoostError `exhausted` if too many tasks wait for the object already */
 export function enqueue(
   tx: Transaction,
@@ -78,7 +92,9 @@ export function enqueue(
 ): Task {
   const { object, vdc } = toTaskObject(about);
   const { kind, name } = object;
-  const own = flattenJobs(TASK_DEFINITIONS[action]).map((job): Job => (params === undefined ? job : { ...job, params }));
+  const own = ("service" in about ? about.jobs : flattenJobs(TASK_DEFINITIONS[action])).map((job): Job =>
+    params === undefined ? job : { ...job, params },
+  );
   const jobs = "vm" in about ? withDeviceJobs({ action, jobs: own }, devices ?? listTaskDevices(tx, action, about.vm)) : own;
   const before = tx.listOpenTasks(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {
@@ -103,6 +119,7 @@ export function enqueue(
     state: "waiting",
     actor: tx.envelope.actor,
     cause,
+    ...("vm" in about && findParent(tx, action, about.vm)),
     ...(restarts === undefined ? {} : { restarts }),
     createdAtMs: tx.atMs,
     startedAtMs: null,

@@ -15,6 +15,7 @@ import { updateTask, enqueue, requireTask } from "./queue.ts";
 import { type JobOutcome, reduce } from "./reduce.ts";
 import { onVolumeCreated } from "./volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { cancelServiceTask } from "../service/services.ts";
 import { cancelStorageTask } from "../storage/ceph-tasks.ts";
 import { onDisksCopied } from "../storage/disk-move.ts";
 import { requireOwnNode } from "../node/transitions.ts";
@@ -214,6 +215,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
     cancelMigration(tx, vm, `${task.id} cancelled by ${tx.envelope.actor}`);
     return { taskIds: [task.id] };
   }
+  if (task.object.kind === "service") cancelServiceTask(tx, task);
   if (task.object.kind === "storage") cancelStorageTask(tx, task);
   if (vm !== undefined) requireResumeCancellable(vm, task);
   const after = updateTask(tx, task, { kind: "cancel", by: tx.envelope.actor });

@@ -61,7 +61,8 @@ function takeFromTrash(tx: Transaction, vmId: string, why: string): TrashedVm {
       "list the VMs that can be restored with `roost trash list`",
     );
   tx.put("trash", vmId, null);
-  const { vm } = row;
+  // Its service has replaced it, or is gone.
+  const { member: _, ...vm } = row.vm;
   const entry = { state: "stopped" as const, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
   const off = { state: "stopped" as const, stateSinceMs: tx.atMs, reason: null, failures: 0, retryAtMs: 0 };
   return { ...row, vm: { ...vm, ...off, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) } };

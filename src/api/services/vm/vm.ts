@@ -62,7 +62,7 @@ async function applyPassword(request: CreateVmRequest__Output, context: CallCont
 }
 
 /** Validates all definitions. Each violation names its field, prefixed with `definitions[i].` if there are several. */
-function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
+export function validateAll(request: CreateVmRequest__Output, view: View, only: Node | null, context: CallContext): VmCandidate[] {
   const { definitions } = request;
   if (definitions.length === 0) throw invalid("definitions", "expected at least one definition");
   const violations: Violation[] = [];

@@ -27,8 +27,8 @@ export interface Task__Output {
   number: number;
   /** For example deploy, recover, shutdown, restart, delete, migrate, move-disks, snapshot, restore or import-volume. */
   action: string;
-  /** One of: vm, volume, image, network, node, backup, backup-store, storage. */
-  objectKind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
+  /** One of: vm, volume, image, network, node, backup, backup-store, storage, service. */
+  objectKind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage" | "service";
   objectId: string;
   objectName: string;
   vdc: string;
@@ -57,8 +57,22 @@ export interface Task__Output {
   followedBy: string;
   /** Other objects that it uses. */
   uses: TaskUse__Output[];
+  /** For the task of a service's member: the task of the service that it is part of. */
+  parent: string;
+  /** For the task of a service: the tasks of its members, oldest first. Only GetTask returns them. */
+  subtasks: Subtask__Output[];
 }
 export type Task = Sent<Task__Output>;
+
+export interface Subtask__Output {
+  id: string;
+  action: string;
+  vm: string;
+  state: string;
+  /** Empty unless it has failed. */
+  error: string;
+}
+export type Subtask = Sent<Subtask__Output>;
 
 export interface Job__Output {
   /** The position in the tree, such as `0`, `1` or `1.0`. */
@@ -93,8 +107,8 @@ export interface Job__Output {
 export type Job = Sent<Job__Output>;
 
 export interface TaskUse__Output {
-  /** One of: vm, volume, image, network, node, backup, backup-store, storage. */
-  kind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage";
+  /** One of: vm, volume, image, network, node, backup, backup-store, storage, service. */
+  kind: "vm" | "volume" | "image" | "network" | "node" | "backup" | "backup-store" | "storage" | "service";
   id: string;
   /** One of: shared, exclusive. `shared`: other tasks may read it at the same time. */
   access: "shared" | "exclusive";
@@ -129,8 +143,8 @@ export type JobProgress = Sent<JobProgress__Output>;
 export interface TaskWait__Output {
   /** The waiting job. Empty if the whole task is waiting. */
   path: string;
-  /** One of: turn, scheduler, slot, node, back-off, guest, worker, storage. */
-  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage";
+  /** One of: turn, scheduler, slot, node, back-off, guest, worker, storage, members. */
+  kind: "turn" | "scheduler" | "slot" | "node" | "back-off" | "guest" | "worker" | "storage" | "members";
   text: string;
   /** When the wait ends, or 0 if unknown. */
   untilMs: number;

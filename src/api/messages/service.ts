@@ -1,0 +1,119 @@
+/** Converts services to API messages. */
+import type { Service as ServiceMessage, Service__Output, ServiceMember, ServiceRole } from "../../gen/roost/v1/service.ts";
+import { hasRole } from "../../model/access/rbac.ts";
+import { findEdgeAddress } from "../../model/network/service-networks.ts";
+import { findAddress } from "../../model/service/context.ts";
+import { isStaying, type MemberVm, type Service } from "../../model/service/service.ts";
+import {
+  describeMember,
+  findProblem,
+  findServiceTask,
+  isSettled,
+  isUpdating,
+  listRoleStatus,
+  type RoleStatus,
+} from "../../model/service/status.ts";
+import { getRoleParams } from "../../model/task/service-tasks.ts";
+import type { Task, TaskAction } from "../../model/task/task.ts";
+import type { View } from "../../model/view.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import type { Identity } from "../auth/authenticate.ts";
+import { toDefinition } from "./convert.ts";
+
+type State = Service__Output["state"];
+
+const STATE_BY_ACTION: Partial<Record<TaskAction, State>> = {
+  "deploy-service": "deploying",
+  "update-service": "updating",
+  "scale-service": "scaling",
+  "start-service": "starting",
+};
+
+/** @param reader sees the guests' passwords and files only as an operator in the service's vdc */
+export function toService(view: View, service: Service, reader: Identity, nowMs: number): ServiceMessage {
+  const { id, name, vdc, scalings, createdAtMs, revision = 0 } = service;
+  const roles = listRoleStatus(view, service);
+  const task = findServiceTask(view, service);
+  const problem = findProblem(service, roles, nowMs);
+  const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
+  return {
+    id,
+    name,
+    vdc,
+    state: deriveState(service, roles, task, problem),
+    problem: problem ?? "",
+    roles: roles.map((status) => toRole(view, status, isOperator)),
+    scalings,
+    task: task?.id ?? "",
+    createdAtMs,
+    revision,
+  };
+}
+
+function deriveState({ power }: Service, roles: readonly RoleStatus[], task: Task | undefined, problem: string | null): State {
+  if (power === "deleted") return "deleting";
+  if (power === "off") return task === undefined ? "stopped" : "stopping";
+  if (task !== undefined) return STATE_BY_ACTION[task.action] ?? "starting";
+  if (problem !== null) return "degraded";
+  if (roles.some(isUpdating)) return "updating";
+  if (roles.every(isSettled)) return "running";
+  const isInterrupted = ({ state, history }: MemberVm): boolean => state === "recovering" || (state === "stopped" && history.length > 1);
+  return roles.some(({ staying }) => staying.some(isInterrupted)) ? "degraded" : "scaling";
+}
+
+function toRole(view: View, status: RoleStatus, withSecrets: boolean): ServiceRole {
+  const { role, wanted, ready, members } = status;
+  const balancer = view.loadBalancers.get(role.loadBalancerId ?? "");
+  return {
+    name: role.name,
+    wanted,
+    ready: ready.length,
+    min: role.min,
+    max: role.max,
+    after: role.after,
+    vm: toDefinition(role.definition, withSecrets),
+    template: role.template ?? "",
+    readyCheck: role.ready ?? null,
+    drainCheck: role.drain ?? null,
+    autoscale: role.autoscale ?? null,
+    loadBalancer: balancer?.name ?? "",
+    endpoint: balancer === undefined ? "" : `${findEdgeAddress(view, balancer.id, balancer.networkId)}:${balancer.port}`,
+    policies: role.policyIds.flatMap((id) => view.policies.get(id)?.name ?? []),
+    members: members.map((vm) => toMember(view, vm, status)),
+  };
+}
+
+function toMember(view: View, vm: MemberVm, { ready, outdated }: RoleStatus): ServiceMember {
+  return {
+    vm: vm.definition.name,
+    vmId: vm.id,
+    state: vm.state,
+    node: view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "",
+    cloud: view.clouds.get(vm.instance?.cloudId ?? "")?.name ?? "",
+    address: findAddress(vm.definition) ?? "",
+    ready: ready.includes(vm),
+    outdated: outdated.includes(vm),
+    leaving: !isStaying(vm),
+  };
+}
+
+/** What each running job of a service's task is waiting for. */
+export function describeRoleJobs(view: View, task: Task): { path: string; text: string }[] {
+  const service = view.services.get(task.object.id);
+  const roles = service === undefined ? [] : listRoleStatus(view, service);
+  return task.jobs.flatMap((job) => {
+    const status = roles.find(({ role }) => role.name === getRoleParams(job).role);
+    if (service === undefined || status === undefined || (job.state !== "sent" && job.state !== "undo-waiting")) return [];
+    return { path: job.path, text: `${status.role.name}: ${describeProgress(service, status)}` };
+  });
+}
+
+function describeProgress({ power, refusal }: Service, { members, ready, outdated, wanted }: RoleStatus): string {
+  if (power === "deleted") return refusal ?? `${formatCount(members.length, "member")} left`;
+  if (power === "off") return `${formatCount(members.filter(({ claim }) => claim !== null).length, "member")} still running`;
+  const others = members.filter((vm) => !ready.includes(vm));
+  const awaited = others.find(({ pendingReasons }) => pendingReasons.length > 0) ?? others[0];
+  const counts = `${ready.length} of ${wanted} ready${outdated.length === 0 ? "" : `, ${outdated.length} to replace`}`;
+  const detail = refusal ?? (awaited && describeMember(awaited));
+  return detail === undefined ? counts : `${counts} (${detail})`;
+}

@@ -1,0 +1,209 @@
+/** `roost service`. */
+import { invalid } from "../../../base/errors.ts";
+import { formatCount } from "../../../base/text/plural.ts";
+import type { Service__Output, ServiceMember__Output, ServiceRole__Output } from "../../../gen/roost/v1/service.ts";
+import { readServiceFile } from "../../../model/service/service-file.ts";
+import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
+import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { parseFile } from "../../input/definition-file.ts";
+import { isDryRun } from "../../io.ts";
+import type { Column } from "../../output/format.ts";
+import { formatFields, formatTable } from "../../output/table.ts";
+import { formatTime } from "../../output/time.ts";
+import { printWarnings } from "../../resource.ts";
+import { getViolations, locateViolations, readInput } from "../vm/create.ts";
+
+const FILE = { list: "services", name: "service", hint: "see `roost docs service-file` for an example", read: readServiceFile };
+const SHOWN_SCALINGS = 5;
+
+interface Flags {
+  wait?: boolean;
+  yes?: boolean;
+  now?: boolean;
+}
+
+const COLUMNS: Column<Service__Output>[] = [
+  { header: "NAME", cell: (row) => row.name },
+  { header: "STATE", cell: (row) => row.state },
+  { header: "READY", cell: (row) => row.roles.map(({ name, ready, wanted }) => `${name} ${ready}/${wanted}`).join(", ") },
+  { header: "ENDPOINTS", cell: (row) => row.roles.flatMap(({ endpoint }) => endpoint || []).join(", ") },
+  { header: "PROBLEM", cell: (row) => row.problem },
+  { header: "VDC", cell: (row) => row.vdc, wide: true },
+];
+
+function formatAutoscale({ autoscale }: ServiceRole__Output): string {
+  const { cpuPercent = 0, sessions = 0, metric = null } = autoscale ?? {};
+  const targets = [
+    cpuPercent > 0 && `${cpuPercent}% CPU`,
+    sessions > 0 && formatCount(sessions, "session"),
+    metric && `metric ${metric.target}`,
+  ];
+  return targets.filter(Boolean).join(", ");
+}
+
+function formatMember(role: string, { vm, state, ready, node, cloud, address, leaving, outdated }: ServiceMember__Output): string[] {
+  const note = leaving ? "leaving" : outdated ? "outdated" : "";
+  return [vm, role, formatVmState(state), ready ? "yes" : "no", cloud === "" ? node : `cloud ${cloud}`, address, note];
+}
+
+function formatService({ name, state, problem, task, vdc, createdAtMs, roles, scalings }: Service__Output): string {
+  const table = (headers: string[], rows: string[][]): string => (rows.length === 0 ? "" : `\n${formatTable(headers, rows)}`);
+  return [
+    formatFields([
+      ["Service", name],
+      ["State", state],
+      ["Problem", problem],
+      ["Task", task],
+      ["VDC", vdc === "default" ? "" : vdc],
+      ["Created", formatTime(createdAtMs)],
+    ]),
+    table(
+      ["ROLE", "READY", "RANGE", "AFTER", "AUTOSCALE", "LOAD BALANCER"],
+      roles.map((role) => [
+        role.name,
+        `${role.ready}/${role.wanted}`,
+        role.min === role.max ? "" : `${role.min} to ${role.max}`,
+        role.after.join(", "),
+        formatAutoscale(role),
+        role.endpoint,
+      ]),
+    ),
+    table(
+      ["MEMBER", "ROLE", "STATE", "READY", "NODE", "ADDRESS", "NOTE"],
+      roles.flatMap((role) => role.members.map((member) => formatMember(role.name, member))),
+    ),
+    table(
+      ["SCALED", "ROLE", "COUNT", "BY"],
+      scalings.slice(-SHOWN_SCALINGS).map(({ atMs, role, from, to, actor }) => [formatTime(atMs), role, `${from} to ${to}`, actor]),
+    ),
+  ].join("");
+}
+
+export async function listServices({ call, consistency }: Session): Promise<Service__Output[]> {
+  return (await call("ServiceService", "ListServices", { consistency })).services;
+}
+
+async function getService({ call, consistency }: Session, name: string): Promise<Service__Output> {
+  const { service } = await call("ServiceService", "GetService", { service: name, consistency });
+  if (service === null) throw new Error("the response contains no service");
+  return service;
+}
+
+/** Prints the result of a request, optionally waiting for its task first. */
+async function report(session: Session, name: string, task: string, [doing, done]: [string, string], { wait }: Flags): Promise<void> {
+  if (wait === true && task !== "") await followTask(session, { id: task, name }, { onward: false });
+  if (session.isStructured) return await session.print({ service: name, task });
+  const isOver = wait === true || task === "" || isDryRun(session.io);
+  session.io.out(`${name}: ${isOver ? done : `${doing}; follow it with \`roost task watch ${task}\``}\n`);
+}
+
+async function apply(session: Session, options: Flags & { file: string }): Promise<void> {
+  const { io, call } = session;
+  const { name, text } = await readInput(session, options.file);
+  const file = await parseFile(name, text, FILE);
+  const [definition = {}, second] = file.definitions;
+  if (second !== undefined) throw invalid(file.locate(1, "").text, "expected one service per file");
+  if (file.faults.length > 0) throw locateViolations(file, name, [], "nothing was changed");
+  const { change, task, warnings } = await call("ServiceService", "ApplyService", { definition, requestId: io.newId() }).catch(
+    (error: unknown) => {
+      const violations = getViolations(error);
+      throw violations === null ? error : locateViolations(file, name, violations, "nothing was changed");
+    },
+  );
+  printWarnings(io, warnings);
+  const words: [string, string] =
+    change === "created" ? ["deploying", "deployed"] : change === "changed" ? ["updating", "updated"] : [change, change];
+  await report(session, definition.name ?? "", task, words, options);
+}
+
+function parseCounts(pairs: readonly string[]): Record<string, number> {
+  return Object.fromEntries(
+    pairs.map((pair) => {
+      const [, role = "", count] = /^([^=]+)=(\d{1,6})$/.exec(pair) ?? [];
+      if (count === undefined) throw invalid("", `expected ROLE=COUNT, such as web=4, not ${JSON.stringify(pair)}`);
+      return [role, Number(count)];
+    }),
+  );
+}
+
+export function addServiceCommands(program: RoostCommand): void {
+  const service = program
+    .command("service")
+    .description("Manage services: groups of VMs that are deployed, scaled and updated as one. See `roost docs services`.");
+
+  service
+    .command("apply")
+    .summary("Create or update a service from a file")
+    .description("Create a service from a file, or update it. Members whose definition has changed are replaced one at a time.")
+    .requiredOption("-f, --file <file>", "Service file (see `roost docs service-file`), or - for standard input")
+    .option(...WAIT)
+    .sessionAction(apply);
+
+  service
+    .command("list")
+    .alias("ls")
+    .description("List services")
+    .sessionAction(async (session) => session.printList("Service", await listServices(session), COLUMNS));
+
+  service
+    .command("show <service...>")
+    .alias("info")
+    .description("Show the roles and members of services")
+    .sessionAction((session, names: string[]) =>
+      showEach(session, names, { find: (name) => getService(session, name), json: session.json("Service"), text: formatService }),
+    );
+
+  service
+    .command("scale <service> <role=count...>")
+    .description("Set the number of members of roles")
+    .option(...WAIT)
+    .addHelpText("after", "\nExample:\n  roost service scale shop web=6 --wait")
+    .sessionAction(async (session, name: string, pairs: string[], flags: Flags) => {
+      const request = { service: name, counts: parseCounts(pairs), requestId: session.io.newId() };
+      await report(session, name, (await session.call("ServiceService", "ScaleService", request)).task, ["scaling", "scaled"], flags);
+    });
+
+  const addPowerCommand = (verb: string, description: string, method: "StartService" | "StopService", words: [string, string]): unknown =>
+    service
+      .command(`${verb} <service...>`)
+      .description(description)
+      .option(...WAIT)
+      .sessionAction(async (session, names: string[], flags: Flags) => {
+        const rows = await findAll(session.io, names, { what: "service", find: (name) => getService(session, name) });
+        await forEachRow(session.io, rows, async ({ id, name }) => {
+          const { task } = await session.call("ServiceService", method, { service: id, requestId: session.io.newId() });
+          await report(session, name, task, words, flags);
+        });
+      });
+  addPowerCommand("start", "Start services, role by role", "StartService", ["starting", "started"]);
+  addPowerCommand("stop", "Shut down services, in reverse start order", "StopService", ["stopping", "stopped"]);
+
+  service
+    .command("delete <service...>")
+    .alias("rm")
+    .summary("Delete services and their members")
+    .description("Delete services with their members, load balancers and placement policies. The members' disks go to the trash.")
+    .option("--now", "Delete the disks at once, bypassing the trash")
+    .option(...YES)
+    .option(...WAIT)
+    .sessionAction(async (session, names: string[], flags: Flags) => {
+      const { io, call } = session;
+      const { now = false, yes = false } = flags;
+      const rows = await findAll(io, names, { what: "service", find: (name) => getService(session, name), destroys: true });
+      const fate = now ? "Their disks will be deleted permanently." : "Their disks on this cluster's nodes go to the trash.";
+      const count = ({ roles }: Service__Output): string => formatCount(roles.flatMap(({ members }) => members).length, "VM");
+      await confirm(
+        io,
+        rows.map((row) => `Service ${row.name} will be deleted with its ${count(row)}. ${fate}`),
+        "Delete?",
+        yes,
+      );
+      await forEachRow(io, rows, async ({ id, name }) => {
+        const { task } = await call("ServiceService", "DeleteService", { service: id, now, requestId: io.newId() });
+        await report(session, name, task, ["deleting", "deleted"], flags);
+      });
+    });
+}

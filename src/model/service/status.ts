@@ -1,0 +1,109 @@
+/** How a service is doing, derived from its members. The controller and the API use the same answers. Pure. */
+import { formatDuration } from "../../base/units.ts";
+import { isResponsive } from "../node/node.ts";
+import type { Task } from "../task/task.ts";
+import type { View } from "../view.ts";
+import { formatVmState } from "../vm/lifecycle.ts";
+import type { Vm } from "../vm/vm.ts";
+import { isReady, isStaying, listMembers, type MemberVm, type Role, type Service } from "./service.ts";
+
+export interface RoleStatus {
+  role: Role;
+  wanted: number;
+  /** All lists are sorted oldest first. */
+  members: MemberVm[];
+  staying: MemberVm[];
+  ready: MemberVm[];
+  /** The staying members that were created from another definition. */
+  outdated: MemberVm[];
+}
+
+/** Returns the roles in their start order. */
+export function listRoleStatus(view: Pick<View, "vms">, service: Service, all = listMembers(view, service)): RoleStatus[] {
+  const byRole = Map.groupBy(all, ({ member }) => member.role);
+  return sortRoles(service.roles).map((role) => {
+    const members = byRole.get(role.name) ?? [];
+    const staying = members.filter(isStaying);
+    return {
+      role,
+      wanted: service.counts[role.name] ?? role.min,
+      members,
+      staying,
+      ready: staying.filter((vm) => isReady(vm, role)),
+      outdated: staying.filter(({ member }) => member.digest !== role.digest),
+    };
+  });
+}
+
+/** Puts each role behind those that it starts after. Roles that depend on a cycle or on an unknown role are left out. */
+export function sortRoles<T extends Pick<Role, "name" | "after">>(roles: readonly T[]): T[] {
+  const sorted: T[] = [];
+  for (;;) {
+    const next = roles.find((role) => !sorted.includes(role) && role.after.every((name) => sorted.some((one) => one.name === name)));
+    if (next === undefined) return sorted;
+    sorted.push(next);
+  }
+}
+
+/** The members of a role with a range hold no data of their own, so they are replaced when they fail, and bypass the trash. */
+export function isDisposable({ min, max }: Role): boolean {
+  return min < max;
+}
+
+/** False for a deleted member that cannot run any more, and only waits for an absent node to delete its disks. */
+export function countsTowardMax({ nodes }: Pick<View, "nodes">, vm: Vm): boolean {
+  const home = nodes.get(vm.homeNodeId ?? "");
+  return !(vm.desired.deleted && vm.claim === null && vm.instance === undefined && home !== undefined && !isResponsive(home));
+}
+
+export function hasBeenReady({ member, history }: Vm, { ready }: Pick<Role, "ready">): boolean {
+  return ready === undefined ? history.some(({ state }) => state === "running") : member?.readyGeneration !== undefined;
+}
+
+/** Why the member will not become ready by itself, or null if it is ready or still may be. */
+export function findFault(service: Service, role: Role, vm: Vm, nowMs: number): string | null {
+  const { name } = vm.definition;
+  if (vm.state === "failed") return `VM ${name} failed: ${vm.reason ?? "it could not be started"}`;
+  if (vm.state !== "running" || vm.desired.power === "off" || role.ready === undefined || isReady(vm, role)) return null;
+  // The check may be newer than the member.
+  if (nowMs - Math.max(vm.stateSinceMs, service.changedAtMs) < role.ready.timeoutMs) return null;
+  return `VM ${name} did not pass its readiness check on port ${role.ready.port} within ${formatDuration(role.ready.timeoutMs)}`;
+}
+
+/** What a member that is not ready is doing. */
+export function describeMember(vm: Vm): string {
+  const { name } = vm.definition;
+  if (!isStaying(vm)) return `VM ${name} is being removed`;
+  if (vm.state === "running") return `VM ${name} is not ready yet`;
+  const why = vm.pendingReasons[0]?.detail ?? vm.reason;
+  return `VM ${name} is ${formatVmState(vm.state)}${why === null ? "" : `: ${why}`}`;
+}
+
+/** A service has at most one unfinished task. */
+export function findServiceTask(view: Pick<View, "tasks" | "tasksByObject">, { id }: Pick<Service, "id">): Task | undefined {
+  return view.tasks.get(view.tasksByObject.get(id)?.at(-1) ?? "");
+}
+
+/** What keeps the service from reaching its definition, or null if it is only a matter of time. */
+export function findProblem(service: Service, roles: readonly RoleStatus[], nowMs: number): string | null {
+  if (service.refusal !== undefined || service.power !== "on") return service.refusal ?? null;
+  if (service.halted !== undefined && roles.some(isUpdating)) return `the update has stopped: ${service.halted}`;
+  for (const { role, staying, outdated } of roles)
+    for (const vm of staying) {
+      const fault = findFault(service, role, vm, nowMs);
+      if (fault !== null) return fault;
+      if (vm.pendingReasons.length > 0 || ["unknown", "paused", "suspended"].includes(vm.state)) return describeMember(vm);
+      if (vm.definition.protected === true && outdated.includes(vm))
+        return `VM ${vm.definition.name} cannot be replaced, because it has deletion protection`;
+    }
+  return null;
+}
+
+export function isUpdating({ outdated }: RoleStatus): boolean {
+  return outdated.length > 0;
+}
+
+/** True if the role has exactly the members that it should have, and all are ready. */
+export function isSettled({ wanted, members, ready }: RoleStatus): boolean {
+  return ready.length === wanted && members.every((vm) => ready.includes(vm) || vm.state === "epilog");
+}
