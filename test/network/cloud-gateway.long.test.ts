@@ -27,7 +27,8 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
   const db = await site.guest("db", 2, { network: "back" });
   await hosts.ip("db", "route add default via 10.201.255.254");
   const [a, b] = [await addCloudVm(t, site, "a", 81), await addCloudVm(t, site, "b", 82)];
-  let edge = await startGateway(t, site, 1);
+  const start = (host: number) => startGateway(t, site, host);
+  let edge = await start(1);
   await Promise.all([a.boot(), b.boot()]);
   await waitForPeers(edge, ["a", "b"]);
   const countPings = async (name: string): Promise<number> =>
@@ -94,7 +95,7 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
   await t.test("the instances follow it to another node, and it corrects their neighbors' caches", async (t) => {
     await edge.stop();
     await hosts.ip("web", `neighbor replace ${a.ip} dev eth0 lladdr 02:00:00:00:00:01 nud stale`);
-    edge = await startGateway(t, site, 2);
+    edge = await start(2);
     await waitForPeers(edge, ["a", "b"]);
     const { mac } = log.state.edges.get(toGatewayId("inner"))!.ports[0]!;
     await waitFor("the announcement", async () => (await site.sh("web", `ip neighbor show ${a.ip}`)).includes(mac), 10_000);
