@@ -42,7 +42,11 @@ export async function writeNginxGuest(dir: string): Promise<void> {
   const copy = async (from: string, path: string): Promise<CpioEntry> => ({ path, kind: "file", content: await readFile(from) });
   const entries: CpioEntry[] = [
     ...["lib64", ...NGINX_DIRS].map((path): CpioEntry => ({ path, kind: "folder" })),
-    ...Object.entries({ ...NGINX_FILES, "network.sh": NETWORK_SCRIPT }).map(([path, content]): CpioEntry => ({ path, kind: "file", content })),
+    ...Object.entries({ ...NGINX_FILES, "network.sh": NETWORK_SCRIPT }).map(([path, content]): CpioEntry => ({
+      path,
+      kind: "file",
+      content,
+    })),
     await copy(join(import.meta.dirname, "network.sh"), "base-network.sh"),
     await copy(NGINX_PATH, "bin/nginx"),
     ...(await Promise.all(libraries.map((path) => copy(path, `${dirname(path) === "/lib64" ? "lib64" : "lib"}/${basename(path)}`)))),

@@ -20,7 +20,7 @@ import { listAlarms } from "./services/cluster/state.ts";
 import { nodeName } from "./messages/convert.ts";
 import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
 import { replicaFindings } from "../model/health/disk-replicas.ts";
-import { edgeFindings } from "../model/health/edges.ts";
+import { edgeFindings, tunnelFindings } from "../model/health/edges.ts";
 import { scalingFindings } from "../model/health/scaling.ts";
 
 /** A recovery that takes longer than this needs an operator. */
@@ -45,6 +45,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...backupFindings(view, nowMs),
     ...replicaFindings(view),
     ...edgeFindings(view),
+    ...tunnelFindings(view, nowMs),
     ...scalingFindings(view, nowMs),
   ];
 }

@@ -21,7 +21,7 @@ import { NginxInstances } from "./nginx-instances.ts";
 
 const STEP_MS = 240_000;
 const SESSIONS_PER_VM = 5;
-const NODE_MEMORY = "MEMORY";
+const NODE_MEMORY = `${2.5 * GUEST_MEMORY_MIB}MiB`;
 
 const labMissing = isInstalled("haproxy") && isInstalled("wg") ? await labSkipReason() : "haproxy or wg is not installed";
 // The download needs the network that the rest of the test must not have.
@@ -107,6 +107,6 @@ t.test("an nginx farm", { skip: labMissing || motoMissing, timeout: 1_800_000 },
   const failures = replies.filter((line) => !line.startsWith("farm-web-"));
   t.same(failures, [], `none of ${replies.length} requests failed`);
   t.same([front.launched.length, front.terminated.size], [2, 2], "two instances were launched, and both were terminated");
-  t.notMatch(await roost("network leases"), "cloud-gateway", "the gateway went with the last cloud VM");
+  t.equal((await cluster.json<object[]>(["lease", "list"])).length, 3, "the gateway went with the last cloud VM");
   t.comment(await roost("explain farm"));
 });

@@ -58,6 +58,7 @@ export type FindingCode =
   | "no-reflink"
   | "broken-bitmap"
   | "guest-quiesced"
+  | "cloud-tunnel"
   | "detached-disk"
   | "vm-sigstop"
   | "role-at-maximum"

@@ -1,10 +1,29 @@
 /** Findings about edges that are not serving. Pure. */
+import { listGatewayVms, TUNNEL_PORT } from "../network/cloud-gateway.ts";
 import { describeEdge } from "../network/edge-info.ts";
 import { formatEdge } from "../network/edge.ts";
 import { kindCommand, sortedRows } from "../resource.ts";
 import { findKind } from "../resources.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
+import { type Finding, findingSubject } from "./doctor.ts";
+
+/** An instance is running long before its guest has booted. */
+const TUNNEL_GRACE_MS = 300_000;
+
+/** Cloud VMs that a working gateway cannot reach. */
+export function tunnelFindings(view: View, nowMs: number): Finding[] {
+  return sortedRows(view.edges).flatMap((edge) => {
+    const info = edge.kind === "cloud-gateway" ? describeEdge(view, edge.id) : undefined;
+    if (info?.state !== "active") return [];
+    return listGatewayVms(view, edge).flatMap(({ vm: { state, stateSinceMs, definition } }): Finding[] => {
+      const isOverdue = state === "running" && nowMs - Math.max(stateSinceMs, edge.placedAtMs ?? 0) >= TUNNEL_GRACE_MS;
+      if (!isOverdue || Object.hasOwn(info.members, definition.name)) return [];
+      const what = `its tunnel to the ${formatEdge(edge)} is down`;
+      const todo = `check that its image has WireGuard, and that UDP port ${TUNNEL_PORT} is open; see \`roost docs bursting\``;
+      return [{ code: "cloud-tunnel", severity: "warning", where: "cluster", ...findingSubject("vm", definition.name), what, do: todo }];
+    });
+  });
+}
 
 export function edgeFindings(view: View): Finding[] {
   return sortedRows(view.edges).flatMap((edge): Finding[] => {

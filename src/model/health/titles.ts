@@ -29,6 +29,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
   clock: ({ where }) => `The clock on ${where} is wrong`,
   command: ({ where }) => `The cluster could not apply a change sent by ${where}`,
+  "cloud-tunnel": ({ name }) => `VM ${name} is cut off from its network`,
   "detached-disk": ({ name }) => `VM ${name} is at risk of losing data`,
   "disk-trouble": ({ name }) => `VM ${name} was paused because of a disk error`,
   edge: ({ subject }) => `${capitalize(subject)} is not working`,

@@ -13,7 +13,7 @@ export interface GuestTunnel {
 }
 
 /** How long the boot waits for the gateway, so that the user's own user data can use the network. */
-const WAIT_SECONDS = 90;
+const WAIT_SECONDS = 120;
 
 /** TCP needs no MSS clamping, because the guest derives its segment size from the tunnel's MTU. */
 export function formatTunnelScript(view: View, { network, ip, privateKey, gatewayPublicKey }: GuestTunnel): string {
@@ -36,8 +36,11 @@ ip address replace ${ip}/${network.prefix} dev roost0
 ip link set roost0 mtu ${getTunnelMtu(network)} up
 # With this metric, the cloud's own subnet wins if it is the same as one of these.
 for subnet in ${others.map(formatSubnet).join(" ")}; do ip route replace "$subnet" dev roost0 metric 9000; done
-if resolvectl dns roost0 ${dns} 2> /dev/null; then
-  resolvectl domain roost0 ${DNS_DOMAIN}
+# resolvectl needs D-Bus, which is not running yet.
+if [ -d /run/systemd/resolve ]; then
+  mkdir -p /run/systemd/resolved.conf.d
+  printf '%s\\n' '[Resolve]' DNS=${dns} Domains=${DNS_DOMAIN} > /run/systemd/resolved.conf.d/roost.conf
+  systemctl --no-block try-restart systemd-resolved
 elif ! grep -qsx 'nameserver ${dns}' /etc/resolv.conf; then
   domains=$(sed -n 's/^search//p' /etc/resolv.conf | tail -n 1)
   rest=$(sed '/^search/d' /etc/resolv.conf || true)

@@ -1,6 +1,7 @@
 import t from "tap";
 import { desiredNetworks } from "../../../src/agent/networks/reconcile.ts";
 import { mapClusterSecrets } from "../../../src/model/cluster/keyring.ts";
+import { tunnelFindings } from "../../../src/model/health/edges.ts";
 import { checkTunnel, findAccessNodeId, toGatewayId } from "../../../src/model/network/cloud-gateway.ts";
 import { combineUserData } from "../../../src/model/vm/user-data.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
@@ -37,6 +38,19 @@ t.test("a network has a gateway for as long as it has cloud VMs", async (t) => {
   setInstance(log, "b", null);
   t.match(edges.get(ID), { isDeleted: true });
   t.ok(leases.has("10.200.0.3"), "its address stays leased until its claim has ended");
+});
+
+t.test("a running VM without a tunnel is reported once it has had time to boot", async (t) => {
+  const log = makeLog();
+  for (const key of ["a", "b"]) {
+    setInstance(log, key, "192.0.2.1");
+    log.state.write({ table: "vms", key, row: { ...log.vm(key), state: "running" } });
+  }
+  log.ok({ type: "edge.place", edgeId: ID, generation: 0, nodeId: "n2" }, { term: log.term });
+  const status = { problem: "", members: { a: "connected" } };
+  log.ok({ type: "edge.report", edgeId: ID, generation: log.state.index, status }, { origin: "n2" });
+  const listSubjects = (afterMs: number): string[] => tunnelFindings(log.state, log.nowMs + afterMs).map(({ subject }) => subject);
+  t.same([listSubjects(299_999), listSubjects(300_000)], [[], ["vm b"]]);
 });
 
 t.test("a VM that cannot join its network from a cloud is told why", async (t) => {

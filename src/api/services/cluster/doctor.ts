@@ -25,7 +25,7 @@ import { auditOutcome } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
 import { replicaFindings } from "../../../model/health/disk-replicas.ts";
-import { edgeFindings } from "../../../model/health/edges.ts";
+import { edgeFindings, tunnelFindings } from "../../../model/health/edges.ts";
 import { scalingFindings } from "../../../model/health/scaling.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
@@ -75,6 +75,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     }
     // These come from the state alone and need no confirmation.
     findings.push(...edgeFindings(look.view), ...scalingFindings(look.view, context.nowMs()));
+    findings.push(...tunnelFindings(look.view, context.nowMs()));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     findings.push(...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
