@@ -92,7 +92,7 @@ t.test("a cloud gateway", { skip: !isInstalled("wg") && "wireguard-tools is not 
     await site.apply();
   });
 
-  await t.test("the instances follow it to another node, and it corrects their neighbors' caches", async (t) => {
+  await t.test("the instances follow it to another node, and it corrects their neighbors' caches", async () => {
     await edge.stop();
     await hosts.ip("web", `neighbor replace ${a.ip} dev eth0 lladdr 02:00:00:00:00:01 nud stale`);
     edge = await start(2);
