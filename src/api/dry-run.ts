@@ -19,6 +19,7 @@ import type { CallContext, Hooks } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
 import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
+import { estimateCost } from "../model/pricing/estimate.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
@@ -91,6 +92,7 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
 /** A store that applies proposals to a copy of the state, and records in `result` what the caller may see of them. */
 function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunResult, skip: Skip): Store {
   let copy: State | null = null;
+  let first: State | undefined;
   const vdcs = visibleVdcs(identity);
   const read = async (limits: { timeoutMs: number }): Promise<State> => copy ?? asState(unfiltered(await store.read(limits)));
   return {
@@ -104,6 +106,9 @@ function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunRes
       const events = done.events.filter((event) => isEventVisible(identity, event));
       result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message })));
       copy = done.state;
+      first ??= before;
+      const cost = estimateCost(first, copy);
+      if (cost !== null) result.cost = cost;
       return done.result;
     },
     // No node follows the copy, so the wait would never end.
@@ -148,9 +153,10 @@ export function withDryRunField<T extends object>(methods: T): T {
 }
 
 /** An empty response would read as "nothing changes", and a client could skip its confirmation. */
-function requireResponse({ response, skipped }: DryRunResult<unknown>): unknown {
+function requireResponse({ response, skipped, cost }: DryRunResult<unknown>): unknown {
   if (response === null) throw precondition(`this request cannot be checked, because a dry run does not ${skipped.join(" or ")}`);
-  return response;
+  // It reaches the client only if the method's response has such a field.
+  return cost === undefined ? response : { ...(response as object), cost };
 }
 
 export function createDryRunService(findService: (name: ServiceName) => object): ServiceMethods<"DryRunService", CallContext> {

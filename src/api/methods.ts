@@ -309,6 +309,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ExplainService: inVdc(allowNodes(view("service", "GET /services/{service}/explain"))),
     GetNodeLoad: allowVoters(admin("node", null)),
   },
+  PricingService: { GetUsageReport: inVdc(view("vdc", "GET /usage/report")) },
   UsageService: {
     ListUsage: inVdc(allowNodes(view("vm", "GET /usage"))),
     GetUsageHistory: inVdc(allowNodes(view("vm", "GET /usage/history"))),

@@ -37,6 +37,7 @@ import { statusService } from "./services/cluster/status.ts";
 import { subscriptionService } from "./services/cluster/subscription.ts";
 import { autoscaleService } from "./services/service/autoscale.ts";
 import { datacenterService } from "./services/cluster/datacenter.ts";
+import { pricingService } from "./services/cluster/pricing.ts";
 import { usageService } from "./services/cluster/usage.ts";
 import { userService } from "./services/access/user.ts";
 import { resourceService } from "./resources.ts";
@@ -113,6 +114,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   SubscriptionService: subscriptionService,
   ServiceService: serviceService,
   TaskService: taskService,
+  PricingService: pricingService,
   UsageService: usageService,
   DatacenterService: datacenterService,
   UserService: userService,

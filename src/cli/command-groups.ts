@@ -97,6 +97,7 @@ const ROOT: Overview = {
         doctor: "Check the cluster for problems",
       },
       rare: {
+        usage: "Report hours and cost per vdc, service or VM",
         log: "Show a node's logs",
         receiver: "Manage email and webhook receivers for alerts",
         subscription: "Manage event subscriptions",

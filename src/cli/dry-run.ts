@@ -13,6 +13,7 @@ import type { Handlers } from "./handlers.ts";
 import type { ActiveDryRun, Io } from "./io.ts";
 import { isHumanFormat, parseFormat, printValue } from "./output/format.ts";
 import type { GlobalOptions } from "./client/session.ts";
+import { formatEstimate } from "../model/pricing/format.ts";
 
 /** Commands that change nothing, by their last word or their full name. */
 const READ_ONLY: ReadonlySet<string> = new Set([
@@ -42,6 +43,7 @@ const READ_ONLY: ReadonlySet<string> = new Set([
   "licenses",
   "completion",
   "__complete",
+  "usage report",
   "scheduler plan",
   "scheduler replay",
   "scheduler rebalance",
@@ -124,11 +126,11 @@ export class DryRun implements ActiveDryRun {
         const { serviceDefinition } = await import("../base/rpc/rpc.ts");
         const { toJson, getMethodTypes } = await import("../base/rpc/json.ts");
         const codec = serviceDefinition(`roost.v1.${service}`)[method]!;
-        const { response, effects, events, skipped } = await client
+        const { response, effects, events, skipped, cost } = await client
           .call("DryRunService", "DryRun", { method: path, request: codec.requestSerialize(request) }, limits)
           .catch(explainOldNode);
         const decoded = response === undefined ? null : (codec.responseDeserialize(Buffer.from(response)) as object);
-        this.#results.push({ response: decoded && toJson(getMethodTypes(path).response, decoded), effects, events, skipped });
+        this.#results.push({ response: decoded && toJson(getMethodTypes(path).response, decoded), effects, events, skipped, ...(cost && { cost }) });
         if (decoded === null) throw new Exit(EXIT.ok);
         return decoded as never;
       },
@@ -143,12 +145,13 @@ export class DryRun implements ActiveDryRun {
     if (this.#active === null || this.#active.hasOwnPreview || (exitCode !== EXIT.ok && this.#results.length === 0)) return;
     const { format } = this.#active;
     if (!isHumanFormat(format)) return await printValue(this.#realIo, format, this.#results);
-    const lines = this.#results.flatMap(({ events, effects, skipped }) => [
+    const lines = this.#results.flatMap(({ events, effects, skipped, cost }) => [
       ...events
         .filter(({ kind }) => !kind.startsWith("job."))
         .map(({ kind, subjectName, message }) => `${kind} ${subjectName}: ${message}`),
       ...effects.map(({ vms, action }) => `${vms.join(", ")} would ${action}`),
       ...skipped.map((step) => `Would ${step}`),
+      ...(cost ? [formatEstimate(cost)] : []),
     ]);
     this.#realIo.out((lines.length === 0 ? ["No changes"] : lines).map((line) => `${sanitize(line)}\n`).join(""));
     this.#realIo.err("Dry run: nothing was changed.\n");

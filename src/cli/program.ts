@@ -60,6 +60,7 @@ import { type GlobalOptions, type Session, withSession } from "./client/session.
 import { addSnapshotCommands } from "./commands/storage/snapshot.ts";
 import { addServiceCommands, listServices } from "./commands/service/service.ts";
 import { addTemplateCommands, listTemplates } from "./commands/storage/template.ts";
+import { addUsageCommands } from "./commands/cluster/usage-report.ts";
 
 export interface ProgramOptions {
   io: Io;
@@ -134,6 +135,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addStatusCommand(program);
   addDatacenterCommands(program);
   addTopCommand(program, io);
+  addUsageCommands(program);
   addAlertCommands(program, io);
   addEventCommands(program, io);
   addLogCommand(program, io);

@@ -24,6 +24,7 @@ export function parseSetting(
   if (rule.kind === "choice") {
     return rule.choices.includes(text) ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
   }
+  if (rule.kind === "pattern") return rule.pattern.test(text) ? { ok: true, key: known, value: text } : { ok: false, expected: rule.expected };
   if (rule.kind === "rank") {
     const checked = checkRank(text);
     return checked.ok
@@ -53,6 +54,7 @@ export function parseSetting(
 export function describeAllowedValues(key: SettingKey): string {
   const rule = SETTING_RULES[key];
   if (rule.kind === "choice") return `one of ${rule.choices.join(", ")}`;
+  if (rule.kind === "pattern") return rule.expected;
   if (rule.kind === "rank") return "an expression over node attributes";
   if (rule.kind === "rules") return `up to ${MAX_RULES} firewall rules, such as "tcp/22 tcp/7712@app=monitoring", or "" for none`;
   if (rule.kind === "cidr") return 'an IPv4 subnet such as 10.1.0.0/24, or "" for none';

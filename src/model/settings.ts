@@ -2,6 +2,7 @@ import { LEVEL_5 } from "./cluster/feature-level.ts";
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatDurationExact } from "../base/units.ts";
 import { NETWORK_SETTING_RULES } from "./network/settings.ts";
+import { PRICE_SETTING_RULES } from "./pricing/rates.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -77,6 +78,14 @@ export interface Settings {
   "backup.openSession": number;
   "backup.openSession.byvdc": "true" | "false";
   "bench.enabled": "true" | "false";
+  "price.currency": string;
+  /** Rates are in the unit of the currency. */
+  "price.cpuHour": number;
+  "price.memoryGibHour": number;
+  "price.storageGibMonth": number;
+  /** `POOL=RATE`, separated by spaces or commas. */
+  "price.poolGibMonth": string;
+  "price.addressHour": number;
 }
 
 export type SettingKey = keyof Settings;
@@ -108,7 +117,17 @@ interface TextRule {
   initial: string;
   about: string;
 }
-export type SettingRule = (NumberRule | ChoiceRule | TextRule) & {
+
+interface PatternRule {
+  kind: "pattern";
+  initial: string;
+  pattern: RegExp;
+  /** Follows "expected" in an error. */
+  expected: string;
+  about: string;
+}
+
+export type SettingRule = (NumberRule | ChoiceRule | TextRule | PatternRule) & {
   /** The feature level required to change it. Absent if all supported versions know it. */
   level?: number;
   /** True if the cluster row stores it only once it is set. Settings with a `level` always work this way. */
@@ -516,6 +535,7 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["true", "false"],
     about: "Apply backup.openSession to each vdc separately.",
   },
+  ...PRICE_SETTING_RULES,
   "bench.enabled": {
     kind: "choice",
     initial: "false",

@@ -24,6 +24,7 @@ import type { Task } from "./task/task.ts";
 import { ZERO_USAGE, type VdcUsage } from "./access/vdc.ts";
 import type { Vm } from "./vm/vm.ts";
 import type { DiskReplica } from "./storage/disk-replica.ts";
+import type { Meter, MeteringClock, UsageRecord } from "./pricing/metering.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -55,6 +56,12 @@ export interface View extends ResourceTables {
   /** By the id of their resource. */
   readonly edges: ReadonlyMap<string, Edge>;
   readonly vdcUsage: (vdc: string) => VdcUsage;
+  /** One row, `self`, once metering has started. */
+  readonly meteringClock: ReadonlyMap<string, MeteringClock>;
+  /** By the table and key of what they measure. */
+  readonly meters: ReadonlyMap<string, Meter>;
+  /** By `usageRecordKey`. */
+  readonly usageRecords: ReadonlyMap<string, UsageRecord>;
   /** Active and recently resolved alerts. */
   readonly alerts: ReadonlyMap<string, Alert>;
   /** The range of revisions whose events are retained. */
@@ -125,6 +132,9 @@ export const EMPTY_TABLES = {
   networkIdByName: new Map<string, never>(),
   leases: new Map<string, never>(),
   edges: new Map<string, never>(),
+  meteringClock: new Map<string, never>(),
+  meters: new Map<string, never>(),
+  usageRecords: new Map<string, never>(),
   alerts: new Map<string, never>(),
   backups: new Map<string, never>(),
   vmBackups: new Map<string, never>(),

@@ -73,6 +73,7 @@ import { Transaction } from "./transaction.ts";
 import { settleDiskTransfers } from "./storage/disk-transfer.ts";
 import * as diskReplicas from "./storage/disk-replicas.ts";
 import * as replicaFailover from "./storage/replica-failover.ts";
+import * as metering from "./pricing/metering.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -237,6 +238,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "edge.evict": edges.evict,
   "edge.report": edges.report,
   "edge.release": edges.release,
+  "metering.tick": metering.tick,
   "bench.put": bench.put,
   "resource.create": createResource,
   "resource.update": updateResource,
@@ -310,6 +312,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     requireGrants(tx);
     limitFirewallRules(tx);
     requireQuotas(tx);
+    metering.settleMeters(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));
     changes.push(...recordHistory(state, changes, { index: tx.index, atMs: tx.atMs, certificate: tx.certificate }));

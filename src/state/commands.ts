@@ -23,6 +23,7 @@ import { RESOURCE_COMMANDS } from "./resource-commands.ts";
 import { RESTORE_COMMANDS } from "./restore/commands.ts";
 import { SERVICE_COMMANDS } from "./service/commands.ts";
 import { CLOUD_COMMANDS } from "./cloud/commands.ts";
+import { METERING_COMMANDS } from "./pricing/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -48,6 +49,7 @@ export const COMMANDS = {
   ...ALERT_COMMANDS,
   ...SUBSCRIPTION_COMMANDS,
   ...BACKUP_COMMANDS,
+  ...METERING_COMMANDS,
   ...BENCH_COMMANDS,
   ...LEVEL_4_COMMANDS,
 };

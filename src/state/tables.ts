@@ -32,6 +32,7 @@ import { TrashRows, VmRows } from "./vm/rows.ts";
 import { VolumeRows } from "./storage/rows.ts";
 import type { Edge } from "../model/network/edge.ts";
 import type { DiskReplica } from "../model/storage/disk-replica.ts";
+import type { Meter, MeteringClock, UsageRecord } from "../model/pricing/metering.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -199,6 +200,10 @@ export const TABLES = {
   /** By the VM's id. */
   diskReplicas: table({ prefix: "68", rows: () => new Table<DiskReplica>(), level: 5, scheduler: "nothing" }),
   services: table({ prefix: "48", rows: () => new Table<Service>(({ name }) => name), level: 5, scheduler: "nothing" }),
+  /** One row, `self`. */
+  meteringClock: table({ prefix: "54", rows: () => new Table<MeteringClock>(), level: 5, bookkeeping: true, scheduler: "nothing" }),
+  meters: table({ prefix: "55", rows: () => new Table<Meter>(), level: 5, bookkeeping: true, scheduler: "nothing" }),
+  usageRecords: table({ prefix: "84", rows: () => new Table<UsageRecord>(), level: 5, bookkeeping: true, scheduler: "nothing" }),
   ...(resources as Omit<typeof resources, "pools" | "policies" | "networks" | "firewalls" | "vdcs" | "receivers" | "subscriptions">),
 };
 

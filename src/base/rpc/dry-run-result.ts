@@ -1,4 +1,5 @@
 /** The result of a dry run (docs/reference/rest.md#dry-runs). */
+import type { CostEstimate__Output } from "../../gen/roost/v1/pricing.ts";
 
 export interface DryRunResult<Response = unknown> {
   /** What the call would return; null if it stopped at a step in `skipped`. */
@@ -8,6 +9,8 @@ export interface DryRunResult<Response = unknown> {
   events: { kind: string; subjectName: string; message: string }[];
   /** Steps outside the cluster state that the call would take next, worded to follow "would": `send a notification`. */
   skipped: string[];
+  /** Absent or null unless the change affects something that has a price. */
+  cost?: CostEstimate__Output | null;
 }
 
 /** A consequence for some VMs. */

@@ -25,6 +25,7 @@ import { openCloudDriver } from "../../cloud/drivers.ts";
 import { decryptCloud } from "../../cluster/secrets/cloud-secrets.ts";
 import { CloudService } from "../../placing/cloud/service.ts";
 import { addTunnel } from "../../cluster/secrets/edge-keys.ts";
+import { meteringService } from "../../tasks/metering.ts";
 
 export function startLeaderServices(
   { identity, vault, stopping, components, clock, log }: PartContext,
@@ -46,6 +47,8 @@ export function startLeaderServices(
   });
   stopping.onStop(() => clouds.stop());
   const services = [
+    // First, so that after an outage the metering clock catches up before any VM is started.
+    meteringService(replica, { clock }),
     joiningService(replica, clock),
     maintenanceService(replica, clock),
     secretsService(replica, vault, log),

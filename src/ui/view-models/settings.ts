@@ -2,6 +2,7 @@
 import { formatDurationExact, formatMib, formatSetting } from "../../base/units.ts";
 import type { SettingKey, Settings } from "../../model/settings.ts";
 import { formatNumber } from "../format/text.ts";
+import { formatRate } from "../../model/pricing/money.ts";
 
 /** In page order, each with its page in the documentation. */
 export const SETTING_GROUPS = {
@@ -10,6 +11,7 @@ export const SETTING_GROUPS = {
   VMs: "how-to/guests",
   "Migration and host shutdown": "how-to/migrate-vms",
   Networking: "how-to/networks",
+  Pricing: "how-to/pricing",
   Cluster: "explanation/architecture",
   Concurrency: "explanation/tasks",
 } as const;
@@ -35,6 +37,7 @@ const scheduling = { group: "Scheduling" } as const;
 const vms = { group: "VMs" } as const;
 const migration = { group: "Migration and host shutdown" } as const;
 const networking = { group: "Networking" } as const;
+const pricing = { group: "Pricing" } as const;
 const cluster = { group: "Cluster" } as const;
 const concurrency = { group: "Concurrency", advanced: true } as const;
 const advanced = true;
@@ -97,6 +100,13 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "network.tenantRange": { ...networking, advanced, label: "Address range for tenant networks" },
   "network.allowToPowerDevices": { ...networking, advanced, label: "VM access to fence devices" },
 
+  "price.currency": { ...pricing, label: "Currency" },
+  "price.cpuHour": { ...pricing, label: "Price per vCPU and hour", zero: "Free" },
+  "price.memoryGibHour": { ...pricing, label: "Price per GiB of memory and hour", zero: "Free" },
+  "price.storageGibMonth": { ...pricing, label: "Price per GiB of storage and month", zero: "Free" },
+  "price.poolGibMonth": { ...pricing, label: "Storage prices of specific pools" },
+  "price.addressHour": { ...pricing, label: "Price per LAN address and hour", zero: "Free" },
+
   "raft.voters": { ...cluster, label: "Number of voters", choices: { 1: "1", 3: "3", 5: "5", 7: "7" } },
   "state.backupMs": { ...cluster, label: "State backup interval", zero: "Never" },
   "raft.replaceVoterMs": { ...cluster, advanced, label: "Voter replacement delay" },
@@ -137,6 +147,7 @@ export function formatSettingValue(key: string, value: string): string {
   if (value === "") return "None";
   const count = Number(value);
   if (Number.isNaN(count)) return formatSetting(key, value);
+  if (key.startsWith("price.")) return formatRate(count);
   if (key.endsWith("Ms")) return formatDurationExact(count);
   if (/Mib(ps)?$/.test(key)) return `${formatMib(count)}${key.endsWith("ps") ? "/s" : ""}`;
   return unit === undefined ? formatNumber(count) : `${formatNumber(count)} ${unit}`;

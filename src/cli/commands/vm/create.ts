@@ -19,6 +19,7 @@ import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from 
 import { formatFields, formatTable } from "../../output/table.ts";
 import { parseIntOption } from "../../../base/text/option-values.ts";
 import { VM_LIMITS } from "../../../model/vm/vm.ts";
+import { formatEstimate } from "../../../model/pricing/format.ts";
 
 export interface CreateOptions extends NewVmOptions {
   template?: string;
@@ -117,6 +118,7 @@ export async function createVms(session: Session, vmName: string | undefined, op
   if (options.dryRun === true) {
     if (structured !== null) return printValue(io, structured, answer.vms.map(session.json("Vm")));
     io.out(planTable(answer.vms));
+    if (answer.cost !== null) io.out(`${formatEstimate(answer.cost)}\n`);
     const warning = colorize(io, "yellow", "warning:", "err");
     for (const vm of answer.vms) {
       if (vm.pendingReasons.length > 0)

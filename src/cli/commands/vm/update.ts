@@ -19,6 +19,7 @@ import { formatDisk, isOwnedDisk } from "./lifecycle.ts";
 import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from "./select.ts";
 import { listPlannedWarnings } from "../../output/vm-status.ts";
 import { REPLICA_OPTIONS } from "./failover.ts";
+import { formatEstimate } from "../../../model/pricing/format.ts";
 
 /** How often `vm set` tries when it loses a race with another update. */
 const MAX_ATTEMPTS = 5;
@@ -146,11 +147,11 @@ async function updateVm(
   force = false,
 ): Promise<UpdateResult> {
   const request = { vm: before.id, definition, revision: before.revision, dryRun, force, requestId: dryRun ? "" : io.newId() };
-  const { vm, warnings, task } = await call("VmService", "UpdateVm", request);
-  return { before, after: vm ?? before, warnings, task };
+  const { vm, warnings, task, cost } = await call("VmService", "UpdateVm", request);
+  return { before, after: vm ?? before, warnings, task, cost };
 }
 
-type CreateResult = Pick<CreateVmResponse__Output, "vms" | "tasks" | "warnings">;
+type CreateResult = Pick<CreateVmResponse__Output, "vms" | "tasks" | "warnings" | "cost">;
 
 interface UpdateResult {
   before: Vm__Output;
@@ -158,6 +159,7 @@ interface UpdateResult {
   warnings: string[];
   /** The task that hot-plugs new devices; empty if there are none. */
   task: string;
+  cost?: CreateResult["cost"];
 }
 
 /** Collects the outcome for each VM, to print in the order they were named. */
@@ -166,6 +168,7 @@ class Results {
   readonly #dryRun: boolean;
   readonly #rows = new Map<string, { vm: Vm__Output; result: "created" | "updated" | "unchanged"; text: string }>();
   readonly #warnings: string[] = [];
+  #newCost: CreateResult["cost"] = null;
 
   constructor(session: Session, dryRun: boolean) {
     this.#session = session;
@@ -190,18 +193,19 @@ class Results {
     return this.#rows.size > 0;
   }
 
-  addUpdated({ before, after, warnings }: Omit<UpdateResult, "task">): void {
+  addUpdated({ before, after, warnings, cost }: Omit<UpdateResult, "task">): void {
     this.#warnings.push(...warnings);
     const changes = describeChanges(before, after);
     const done = this.#dryRun ? "would be updated" : "updated";
     this.#rows.set(before.name, {
       vm: after,
       result: changes.length === 0 ? "unchanged" : "updated",
-      text: changes.length === 0 ? "unchanged" : [done, ...changes].join("\n  "),
+      text: changes.length === 0 ? "unchanged" : [done, ...changes, ...(cost ? [formatEstimate(cost)] : [])].join("\n  "),
     });
   }
 
-  addCreated({ vms, warnings }: CreateResult): void {
+  addCreated({ vms, warnings, cost }: CreateResult): void {
+    this.#newCost = cost;
     this.#warnings.push(...warnings, ...vms.flatMap(listPlannedWarnings));
     for (const vm of vms) this.#rows.set(vm.name, { vm, result: "created", text: this.#dryRun ? "would be created" : "created" });
   }
@@ -225,6 +229,7 @@ class Results {
         rows.map(({ vm }) => json("Vm")(vm)),
       );
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
+    if (this.#newCost !== null) io.out(`${formatEstimate(this.#newCost)} for the new VMs\n`);
     const waiting = rows.filter(({ vm, result }) => result === "updated" && vm.restartPendingFields.length > 0).map(({ vm }) => vm.name);
     if (waiting.length > 0 && !this.#dryRun)
       io.err(`Some changes take effect after a restart: \`roost vm restart ${waiting.join(" ")}\`\n`);
@@ -335,7 +340,7 @@ export async function planVmChanges(session: Session, wanted: readonly Definitio
   const missing = all.filter(({ before }) => before === undefined);
   const there = all.flatMap(({ before, ...one }) => (before === undefined ? [] : [{ ...one, before }]));
   const create = async (dryRun: boolean): Promise<CreateResult> => {
-    if (missing.length === 0) return { vms: [], tasks: [], warnings: [] };
+    if (missing.length === 0) return { vms: [], tasks: [], warnings: [], cost: null };
     const request = { definitions: missing.map(({ definition }) => definition), dryRun, requestId: dryRun ? "" : io.newId() };
     return await call("VmService", "CreateVm", request);
   };

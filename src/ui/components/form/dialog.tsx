@@ -11,6 +11,7 @@ import { formatCurl, withInput } from "../../format/shell-commands.ts";
 import { formatNames } from "../../format/text.ts";
 import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, Prose } from "../basics.tsx";
 import { FormInput } from "./input.tsx";
+import { formatEstimate } from "../../../model/pricing/format.ts";
 
 const DEBOUNCE_MS = 200;
 /** Longer lists of effects or events are truncated. */
@@ -83,7 +84,7 @@ interface DryRunReport {
 }
 
 /** Falls back to the raw events if neither the form nor the effects describe the change. */
-function describeDryRun(form: Form, { response, effects, events }: DryRunResult): DryRunReport {
+function describeDryRun(form: Form, { response, effects, events, cost }: DryRunResult): DryRunReport {
   const truncate = (lines: string[]): string[] =>
     lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
   const summary = [
@@ -95,13 +96,14 @@ function describeDryRun(form: Form, { response, effects, events }: DryRunResult)
     blockers: form.blockers?.(response as never) ?? [],
     pinned: form.pin?.(response as never),
   };
-  if (summary.length > 0) return { lines: summary, ...notes };
+  const costLines = cost ? [`${formatEstimate(cost)}.`] : [];
+  if (summary.length > 0) return { lines: [...summary, ...costLines], ...notes };
   if (events.length === 0) return { lines: ["Nothing would change."], ...notes };
   const eventLines = truncate(
     events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`),
   );
   const affectsVms = events.some(({ kind }) => /^(vm|task|port-forward)\b/.test(kind));
-  return { lines: [...eventLines, ...(affectsVms ? [] : ["No VMs would be affected."])], ...notes };
+  return { lines: [...eventLines, ...(affectsVms ? [] : ["No VMs would be affected."]), ...costLines], ...notes };
 }
 
 function DryRunLines({ lines, warnings, blockers }: DryRunReport): JSX.Element {

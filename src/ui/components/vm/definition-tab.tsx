@@ -6,6 +6,7 @@ import type { UpdateVmResponse__Output } from "../../../gen/roost/v1/vm.ts";
 import { ApiError, send } from "../../client/api.ts";
 import { type Vm, getVdcName } from "../../client/store.ts";
 import { Action, Code, Skeleton, ErrorMessage, Prose, StatusBadge } from "../basics.tsx";
+import { formatEstimate } from "../../../model/pricing/format.ts";
 
 const DEBOUNCE_MS = 300;
 
@@ -122,6 +123,7 @@ function Outcome({ answer: { plan, changes, refusal } }: { answer: DryRunState }
           <li key={text}>{text}</li>
         ))}
       </ul>
+      {plan.cost && <p>{formatEstimate(plan.cost)}.</p>}
       {plan.warnings.map((warning) => (
         <p key={warning} class="soft">
           <Prose text={warning} />

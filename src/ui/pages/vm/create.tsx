@@ -14,6 +14,7 @@ import { formatReasons } from "../../view-models/vm-state.ts";
 import { formatCommand, formatCurl, withInput } from "../../format/shell-commands.ts";
 import { caller, hasRole, useQuery, vms } from "../../client/store.ts";
 import type { ListTemplatesResponse__Output } from "../../../gen/roost/v1/snapshot.ts";
+import { formatEstimate } from "../../../model/pricing/format.ts";
 
 const PLACEHOLDER_NAME = "unnamed-dry-run";
 const DEBOUNCE_MS = 250;
@@ -176,6 +177,7 @@ function DryRun({ name, result }: { name: string; result: CreateResult }): JSX.E
           {ip && ` with IP address ${ip}`}.
         </p>
       )}
+      {plan?.cost && <p>{formatEstimate(plan.cost)}.</p>}
       {notes.map((text) => (
         <p key={text} class="soft">
           <Prose text={text} />

@@ -1,0 +1,61 @@
+/** What a change would cost per month, for dry runs. Pure. */
+import type { CostEstimate__Output } from "../../gen/roost/v1/pricing.ts";
+import type { Service } from "../service/service.ts";
+import { volumeReference } from "../storage/volume.ts";
+import { isOwnDisk } from "../storage/written-disks.ts";
+import type { View } from "../view.ts";
+import { isSameSpec, type Vm, type VmDefinition } from "../vm/vm.ts";
+import { fromMicros, HOURS_PER_MONTH } from "./money.ts";
+import { type Allocation, computeHourlyCost, getCurrency, getRates } from "./rates.ts";
+
+/** Covers the VMs and services that the change creates or updates, as if they ran all month. Null if they cost nothing. */
+export function estimateCost(before: View, after: View): CostEstimate__Output | null {
+  const vms = [...after.vms.values()].filter((vm) => vm.member === undefined || before.vms.has(vm.id));
+  const changed = vms.filter((vm) => !isSameSpec(before.vms.get(vm.id) ?? null, vm));
+  const services = [...after.services.values()].filter((service) => before.services.get(service.id) !== service);
+  const [priceBefore, priceAfter] = [createPricer(before), createPricer(after)];
+  const total = (price: Pricer, rows: readonly Vm[], owners: readonly Service[], count: "min" | "max" | "current"): number => {
+    const costs = [
+      ...rows.map((vm) => price(vm.nextDefinition ?? vm.definition, vm)),
+      ...owners.flatMap(({ roles, counts }) =>
+        roles.map((role) => price(role.definition) * (count === "current" ? (counts[role.name] ?? role.min) : role[count])),
+      ),
+    ];
+    return fromMicros(Math.round(costs.reduce((sum, cost) => sum + cost, 0) * HOURS_PER_MONTH));
+  };
+  const oldVms = changed.flatMap(({ id }) => before.vms.get(id) ?? []);
+  const oldServices = services.flatMap(({ id }) => before.services.get(id) ?? []);
+  const estimate = {
+    currency: getCurrency(after.cluster?.settings),
+    monthly: total(priceAfter, changed, services, "current"),
+    monthlyMin: total(priceAfter, changed, services, "min"),
+    monthlyMax: total(priceAfter, changed, services, "max"),
+    monthlyBefore: total(priceBefore, oldVms, oldServices, "current"),
+  };
+  return estimate.monthlyMax === 0 && estimate.monthlyBefore === 0 ? null : estimate;
+}
+
+/** Returns micros per hour. */
+type Pricer = (definition: VmDefinition, vm?: Vm) => number;
+
+function createPricer(view: View): Pricer {
+  const rates = getRates(view.cluster?.settings);
+  let sourceSizes: Map<string, number | null> | undefined;
+  const findSourceSize = (source: string | null): number => {
+    sourceSizes ??= new Map([...view.volumes.values()].map((volume) => [volumeReference(volume), volume.sizeBytes]));
+    return sourceSizes.get(source ?? "") ?? 0;
+  };
+  return ({ cpus, memoryMib, disks, nics }, vm) => {
+    const allocations: Allocation[] = [
+      { vm: { cpus, memoryMib, ...(vm?.instance && { cloudCostPerHour: vm.instance.costPerHour }) } },
+      // An instance's disks are not in any pool.
+      ...(vm?.instance === undefined ? disks : []).filter(isOwnDisk).map(({ pool, sizeBytes, volumeId = "", source }) => ({
+        storage: { pool, bytes: sizeBytes ?? view.volumes.get(volumeId)?.sizeBytes ?? findSourceSize(source) },
+      })),
+      ...nics.flatMap(({ network = "" }): Allocation | [] =>
+        view.networks.get(view.networkIdByName.get(network) ?? "")?.lan === undefined ? [] : { address: true },
+      ),
+    ];
+    return allocations.reduce((sum, allocation) => sum + computeHourlyCost(allocation, rates), 0);
+  };
+}
