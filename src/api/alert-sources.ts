@@ -22,6 +22,7 @@ import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
 import { replicaFindings } from "../model/health/disk-replicas.ts";
 import { edgeFindings, tunnelFindings } from "../model/health/edges.ts";
 import { scalingFindings } from "../model/health/scaling.ts";
+import { scheduleFindings } from "../model/schedule/schedule.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -43,6 +44,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...secretsFindings(view),
     ...stateBackupProblems(view, nowMs),
     ...backupFindings(view, nowMs),
+    ...scheduleFindings(view, nowMs),
     ...replicaFindings(view),
     ...edgeFindings(view),
     ...tunnelFindings(view, nowMs),

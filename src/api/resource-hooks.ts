@@ -13,7 +13,7 @@ import { poolSettings } from "../model/storage/pool.ts";
 import type { View } from "../model/view.ts";
 import { lint, findPolicyViolations } from "../scheduler/policy-lint.ts";
 import { validatePoolSettings } from "../storage/drivers.ts";
-import { findDueTime, validateCrons } from "../tasks/cron.ts";
+import { armSchedule, findActionDueTime, findDueTime, validateActionTimes, validateCrons } from "../tasks/cron.ts";
 import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
@@ -104,6 +104,11 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     async settle({ id, shared }, context) {
       if (shared) await waitForNodes(context, (node) => hasPool(node, id));
     },
+  },
+  schedules: {
+    validate: validateActionTimes,
+    complete: async (spec, before, _view, context) => armSchedule(spec, before, context.nowMs()),
+    extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findActionDueTime(schedule, nowMs) ?? 0 }),
   },
   vpnPeers: { complete: addPeerKey, reveal: revealPeerKey },
   vpns: { complete: addVpnKeys },

@@ -29,6 +29,7 @@ const ROOT: Overview = {
       rare: {
         export: "Print the cluster's resources as a manifest",
         service: "Deploy and scale groups of VMs",
+        schedule: "Start, stop, snapshot or scale at set times",
         template: "Manage templates for new VMs",
         trash: "List and purge deleted VMs",
       },

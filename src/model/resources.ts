@@ -15,6 +15,7 @@ import { POLICY } from "./resources/policy.ts";
 import { POOL } from "./resources/pool.ts";
 import { PORT_FORWARD } from "./resources/port-forward.ts";
 import { RECEIVER } from "./resources/receiver.ts";
+import { SCHEDULE } from "./resources/schedule.ts";
 import { SUBSCRIPTION } from "./resources/subscription.ts";
 import { VDC } from "./resources/vdc.ts";
 import { VPN, VPN_PEER } from "./resources/vpn.ts";
@@ -40,6 +41,7 @@ export const RESOURCES = {
   subscriptions: SUBSCRIPTION,
   backupStores: BACKUP_STORE,
   backupSchedules: BACKUP_SCHEDULE,
+  schedules: SCHEDULE,
 };
 
 export type ResourceTable = keyof typeof RESOURCES;

@@ -74,6 +74,7 @@ import { settleDiskTransfers } from "./storage/disk-transfer.ts";
 import * as diskReplicas from "./storage/disk-replicas.ts";
 import * as replicaFailover from "./storage/replica-failover.ts";
 import * as metering from "./pricing/metering.ts";
+import * as schedule from "./schedule/runs.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -239,6 +240,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "edge.report": edges.report,
   "edge.release": edges.release,
   "metering.tick": metering.tick,
+  "schedule.run": schedule.run,
+  "schedule.step": schedule.step,
+  "schedule.end": schedule.end,
   "bench.put": bench.put,
   "resource.create": createResource,
   "resource.update": updateResource,
@@ -302,6 +306,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     settleDiskTransfers(tx);
     settleVolumeCopies(tx);
     restore.settleRestores(tx);
+    schedule.settleSchedules(tx);
     snapshot.settleSnapshots(tx);
     vmBackup.settleBackups(tx);
     settleStorage(tx);

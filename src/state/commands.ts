@@ -24,6 +24,7 @@ import { RESTORE_COMMANDS } from "./restore/commands.ts";
 import { SERVICE_COMMANDS } from "./service/commands.ts";
 import { CLOUD_COMMANDS } from "./cloud/commands.ts";
 import { METERING_COMMANDS } from "./pricing/commands.ts";
+import { SCHEDULE_COMMANDS } from "./schedule/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -50,6 +51,7 @@ export const COMMANDS = {
   ...SUBSCRIPTION_COMMANDS,
   ...BACKUP_COMMANDS,
   ...METERING_COMMANDS,
+  ...SCHEDULE_COMMANDS,
   ...BENCH_COMMANDS,
   ...LEVEL_4_COMMANDS,
 };

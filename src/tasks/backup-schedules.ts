@@ -1,6 +1,5 @@
-/** A leader service that runs the backup schedules and applies their retention. */
+/** Runs the backup schedules and applies their retention, for the leader (./schedules.ts). */
 import type { Clock } from "../base/clock.ts";
-import type { LeaderService } from "../cluster/leadership.ts";
 import type { Store } from "../cluster/store.ts";
 import { indexBackupUses, listVmBackups, MAX_BATCH, toBackupId } from "../model/backup/backup.ts";
 import { listExpired } from "../model/backup/retention.ts";
@@ -15,7 +14,9 @@ const MAX_RETENTION_DELAY_MS = 3_600_000;
 /** Limits the time that one run takes on the main thread. */
 const MAX_VMS_PER_RUN = 200;
 
-export function backupScheduleService(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): LeaderService {
+type Runner = (term: number, schedule: BackupSchedule) => Promise<void>;
+
+export function createBackupRunner(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): Runner {
   const retention = new RetentionQueue();
   store.subscribe(({ changedIds, view }) => {
     if (store.leadership().leading) retention.noteChanges(view, changedIds, clock.monotonicMs());
@@ -34,7 +35,7 @@ export function backupScheduleService(store: Store, { clock, newId }: { clock: C
     await store.propose(batch, { actor: ACTOR, term });
   };
 
-  const runSchedule = async (term: number, schedule: BackupSchedule): Promise<void> => {
+  return async (term, schedule) => {
     const nowMs = clock.wallMs();
     for (const kind of RUN_KINDS) {
       const isQueuing = kind === "backup" && schedule.cursor !== undefined;
@@ -47,17 +48,6 @@ export function backupScheduleService(store: Store, { clock, newId }: { clock: C
       const expire = { scheduleId: schedule.id, revision: schedule.revision, backupIds: backupIds.slice(at, at + MAX_BATCH) };
       await store.propose({ type: "backup-schedule.expire", ...expire }, { actor: ACTOR, term });
     }
-  };
-
-  return {
-    name: "backup-scheduler",
-    intervalMs: 1_000,
-    onChange: false,
-    async run(term) {
-      // One failing schedule must not hold up the others.
-      const results = await Promise.allSettled([...store.view().backupSchedules.values()].map((schedule) => runSchedule(term, schedule)));
-      for (const result of results) if (result.status === "rejected") throw result.reason;
-    },
   };
 }
 

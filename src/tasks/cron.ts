@@ -1,10 +1,13 @@
-/** Cron expressions and time zones, for backup schedules. */
+/** Cron expressions and time zones, for backup schedules and scheduled actions. */
 import { Cron } from "croner";
-import type { Violation } from "../base/errors.ts";
+import { invalid, type Violation } from "../base/errors.ts";
 import type { LocalDay } from "../model/backup/retention.ts";
 import { type BackupSchedule, type BackupScheduleSpec, RUN_KINDS, type RunKind } from "../model/backup/schedule.ts";
+import type { Schedule, ScheduleSpec } from "../model/schedule/schedule.ts";
 
+const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
+const LOCAL_TIME = /^\d{4}-\d\d-\d\d[ T]\d\d:\d\d$/;
 const FIELDS: Record<RunKind, string> = { backup: "cron", verify: "verifyCron", test: "testCron" };
 
 function parseCron(expression: string, timezone: string): Cron {
@@ -36,17 +39,60 @@ export function findDueTime(
   return sinceMs > nowMs + DAY_MS ? nowMs : findNextTick(expression, timeZone, sinceMs);
 }
 
+/** The action's first tick after `afterMs` that it has not dealt with; null if there is none. */
+export function findActionTick({ cron, at, timeZone, armedAtMs, lastRun }: Schedule, nowMs: number, afterMs = 0): number | null {
+  const sinceMs = Math.max(armedAtMs, lastRun?.atMs ?? 0);
+  // A clock that was far ahead must not silence a recurring action until then. Unlike a backup, the action still waits for a tick.
+  const isAhead = cron !== "" && sinceMs > nowMs + DAY_MS;
+  return findNextTick(cron || toCronDate(at), timeZone, isAhead ? nowMs - MINUTE_MS : Math.max(sinceMs, afterMs));
+}
+
+/** Evaluating an expression in a time zone is slow, and the leader asks every second. Rows never change. */
+const dueTimes = new WeakMap<Schedule, number | null>();
+
+/** Like `findDueTime`, for a scheduled action. */
+export function findActionDueTime(schedule: Schedule, nowMs: number): number | null {
+  if (schedule.paused) return null;
+  if (Math.max(schedule.armedAtMs, schedule.lastRun?.atMs ?? 0) > nowMs) return findActionTick(schedule, nowMs);
+  if (!dueTimes.has(schedule)) dueTimes.set(schedule, findActionTick(schedule, nowMs));
+  return dueTimes.get(schedule) ?? null;
+}
+
+function toCronDate(at: string): string {
+  return `${at.replace(" ", "T")}:00`;
+}
+
+export function validateActionTimes({ cron, at, timeZone }: ScheduleSpec): Violation[] {
+  const violations = validateTimes(timeZone, cron === "" ? {} : { cron });
+  // `Date.parse` accepts February 30.
+  const isTime = LOCAL_TIME.test(at) && new Date(`${toCronDate(at)}Z`).toJSON()?.startsWith(toCronDate(at));
+  if (at === "" || isTime) return violations;
+  return [...violations, { field: "at", message: `expected a date and time such as "2027-01-31 18:00", not ${JSON.stringify(at)}` }];
+}
+
+/** Starts the schedule from now if its times have changed, so that a tick that has already passed neither runs nor counts as missed. */
+export function armSchedule(spec: Schedule, before: Schedule | undefined, nowMs: number): Schedule {
+  if ((["cron", "at", "timeZone", "paused"] as const).every((field) => spec[field] === before?.[field])) return spec;
+  if (spec.at !== "" && !spec.paused && findNextTick(toCronDate(spec.at), spec.timeZone, nowMs) === null)
+    throw invalid("at", `${spec.at} is in the past in the time zone ${spec.timeZone}`);
+  return { ...spec, armedAtMs: nowMs };
+}
+
 export function validateCrons({ crons, timeZone }: BackupScheduleSpec): Violation[] {
+  return validateTimes(timeZone, Object.fromEntries(RUN_KINDS.map((kind) => [FIELDS[kind], crons[kind]])));
+}
+
+/** @param crons by the name of their field */
+function validateTimes(timeZone: string, crons: Record<string, string | undefined>): Violation[] {
   try {
     createCalendar(timeZone);
   } catch {
     return [{ field: "timeZone", message: `expected a time zone such as Europe/Berlin, not ${JSON.stringify(timeZone)}` }];
   }
-  return RUN_KINDS.flatMap((kind) => {
-    const expression = crons[kind];
+  return Object.entries(crons).flatMap(([field, expression]) => {
     if (expression === undefined || isRecurring(expression, timeZone)) return [];
     return [
-      { field: FIELDS[kind], message: `expected a cron expression such as "0 2 * * *" or @daily, not ${JSON.stringify(expression)}` },
+      { field, message: `expected a cron expression such as "0 2 * * *" or @daily, not ${JSON.stringify(expression)}` },
     ];
   });
 }

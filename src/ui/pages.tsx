@@ -88,6 +88,8 @@ const PAGES: readonly Page[] = [
   { path: "/tasks", entry: "Activity", name: "Tasks", key: "t", docs: "explanation/tasks", view: lazyView("TaskList") },
   { path: "/tasks/:name", entry: "Activity", view: lazyView("TaskPage") },
   { path: "/events", entry: "Activity", name: "Events", key: "e", keywords: "log history", docs: "how-to/monitoring", view: EventList },
+  { path: "/schedules", entry: "Activity", name: "Schedules", keywords: "cron scheduled actions timer", docs: "how-to/schedules", view: lazyView("Schedules") },
+  { path: "/usage", entry: "Activity", name: "Usage and cost", keywords: "pricing billing showback report csv", docs: "how-to/pricing", view: lazyView("UsageReport") },
   { path: "/audit", entry: "Activity", name: "Audit log", isVisible: isAdmin, docs: "how-to/audit", view: lazyView("Audit") },
   { path: "/users", entry: "Access", name: "Users", key: "u", keywords: "roles tokens permissions", isVisible: isAdmin, docs: "how-to/access", view: lazyView("Users") },
   { path: "/vdcs", entry: "Access", name: "Virtual datacenters", keywords: "vdcs quotas tenants", docs: "how-to/quotas", view: lazyView("Vdcs") },

@@ -14,7 +14,6 @@ import { placementService } from "../../placing/loop.ts";
 import { type HostBoots, outageService } from "../../placing/outage.ts";
 import { serviceController } from "../../placing/services.ts";
 import { shutdownService } from "../../placing/shutdown.ts";
-import { backupScheduleService } from "../../tasks/backup-schedules.ts";
 import { backupStoreService } from "../../tasks/backup-stores.ts";
 import { imagesService } from "../../tasks/image-replication.ts";
 import { tasksService } from "../../tasks/loop.ts";
@@ -63,7 +62,6 @@ export function startLeaderServices(
     tasksService(replica, { clock }),
     clouds,
     trashService(replica, { clock }),
-    backupScheduleService(replica, { clock, newId }),
     backupStoreService(replica, { clock }),
     imagesService(replica, { clock, newId }),
     fencerService({ nodeId, store: replica, source: replica, clock, log }),

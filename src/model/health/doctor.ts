@@ -86,6 +86,7 @@ export type FindingCode =
   | "vm-failed"
   | "not-protected"
   | "no-backup"
+  | "schedule-failed"
   | "backup-overdue"
   | "backup-unscheduled"
   | "backup-incomplete"

@@ -24,6 +24,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "backup-store": ({ subject }) => `${capitalize(subject)} needs attention`,
   "broken-bitmap": ({ name }) => `Change tracking of VM ${name} is broken`,
   "backup-unscheduled": () => "VMs are no longer being backed up",
+  "schedule-failed": ({ subject }) => `The last run of ${subject} did not succeed`,
   "backup-test": () => "Restore tests have failed",
   "restore-failed": ({ subject }) => `The restore of ${subject.replace("vm ", "VM ")} cannot finish`,
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),

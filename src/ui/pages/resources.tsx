@@ -186,6 +186,10 @@ function Firewalls(): JSX.Element {
   );
 }
 
+export function Schedules(): JSX.Element {
+  return <ResourceSection kind="schedule" isPage />;
+}
+
 export function Vdcs(): JSX.Element {
   return <ResourceSection kind="vdc" isPage refreshOn={["vm", "volume"]} />;
 }

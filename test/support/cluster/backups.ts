@@ -8,7 +8,7 @@ import { toVmConfig } from "../../../src/model/storage/snapshot.ts";
 import { isHypervisorJob } from "../../../src/model/task/definitions.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { backupScheduleService } from "../../../src/tasks/backup-schedules.ts";
+import { scheduleService } from "../../../src/tasks/schedules.ts";
 import { backupStoreService } from "../../../src/tasks/backup-stores.ts";
 import { definition, diskIn } from "../../state/log.ts";
 import { startFakeAgents } from "../api/cli.ts";
@@ -68,7 +68,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  const newLeader = () => [backupScheduleService(store, { clock, newId: server.newId }), backupStoreService(store, { clock })];
+  const newLeader = () => [scheduleService(store, { clock, newId: server.newId, requireStoppable: async () => {} }), backupStoreService(store, { clock })];
   const leader = newLeader();
   /** Runs the leader's services until they have nothing left to do. */
   const lead = async (services = leader): Promise<void> => {

@@ -27,6 +27,7 @@ import { findNode } from "../../lookup.ts";
 import { replicaFindings } from "../../../model/health/disk-replicas.ts";
 import { edgeFindings, tunnelFindings } from "../../../model/health/edges.ts";
 import { scalingFindings } from "../../../model/health/scaling.ts";
+import { scheduleFindings } from "../../../model/schedule/schedule.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -77,6 +78,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     findings.push(...edgeFindings(look.view), ...scalingFindings(look.view, context.nowMs()));
     findings.push(...tunnelFindings(look.view, context.nowMs()));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
+    findings.push(...scheduleFindings(look.view, context.nowMs()));
     findings.push(...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));

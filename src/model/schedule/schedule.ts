@@ -1,0 +1,128 @@
+/** Scheduled actions (docs/design/061-scheduled-actions.md). The leader evaluates their times (src/tasks/schedules.ts). Pure. */
+import { getVdcName } from "../access/vdc.ts";
+import { canBackUp } from "../backup/schedule.ts";
+import type { Finding } from "../health/doctor.ts";
+import { sortedRows } from "../resource.ts";
+import type { Service } from "../service/service.ts";
+import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
+
+export const SCHEDULE_ACTIONS = ["start", "stop", "snapshot", "scale"] as const;
+export type ScheduleAction = (typeof SCHEDULE_ACTIONS)[number];
+
+const HOUR_MS = 3_600_000;
+/** A late snapshot does no harm, but a late shutdown interrupts the people who have come back to work. */
+const DEFAULT_MAX_DELAY_MS: Record<ScheduleAction, number> = { start: HOUR_MS, stop: HOUR_MS / 4, snapshot: 24 * HOUR_MS, scale: HOUR_MS };
+const FAILURE_SHOWN_MS = 48 * HOUR_MS;
+
+export interface ScheduleSpec {
+  id: string;
+  name: string;
+  /** It acts only on the VMs and services of this vdc. */
+  vdc: string;
+  action: ScheduleAction;
+  /** Exactly one of `cron` and `at` is not empty. */
+  cron: string;
+  /** A local time, for a single run: `2027-01-31T18:00:00`. */
+  at: string;
+  timeZone: string;
+  /** When its times were last changed or it was resumed. Earlier ticks are neither run nor missed. */
+  armedAtMs: number;
+  vmIds: string[];
+  /** Empty: no VM is selected by its labels. */
+  labels: Record<string, string>;
+  /** A name, so that the schedule also applies to a service that is created again. */
+  service: string;
+  role: string;
+  count: number;
+  /** For `scale`: how long the autoscaler keeps at least `count` members. */
+  holdMs: number;
+  /** For `snapshot`: how many of its snapshots each VM keeps. */
+  keep: number;
+  /** 0: the action's default. */
+  maxDelayMs: number;
+  paused: boolean;
+}
+
+export interface Schedule extends ScheduleSpec {
+  lastRun?: ScheduleRun;
+  heldUntilMs?: number;
+  revision: number;
+}
+
+export interface ScheduleRun {
+  /** When it began, by the leader's clock. */
+  atMs: number;
+  /** The tick that it stands for. */
+  dueMs: number;
+  /** Set while it is in progress, in order of ids: the last VM or service that it has dealt with, or "" at first. */
+  cursor?: string;
+  isMissed?: true;
+  /** VMs and services for which the action was accepted. */
+  targets: number;
+  failures: number;
+  /** The first failure. */
+  error?: string;
+}
+
+export function getMaxDelayMs({ action, maxDelayMs, holdMs }: ScheduleSpec): number {
+  return maxDelayMs || holdMs || DEFAULT_MAX_DELAY_MS[action];
+}
+
+/** Its tasks, events and snapshots carry this. */
+export function scheduleActor({ name }: Pick<ScheduleSpec, "name">): string {
+  return `schedule:${name}`;
+}
+
+export function findScheduledService(view: Pick<View, "services">, { service, vdc }: ScheduleSpec): Service | undefined {
+  return [...view.services.values()].find((row) => row.name === service && row.vdc === vdc && row.power !== "deleted");
+}
+
+/** True if it acts on a service as a whole, and not on each of its members. */
+export function actsOnService({ service, action }: ScheduleSpec): boolean {
+  return service !== "" && action !== "snapshot";
+}
+
+/** Returns a test of whether the schedule applies to a VM. */
+export function selectScheduledVms(view: Pick<View, "services">, schedule: ScheduleSpec): (vm: Vm) => boolean {
+  const named = new Set(schedule.vmIds);
+  const labels = Object.entries(schedule.labels);
+  const service = findScheduledService(view, schedule);
+  return ({ id, definition, desired, member, restoreTest }) =>
+    getVdcName(definition) === schedule.vdc &&
+    !desired.deleted &&
+    restoreTest === undefined &&
+    (named.has(id) ||
+      (service !== undefined && member?.serviceId === service.id) ||
+      (labels.length > 0 && labels.every(([key, value]) => definition.labels[key] === value)));
+}
+
+/** The VMs for which a run has something to do, in order of their ids. */
+export function listDueVms(view: View, schedule: ScheduleSpec): Vm[] {
+  const { action } = schedule;
+  const isDue = (vm: Vm): boolean => (action === "snapshot" ? canBackUp(vm) : vm.desired.power === (action === "start" ? "off" : "on"));
+  const vms = [...view.vms.values()].filter(selectScheduledVms(view, schedule)).filter(isDue);
+  return vms.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** The highest count at which a schedule holds this role now. */
+export function findScheduledFloor(
+  view: Pick<View, "schedules" | "services">,
+  serviceId: string,
+  role: string,
+  nowMs: number,
+): { count: number; schedule: string; untilMs: number } | null {
+  const holds = [...view.schedules.values()].filter(
+    (row) => !row.paused && row.role === role && nowMs < (row.heldUntilMs ?? 0) && findScheduledService(view, row)?.id === serviceId,
+  );
+  const [highest] = holds.toSorted((a, b) => b.count - a.count);
+  return highest === undefined ? null : { count: highest.count, schedule: highest.name, untilMs: highest.heldUntilMs ?? 0 };
+}
+
+export function scheduleFindings(view: View, nowMs: number): Finding[] {
+  return sortedRows(view.schedules).flatMap(({ name, paused, lastRun }): Finding | [] => {
+    if (paused || lastRun?.error === undefined || nowMs - lastRun.atMs > FAILURE_SHOWN_MS) return [];
+    const todo = `see \`roost schedule show ${name}\`; fix the cause, and do by hand what cannot wait for the next run`;
+    return { code: "schedule-failed", severity: "warning", where: "cluster", subject: `schedule ${name}`, what: lastRun.error, do: todo };
+  });
+}

@@ -1,0 +1,123 @@
+/** Appliers for scheduled actions. An action and the progress of its run are one transaction, so nothing happens twice. */
+import { assert, RoostError } from "../../base/errors.ts";
+import { formatCount } from "../../base/text/plural.ts";
+import { formatDuration } from "../../base/units.ts";
+import {
+  actsOnService,
+  findScheduledService,
+  type Schedule,
+  scheduleActor,
+  type ScheduleRun,
+  selectScheduledVms,
+} from "../../model/schedule/schedule.ts";
+import type { Snapshot } from "../../model/storage/snapshot.ts";
+import type { Command } from "../commands.ts";
+import { ignoreRejection } from "../ignore-rejection.ts";
+import type { CommandResult, EventKind } from "../outcome.ts";
+import { scale, setPower } from "../service/services.ts";
+import { create as createSnapshot, deleteSnapshot } from "../storage/snapshots.ts";
+import type { Transaction } from "../transaction.ts";
+import { setDesired } from "../vm/vm.ts";
+
+const MAX_ERROR_LENGTH = 500;
+
+type RunningSchedule = Schedule & { lastRun: ScheduleRun };
+
+function requireSchedule(tx: Transaction, id: string, isCurrent: (schedule: Schedule) => boolean): Schedule {
+  const schedule = tx.get("schedules", id);
+  if (schedule === undefined || !isCurrent(schedule)) throw new RoostError({ kind: "conflict", reason: "the schedule has changed" });
+  return schedule;
+}
+
+function requireRun(tx: Transaction, { scheduleId, runAtMs, cursor }: Command<"schedule.step" | "schedule.end">): RunningSchedule {
+  return requireSchedule(tx, scheduleId, ({ lastRun }) => lastRun?.atMs === runAtMs && lastRun.cursor === cursor) as RunningSchedule;
+}
+
+function emit(tx: Transaction, kind: EventKind, { id, name, vdc }: Schedule, message: string): void {
+  tx.emit(kind, id, name, message);
+  tx.events.at(-1)!.vdc = vdc;
+}
+
+export function run(tx: Transaction, { scheduleId, revision, lastRunMs, dueMs, isMissed }: Command<"schedule.run">): CommandResult {
+  const schedule = requireSchedule(tx, scheduleId, (row) => row.revision === revision && (row.lastRun?.atMs ?? null) === lastRunMs);
+  const error = `a run was skipped, because it was ${formatDuration(tx.atMs - dueMs)} late`;
+  const lastRun = { atMs: tx.atMs, dueMs, targets: 0, failures: 0, ...(isMissed ? { isMissed, error } : { cursor: "" }) };
+  tx.put("schedules", scheduleId, { ...schedule, lastRun });
+  if (isMissed) emit(tx, "schedule.missed", schedule, error);
+  return {};
+}
+
+export function step(tx: Transaction, command: Command<"schedule.step">): CommandResult {
+  const schedule = requireRun(tx, command);
+  const { targetId, error } = command;
+  const lastRun = { ...schedule.lastRun, cursor: targetId };
+  if (error !== undefined) return recordFailure(tx, { ...schedule, lastRun }, error);
+  const hold = schedule.holdMs > 0 && { heldUntilMs: lastRun.dueMs + schedule.holdMs };
+  tx.put("schedules", schedule.id, { ...schedule, ...hold, lastRun: { ...lastRun, targets: lastRun.targets + 1 } });
+  const isTarget = actsOnService(schedule)
+    ? findScheduledService(tx.state, schedule)?.id === targetId
+    : selectScheduledVms(tx.state, schedule)(tx.requireVm(targetId));
+  if (schedule.paused || !isTarget) throw new RoostError({ kind: "conflict", reason: "the schedule no longer applies to it" });
+  return act(tx, schedule, command);
+}
+
+/** Calls the appliers of the commands that a user would send. */
+function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Command<"schedule.step">): CommandResult {
+  const { action, role, count, holdMs, name } = schedule;
+  switch (action) {
+    case "start":
+    case "stop":
+      return actsOnService(schedule)
+        ? setPower(tx, { type: "service.power", serviceId: targetId, power: action === "start" ? "on" : "off" })
+        : setDesired(tx, { type: "vm.desire", vmId: targetId, action: action === "start" ? "start" : "shutdown", nodeId: null });
+    case "snapshot":
+      assert(snapshot !== undefined, "expected the snapshot's id and name");
+      return createSnapshot(tx, { type: "snapshot.create", ...snapshot, kind: "vm", sourceId: targetId, description: `Schedule ${name}` });
+    case "scale": {
+      // A hold is a minimum, and the load may need more.
+      const least = holdMs > 0 ? (tx.get("services", targetId)?.counts[role] ?? 0) : 0;
+      return scale(tx, { type: "service.scale", serviceId: targetId, counts: { [role]: Math.max(count, least) }, by: scheduleActor(schedule) });
+    }
+  }
+}
+
+export function end(tx: Transaction, command: Command<"schedule.end">): CommandResult {
+  const schedule = requireRun(tx, command);
+  const { cursor: _, ...lastRun } = schedule.lastRun;
+  if (command.error !== undefined) return recordFailure(tx, { ...schedule, lastRun }, command.error);
+  tx.put("schedules", schedule.id, { ...schedule, lastRun });
+  const targets = formatCount(lastRun.targets, actsOnService(schedule) ? "service" : "VM");
+  emit(tx, "schedule.ran", schedule, `${schedule.action} requested for ${targets}${lastRun.failures > 0 ? `; ${lastRun.failures} failed` : ""}`);
+  return {};
+}
+
+/** Only a run's first failure is an event, because thousands of VMs may fail for one reason. */
+function recordFailure(tx: Transaction, schedule: RunningSchedule, message: string): CommandResult {
+  const { failures, error = message.slice(0, MAX_ERROR_LENGTH).toWellFormed() } = schedule.lastRun;
+  tx.put("schedules", schedule.id, { ...schedule, lastRun: { ...schedule.lastRun, failures: failures + 1, error } });
+  if (failures === 0) emit(tx, "schedule.failed", schedule, message);
+  return {};
+}
+
+/** Runs after every command, and follows up on the tasks and snapshots of schedules. It must not throw. */
+export function settleSchedules(tx: Transaction): void {
+  if (tx.state.schedules.size === 0) return;
+  const findSchedule = (actor: string, vdc: string): Schedule | undefined =>
+    actor.startsWith("schedule:") ? tx.rows("schedules", (row) => scheduleActor(row) === actor && row.vdc === vdc)[0] : undefined;
+  for (const { id, actor, vdc, state, object, error } of tx.writtenRows("tasks")) {
+    const schedule = state === "failed" && tx.state.tasks.get(id)?.state !== state ? findSchedule(actor, vdc) : undefined;
+    if (schedule?.lastRun !== undefined) recordFailure(tx, schedule as RunningSchedule, `${object.name}: ${error?.message ?? state} (task ${id})`);
+  }
+  for (const snapshot of tx.writtenRows("snapshots")) {
+    const isNew = snapshot.state === "ready" && tx.state.snapshots.get(snapshot.id)?.state === "making";
+    const schedule = isNew ? findSchedule(snapshot.createdBy, snapshot.vdc) : undefined;
+    if (schedule?.action === "snapshot") deleteOldSnapshots(tx, schedule, snapshot);
+  }
+}
+
+/** Only once the new snapshot is complete, so that failing runs never use up the good ones. */
+function deleteOldSnapshots(tx: Transaction, { keep, name }: Schedule, { id, source, createdBy }: Snapshot): void {
+  const older = tx.rows("snapshots", (row) => row.source.id === source.id && row.createdBy === createdBy && row.state === "ready" && row.id !== id);
+  for (const row of older.toSorted((a, b) => b.createdAtMs - a.createdAtMs).slice(keep - 1))
+    ignoreRejection(() => deleteSnapshot(tx, row, `deleted by the retention of schedule ${name}`));
+}
