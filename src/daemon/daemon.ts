@@ -41,6 +41,7 @@ import { startUsageMeter } from "./parts/usage.ts";
 import { startLogRotation } from "./service/logs.ts";
 import { openServices } from "./service/services.ts";
 import { recordAgent } from "./startup/pid-file.ts";
+import { startSchedules } from "./parts/schedules.ts";
 
 export interface DaemonEffects {
   log: Logger;
@@ -119,6 +120,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   startLeaderServices(context, replica, boots);
   startAlerts(context, api);
   startRestoreLoop(context, api);
+  startSchedules(context, api);
 
   // Reactions to what the cluster decides about this node.
   startCertificateRenewal(context, replica, ready);

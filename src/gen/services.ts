@@ -18,6 +18,7 @@ import type { NetworkService } from "./roost/v1/network.ts";
 import type { NodeService } from "./roost/v1/node.ts";
 import type { PolicyService } from "./roost/v1/policy.ts";
 import type { PoolService } from "./roost/v1/pool.ts";
+import type { PricingService } from "./roost/v1/pricing.ts";
 import type { ResourceService } from "./roost/v1/resource.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
 import type { ServiceService } from "./roost/v1/service.ts";
@@ -53,6 +54,7 @@ export interface Services {
   NodeService: NodeService;
   PolicyService: PolicyService;
   PoolService: PoolService;
+  PricingService: PricingService;
   ResourceService: ResourceService;
   SchedulerService: SchedulerService;
   ServiceService: ServiceService;

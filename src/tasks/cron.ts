@@ -41,10 +41,9 @@ export function findDueTime(
 
 /** The action's first tick after `afterMs` that it has not dealt with; null if there is none. */
 export function findActionTick({ cron, at, timeZone, armedAtMs, lastRun }: Schedule, nowMs: number, afterMs = 0): number | null {
-  const sinceMs = Math.max(armedAtMs, lastRun?.atMs ?? 0);
   // A clock that was far ahead must not silence a recurring action until then. Unlike a backup, the action still waits for a tick.
-  const isAhead = cron !== "" && sinceMs > nowMs + DAY_MS;
-  return findNextTick(cron || toCronDate(at), timeZone, isAhead ? nowMs - MINUTE_MS : Math.max(sinceMs, afterMs));
+  const handled = [armedAtMs, lastRun?.atMs ?? 0].map((ms) => (cron !== "" && ms > nowMs + DAY_MS ? nowMs - MINUTE_MS : ms));
+  return findNextTick(cron || toCronDate(at), timeZone, Math.max(afterMs, ...handled));
 }
 
 /** Evaluating an expression in a time zone is slow, and the leader asks every second. Rows never change. */

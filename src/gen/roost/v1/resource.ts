@@ -10,6 +10,7 @@ import type { FloatingIp__Output, NatGateway__Output } from "./nat.ts";
 import type { Firewall__Output, Network__Output, PortForward__Output } from "./network.ts";
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
+import type { Schedule__Output } from "./schedule.ts";
 import type { Subscription__Output } from "./subscription.ts";
 import type { Peering__Output, Vdc__Output } from "./vdc.ts";
 import type { VpnPeer__Output, Vpn__Output } from "./vpn.ts";
@@ -195,6 +196,16 @@ export interface ResourceService {
   UpdateBackupSchedule: Rpc<UpdateBackupScheduleRequest__Output, UpdateBackupScheduleResponse__Output>;
   /** Deletes a backup schedule. Its VMs will no longer be backed up. Its existing backups will be kept until you delete them. */
   DeleteBackupSchedule: Rpc<DeleteBackupScheduleRequest__Output, DeleteBackupScheduleResponse__Output>;
+  /** Lists schedules, sorted by name. */
+  ListSchedules: Rpc<ListSchedulesRequest__Output, ListSchedulesResponse__Output>;
+  /** Returns one schedule. */
+  GetSchedule: Rpc<GetScheduleRequest__Output, GetScheduleResponse__Output>;
+  /** Creates a schedule. Schedules start, shut down, snapshot or scale VMs and services, once or periodically. */
+  CreateSchedule: Rpc<CreateScheduleRequest__Output, CreateScheduleResponse__Output>;
+  /** Updates the given fields of a schedule. */
+  UpdateSchedule: Rpc<UpdateScheduleRequest__Output, UpdateScheduleResponse__Output>;
+  /** Deletes a schedule. It will no longer run. Its snapshots will be kept until you delete them. */
+  DeleteSchedule: Rpc<DeleteScheduleRequest__Output, DeleteScheduleResponse__Output>;
 }
 
 export interface ListPoolsRequest__Output {
@@ -2136,3 +2147,137 @@ export type DeleteBackupScheduleRequest = Sent<DeleteBackupScheduleRequest__Outp
 
 export type DeleteBackupScheduleResponse__Output = Record<never, never>;
 export type DeleteBackupScheduleResponse = Sent<DeleteBackupScheduleResponse__Output>;
+
+export interface ListSchedulesRequest__Output {
+  consistency: Consistency;
+  pageSize: number;
+  pageToken: string;
+  /** List only those that this vdc owns. */
+  vdc: string;
+}
+export type ListSchedulesRequest = Sent<ListSchedulesRequest__Output>;
+
+export interface ListSchedulesResponse__Output {
+  schedules: Schedule__Output[];
+  read: ReadInfo__Output | null;
+  nextPageToken: string;
+}
+export type ListSchedulesResponse = Sent<ListSchedulesResponse__Output>;
+
+export interface GetScheduleRequest__Output {
+  name: string;
+  consistency: Consistency;
+}
+export type GetScheduleRequest = Sent<GetScheduleRequest__Output>;
+
+export interface GetScheduleResponse__Output {
+  schedule: Schedule__Output | null;
+  read: ReadInfo__Output | null;
+}
+export type GetScheduleResponse = Sent<GetScheduleResponse__Output>;
+
+export interface CreateScheduleRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. Required. One of: start, stop, snapshot, scale. */
+  action: string;
+  /** When to run: a cron expression with five fields, or a nickname such as @daily. Set either this or `at`. */
+  cron: string;
+  /** The local date and time of a single run, such as 2027-01-31 18:00. */
+  at: string;
+  /** The IANA time zone of `cron` and `at`. Defaults to UTC. */
+  timeZone: string;
+  vms: string[];
+  labels: { [key: string]: string };
+  service: string;
+  /** For snapshot: how many of the schedule's snapshots each VM keeps. Defaults to 7. */
+  keep?: number | undefined;
+  _keep?: "keep" | undefined;
+  /** For scale. */
+  role: string;
+  /** For scale: the number of members. */
+  count?: number | undefined;
+  _count?: "count" | undefined;
+  /** For scale, if the role is autoscaled: how long it keeps at least `count` members. */
+  holdMs?: number | undefined;
+  _holdMs?: "holdMs" | undefined;
+  /** A run that is later than this is skipped. Defaults to 15 minutes for stop, a day for snapshot, and otherwise `hold_ms` or an hour. */
+  maxDelayMs?: number | undefined;
+  _maxDelayMs?: "maxDelayMs" | undefined;
+  paused: boolean;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+}
+export type CreateScheduleRequest = Sent<CreateScheduleRequest__Output>;
+
+export interface CreateScheduleResponse__Output {
+  schedule: Schedule__Output | null;
+  warnings: string[];
+}
+export type CreateScheduleResponse = Sent<CreateScheduleResponse__Output>;
+
+export interface UpdateScheduleRequest__Output {
+  /** Required. */
+  name: string;
+  /** Required. One of: start, stop, snapshot, scale. */
+  action: string;
+  /** When to run: a cron expression with five fields, or a nickname such as @daily. Set either this or `at`. */
+  cron: string;
+  /** The local date and time of a single run, such as 2027-01-31 18:00. */
+  at: string;
+  /** The IANA time zone of `cron` and `at`. Defaults to UTC. */
+  timeZone: string;
+  vms: string[];
+  labels: { [key: string]: string };
+  service: string;
+  /** For snapshot: how many of the schedule's snapshots each VM keeps. Defaults to 7. */
+  keep?: number | undefined;
+  _keep?: "keep" | undefined;
+  /** For scale. */
+  role: string;
+  /** For scale: the number of members. */
+  count?: number | undefined;
+  _count?: "count" | undefined;
+  /** For scale, if the role is autoscaled: how long it keeps at least `count` members. */
+  holdMs?: number | undefined;
+  _holdMs?: "holdMs" | undefined;
+  /** A run that is later than this is skipped. Defaults to 15 minutes for stop, a day for snapshot, and otherwise `hold_ms` or an hour. */
+  maxDelayMs?: number | undefined;
+  _maxDelayMs?: "maxDelayMs" | undefined;
+  paused: boolean;
+  vdc: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
+  updateMask: string[];
+}
+export type UpdateScheduleRequest = Sent<UpdateScheduleRequest__Output>;
+
+export interface UpdateScheduleResponse__Output {
+  schedule: Schedule__Output | null;
+  warnings: string[];
+}
+export type UpdateScheduleResponse = Sent<UpdateScheduleResponse__Output>;
+
+export interface DeleteScheduleRequest__Output {
+  name: string;
+  /** Repeating a request with the same id returns the first response. */
+  requestId: string;
+  /** Validate the request and return its response, but change nothing. */
+  dryRun: boolean;
+  /** Fail with CONFLICT unless the resource is at this revision. */
+  ifRevision?: number | undefined;
+  _ifRevision?: "ifRevision" | undefined;
+}
+export type DeleteScheduleRequest = Sent<DeleteScheduleRequest__Output>;
+
+export type DeleteScheduleResponse__Output = Record<never, never>;
+export type DeleteScheduleResponse = Sent<DeleteScheduleResponse__Output>;
