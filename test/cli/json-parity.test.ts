@@ -36,6 +36,7 @@ for (const line of [
   "peering create one --peer one",
   "backup store create one --path /srv/backups",
   "backup schedule create one --cron @daily --vms web",
+  "schedule create one --action stop --cron @daily --vms web",
 ]) {
   const { code, err } = await host.run([...line.split(" "), "--timeout", "10s"]);
   if (code !== 0) throw new Error(`${line}: ${err}`);

@@ -23,6 +23,7 @@ import { listRestoreCases } from "./restore-form-cases.ts";
 import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
+import { SCHEDULE_CASES } from "./schedule-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -286,6 +287,7 @@ const CASES: Record<string, Case> = {
   deleteImage: { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
   ...BACKUP_CASES,
+  ...SCHEDULE_CASES,
   ...listRestoreCases(cluster),
 
   "createResource network": {

@@ -37,6 +37,8 @@ const PATHS = [
   "/backups",
   "/backup-stores",
   "/backup-schedules",
+  "/schedules",
+  "/usage?by=vm",
   "/vms/shop1?tab=backups",
   "/networks",
   "/alerts",

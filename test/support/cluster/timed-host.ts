@@ -1,0 +1,60 @@
+/** The CLI over a cluster in memory with fake agents, and a leader service whose clocks the test sets. */
+import type { Test } from "tap";
+import type { Clock } from "../../../src/base/clock.ts";
+import type { LeaderService } from "../../../src/cluster/leadership.ts";
+import type { Store } from "../../../src/cluster/store.ts";
+import type { Role } from "../../../src/model/service/service.ts";
+import { definition } from "../../state/log.ts";
+import { cliHost, type JobResponder, startFakeAgents } from "../api/cli.ts";
+
+export const at = (time: string): number => Date.parse(`2027-${time}Z`);
+
+export async function startTimedHost(t: Test, createService: (store: Store, clock: Clock, newId: () => string) => LeaderService) {
+  const host = await cliHost();
+  const { store, server } = host.cluster;
+  store.nowMs = at("01-04T12:00");
+  const faults: { answer: JobResponder; jumpMs: number } = { answer: () => ({ ok: true }), jumpMs: 0 };
+  const agents = startFakeAgents(host.cluster, undefined, (task, job) => faults.answer(task, job));
+  t.teardown(() => (agents(), host.close()));
+  const clock: Clock = { after: () => () => {}, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs - faults.jumpMs };
+  let leader = createService(store, clock, server.newId);
+  let requests = 0;
+  const attempt = async (line: string) => {
+    const words = [...line.matchAll(/"([^"]*)"|\S+/g)].map(([word, quoted]) => quoted ?? word);
+    const result = await host.run(words, { newId: () => `cli-${++requests}@${String(store.nowMs).padStart(12, "0")}` });
+    await agents.quiet();
+    return result;
+  };
+  const run = async (...lines: string[]): Promise<string> => {
+    let text = "";
+    for (const line of lines) {
+      const { code, out, err } = await attempt(line);
+      if (code !== 0) throw new Error(`${line}: ${err}`);
+      text += out;
+    }
+    return text;
+  };
+  const lead = async (): Promise<void> => {
+    await leader.run(store.term);
+    await agents.quiet();
+  };
+  await run("pool create default --path /srv/default --shared", "vdc create shop --pools default");
+  return {
+    host,
+    store,
+    faults,
+    attempt,
+    run,
+    lead,
+    until: async (time: string): Promise<void> => {
+      store.nowMs = at(time);
+      await lead();
+    },
+    changeLeader: (): void => void (leader = createService(store, clock, server.newId)),
+    addService(role: Partial<Role> = {}): void {
+      const roles = [{ name: "web", definition: definition("web"), min: 1, max: 8, after: [], ...role }];
+      const row = { id: "farm-id", name: "farm", vdc: "default", roles, power: "on", counts: { web: 2 }, scalings: [], revision: 1 };
+      store.state.write({ table: "services", key: row.id, row: row as never });
+    },
+  };
+}

@@ -1,0 +1,13 @@
+/** The cases of page-forms.real.test.ts for scheduled actions. */
+import type { Case } from "../support/web/form-case.ts";
+
+export const SCHEDULE_CASES: Record<string, Case> = {
+  "createResource schedule": {
+    at: "/schedules",
+    press: ["Create schedule"],
+    wrong: ["cron", "often"],
+    fill: { name: "hourly", action: "snapshot", cron: "0 * * * *", vms: "guest", keep: "24" },
+    would: /snapshot at 0 \* \* \* \*/,
+    shows: "snapshot, keep 24",
+  },
+};
