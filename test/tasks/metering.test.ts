@@ -22,11 +22,11 @@ async function setUp(t: Test) {
   };
 }
 
-const WEB = "vm create web --cpus 2 --memory 512MiB --no-nics";
+const WEB = "vm create web --cpus 2 --memory 512MiB --disk 1GiB";
 
 t.test("a VM that is resized, stopped and deleted, under changing rates", async (t) => {
   const { run, lead, until, rows } = await setUp(t);
-  await run(`${WEB} --disk 10GiB`);
+  await run(WEB.replace("1GiB", "10GiB"));
   await lead();
   await until("01-04T14:00");
   t.match(await rows(), [{ vm: "web", vmHours: 2, cpuHours: 4, memoryGibHours: 1, storageGibHours: 20, cost: 6 }]);
@@ -41,8 +41,8 @@ t.test("a VM that is resized, stopped and deleted, under changing rates", async 
   await run("vm delete web --now --yes");
   await until("01-04T20:00");
   t.match(await rows(), [{ vm: "web", vmHours: 4, cpuHours: 10, storageGibHours: 50, cost: 16 }]);
-  t.match(await run("usage report"), /^VDC +VM HOURS.*COST\ndefault +4\.00 .* 16\.00\n\nTotal in 2027-01: 16\.00 USD\n$/);
-  t.equal((await run("usage report --by vm --csv")).split("\r\n")[1], "2027-01,2027-01,default,,web,4,10,2,50,0,16,USD");
+  t.match(await run("usage report"), /^VDC +VM HOURS.*COST\ndefault +4\.00 .* 16\.00\n\nTotal in 2021-01: 16\.00 USD\n$/);
+  t.equal((await run("usage report --by vm --csv")).split("\r\n")[1], "2021-01,2021-01,default,,web,4,10,2,50,0,16,USD");
 });
 
 t.test("a VM that lives for a minute between two ticks, and a floating IP", async (t) => {
@@ -60,7 +60,7 @@ t.test("a VM that lives for a minute between two ticks, and a floating IP", asyn
   await until("01-04T12:30");
   t.match(await rows(), [
     { vm: "", addressHours: 0.5, cost: 3 },
-    { vm: "web", vmHours: 0.0167, cost: 0.033333 },
+    { vm: "web", vmHours: 0.0167, cost: 0.035 },
   ]);
 });
 
@@ -72,15 +72,15 @@ t.test("months, leader changes and clocks", async (t) => {
   const { wallMs } = store.state.meteringClock.get("self")!;
   changeLeader();
   await until("02-01T03:00");
-  t.same([await hours("--month 2027-01"), await hours("")], [2, 3], "an outage is charged to the months that it was in");
-  const stale = { type: "metering.tick", lastWallMs: wallMs, jumpMs: 0, month: "2027-02", monthStartMs: 0 } as const;
+  t.same([await hours("--month 2021-01"), await hours("")], [2, 3], "an outage is charged to the months that it was in");
+  const stale = { type: "metering.tick", lastWallMs: wallMs, jumpMs: 0, month: "2021-02", monthStartMs: 0 } as const;
   t.match(await catchError(store.propose(stale, { actor: "old leader", term: 1 })), { kind: "conflict" });
 
   const { index } = store.state;
   await until("02-01T03:04");
   t.equal(store.state.index, index, "there is no command between ticks");
   await until("02-01T04:00");
-  for (const jumpMs of [DAY_MS / 2, 4_000 * DAY_MS, -4_001 * DAY_MS, DAY_MS / 2]) {
+  for (const jumpMs of [DAY_MS / 2, 1_500 * DAY_MS, -1_501 * DAY_MS, DAY_MS / 2]) {
     faults.jumpMs += jumpMs;
     store.nowMs += jumpMs;
     await lead();
@@ -102,8 +102,8 @@ t.test("the oldest records are merged when there are too many, and deleted after
   const { state } = store;
   await lead();
   for (let i = 0; i < MAX_USAGE_RECORDS + 10; i++) {
-    const row = { ...NO_USAGE, month: "2027-01", vdc: "shop", service: "farm", vm: `vm${i}`, vmHours: 1 };
-    state.write({ table: "usageRecords", key: `2027-01/shop/farm/vm${i}`, row });
+    const row = { ...NO_USAGE, month: "2021-01", vdc: "shop", service: "farm", vm: `vm${i}`, vmHours: 1 };
+    state.write({ table: "usageRecords", key: `2021-01/shop/farm/vm${i}`, row });
   }
   await until("01-04T13:00");
   t.equal(state.usageRecords.size, MAX_USAGE_RECORDS + 1);
@@ -118,8 +118,8 @@ t.test("the oldest records are merged when there are too many, and deleted after
 
 t.test("dry runs show the monthly cost", async (t) => {
   const { store, run, addService, attempt } = await setUp(t);
-  t.match(await run(`${WEB} --dry-run`), "Estimated cost: 1,460.00 USD per month\n");
-  await run(`${WEB} --disk 1GiB`, "settings set price.currency EUR");
+  t.match(await run(`${WEB} --dry-run`), "Estimated cost: 1,533.00 USD per month\n");
+  await run(WEB, "settings set price.currency EUR");
   t.match(await run("vm set web --cpus 4 --dry-run"), "Estimated cost: 2,263.00 EUR per month (currently 1,533.00)");
   t.notMatch(await run("vm stop web --dry-run"), "cost");
   t.match((await attempt("settings set price.poolGibMonth ssd")).err, "expected pools with their prices");
@@ -132,12 +132,13 @@ t.test("tenants see only their own usage", async (t) => {
   const { root, cluster, certified } = await openTestApi(t);
   const { state } = cluster.store;
   await createVm(root, "one", "web");
-  await cluster.store.propose({ type: "metering.tick", lastWallMs: null, jumpMs: 0, month: "2027-01", monthStartMs: 0 }, { actor: "test" });
+  await cluster.store.propose({ type: "metering.tick", lastWallMs: null, jumpMs: 0, month: "2021-01", monthStartMs: 0 }, { actor: "test" });
   for (const vdc of ["web", "hidden"])
-    state.write({ table: "usageRecords", key: vdc, row: { ...NO_USAGE, month: "2027-01", vdc, service: "", vm: "", cost: 1e6 } });
+    state.write({ table: "usageRecords", key: vdc, row: { ...NO_USAGE, month: "2021-01", vdc, service: "", vm: "", cost: 1e6 } });
+  await create(root, "ann", "admin");
   await create(root, "olga", "", { web: "viewer" });
   const olga = await certified("olga");
-  const report = (vdc: string) => olga.call("PricingService", "GetUsageReport", { to: "2027-01", vdc }, LIMITS);
+  const report = (vdc: string) => olga.call("PricingService", "GetUsageReport", { to: "2021-01", vdc }, LIMITS);
   t.match(await report(""), { rows: { length: 1, 0: { vdc: "web" } }, total: { cost: 1 } });
   t.match(await catchError(report("hidden")), { kind: "not-found" });
 });

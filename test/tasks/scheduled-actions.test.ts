@@ -19,7 +19,7 @@ async function setUp(t: Test) {
   );
   const { store, run } = timed;
   const { state } = store;
-  for (const name of ["a", "b", "c --vdc shop"]) await run(`vm create ${name} --cpus 1 --memory 64MiB --disk 1GiB --no-nics --label env=dev`);
+  for (const name of ["a", "b", "c --vdc shop"]) await run(`vm create ${name} --cpus 1 --memory 64MiB --disk 1GiB --label env=dev`);
   return {
     ...timed,
     detached,
@@ -67,7 +67,7 @@ t.test("a tick that passed before the schedule was changed or resumed does not r
 
 t.test("a new leader continues a run, and no VM is handled twice", async (t) => {
   const { store, run, until, lead, changeLeader, snapshots, show } = await setUp(t);
-  await run('schedule create once --action snapshot --vms a,b --at "2027-01-04 13:00"');
+  await run('schedule create once --action snapshot --vms a,b --at "2021-01-04 13:00"');
   const propose = store.propose.bind(store);
   store.propose = async (command, options) => {
     const result = await propose(command, options);
@@ -85,7 +85,7 @@ t.test("a new leader continues a run, and no VM is handled twice", async (t) => 
   changeLeader();
   await lead();
   for (const time of ["01-04T12:59", "01-04T13:00", "01-01T00:00", "01-05T13:00"]) await until(time);
-  t.same(snapshots(), ["a/once-20270104-1300", "b/once-20270104-1300"]);
+  t.same(snapshots(), ["a/once-20210104-1300", "b/once-20210104-1300"]);
   t.match(await show("once"), { lastResult: "ok", nextRunAtMs: 0 });
 });
 
@@ -93,7 +93,7 @@ t.test("retention deletes only its own snapshots, and only after a success", asy
   const { run, until, faults, snapshots, problems, events } = await setUp(t);
   await run("snapshot create c mine", "schedule create daily --action snapshot --vms c --vdc shop --cron @daily --keep 2");
   for (const day of [5, 6, 7]) await until(`01-0${day}T00:00`);
-  const kept = ["c/daily-20270106-0000", "c/daily-20270107-0000", "c/mine"];
+  const kept = ["c/daily-20210106-0000", "c/daily-20210107-0000", "c/mine"];
   t.same(snapshots(), kept);
   faults.answer = (_task, job) => (job.state === "sent" ? { ok: false, error: { code: "internal", message: "disk full", hint: "" } } : { ok: true });
   await until("01-08T00:00");
@@ -156,8 +156,8 @@ t.test("bad input", async (t) => {
     ["--vms a", /either a cron expression or/],
     ["--vms a --cron often", /--cron: expected a cron expression/],
     ["--vms a --cron @daily --time-zone Mars/Base", /--time-zone: expected a time zone/],
-    ['--vms a --at "2027-02-30 10:00"', /--at: expected a date and time/],
-    ['--vms a --at "2027-01-04 12:30" --time-zone Europe/Berlin', /is in the past/],
+    ['--vms a --at "2021-02-30 10:00"', /--at: expected a date and time/],
+    ['--vms a --at "2021-01-04 12:30" --time-zone Europe/Berlin', /is in the past/],
     ["--cron @daily", /expected VM names, labels or a service/],
     ["--vms c --cron @daily", /expected VMs in vdc default/],
     ["--vms a --cron @daily --keep 3", /--keep: applies only to the action snapshot/],
@@ -169,6 +169,7 @@ t.test("bad input", async (t) => {
 t.test("tenants schedule only in their own vdc", async (t) => {
   const { root, certified } = await openTestApi(t);
   await createVm(root, "theirs", "hidden");
+  await create(root, "ann", "admin");
   await create(root, "olga", "", { web: "operator", db: "viewer" });
   const olga = await certified("olga");
   const schedule = (fields: object) => olga.call("ResourceService", "CreateSchedule", { name: "x", action: "stop", cron: "@daily", ...fields }, LIMITS);

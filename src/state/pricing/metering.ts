@@ -46,8 +46,12 @@ const MEASURES = {
   leases(tx, ip) {
     const lease = tx.get("leases", ip);
     if (lease === undefined || tx.get("networks", lease.networkId)?.lan === undefined) return null;
-    const vdc = lease.holder?.vdc ?? getVdcName(tx.get("vms", lease.vmId)?.definition ?? {});
-    return { owner: findOwner(tx, lease.vmId, vdc), allocation: { address: true } };
+    const { vmId, holder } = lease;
+    const owner =
+      holder === undefined
+        ? findOwner(tx, vmId, getVdcName(tx.get("vms", vmId)?.definition ?? {}))
+        : { vdc: holder.vdc, service: findBalancedService(tx, holder.id), vm: "" };
+    return { owner, allocation: { address: true } };
   },
 } satisfies Record<string, (tx: Transaction, key: string) => Reading | null>;
 
@@ -57,6 +61,11 @@ function findOwner(tx: Transaction, vmId: string, vdc: string): Owner {
   const vm = tx.get("vms", vmId) ?? tx.get("trash", vmId)?.vm;
   if (vm === undefined || getVdcName(vm.definition) !== vdc) return { vdc, service: "", vm: "" };
   return { vdc, service: tx.get("services", vm.member?.serviceId ?? "")?.name ?? "", vm: vm.definition.name };
+}
+
+function findBalancedService(tx: Transaction, balancerId: string): string {
+  const services = [...tx.writtenRows("services"), ...tx.rows("services")];
+  return services.find(({ roles }) => roles.some(({ loadBalancerId }) => loadBalancerId === balancerId))?.name ?? "";
 }
 
 /** Runs after every command. It must not throw. */

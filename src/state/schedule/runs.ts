@@ -14,7 +14,7 @@ import type { Snapshot } from "../../model/storage/snapshot.ts";
 import type { Command } from "../commands.ts";
 import { ignoreRejection } from "../ignore-rejection.ts";
 import type { CommandResult, EventKind } from "../outcome.ts";
-import { scale, setPower } from "../service/services.ts";
+import { scale } from "../service/services.ts";
 import { create as createSnapshot, deleteSnapshot } from "../storage/snapshots.ts";
 import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
@@ -68,7 +68,7 @@ function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Comman
     case "start":
     case "stop":
       return actsOnService(schedule)
-        ? setPower(tx, { type: "service.power", serviceId: targetId, power: action === "start" ? "on" : "off" })
+        ? (tx.put("services", targetId, { ...tx.get("services", targetId)!, power: action === "start" ? "on" : "off" }), {})
         : setDesired(tx, { type: "vm.desire", vmId: targetId, action: action === "start" ? "start" : "shutdown", nodeId: null });
     case "snapshot":
       assert(snapshot !== undefined, "expected the snapshot's id and name");

@@ -7,7 +7,8 @@ import type { Role } from "../../../src/model/service/service.ts";
 import { definition } from "../../state/log.ts";
 import { cliHost, type JobResponder, startFakeAgents } from "../api/cli.ts";
 
-export const at = (time: string): number => Date.parse(`2027-${time}Z`);
+/** In the past, because the server compares its clock with the real deadlines of calls. */
+export const at = (time: string): number => Date.parse(`2021-${time}Z`);
 
 export async function startTimedHost(t: Test, createService: (store: Store, clock: Clock, newId: () => string) => LeaderService) {
   const host = await cliHost();
