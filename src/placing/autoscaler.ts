@@ -16,6 +16,7 @@ import {
 } from "../model/service/scaling.ts";
 import type { Role, ScalingProblem, Service } from "../model/service/service.ts";
 import type { Command } from "../state/commands.ts";
+import { findScheduledFloor } from "../model/schedule/schedule.ts";
 
 const SAMPLE_MS = 5_000;
 /** An older sample counts as missing. */
@@ -147,7 +148,8 @@ export class Autoscaler implements LeaderService {
     const demands = measurements.map((measurement) => computeDemand(measurement, current));
     const latest: Peak = { atMs, count: Math.max(0, ...demands.map(({ count }) => count)), demands };
     const peaks = addPeak(before?.input?.peaks ?? [{ atMs, count: current, demands: [] }], latest, role.autoscale.windowMs);
-    const input = { current, ...getRange(role), peaks, held: findHeldScaling(service.scalings, role, clock.wallMs()) };
+    const floor = findScheduledFloor(this.#deps.store.view(), service.id, role.name, clock.wallMs());
+    const input = { current, ...getRange(role, floor), peaks, held: findHeldScaling(service.scalings, role, clock.wallMs()) };
     const isBlind = measurements.some(
       ({ values, isPerMember }) => values.every((value) => value === null) && (values.length > 0 || !isPerMember),
     );

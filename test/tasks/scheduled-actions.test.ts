@@ -5,6 +5,7 @@ import { findScheduledFloor, scheduleFindings } from "../../src/model/schedule/s
 import { scheduleService } from "../../src/tasks/schedules.ts";
 import { catchError, create, createVm, LIMITS, openTestApi } from "../support/api/users.ts";
 import { at, startTimedHost } from "../support/cluster/timed-host.ts";
+import { getRange } from "../../src/model/service/scaling.ts";
 
 async function setUp(t: Test) {
   const detached = new Set<string>();
@@ -130,7 +131,7 @@ t.test("each day has one run when the clocks change, and after a leader whose cl
 t.test("services are scaled, held up and stopped", async (t) => {
   const { store, run, attempt, until, addService, problems } = await setUp(t);
   const service = () => store.state.services.get("farm-id")!;
-  const floor = () => findScheduledFloor(store.state, "farm-id", "web", store.nowMs)?.count;
+  const floor = () => getRange(service().roles[0]!, findScheduledFloor(store.state, "farm-id", "web", store.nowMs)).min;
   addService({ autoscale: { cpuPercent: 50, windowMs: 60_000 } });
   const office = 'schedule create office --action scale --service farm --role web --cron "0 8 * * *"';
   t.match((await attempt(office)).err, /--count: is required/);
@@ -139,7 +140,7 @@ t.test("services are scaled, held up and stopped", async (t) => {
   await until("01-05T11:00");
   t.match([service().scalings, floor()], [[{ from: 2, to: 6, actor: "schedule:office" }], 6], "it may be late for as long as it holds");
   await until("01-05T18:00");
-  t.equal(floor(), undefined);
+  t.equal(floor(), 1);
   store.state.write({ table: "services", key: "farm-id", row: { ...service(), counts: { web: 7 } } });
   await until("01-06T08:00");
   t.same([service().counts, floor()], [{ web: 7 }, 6]);

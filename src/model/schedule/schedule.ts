@@ -111,12 +111,12 @@ export function findScheduledFloor(
   serviceId: string,
   role: string,
   nowMs: number,
-): { count: number; schedule: string; untilMs: number } | null {
+): { count: number; schedule: string } | null {
   const holds = [...view.schedules.values()].filter(
     (row) => !row.paused && row.role === role && nowMs < (row.heldUntilMs ?? 0) && findScheduledService(view, row)?.id === serviceId,
   );
   const [highest] = holds.toSorted((a, b) => b.count - a.count);
-  return highest === undefined ? null : { count: highest.count, schedule: highest.name, untilMs: highest.heldUntilMs ?? 0 };
+  return highest === undefined ? null : { count: highest.count, schedule: highest.name };
 }
 
 export function scheduleFindings(view: View, nowMs: number): Finding[] {

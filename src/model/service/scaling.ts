@@ -53,14 +53,16 @@ export function findHeldScaling(scalings: readonly Scaling[], { name, autoscale 
 }
 
 /** The counts that the autoscaler may choose from. */
-export function getRange({ min, max }: Role): { min: number; max: number } {
-  return { min, max };
+export function getRange({ min, max }: Role, floor: { count: number; schedule: string } | null): Pick<CountInput, "min" | "max" | "schedule"> {
+  return floor === null || floor.count <= min ? { min, max } : { min: Math.min(floor.count, max), max, schedule: floor.schedule };
 }
 
 export interface CountInput {
   current: number;
   min: number;
   max: number;
+  /** The schedule that has raised `min`. */
+  schedule?: string;
   /** From `addPeak`. */
   peaks: readonly Peak[];
   held: Scaling | undefined;
