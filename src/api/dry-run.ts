@@ -83,6 +83,8 @@ export async function dryRun<T>(context: CallContext, name: string, run: (contex
     });
     // A method may catch the error and report it in its response.
     if (result.skipped.length === 0) result.response = response;
+    // It is serialized only if the method's response has such a field.
+    if (result.response !== null && result.cost !== undefined) result.response = { ...response, cost: result.cost };
   } catch (error) {
     if (result.skipped.length === 0) throw error;
   }
@@ -153,10 +155,9 @@ export function withDryRunField<T extends object>(methods: T): T {
 }
 
 /** An empty response would read as "nothing changes", and a client could skip its confirmation. */
-function requireResponse({ response, skipped, cost }: DryRunResult<unknown>): unknown {
+function requireResponse({ response, skipped }: DryRunResult<unknown>): unknown {
   if (response === null) throw precondition(`this request cannot be checked, because a dry run does not ${skipped.join(" or ")}`);
-  // It reaches the client only if the method's response has such a field.
-  return cost === undefined ? response : { ...(response as object), cost };
+  return response;
 }
 
 export function createDryRunService(findService: (name: ServiceName) => object): ServiceMethods<"DryRunService", CallContext> {

@@ -3,6 +3,7 @@ import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatDurationExact } from "../base/units.ts";
 import { NETWORK_SETTING_RULES } from "./network/settings.ts";
 import { PRICE_SETTING_RULES } from "./pricing/rates.ts";
+import type { SettingRule } from "./setting-rule.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
 export interface Settings {
@@ -95,44 +96,6 @@ export const partialSettingsSchema = record(either(text, number)) as unknown as 
 
 /** The settings that a vdc can override. */
 export type VdcSettings = Partial<Pick<Settings, "scheduler.scoring" | "scheduler.rank">>;
-
-interface NumberRule {
-  kind: "number";
-  initial: number;
-  min: number;
-  max: number;
-  /** The only values that are allowed. */
-  among?: readonly number[];
-  about: string;
-}
-interface ChoiceRule {
-  kind: "choice";
-  initial: string;
-  choices: readonly string[];
-  about: string;
-}
-
-interface TextRule {
-  kind: "rank" | "keys" | "rules" | "cidr";
-  initial: string;
-  about: string;
-}
-
-interface PatternRule {
-  kind: "pattern";
-  initial: string;
-  pattern: RegExp;
-  /** Follows "expected" in an error. */
-  expected: string;
-  about: string;
-}
-
-export type SettingRule = (NumberRule | ChoiceRule | TextRule | PatternRule) & {
-  /** The feature level required to change it. Absent if all supported versions know it. */
-  level?: number;
-  /** True if the cluster row stores it only once it is set. Settings with a `level` always work this way. */
-  storedOnlyIfSet?: true;
-};
 
 /** One rule for each key: its default, its bounds, and the text of `roost settings show`. */
 export const SETTING_RULES: Record<SettingKey, SettingRule> = {

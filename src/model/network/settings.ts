@@ -1,6 +1,6 @@
 /** The rules of the `network.*` settings. */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
-import type { SettingRule } from "../settings.ts";
+import type { SettingRule } from "../setting-rule.ts";
 
 function defineAllowSetting(destination: string, example: string): SettingRule {
   const about = `Connections that VMs may open to ${destination}, written as firewall rules such as ${example}. If empty, no connections are allowed.`;

@@ -1,6 +1,7 @@
 /** The `price.*` settings, and what resources cost under them (docs/design/060-pricing.md). Pure. */
 import { LEVEL_5 } from "../cluster/feature-level.ts";
-import type { SettingRule, Settings } from "../settings.ts";
+import type { SettingRule } from "../setting-rule.ts";
+import type { Settings } from "../settings.ts";
 import { HOURS_PER_MONTH, type Micros, toMicros } from "./money.ts";
 
 function defineRate(about: string): SettingRule {
