@@ -130,7 +130,13 @@ export class DryRun implements ActiveDryRun {
           .call("DryRunService", "DryRun", { method: path, request: codec.requestSerialize(request) }, limits)
           .catch(explainOldNode);
         const decoded = response === undefined ? null : (codec.responseDeserialize(Buffer.from(response)) as object);
-        this.#results.push({ response: decoded && toJson(getMethodTypes(path).response, decoded), effects, events, skipped, ...(cost && { cost }) });
+        this.#results.push({
+          response: decoded && toJson(getMethodTypes(path).response, decoded),
+          effects,
+          events,
+          skipped,
+          ...(cost && { cost }),
+        });
         if (decoded === null) throw new Exit(EXIT.ok);
         return decoded as never;
       },

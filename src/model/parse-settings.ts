@@ -24,7 +24,8 @@ export function parseSetting(
   if (rule.kind === "choice") {
     return rule.choices.includes(text) ? { ok: true, key: known, value: text } : { ok: false, expected: describeAllowedValues(known) };
   }
-  if (rule.kind === "pattern") return rule.pattern.test(text) ? { ok: true, key: known, value: text } : { ok: false, expected: rule.expected };
+  if (rule.kind === "pattern")
+    return rule.pattern.test(text) ? { ok: true, key: known, value: text } : { ok: false, expected: rule.expected };
   if (rule.kind === "rank") {
     const checked = checkRank(text);
     return checked.ok

@@ -90,9 +90,7 @@ function validateTimes(timeZone: string, crons: Record<string, string | undefine
   }
   return Object.entries(crons).flatMap(([field, expression]) => {
     if (expression === undefined || isRecurring(expression, timeZone)) return [];
-    return [
-      { field, message: `expected a cron expression such as "0 2 * * *" or @daily, not ${JSON.stringify(expression)}` },
-    ];
+    return [{ field, message: `expected a cron expression such as "0 2 * * *" or @daily, not ${JSON.stringify(expression)}` }];
   });
 }
 

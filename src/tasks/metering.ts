@@ -33,7 +33,10 @@ export function meteringService(store: Store, { clock }: { clock: Clock }): Lead
       const ageMs = nowMs - (lastWallMs ?? 0);
       const isCurrent = ageMs > -MAX_JUMP_MS && ageMs < TICK_INTERVAL_MS && last?.periods.at(-1)?.month === month;
       if (isCurrent && Math.abs(jumpMs) < MAX_JUMP_MS) return;
-      await store.propose({ type: "metering.tick", lastWallMs, jumpMs, month, monthStartMs: Date.parse(month) }, { actor: "metering", term });
+      await store.propose(
+        { type: "metering.tick", lastWallMs, jumpMs, month, monthStartMs: Date.parse(month) },
+        { actor: "metering", term },
+      );
       baseline = { lastWallMs: store.view().meteringClock.get("self")?.wallMs ?? null, offsetMs };
     },
   };

@@ -1,12 +1,10 @@
 /** Metering, usage reports and cost estimates, from the command line. */
 import t, { type Test } from "tap";
 import type { UsageReportRow__Output } from "../../src/gen/roost/v1/pricing.ts";
-import { estimateCost } from "../../src/model/pricing/estimate.ts";
-import { formatEstimate, formatUsageCsv } from "../../src/model/pricing/format.ts";
+import { formatUsageCsv } from "../../src/model/pricing/format.ts";
 import { NO_USAGE } from "../../src/model/pricing/metering.ts";
 import { formatCost, formatRate } from "../../src/model/pricing/money.ts";
 import { MAX_USAGE_RECORDS } from "../../src/state/pricing/metering.ts";
-import { State } from "../../src/state/state.ts";
 import { meteringService } from "../../src/tasks/metering.ts";
 import { catchError, create, createVm, LIMITS, openTestApi } from "../support/api/users.ts";
 import { at, startTimedHost } from "../support/cluster/timed-host.ts";
@@ -18,7 +16,8 @@ async function setUp(t: Test) {
   await timed.run("settings set price.cpuHour 0.5", "settings set price.memoryGibHour 2", "settings set price.storageGibMonth 73");
   return {
     ...timed,
-    rows: async (flags = ""): Promise<UsageReportRow__Output[]> => JSON.parse(await timed.run(`usage report --by vm -o json ${flags}`)).rows,
+    rows: async (flags = ""): Promise<UsageReportRow__Output[]> =>
+      JSON.parse(await timed.run(`usage report --by vm -o json ${flags}`)).rows,
   };
 }
 
@@ -117,15 +116,15 @@ t.test("the oldest records are merged when there are too many, and deleted after
 });
 
 t.test("dry runs show the monthly cost", async (t) => {
-  const { store, run, addService, attempt } = await setUp(t);
+  const { run, applyService, attempt } = await setUp(t);
   t.match(await run(`${WEB} --dry-run`), "Estimated cost: 1,533.00 USD per month\n");
   await run(WEB, "settings set price.currency EUR");
   t.match(await run("vm set web --cpus 4 --dry-run"), "Estimated cost: 2,263.00 EUR per month (currently 1,533.00)");
   t.notMatch(await run("vm stop web --dry-run"), "cost");
   t.match((await attempt("settings set price.poolGibMonth ssd")).err, "expected pools with their prices");
-  addService();
-  const before = Object.assign(new State(), store.state, { services: new Map() });
-  t.equal(formatEstimate(estimateCost(before, store.state)!), "Estimated cost: 3,650.00 EUR per month (1,825.00 to 14,600.00 as it scales)");
+  t.match(await applyService("--dry-run"), "Estimated cost: 1,058.50 EUR per month (1,058.50 to 4,234.00 as it scales)");
+  await applyService();
+  t.match(await run("service scale farm web=4 --dry-run"), "2,117.00 EUR per month (currently 1,058.50; 1,058.50 to");
 });
 
 t.test("tenants see only their own usage", async (t) => {
@@ -146,5 +145,8 @@ t.test("tenants see only their own usage", async (t) => {
 t.test("formats", async (t) => {
   const rows = [{ ...NO_USAGE, vdc: "=1+1", service: '@a,"b"', vm: "-x" }];
   t.match(formatUsageCsv({ from: "a", to: "b", by: "vm", currency: "USD", rows }), `\r\na,b,'=1+1,"'@a,""b""",'-x,0,`);
-  t.same([formatCost(1_234_567.891), formatCost(0.000_416), formatRate(2), formatRate(0.0416)], ["1,234,567.89", "0.00042", "2.00", "0.0416"]);
+  t.same(
+    [formatCost(1_234_567.891), formatCost(0.000_416), formatRate(2), formatRate(0.0416)],
+    ["1,234,567.89", "0.00042", "2.00", "0.0416"],
+  );
 });

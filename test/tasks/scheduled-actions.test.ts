@@ -48,7 +48,10 @@ t.test("it stops and starts the VMs of its own vdc, in its time zone, and skips 
   t.equal(states(), "running running running", "a start may be late");
   await until("01-06T03:00");
   await until("01-06T03:01");
-  t.same([states(), problems(), events("schedule.missed").length], ["running running running", ["a run was skipped, because it was 9h late"], 1]);
+  t.same(
+    [states(), problems(), events("schedule.missed").length],
+    ["running running running", ["a run was skipped, because it was 9h late"], 1],
+  );
   await until("01-09T18:10");
   t.same([states(), (await show("night")).lastResult], ["stopped stopped running", "ok"], "the newest of several ticks counts");
 });
@@ -96,7 +99,8 @@ t.test("retention deletes only its own snapshots, and only after a success", asy
   for (const day of [5, 6, 7]) await until(`01-0${day}T00:00`);
   const kept = ["c/daily-20210106-0000", "c/daily-20210107-0000", "c/mine"];
   t.same(snapshots(), kept);
-  faults.answer = (_task, job) => (job.state === "sent" ? { ok: false, error: { code: "internal", message: "disk full", hint: "" } } : { ok: true });
+  faults.answer = (_task, job) =>
+    job.state === "sent" ? { ok: false, error: { code: "internal", message: "disk full", hint: "" } } : { ok: true };
   await until("01-08T00:00");
   t.same(snapshots(), kept);
   t.match(problems(), [/^c: disk full \(task t\d+\)$/]);
@@ -129,24 +133,24 @@ t.test("each day has one run when the clocks change, and after a leader whose cl
 });
 
 t.test("services are scaled, held up and stopped", async (t) => {
-  const { store, run, attempt, until, addService, problems } = await setUp(t);
-  const service = () => store.state.services.get("farm-id")!;
-  const floor = () => getRange(service().roles[0]!, findScheduledFloor(store.state, "farm-id", "web", store.nowMs)).min;
-  addService({ autoscale: { cpuPercent: 50, windowMs: 60_000 } });
+  const { store, run, attempt, until, applyService, problems } = await setUp(t);
+  const service = () => [...store.state.services.values()][0]!;
+  const floor = () => getRange(service().roles[0]!, findScheduledFloor(store.state, service().id, "web", store.nowMs)).min;
+  await applyService();
   const office = 'schedule create office --action scale --service farm --role web --cron "0 8 * * *"';
   t.match((await attempt(office)).err, /--count: is required/);
-  t.match((await attempt(`${office} --count 9`)).err, /--count: expected 1 to 8.*--hold: expected at least 1m/s);
+  t.match((await attempt(`${office} --count 9`)).err, /--count: expected 2 to 8.*--hold: expected at least 1m/s);
   await run(`${office} --count 6 --hold 10h`, 'schedule create night --action stop --service farm --cron "0 20 * * *"');
   await until("01-05T11:00");
   t.match([service().scalings, floor()], [[{ from: 2, to: 6, actor: "schedule:office" }], 6], "it may be late for as long as it holds");
   await until("01-05T18:00");
-  t.equal(floor(), 1);
-  store.state.write({ table: "services", key: "farm-id", row: { ...service(), counts: { web: 7 } } });
+  t.equal(floor(), 2);
+  await run("service scale farm web=7");
   await until("01-06T08:00");
   t.same([service().counts, floor()], [{ web: 7 }, 6]);
   await until("01-06T20:00");
   t.equal(service().power, "off");
-  store.state.write({ table: "services", key: "farm-id", row: null });
+  await run("service delete farm --yes");
   await until("01-07T08:00");
   t.same(problems(), ["service farm does not exist"]);
 });
@@ -173,7 +177,8 @@ t.test("tenants schedule only in their own vdc", async (t) => {
   await create(root, "ann", "admin");
   await create(root, "olga", "", { web: "operator", db: "viewer" });
   const olga = await certified("olga");
-  const schedule = (fields: object) => olga.call("ResourceService", "CreateSchedule", { name: "x", action: "stop", cron: "@daily", ...fields }, LIMITS);
+  const schedule = (fields: object) =>
+    olga.call("ResourceService", "CreateSchedule", { name: "x", action: "stop", cron: "@daily", ...fields }, LIMITS);
   t.match(await catchError(schedule({ vdc: "db", labels: { a: "b" } })), { kind: "denied" });
   t.match(await catchError(schedule({ vms: ["theirs"] })), { kind: "not-found" });
   t.match(await schedule({ labels: { a: "b" } }), { schedule: { vdc: "web" } });

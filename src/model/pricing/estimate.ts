@@ -12,7 +12,10 @@ import { type Allocation, computeHourlyCost, getCurrency, getRates } from "./rat
 export function estimateCost(before: View, after: View): CostEstimate__Output | null {
   const vms = [...after.vms.values()].filter((vm) => vm.member === undefined || before.vms.has(vm.id));
   const changed = vms.filter((vm) => !isSameSpec(before.vms.get(vm.id) ?? null, vm));
-  const services = [...after.services.values()].filter((service) => before.services.get(service.id) !== service);
+  const services = [...after.services.values()].filter(({ id, roles, counts }) => {
+    const old = before.services.get(id);
+    return old?.roles !== roles || old.counts !== counts;
+  });
   const [priceBefore, priceAfter] = [createPricer(before), createPricer(after)];
   const total = (price: Pricer, rows: readonly Vm[], owners: readonly Service[], count: "min" | "max" | "current"): number => {
     const costs = [

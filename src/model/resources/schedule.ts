@@ -39,7 +39,13 @@ export const SCHEDULE: ResourceKind<Schedule, Schedule__Output, ScheduleSpec> = 
     at: { type: "text", label: "Run once at", help: "date and time of a single run", example: "2027-01-31 18:00" },
     timeZone: { type: "text", label: "Time zone", help: "time zone of the schedule", default: "UTC", example: "Europe/Berlin" },
     vms: { type: "list", picks: "vms", label: "VMs", help: "names of the VMs", example: "web1, web2", refersToVms: true },
-    labels: { type: "labels", picks: "vm-labels", label: "Labels", help: "also select VMs that have all these labels", flag: "-l, --label" },
+    labels: {
+      type: "labels",
+      picks: "vm-labels",
+      label: "Labels",
+      help: "also select VMs that have all these labels",
+      flag: "-l, --label",
+    },
     service: { type: "text", label: "Service", help: "service to act on, instead of VMs" },
     keep: { type: "integer", label: "Snapshots to keep", help: `for snapshot: how many each VM keeps; ${DEFAULT_KEEP} if not set` },
     role: { type: "text", label: "Role", help: "for scale: role of the service" },
@@ -54,8 +60,14 @@ export const SCHEDULE: ResourceKind<Schedule, Schedule__Output, ScheduleSpec> = 
     { label: "Action", cell: formatAction },
     { label: "Applies to", cell: ({ service, vms, labels }) => (service === "" ? formatSelector(vms, labels) : `service ${service}`) },
     { label: "When", cell: ({ cron, at, timeZone }) => `${cron || at} (${timeZone})` },
-    { label: "Last run", cell: ({ lastRunAtMs, lastResult }, time) => (lastResult === "" ? "never" : `${time.format(lastRunAtMs)}, ${lastResult}`) },
-    { label: "Next run", cell: ({ paused, nextRunAtMs }, time) => (paused ? "paused" : nextRunAtMs === 0 ? "never" : time.format(nextRunAtMs)) },
+    {
+      label: "Last run",
+      cell: ({ lastRunAtMs, lastResult }, time) => (lastResult === "" ? "never" : `${time.format(lastRunAtMs)}, ${lastResult}`),
+    },
+    {
+      label: "Next run",
+      cell: ({ paused, nextRunAtMs }, time) => (paused ? "paused" : nextRunAtMs === 0 ? "never" : time.format(nextRunAtMs)),
+    },
     { label: "VMs", cell: ({ vmCount }) => String(vmCount), numeric: true, wide: true },
     { label: "VDC", cell: ({ vdc }) => vdc, wide: true },
   ],
@@ -167,7 +179,9 @@ function validateOptions(spec: ScheduleSpec, view: View): Violation[] {
       : check(keep === 0, "keep", "applies only to the action snapshot")),
     ...(action === "scale"
       ? validateScaling(spec, view)
-      : Object.entries({ role: spec.role, count, holdMs }).flatMap(([field, value]) => check(!value, field, "applies only to the action scale"))),
+      : Object.entries({ role: spec.role, count, holdMs }).flatMap(([field, value]) =>
+          check(!value, field, "applies only to the action scale"),
+        )),
   ];
 }
 
@@ -179,7 +193,11 @@ function validateScaling(spec: ScheduleSpec, view: View): Violation[] {
   const role = findRole(service, spec.role);
   if (role === undefined) return [{ field: "role", message: `expected one of ${service.roles.map(({ name }) => name).join(", ")}` }];
   return [
-    ...check(count >= role.min && count <= role.max, "count", `expected ${role.min} to ${role.max}, the range of role ${role.name}`),
+    ...check(
+      role.hasNoRange === true || (count >= role.min && count <= role.max),
+      "count",
+      `expected ${role.min} to ${role.max}, the range of role ${role.name}`,
+    ),
     ...(role.autoscale === undefined
       ? check(holdMs === 0, "holdMs", `applies only to autoscaled roles; scale role ${role.name} back with a second schedule`)
       : check(holdMs >= MINUTE_MS, "holdMs", `expected at least 1m, because the autoscaler would otherwise scale role ${role.name} back`)),

@@ -53,7 +53,10 @@ export function findHeldScaling(scalings: readonly Scaling[], { name, autoscale 
 }
 
 /** The counts that the autoscaler may choose from. */
-export function getRange({ min, max }: Role, floor: { count: number; schedule: string } | null): Pick<CountInput, "min" | "max" | "schedule"> {
+export function getRange(
+  { min, max }: Role,
+  floor: { count: number; schedule: string } | null,
+): Pick<CountInput, "min" | "max" | "schedule"> {
   return floor === null || floor.count <= min ? { min, max } : { min: Math.min(floor.count, max), max, schedule: floor.schedule };
 }
 

@@ -89,7 +89,11 @@ export function settleMeters(tx: Transaction): void {
   }
 }
 
-function updateMeter(tx: Transaction, clock: MeteringClock, { table, key, nowMs }: { table: MeteredTable; key: string; nowMs: number }): void {
+function updateMeter(
+  tx: Transaction,
+  clock: MeteringClock,
+  { table, key, nowMs }: { table: MeteredTable; key: string; nowMs: number },
+): void {
   const meterKey = `${table}/${key}`;
   const meter = tx.get("meters", meterKey);
   const reading: Reading | null = MEASURES[table](tx, key);

@@ -8,12 +8,18 @@ const position = { scheduleId: text, runAtMs: number, cursor: text };
 
 export const SCHEDULE_COMMANDS = {
   /** Begins a run, or records that it was missed. Refused unless the schedule is at this revision and its last run began at `lastRunMs`. */
-  "schedule.run": command({ scheduleId: text, revision: wholeNumber, lastRunMs: nullable(number), dueMs: number, isMissed: flag }, BY_LEADER),
+  "schedule.run": command(
+    { scheduleId: text, revision: wholeNumber, lastRunMs: nullable(number), dueMs: number, isMissed: flag },
+    BY_LEADER,
+  ),
   /**
    * Acts on one VM or service or, with `error`, records why that was refused. It is not marked as the leader's, because it must obey quotas like
    * a user's request.
    */
-  "schedule.step": command({ ...position, targetId: text, snapshot: optional(object({ id: text, name: text })), error: optional(text) }, { level: 5 }),
+  "schedule.step": command(
+    { ...position, targetId: text, snapshot: optional(object({ id: text, name: text })), error: optional(text) },
+    { level: 5 },
+  ),
   /** `error`: why it ends early. */
   "schedule.end": command({ ...position, error: optional(text) }, BY_LEADER),
 };

@@ -14,7 +14,7 @@ import type { Snapshot } from "../../model/storage/snapshot.ts";
 import type { Command } from "../commands.ts";
 import { ignoreRejection } from "../ignore-rejection.ts";
 import type { CommandResult, EventKind } from "../outcome.ts";
-import { scale } from "../service/services.ts";
+import { scale, setPower } from "../service/services.ts";
 import { create as createSnapshot, deleteSnapshot } from "../storage/snapshots.ts";
 import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
@@ -68,7 +68,7 @@ function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Comman
     case "start":
     case "stop":
       return actsOnService(schedule)
-        ? (tx.put("services", targetId, { ...tx.get("services", targetId)!, power: action === "start" ? "on" : "off" }), {})
+        ? setPower(tx, { type: "service.power", serviceId: targetId, power: action === "start" ? "on" : "off" })
         : setDesired(tx, { type: "vm.desire", vmId: targetId, action: action === "start" ? "start" : "shutdown", nodeId: null });
     case "snapshot":
       assert(snapshot !== undefined, "expected the snapshot's id and name");
@@ -76,7 +76,12 @@ function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Comman
     case "scale": {
       // A hold is a minimum, and the load may need more.
       const least = holdMs > 0 ? (tx.get("services", targetId)?.counts[role] ?? 0) : 0;
-      return scale(tx, { type: "service.scale", serviceId: targetId, counts: { [role]: Math.max(count, least) }, by: scheduleActor(schedule) });
+      return scale(tx, {
+        type: "service.scale",
+        serviceId: targetId,
+        counts: { [role]: Math.max(count, least) },
+        by: scheduleActor(schedule),
+      });
     }
   }
 }
@@ -87,7 +92,12 @@ export function end(tx: Transaction, command: Command<"schedule.end">): CommandR
   if (command.error !== undefined) return recordFailure(tx, { ...schedule, lastRun }, command.error);
   tx.put("schedules", schedule.id, { ...schedule, lastRun });
   const targets = formatCount(lastRun.targets, actsOnService(schedule) ? "service" : "VM");
-  emit(tx, "schedule.ran", schedule, `${schedule.action} requested for ${targets}${lastRun.failures > 0 ? `; ${lastRun.failures} failed` : ""}`);
+  emit(
+    tx,
+    "schedule.ran",
+    schedule,
+    `${schedule.action} requested for ${targets}${lastRun.failures > 0 ? `; ${lastRun.failures} failed` : ""}`,
+  );
   return {};
 }
 
@@ -106,7 +116,8 @@ export function settleSchedules(tx: Transaction): void {
     actor.startsWith("schedule:") ? tx.rows("schedules", (row) => scheduleActor(row) === actor && row.vdc === vdc)[0] : undefined;
   for (const { id, actor, vdc, state, object, error } of tx.writtenRows("tasks")) {
     const schedule = state === "failed" && tx.state.tasks.get(id)?.state !== state ? findSchedule(actor, vdc) : undefined;
-    if (schedule?.lastRun !== undefined) recordFailure(tx, schedule as RunningSchedule, `${object.name}: ${error?.message ?? state} (task ${id})`);
+    if (schedule?.lastRun !== undefined)
+      recordFailure(tx, schedule as RunningSchedule, `${object.name}: ${error?.message ?? state} (task ${id})`);
   }
   for (const snapshot of tx.writtenRows("snapshots")) {
     const isNew = snapshot.state === "ready" && tx.state.snapshots.get(snapshot.id)?.state === "making";
@@ -117,7 +128,10 @@ export function settleSchedules(tx: Transaction): void {
 
 /** Only once the new snapshot is complete, so that failing runs never use up the good ones. */
 function deleteOldSnapshots(tx: Transaction, { keep, name }: Schedule, { id, source, createdBy }: Snapshot): void {
-  const older = tx.rows("snapshots", (row) => row.source.id === source.id && row.createdBy === createdBy && row.state === "ready" && row.id !== id);
+  const older = tx.rows(
+    "snapshots",
+    (row) => row.source.id === source.id && row.createdBy === createdBy && row.state === "ready" && row.id !== id,
+  );
   for (const row of older.toSorted((a, b) => b.createdAtMs - a.createdAtMs).slice(keep - 1))
     ignoreRejection(() => deleteSnapshot(tx, row, `deleted by the retention of schedule ${name}`));
 }

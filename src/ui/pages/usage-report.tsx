@@ -19,7 +19,9 @@ export function UsageReport(): JSX.Element {
   const to = query.value.get("to") ?? months[0]!;
   const from = query.value.get("from") ?? to;
   const by = activeTab(GROUPS, "by");
-  const { value, error } = useQuery<GetUsageReportResponse__Output>(`/usage/report?${new URLSearchParams({ from, to, by })}`, [PERIODIC]).value;
+  const { value, error } = useQuery<GetUsageReportResponse__Output>(`/usage/report?${new URLSearchParams({ from, to, by })}`, [
+    PERIODIC,
+  ]).value;
   const picker = (label: string, month: string, pick: (month: string) => Record<string, string>): JSX.Element => (
     <label>
       {label}{" "}
@@ -55,14 +57,20 @@ export function UsageReport(): JSX.Element {
         rowKey={({ vdc, service, vm }) => `${vdc}/${service}/${vm}`}
         searchTerms={({ vdc, service, vm }) => [vdc, service, vm]}
         columns={[
-          ...owners.map((key) => [OWNER_COLUMNS[key], (row: UsageReportRow__Output) => row[key] || "–", key === by ? "clip" : "clip lo"] as const),
+          ...owners.map(
+            (key) => [OWNER_COLUMNS[key], (row: UsageReportRow__Output) => row[key] || "–", key === by ? "clip" : "clip lo"] as const,
+          ),
           ...HOUR_KEYS.map((key) => [HOUR_COLUMNS[key], (row: UsageReportRow__Output) => row[key].toFixed(1), "n lo"] as const),
           ["Cost", ({ cost }) => formatCost(cost), "n"],
         ]}
       />
       {value !== null && (
         <p>
-          {value.rows.length === 0 ? "No usage was recorded in this period." : <b>Total: {formatCost(value.total?.cost ?? 0, value.currency)}</b>}
+          {value.rows.length === 0 ? (
+            "No usage was recorded in this period."
+          ) : (
+            <b>Total: {formatCost(value.total?.cost ?? 0, value.currency)}</b>
+          )}
         </p>
       )}
     </>

@@ -3,8 +3,6 @@ import type { Test } from "tap";
 import type { Clock } from "../../../src/base/clock.ts";
 import type { LeaderService } from "../../../src/cluster/leadership.ts";
 import type { Store } from "../../../src/cluster/store.ts";
-import type { Role } from "../../../src/model/service/service.ts";
-import { definition } from "../../state/log.ts";
 import { cliHost, type JobResponder, startFakeAgents } from "../api/cli.ts";
 
 /** In the past, because the server compares its clock with the real deadlines of calls. */
@@ -52,10 +50,10 @@ export async function startTimedHost(t: Test, createService: (store: Store, cloc
       await lead();
     },
     changeLeader: (): void => void (leader = createService(store, clock, server.newId)),
-    addService(role: Partial<Role> = {}): void {
-      const roles = [{ name: "web", definition: definition("web"), min: 1, max: 8, after: [], ...role }];
-      const row = { id: "farm-id", name: "farm", vdc: "default", roles, power: "on", counts: { web: 2 }, scalings: [], revision: 1 };
-      store.state.write({ table: "services", key: row.id, row: row as never });
+    applyService(flags = ""): Promise<string> {
+      const vm = "{cpus: 1, memory: 64MiB, disks: [{size: 1GiB}]}";
+      host.files.set("farm.yaml", `name: farm\nroles:\n  web: {vm: ${vm}, min: 2, max: 8, autoscale: {cpu-percent: 50}}\n`);
+      return run(`service apply -f farm.yaml ${flags}`);
     },
   };
 }

@@ -66,7 +66,8 @@ function describeDecision(input: CountInput, windowMs: number): string {
     return unknown === undefined ? `the load needs ${count}` : `the ${unknown.signal} signal has no values, so the count is unchanged`;
   const needs = `the load needs ${latest.count}, but`;
   if (count === max && latest.count > max) return `${needs} the maximum is ${max}`;
-  if (count === min && latest.count < min) return schedule === undefined ? `${needs} the minimum is ${min}` : `${needs} schedule ${schedule} holds it at ${min}`;
+  if (count === min && latest.count < min)
+    return schedule === undefined ? `${needs} the minimum is ${min}` : `${needs} schedule ${schedule} holds it at ${min}`;
   if (held?.to === count) return `${needs} ${held.actor} set ${count}, which holds for ${window}`;
   const left = formatDuration(Math.ceil((highest.atMs + windowMs - latest.atMs) / 1_000) * 1_000);
   const why =

@@ -35,7 +35,10 @@ export function addUsageCommands(program: RoostCommand): void {
       const period = report.from === report.to ? `in ${report.to}` : `from ${report.from} to ${report.to}`;
       if (report.rows.length === 0) return io.err(`No usage was recorded ${period}.\n`);
       const columns: Column<UsageReportRow__Output>[] = [
-        ...listOwnerKeys(by).map((key) => ({ header: OWNER_COLUMNS[key].toUpperCase(), cell: (row: UsageReportRow__Output) => row[key] || "-" })),
+        ...listOwnerKeys(by).map((key) => ({
+          header: OWNER_COLUMNS[key].toUpperCase(),
+          cell: (row: UsageReportRow__Output) => row[key] || "-",
+        })),
         ...HOUR_KEYS.map((key) => ({
           header: HOUR_COLUMNS[key].toUpperCase(),
           cell: (row: UsageReportRow__Output) => row[key].toFixed(2),
