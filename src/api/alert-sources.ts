@@ -23,6 +23,7 @@ import { replicaFindings } from "../model/health/disk-replicas.ts";
 import { edgeFindings, tunnelFindings } from "../model/health/edges.ts";
 import { scalingFindings } from "../model/health/scaling.ts";
 import { scheduleFindings } from "../model/schedule/schedule.ts";
+import { cloudFindings } from "../model/health/clouds.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -48,6 +49,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...replicaFindings(view),
     ...edgeFindings(view),
     ...tunnelFindings(view, nowMs),
+    ...cloudFindings(view),
     ...scalingFindings(view, nowMs),
   ];
 }

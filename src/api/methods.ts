@@ -176,6 +176,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     QuiesceVm: inVdc(allowVoters(operate("vm", "POST /vms/{vm}/quiesce"))),
     UnquiesceVm: inVdc(allowVoters(operate("vm", "POST /vms/{vm}/unquiesce"))),
   },
+  CloudService: {
+    TerminateStrays: needsRecentLogin(admin("cloud", "POST /clouds/{name}/terminate-strays")),
+    AbandonInstances: needsRecentLogin(admin("cloud", "POST /clouds/{name}/abandon")),
+  },
   PoolService: {
     GetPoolSecrets: { right: null, about: "pool", nodes: "all" },
     ExportVolume: { right: null, about: "volume", nodes: "all" },

@@ -52,6 +52,7 @@ import { UserConcurrencyLimiter } from "./auth/user-concurrency.ts";
 import { scopeStore } from "./auth/vdc-scope.ts";
 import { snapshotService } from "./services/storage/snapshot.ts";
 import { templateService } from "./services/storage/template.ts";
+import { cloudService } from "./services/placement/cloud.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -106,6 +107,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   NetworkService: networkService,
   NodeService: nodeService,
   PolicyService: policyService,
+  CloudService: cloudService,
   PoolService: poolService,
   StorageService: storageService,
   ResourceService: resourceService,

@@ -61,6 +61,7 @@ import { addSnapshotCommands } from "./commands/storage/snapshot.ts";
 import { addServiceCommands, listServices } from "./commands/service/service.ts";
 import { addTemplateCommands, listTemplates } from "./commands/storage/template.ts";
 import { addUsageCommands } from "./commands/cluster/usage-report.ts";
+import { addCloudVerbs } from "./commands/placement/cloud.ts";
 
 export interface ProgramOptions {
   io: Io;
@@ -72,6 +73,7 @@ export interface ProgramOptions {
 /** Verbs of resource kinds beyond the standard ones. */
 const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
   "backup-store": addBackupStoreVerbs,
+  cloud: addCloudVerbs,
   firewall: addFirewallVerbs,
   "floating-ip": addFloatingIpVerbs,
   network: addNetworkVerbs,

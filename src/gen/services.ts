@@ -4,6 +4,7 @@ import type { AuditService } from "./roost/v1/audit.ts";
 import type { AutoscaleService } from "./roost/v1/autoscale.ts";
 import type { BackupService } from "./roost/v1/backup.ts";
 import type { BenchService } from "./roost/v1/bench.ts";
+import type { CloudService } from "./roost/v1/cloud.ts";
 import type { ClusterService } from "./roost/v1/cluster.ts";
 import type { ConsoleService } from "./roost/v1/console.ts";
 import type { DatacenterService } from "./roost/v1/datacenter.ts";
@@ -40,6 +41,7 @@ export interface Services {
   AutoscaleService: AutoscaleService;
   BackupService: BackupService;
   BenchService: BenchService;
+  CloudService: CloudService;
   ClusterService: ClusterService;
   ConsoleService: ConsoleService;
   DatacenterService: DatacenterService;

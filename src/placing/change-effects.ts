@@ -5,7 +5,7 @@ import { formatPort } from "../model/network/port-forward.ts";
 import { listResources } from "../model/resource.ts";
 import { PORT_FORWARD, type PortForward } from "../model/resources/port-forward.ts";
 import { computeHaStatus } from "../model/vm/new-vm.ts";
-import { checkPlacement, findLocalPool } from "../model/placement/constraints.ts";
+import { checkPlacement, findLocalPool, nodeName } from "../model/placement/constraints.ts";
 import { listVmPolicies } from "../model/placement/policy.ts";
 import { findDiskMoveTask, getMoveTargets, withDisksInPool } from "../model/storage/disk-move.ts";
 import type { DryRunEffect } from "../base/rpc/dry-run-result.ts";
@@ -60,7 +60,7 @@ function diffVm<Row>(before: ReadonlyMap<string, Row>, after: ReadonlyMap<string
 }
 
 function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): string | null {
-  const nameOf = (nodeId: string): string => state.nodes.get(nodeId)?.name ?? nodeId;
+  const nameOf = (nodeId: string): string => nodeName(state, nodeId);
   const target = vm.migration?.claim.nodeId;
   if (target !== undefined && target !== was.migration?.claim.nodeId) return `be live-migrated to ${nameOf(target)}`;
   if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;

@@ -122,6 +122,7 @@ export interface Obstacle extends Pick<VmOutcome, "fate" | "why"> {
 
 /** Finds an obstacle that holds on every node. Pending changes count, because a VM restarts with its next definition. */
 export function definitionObstacle(view: View, vm: Vm): Obstacle | null {
+  if (vm.instance !== undefined) return { code: "ha-off", fate: "stays-down", why: "HA does not apply in a cloud" };
   const definitions = listDefinitions(vm);
   if (definitions.some(({ ha }) => ha.enabled === false)) return { code: "ha-off", fate: "stays-down", why: "HA is disabled for this VM" };
   for (const definition of definitions) {

@@ -98,10 +98,10 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
   };
 }
 
-/** The verdict over all running VMs, including those for which HA is turned off. */
+/** The verdict over all VMs that are running on hosts, including those for which HA is turned off. */
 export function evaluateClusterHa(view: View): ClusterVerdict {
   const judge = createHaEvaluator(view);
-  const vms = [...view.vms.values()].filter(isRunning).toSorted((a, b) => a.number - b.number);
+  const vms = [...view.vms.values()].filter((vm) => isRunning(vm) && vm.instance === undefined).toSorted((a, b) => a.number - b.number);
   const unprotected = vms.map((vm) => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");
   const running = vms.length;
   const safe = running - unprotected.length;

@@ -67,6 +67,7 @@ const PAGES: readonly Page[] = [
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
+  { path: "/clouds", entry: "Nodes", name: "Clouds", keywords: "ec2 aws burst", isVisible: canViewCluster, docs: "how-to/clouds", view: lazyView("Clouds") },
   { path: "/datacenters", entry: "Nodes", name: "Datacenters", keywords: "clusters sites", isVisible: canViewCluster, docs: "how-to/datacenters", view: lazyView("Datacenters") },
   { path: "/storage", entry: "Storage", name: "Pools", key: "s", docs: "how-to/pools", view: lazyView("Pools") },
   { path: "/cluster-storage", entry: "Storage", name: "Cluster storage", keywords: "ceph osd disks hyperconverged", isVisible: canViewCluster, docs: "how-to/cluster-storage", view: lazyView("ClusterStorage") },

@@ -24,6 +24,7 @@ import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
 import { SCHEDULE_CASES } from "./schedule-form-cases.ts";
+import { listCloudCases } from "./cloud-form-cases.ts";
 
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
@@ -245,6 +246,7 @@ const CASES: Record<string, Case> = {
     shows: "legacy",
   },
 
+  ...listCloudCases(state, must),
   ...listStorageCases(cluster),
   takeOverPool: {
     before() {

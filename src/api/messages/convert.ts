@@ -31,6 +31,8 @@ import { findCopyBlocker } from "../../model/storage/disk-transfer.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { toDiskReplica } from "./disk-replica.ts";
 import { formatEdge, listNodeEdges } from "../../model/network/edge.ts";
+import { fromMicros } from "../../model/pricing/money.ts";
+import type { CloudInstance } from "../../gen/roost/v1/vm.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -95,6 +97,12 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
   ];
 }
 
+export function toCloudInstance(view: View, { instance }: Vm): CloudInstance | null {
+  if (instance === undefined) return null;
+  const { cloudId, id = "", type, costPerHour } = instance;
+  return { cloud: nodeName(view, cloudId), id, type, costPerHour: fromMicros(costPerHour) };
+}
+
 /** @param reader sees the guest's passwords and files only as an operator in the VM's vdc */
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
@@ -111,7 +119,8 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     definition: toDefinition(vm.definition, isOperator),
     nextDefinition: vm.nextDefinition === undefined ? null : toDefinition(vm.nextDefinition, isOperator),
     restartPendingFields: listRestartPending(view, vm),
-    nodeId: vm.claim?.nodeId ?? "",
+    nodeId: vm.instance === undefined ? (vm.claim?.nodeId ?? "") : "",
+    instance: toCloudInstance(view, vm),
     node: nodeName(view, vm.claim?.nodeId ?? null),
     generation: vm.generation,
     lastBackupAtMs: backupAtMs ?? 0,

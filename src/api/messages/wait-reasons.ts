@@ -5,10 +5,11 @@ import type { Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { checkStorageDrained } from "../../model/storage/ceph-safety.ts";
 import type { View } from "../../model/view.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import type { Vm, VmState } from "../../model/vm/vm.ts";
 import { nodeName } from "./convert.ts";
 import { describeReplicaWait } from "./disk-replica.ts";
 import { listNodeEdges } from "../../model/network/edge.ts";
+import { findCloud } from "../../model/cloud/cloud.ts";
 
 /** Returns a phrase that follows "waiting for", or "" if the node is not waiting. `nowMs` is wall-clock time. */
 export function describeNodeWait(view: View, node: Node, nowMs: number): string {
@@ -46,9 +47,13 @@ function describeUnreachable(view: View, node: Node, nowMs: number): string {
   return `${silent}; its claims expired ${formatWait(nowMs - endMs)} ago, and it will be marked as fenced shortly, unless the leader changes first${fence}`;
 }
 
+const CLOUD_STEPS: Partial<Record<VmState, string>> = { prolog: "launch", boot: "start", epilog: "terminate" };
+
 export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
   if (vm.desired.hold && vm.claim === null) return "a manual start (`roost vm start`)";
   const node = vm.claim === null ? undefined : view.nodes.get(vm.claim.nodeId);
+  const step = vm.instance === undefined ? undefined : CLOUD_STEPS[vm.state];
+  if (step !== undefined) return `cloud ${findCloud(view, vm)?.name} to ${step} its instance`;
   switch (vm.state) {
     case "unknown":
       return node === undefined ? "" : `${node.name}: ${describeNodeWait(view, node, nowMs) || "a report of which VMs are running"}`;
@@ -60,6 +65,7 @@ export function describeVmWait(view: View, vm: Vm, nowMs: number): string {
       const [first] = vm.pendingReasons;
       if (first === undefined) return "the next scheduler run";
       const longest = formatDuration(getSettings(view)["scheduler.retryMs"]);
+      if (vm.instance !== undefined) return `its cloud (${first.detail})`;
       return `a suitable node (${first.code}: ${first.detail}); the scheduler retries when the cluster changes, and at least every ${longest}`;
     }
     case "prolog":

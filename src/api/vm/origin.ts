@@ -18,6 +18,7 @@ import { findVm } from "../lookup.ts";
 import { toDefinition } from "../messages/convert.ts";
 import { findSnapshot, warnFullCopy } from "../services/storage/snapshot.ts";
 import { findTemplate } from "../services/storage/template.ts";
+import { requireOnHost } from "../../model/cloud/cloud.ts";
 
 interface Origin {
   kind: "template" | "snapshot" | "vm";
@@ -70,7 +71,9 @@ function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequ
   if (template !== "") return toSnapshotOrigin(view, findTemplate(view, template));
   if (fromSnapshot !== "") return toSnapshotOrigin(view, findSnapshot(view, fromSnapshot));
   if (fromVm === "") return null;
-  const { id, definition, hardware } = findVm(view, fromVm);
+  const vm = findVm(view, fromVm);
+  requireOnHost(view, vm, "clone it");
+  const { id, definition, hardware } = vm;
   const own = definition.disks.filter(isOwnDisk);
   return { kind: "vm", id, definition, hardware, volumes: new Map(own.map((disk) => [disk.target, findAttachedVolume(view, id, disk)])) };
 }

@@ -6,6 +6,7 @@ import type { PendingReason, Vm } from "../vm/vm.ts";
 import { type Cloud, findCloud, listCloudVms, sumCostPerHour, type VmInstance } from "./cloud.ts";
 import { getOffer, listAllowedClouds, listCloudBlockers } from "./offer.ts";
 import { checkTunnel } from "../network/cloud-gateway.ts";
+import { diskVolumeId } from "../storage/volume.ts";
 
 /** How long a VM avoids a cloud in which it failed to start. */
 export const CLOUD_BACKOFF = { minMs: 2_000, maxMs: 60_000 };
@@ -51,10 +52,12 @@ export class CloudPlacer {
     return { choice, reasons: results.filter((one) => typeof one === "string").map(toReason) };
   }
 
-  #checkVm({ definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[]): string | null {
+  #checkVm({ id, definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[]): string | null {
     const codes = hostReasons.map(({ code }) => code);
     if (desired.nodeId !== null) return "no cloud is used, because a node was requested";
-    if (homeNodeId !== null || memoryImage !== undefined) return "no cloud is used, because the VM has data on the hosts";
+    // A restored disk has data before the VM has ever run.
+    const hasDisk = definition.disks.some((disk) => (this.#view.volumes.get(diskVolumeId(id, disk))?.state ?? "planned") !== "planned");
+    if (hasDisk || homeNodeId !== null || memoryImage !== undefined) return "no cloud is used, because the VM has data on the hosts";
     if (codes.includes("outage") || (codes.length > 0 && codes.every((code) => TRANSIENT_CODES.has(code))))
       return "no cloud is used while the hosts are getting ready";
     if (listAllowedClouds(this.#view, definition).length === 0) return `vdc ${getVdcName(definition)} has no cloud that the VM allows`;
@@ -98,4 +101,19 @@ function toReason(detail: string): PendingReason {
 /** A VM that can start only in its cloud is not waiting for a host. */
 export function mergeReasons(vm: Vm, hostReasons: readonly PendingReason[], { reasons }: CloudVerdict): PendingReason[] {
   return vm.instance === undefined ? [...hostReasons, ...reasons] : reasons;
+}
+
+/** Why a VM was placed in a cloud, and not in the others. */
+export function describeChoice(view: View, { instance }: Vm, { cloudId, type }: CloudChoice, others: readonly PendingReason[]): string {
+  const where = `cloud ${view.clouds.get(cloudId)?.name}${type === "" ? "" : ` as ${type}`}`;
+  const why = instance === undefined ? "no host fits" : "its disk is there";
+  return [`placed in ${where}, because ${why}`, ...others.map(({ detail }) => detail)].join("; ");
+}
+
+export function explainClouds(view: View, { claim, definition, history, instance, pendingReasons }: Vm): string[] {
+  const reasons = pendingReasons.flatMap(({ code, detail }) => (code === "cloud" ? detail : []));
+  if (reasons.length > 0) return reasons;
+  if (instance === undefined) return definition.clouds === undefined || claim === null ? [] : ["no cloud is used, because a host fits"];
+  const placed = history.find(({ state, generation }) => state === "prolog" && generation === instance.generation);
+  return [placed?.why ?? `its disk is in cloud ${view.clouds.get(instance.cloudId)?.name}`];
 }

@@ -2,6 +2,7 @@
 import { isResponsive, type Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
+import { findCloud } from "../cloud/cloud.ts";
 
 // A planned shutdown and the restart that follows.
 
@@ -27,7 +28,9 @@ export interface ClusterShutdown {
 const INACTIVE_STATES: ReadonlySet<VmState> = new Set<VmState>(["stopped", "suspended", "failed", "epilog", "deleted"]);
 
 /** True if the VM is neither running nor starting. VMs on an unreachable node are ignored: they stop only when it returns. */
-export function isVmInactive(view: Pick<View, "nodes">, vm: Vm): boolean {
+export function isVmInactive(view: Pick<View, "nodes" | "clouds">, vm: Vm): boolean {
+  // Once the cluster is off, nobody could stop the instance.
+  if (vm.claim !== null && vm.instance !== undefined) return vm.desired.power === "off" && findCloud(view, vm)?.problem !== undefined;
   const holders = [vm.claim?.nodeId, vm.migration?.claim.nodeId].flatMap((id) => (id === undefined ? [] : (view.nodes.get(id) ?? [])));
   return (vm.desired.power === "off" || INACTIVE_STATES.has(vm.state)) && !holders.some(isResponsive);
 }

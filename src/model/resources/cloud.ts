@@ -1,5 +1,5 @@
 /** The resource kind `cloud`. The API checks the credentials before it saves the row (src/api/services/placement/cloud.ts). */
-import { invalid, type Violation } from "../../base/errors.ts";
+import { invalid, type Violation, RoostError } from "../../base/errors.ts";
 import { list, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytesExact, parseBytes } from "../../base/units.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
@@ -54,8 +54,9 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
     { label: "Problem", cell: ({ problem, strays }) => problem || (strays.length > 0 ? `stray instances: ${strays.length}` : "") },
   ],
-  details: ({ vms, strays }) => [
+  details: ({ vms, missingVms, strays }) => [
     ["Instances", vms.join(", ")],
+    ["Missing", missingVms.join(", ")],
     ["Strays", strays.join(", ")],
   ],
   example: "aws --driver ec2 --region eu-west-1 --access-key-id ID --secret-file key.txt --instance-type t3.small:2:2GiB:0.0228",
@@ -108,6 +109,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       maxCostPerHour: maxCostPerHour === undefined ? undefined : fromMicros(maxCostPerHour),
       vms: vms.map(({ definition }) => definition.name),
       costPerHour: fromMicros(sumCostPerHour(vms)),
+      missingVms: vms.flatMap((vm) => (cloud.missing?.includes(vm.id) === true ? vm.definition.name : [])),
       problem,
       strays,
       createdAtMs,
@@ -120,6 +122,11 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       .filter((vdc) => vdc !== DEFAULT_VDC && !view.vdcs.has(vdc))
       .map((vdc) => ({ field: "vdcs", message: `vdc ${vdc} does not exist` })),
   ],
+  checkConflicts({ name }, view, before) {
+    // Lists show either in the same column.
+    if (before === undefined && view.nodeIdByName.has(name))
+      throw new RoostError({ kind: "exists", what: "node", name }, "choose another name");
+  },
   summarize: ({ driver, region, endpoint }) => `${driver} cloud at ${region || endpoint}`,
   usedBy: ({ id }, view) => listCloudVms(view, id).map(({ definition }) => `VM ${definition.name}`),
   mapSecrets: (cloud, replace) => ({ ...cloud, secret: replace({ place: `cloud/${cloud.id}/secret`, text: cloud.secret }) }),

@@ -26,6 +26,7 @@ export interface SetOptions {
   priority?: string;
   maxLoss?: string;
   replicaNode?: string;
+  cloud?: string[];
   restart?: string;
   rerun?: boolean;
   plan?: boolean;
@@ -45,6 +46,7 @@ export function applySetOptions(
   if (options.machineType !== undefined) plain["machine-type"] = options.machineType === "keep" ? "" : options.machineType;
   if (memory !== undefined) plain["memory"] = memory;
   if (description !== undefined) plain["description"] = description;
+  if (options.cloud !== undefined) plain["clouds"] = options.cloud.filter((cloud) => cloud !== "none");
   if (restart !== undefined) plain["restart"] = restart;
   if (options.bootOrder !== undefined) plain["boot-order"] = options.bootOrder === "default" ? [] : options.bootOrder.split(",");
   for (const text of diskSize) {

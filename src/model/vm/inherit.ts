@@ -5,8 +5,8 @@ import type { VmDefinition } from "./vm.ts";
 
 type Disk = ReceivedDefinition["disks"][number];
 
-/** Removes what belongs to the original alone: its volumes, addresses, hostname, deletion protection and restart priority. */
-export function withoutIdentity({ protected: _protected, context, ...definition }: VmDefinition): VmDefinition {
+/** Removes what belongs to the original alone: its volumes, addresses, hostname, clouds, deletion protection and restart priority. */
+export function withoutIdentity({ protected: _protected, clouds: _clouds, context, ...definition }: VmDefinition): VmDefinition {
   const { hostname: _hostname, reruns: _reruns, ...firstBoot } = context ?? {};
   const disks = definition.disks.map((disk) => {
     const { pool, sizeBytes, format, target, bus, device, readonly, cache } = disk;

@@ -61,6 +61,7 @@ const HOST_ONLY: { [Type in CommandType]?: string | ((command: Command<Type>) =>
   "vm.move-disks": "move its disk",
   "vm.replace-disks": "replace its disk",
   "vm.clone": "clone it",
+  "restore.start": "restore a backup over it",
   "vm-backup.create": "back it up",
   "snapshot.create": "take a snapshot of it",
   "volume.attach": "attach a volume to it",
@@ -72,8 +73,15 @@ const HOST_ONLY: { [Type in CommandType]?: string | ((command: Command<Type>) =>
 
 export function refuseHostOnlyCommand(tx: Transaction, command: Command): void {
   const rule = HOST_ONLY[command.type];
-  const vm = rule !== undefined && "vmId" in command ? tx.get("vms", command.vmId ?? "") : undefined;
+  const vm = rule === undefined ? undefined : tx.get("vms", getVmId(command));
   if (vm?.instance === undefined) return;
   const what = typeof rule === "function" ? rule(command as never) : rule;
   if (what !== undefined) requireOnHost(tx.state, vm, what);
+}
+
+function getVmId(command: Command): string {
+  if (command.type === "snapshot.create") return command.sourceId;
+  if (command.type === "vm.clone") return command.from.id;
+  if (command.type === "restore.start") return command.into.kind === "vm" ? command.into.vmId : "";
+  return "vmId" in command ? (command.vmId ?? "") : "";
 }

@@ -8,7 +8,7 @@ import { formatVmState, allowedActions, type VmAction } from "../../model/vm/lif
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { newVm } from "../../model/vm/new-vm.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
-import { verifyPlacement, checkPlacement, listRequiredPools, nodeName } from "../../model/placement/constraints.ts";
+import { verifyPlacement, checkPlacement, listRequiredPools } from "../../model/placement/constraints.ts";
 import type { Reservation } from "../../model/placement/capacity.ts";
 import { localPoolHint } from "../../model/storage/disk-move.ts";
 import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/storage/trash.ts";
@@ -38,7 +38,7 @@ import { discardImage, requireImagesKept } from "./suspend.ts";
 import { listLocalDisks, withoutHomeNode } from "../../model/storage/disk-transfer.ts";
 import { startColdMigration } from "../storage/disk-transfer.ts";
 import { requireNotSuspended } from "./suspended.ts";
-import { type CloudChoice, CloudPlacer, mergeReasons } from "../../model/cloud/placement.ts";
+import { type CloudChoice, CloudPlacer, mergeReasons, describeChoice } from "../../model/cloud/placement.ts";
 import { grantCloudClaim } from "../cloud/instances.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
@@ -297,7 +297,13 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
     const row = { ...vm, ...decided(vm) };
     const verdict = clouds.choose(vm, reasons);
     if (verdict.choice !== null && isUnclaimed(row) && unknown.length === 0) {
-      placeInCloud(tx, row, verdict.choice, Math.max(vm.generation, floor) + 1);
+      placeInCloud(
+        tx,
+        row,
+        verdict.choice,
+        Math.max(vm.generation, floor) + 1,
+        describeChoice(tx.state, vm, verdict.choice, verdict.reasons),
+      );
       placed.push(vmId);
       continue;
     }
@@ -308,10 +314,9 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   return { ids: placed, refused };
 }
 
-function placeInCloud(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number): void {
-  const { cloudId: nodeId, type } = choice;
+function placeInCloud(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number, why: string): void {
+  const nodeId = choice.cloudId;
   const row = grantCloudClaim(tx, vm, choice, generation);
-  const why = `placed in cloud ${nodeName(tx.state, nodeId)}${type === "" ? "" : ` as ${type}`}${vm.instance === undefined ? ", because no host fits" : ""}`;
   tx.emit("vm.placed", vm.id, vm.definition.name, `${why} (generation ${formatGeneration(generation)})`, nodeId);
   tx.putVm(tx.transitionVm(row, "prolog", why));
   const start = findStartTask(tx, vm.id) ?? enqueue(tx, { action: "deploy", vm: row, cause: "placed" });

@@ -19,3 +19,4 @@ export * from "./vm-hardware.ts";
 export * from "./vm-lifecycle.ts";
 export * from "./vm.ts";
 export * from "./volume.ts";
+export * from "./cloud.ts";

@@ -82,12 +82,15 @@ export function abortMigration(vm: Vm): Form {
 }
 
 export function deleteVm(vm: Vm): Form {
+  const trash = vm.instance === null && { trash: "Move to the trash" };
   return form({
     title: `Delete ${vm.name}`,
-    about: "You can restore a VM from the trash until its retention period expires.",
+    about: trash
+      ? "You can restore a VM from the trash until its retention period expires."
+      : "Its instance and disk in the cloud are deleted.",
     verb: `Delete ${vm.name}`,
     isFinal: true,
-    fields: { disks: { label: "VM and disks", options: { trash: "Move to the trash", now: "Delete permanently" }, isWide: true } },
+    fields: { disks: { label: "VM and disks", options: { ...trash, now: "Delete permanently" }, isWide: true } },
     call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
     command: ({ disks }) => formatCommand(["vm", "delete", vm.name], { now: disks === "now" }),
     redirectTo: () => "/vms",

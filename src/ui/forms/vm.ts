@@ -10,7 +10,7 @@ import { updateForm } from "./vm-update.ts";
 import { formatReplicaAge } from "../../model/storage/replica-status.ts";
 
 export function changeVm(vm: Vm): Form {
-  const { ha, labels, description, restart } = getNextDefinition(vm);
+  const { ha, labels, description, restart, clouds } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     name: { label: "Name", value: vm.name, isNeeded: true },
     restart: { label: "Automatic restart", value: restart || "on-failure", options: RESTART_POLICIES },
@@ -33,6 +33,13 @@ export function changeVm(vm: Vm): Form {
       faults: /max-loss/,
     },
     replicaNode: { label: "Replica node", value: ha?.replicaNode ?? "", placeholder: "Automatic", faults: /replica-node/ },
+    cloud: {
+      label: "Allowed clouds",
+      value: clouds.join(", "),
+      placeholder: "None",
+      help: "Names, or any. Used if no host fits",
+      faults: /clouds/,
+    },
     labels: {
       label: "Labels",
       value: formatPairs(labels).join(", "),
@@ -43,7 +50,8 @@ export function changeVm(vm: Vm): Form {
   };
   const about = "To change CPUs, memory, disks or NICs, use the Hardware tab.";
   const parts = { title: `Edit ${vm.name}`, about, verb: "Save changes", edits: true, fields } as const;
-  return updateForm(vm, parts, (_values, { labels: text, ...plain }) => {
+  return updateForm(vm, parts, (_values, { labels: text, cloud, ...rest }) => {
+    const plain = { ...rest, ...(cloud !== undefined && { cloud: cloud.match(/[^\s,]+/g) ?? ["none"] }) } as typeof rest;
     if (plain["maxLoss"] === "") plain["maxLoss"] = "off";
     if (plain["replicaNode"] === "") plain["replicaNode"] = "auto";
     if (text === undefined) return plain;

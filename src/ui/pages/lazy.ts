@@ -25,3 +25,4 @@ export { Users } from "./access/users.tsx";
 export { VmPage } from "./vm/detail.tsx";
 export { Volumes } from "./storage/volumes.tsx";
 export { WhatIf } from "./ha/what-if.tsx";
+export { Clouds } from "./clouds.tsx";

@@ -26,6 +26,8 @@ export interface Draft {
   ip: string;
   vdc: string;
   node: string;
+  /** A cloud's name, or `any`. Empty: only hosts. */
+  cloud: string;
   /** `a=1, b=2` */
   labels: string;
   user: string;
@@ -114,6 +116,7 @@ function toOverrides(draft: Draft): VmDefinition {
     ...(Object.keys(context).length > 0 && { context }),
     ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
     vdc,
+    ...(draft.cloud !== "" && { clouds: [draft.cloud] }),
     ...toHa(draft),
   };
 }
@@ -143,6 +146,7 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.image === "" ? {} : { context: toContext(draft) }),
     ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
+    ...(draft.cloud !== "" && { clouds: [draft.cloud] }),
     ...toHa(draft),
   };
 }
@@ -159,6 +163,7 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^nics\[0\]\.ip/, "ip"],
   [/^nics/, "network"],
   [/^node/, "node"],
+  [/^clouds/, "cloud"],
   [/^ha\.max-loss/, "maxLoss"],
   [/^labels/, "labels"],
   [/^(context\.)?password/, "password"],

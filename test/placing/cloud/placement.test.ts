@@ -20,7 +20,10 @@ await t.test("a VM goes to a cloud only if it allows that and no host fits", asy
   t.match(cluster.vm("local"), { state: "pending" });
   t.match(cluster.vm("second"), { state: "running", underHa: false, homeNodeId: null, instance: { tunnelEndpoint: /^192/ } });
   t.same(
-    aws.alive.map(({ spec }) => [spec.name, spec.type, spec.image, spec.tunnelPort]),
+    aws.alive
+      .map(({ spec }) => [spec.name, spec.type, spec.image, spec.tunnelPort])
+      .toSorted()
+      .toReversed(),
     [
       ["second", "small", "ami-1", 51_871],
       ["big", "large", "ami-1", 51_871],

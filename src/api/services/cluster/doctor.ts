@@ -28,6 +28,7 @@ import { replicaFindings } from "../../../model/health/disk-replicas.ts";
 import { edgeFindings, tunnelFindings } from "../../../model/health/edges.ts";
 import { scalingFindings } from "../../../model/health/scaling.ts";
 import { scheduleFindings } from "../../../model/schedule/schedule.ts";
+import { cloudFindings } from "../../../model/health/clouds.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -80,6 +81,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     findings.push(...scheduleFindings(look.view, context.nowMs()));
     findings.push(...ignoredLimitFindings(look.view));
+    findings.push(...cloudFindings(look.view), ...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;

@@ -3,7 +3,31 @@ import { RoostError } from "../../../base/errors.ts";
 import { decryptCloud } from "../../../cluster/secrets/cloud-secrets.ts";
 import type { Cloud } from "../../../model/cloud/cloud.ts";
 import type { View } from "../../../model/view.ts";
-import type { CallContext } from "../../context.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
+import { findResource, findVm } from "../../lookup.ts";
+import { CLOUD } from "../../../model/resources/cloud.ts";
+import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
+import { resourceKey, type ResourceKind } from "../../../model/resource.ts";
+
+export const cloudService: ServiceMethods<"CloudService", CallContext> = {
+  async TerminateStrays({ name, instances, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    await propose(context, { type: "cloud.terminate-strays", cloudId: findCloudId(view, name), ids: instances }, requestId);
+    return {};
+  },
+
+  async AbandonInstances({ name, vms, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    if (findCachedResult(context, view, requestId) !== null) return {};
+    const vmIds = vms.map((vm) => findVm(view, vm, "destroy").id);
+    await propose(context, { type: "cloud.abandon", cloudId: findCloudId(view, name), vmIds }, requestId);
+    return {};
+  },
+};
+
+function findCloudId(view: View, name: string): string {
+  return resourceKey(findResource(CLOUD as unknown as ResourceKind, [...view.clouds.values()], name, "destroy"));
+}
 
 const CONNECTION_FIELDS = ["endpoint", "accessKeyId", "caFingerprint", "secret"] as const;
 

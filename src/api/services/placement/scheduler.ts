@@ -20,6 +20,7 @@ import { nodeName } from "../../messages/convert.ts";
 import { findNode, findVm, asState } from "../../lookup.ts";
 import { runPaced, runPacedOnce } from "../../time-slicing.ts";
 import { parseSettings } from "../../../model/parse-settings.ts";
+import { explainClouds } from "../../../model/cloud/placement.ts";
 
 export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
   async ExplainVm(request, context) {
@@ -37,6 +38,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       decision: toDecision(view, answer),
       verdicts: (answer.regenerated?.verdicts ?? []).map(toVerdict),
       identical: answer.same,
+      clouds: explainClouds(view, vm),
       problem: answer.problem ?? "",
       verdictsNow: (answer.now?.verdicts ?? []).map(toVerdict),
       whyNot: request.whyNot === "" ? [] : (await runPaced(context, whyNotInSteps(state, vm.id, node))).map(toWhyNot),

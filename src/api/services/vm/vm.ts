@@ -16,7 +16,7 @@ import type { CommandResult } from "../../../state/outcome.ts";
 import { actorName } from "../../auth/authenticate.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { validateCloudConfig } from "../../vm/cloud-config.ts";
-import { nodeName, toDefinition, toHistory, toVm } from "../../messages/convert.ts";
+import { nodeName, toDefinition, toHistory, toVm, toCloudInstance } from "../../messages/convert.ts";
 import { precheckDisks, planCreate } from "../../vm/create-dry-run.ts";
 import { findDeletion, findNode, findVm, tryFindVolume, paginate, asState } from "../../lookup.ts";
 import { trashMethods } from "./trash.ts";
@@ -50,6 +50,7 @@ import { waitForNodes } from "../../wait-for-nodes.ts";
 import { resolveOrigin } from "../../vm/origin.ts";
 import { requireNoDetached } from "../../../model/storage/detached-disks.ts";
 import { findCopyBlocker, withoutCopied } from "../../../model/storage/disk-transfer.ts";
+import { requireOnHost } from "../../../model/cloud/cloud.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -171,6 +172,7 @@ async function migrate(request: MigrateVmRequest__Output, context: CallContext):
   if (first !== null) return cachedResponse(context, before, { name: request.vm, first });
   const view = await waitForAbortedMigration(context, before, findVm(before, request.vm));
   const vm = findVm(view, request.vm);
+  requireOnHost(view, vm, "migrate it");
   const { mode } = request;
   if (mode !== "" && mode !== "live" && mode !== "cold") throw invalid("mode", `expected live or cold, not ${JSON.stringify(mode)}`);
   if (mode === "live" || (mode === "" && vm.claim !== null)) return await migrateLive(request, vm, view, context);
@@ -244,6 +246,7 @@ async function requestAction(
   const action = requested === "resume" ? chooseResumeAction(vm) : requested;
   const node = only === "" ? null : findNode(view, only);
   const nodeId = node?.id ?? null;
+  if (node !== null) requireOnHost(view, vm, "start it on a node");
   if (vm.claim === null) requirePlaceable(view, vm, node, force);
   else if (node !== null) requireOnNode(view, vm, vm.claim.nodeId, node);
   if (!force && (action === "shutdown" || action === "restart" || action === "delete")) await requireDisksInPlace(context, view, vm);
@@ -337,6 +340,7 @@ async function dryRunCreate(
     hold: request.hold,
     requestedNode: request.node,
     node: nodeName(view, vm.claim?.nodeId ?? null),
+    instance: toCloudInstance(view, vm),
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),
     warnings: vm.warnings,
     ha: judge(vm),

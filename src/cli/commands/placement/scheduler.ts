@@ -304,6 +304,7 @@ function formatExplanation(io: Io, answer: ExplainVmResponse__Output): string {
       ],
     ]);
   }
+  text += formatFields([["Clouds", answer.clouds.join("; ")]]);
   if (answer.problem !== "") text += formatFields([["Note", answer.problem]]);
   if (answer.verdicts.length > 0) text += `\n${verdictTable(answer.verdicts)}`;
   else if (decision !== null) {

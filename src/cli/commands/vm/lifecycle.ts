@@ -275,7 +275,7 @@ function addDelete(vm: RoostCommand, io: Io): void {
 
 /** Only a VM whose disks go to the trash can be restored. */
 function describeUndo(vms: readonly Vm__Output[], bypassesTrash: boolean): string {
-  const restorable = bypassesTrash ? 0 : vms.filter((vm) => listDataDisks(vm).length > 0).length;
+  const restorable = bypassesTrash ? 0 : vms.filter((vm) => vm.instance === null && listDataDisks(vm).length > 0).length;
   if (restorable === 0) return "This cannot be undone.";
   const which = restorable < vms.length ? "those with disks" : restorable === 1 ? "it" : "them";
   return `You can restore ${which} for a limited time with \`roost vm undelete\`.`;
@@ -303,6 +303,7 @@ function listDataDisks(vm: Vm__Output): Disk__Output[] {
 }
 
 function describeDataLoss(vm: Vm__Output): string {
+  if (vm.instance !== null) return `${describeVm(vm)}, and its disk in cloud ${vm.instance.cloud} does not go to the trash`;
   const disks = listDataDisks(vm);
   return `${describeVm(vm)}${disks.length === 0 ? "" : ` and has ${disks.map(formatDisk).join(", ")}`}`;
 }

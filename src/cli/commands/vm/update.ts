@@ -64,6 +64,7 @@ export function addVmChanges(vm: RoostCommand): void {
     )
     .option("--priority <n>", "HA restart priority; VMs with higher values restart first")
     .addOptions(REPLICA_OPTIONS)
+    .option("--cloud <cloud...>", "Clouds in which the VM may run if no host fits, `any` or `none`")
     .option("--restart <when>", "Restart policy: never, on-failure or always")
     .option("--description <text>", "Free-form description")
     .option("--name <name>", "Rename the VM")

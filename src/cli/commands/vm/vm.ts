@@ -34,6 +34,7 @@ import { printVmsByDatacenter } from "../cluster/datacenter.ts";
 import { addCloneCommand } from "./clone.ts";
 import { formatReplica, formatReplicaAge } from "../../../model/storage/replica-status.ts";
 import { addFailoverCommand } from "./failover.ts";
+import { formatInstance } from "../../../model/cloud/format.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -114,12 +115,13 @@ function vmNote(vm: FetchedVm): string {
   if (vm.desired === "deleted" && vm.state !== "deleted") return "deleting";
   if (vm.quiescedBy !== "") return `quiesced ${formatQuiesced(vm)}`;
   if (vm.hold) return `on hold; release it with \`roost vm start ${vm.name}\``;
-  const first = vm.pendingReasons[0];
+  const first = vm.pendingReasons.find(({ code }) => code === "cloud") ?? vm.pendingReasons[0];
   if (first !== undefined && vm.requestedNode !== "")
     return `${first.detail}; run \`roost vm start ${vm.name}\` to let the VM start on any node`;
   if (first !== undefined) return first.detail;
   if (vm.unpinnedReason !== "") return `CPUs not pinned: ${vm.unpinnedReason}`;
   if (vm.reason !== "") return vm.reason;
+  if (vm.instance !== null) return `in cloud ${vm.instance.cloud}`;
   return vm.restartPendingFields.length > 0
     ? `restart pending: ${vm.restartPendingFields.join(", ")}`
     : shortenWarning(vm.warnings[0] ?? "");
@@ -188,7 +190,9 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
           (vm.hold ? ", on hold (not scheduled)" : "") +
           (vm.requestedNode === "" ? "" : `, only on ${vm.requestedNode}`),
       ],
-      ["Node", vm.node === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
+      ["Cloud", formatInstance(vm.instance)],
+      ["Allowed clouds", definition?.clouds.join(", ") ?? ""],
+      ["Node", vm.nodeId === "" ? "" : `${vm.node}, generation ${formatGeneration(vm.generation)}`],
       ["Home node", vm.homeNode],
       ["Guest agent", formatGuest(vm)],
       ["Quiesced", formatQuiesced(vm)],
@@ -271,7 +275,7 @@ export function addVmCommands(program: RoostCommand, io: Io): void {
       await showEach(session, names, {
         find: async (name) => {
           const vm = await getVm(session, name, true);
-          return vm.node === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
+          return vm.nodeId === "" ? vm : (await withUsage(session, [vm], [vm.nodeId]))[0]!;
         },
         json: session.json("Vm"),
         text: (found) => formatVm(io, found, { firewalls, forwards } as NetworkRules),

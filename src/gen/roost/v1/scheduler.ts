@@ -45,6 +45,8 @@ export interface ExplainVmResponse__Output {
   verdictsNow: NodeVerdict__Output[];
   whyNot: WhyNot__Output[];
   read: ReadInfo__Output | null;
+  /** Why the VM is or is not in a cloud. Empty if it allows none. */
+  clouds: string[];
 }
 export type ExplainVmResponse = Sent<ExplainVmResponse__Output>;
 

@@ -249,6 +249,7 @@ export interface Vm__Output {
   definition: VmDefinition__Output | null;
   /** The node that holds the VM's claim, if any. */
   nodeId: string;
+  /** The name of that node, or of the cloud that is running the VM. */
   node: string;
   generation: number;
   haEnabled: boolean;
@@ -300,8 +301,20 @@ export interface Vm__Output {
   backupDisks: BackupDisk__Output[];
   /** Set if its local disks are replicated. */
   replica: DiskReplica__Output | null;
+  /** Set while the VM exists in a cloud, even if it is stopped. */
+  instance: CloudInstance__Output | null;
 }
 export type Vm = Sent<Vm__Output>;
+
+export interface CloudInstance__Output {
+  cloud: string;
+  /** The cloud's own id. Empty until it has confirmed the launch. */
+  id: string;
+  /** Empty if the cloud has no instance types. */
+  type: string;
+  costPerHour: number;
+}
+export type CloudInstance = Sent<CloudInstance__Output>;
 
 /** The copy of a VM's local disks on a second node. */
 export interface DiskReplica__Output {

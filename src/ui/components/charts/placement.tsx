@@ -4,17 +4,18 @@ import { Table } from "../table.tsx";
 import type { JSX } from "preact";
 import type { ExplainVmResponse__Output, NodeVerdict__Output, WhyNot__Output } from "../../../gen/roost/v1/scheduler.ts";
 import { nodeBadge } from "../../view-models/node-state.ts";
-import { type Node, nodes, useQuery, type VmRow } from "../../client/store.ts";
+import { type Node, nodes, useQuery, type VmRow, type Vm } from "../../client/store.ts";
 import { formatNumber, formatShortfall, formatTime, formatFree } from "../../format/text.ts";
 import { isPending } from "../../view-models/vm-state.ts";
 import { Skeleton, ErrorMessage, Prose } from "../basics.tsx";
 import { RemedyButton } from "../remedy.tsx";
 import { capacityMib, freeMemoryMib, vmMemoryMib, sizeStyle } from "../../view-models/sizes.ts";
+import { capitalize } from "../../../base/text/case.ts";
 
 /** In a larger cluster, only the best candidates are shown. */
 const MAX_NODES = 12;
 
-export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
+export function PlacementTab({ vm }: { vm: Vm }): JSX.Element {
   const { value, error } = useQuery<ExplainVmResponse__Output>(`/vms/${vm.id}/explain?whyNot=all`, [
     "node",
     "vm",
@@ -22,6 +23,8 @@ export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
     "cluster.setting",
   ]).value;
   if (value === null) return error === null ? <Skeleton /> : <ErrorMessage what="Could not load the placement details." error={error} />;
+  const clouds = value.clouds.map((text) => <p key={text}>{capitalize(text)}.</p>);
+  if (vm.instance !== null) return <div class="stack">{clouds}</div>;
   const answers = value.whyNot;
   const easiest = answers.find((answer) => !answer.fits && answer.possible);
   const verdicts = isPending(vm) ? value.verdictsNow : value.verdicts;
@@ -30,6 +33,7 @@ export function PlacementTab({ vm }: { vm: VmRow }): JSX.Element {
       <section class="stack">
         <h2>{isPending(vm) ? "Where it could run" : "Where it could migrate"}</h2>
         <PlacementChart vm={vm} answers={answers} verdicts={value.verdictsNow} />
+        {clouds}
       </section>
       <div class="two">
         {verdicts.length > 0 && <Decision vm={vm} answer={value} verdicts={verdicts} />}

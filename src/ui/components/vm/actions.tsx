@@ -27,10 +27,16 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
   );
   const unlessIn = (...states: string[]): string | null => (states.includes(vm.state) ? null : describeState(vm));
   const hasBackupDisk = (state: string): boolean => vm.backupDisks.some((disk) => disk.state === state);
+  const isOnHost = vm.instance === null;
   const isOn = vm.desired === "on" && vm.state !== "failed";
   return (
     <div class="acts">
-      <Action kind={vm.state === "running" ? "main" : undefined} vdc={vdc} onClick={() => openConsole(vm)}>
+      <Action
+        kind={vm.state === "running" ? "main" : undefined}
+        vdc={vdc}
+        blocked={isOnHost ? null : "the VM is in a cloud"}
+        onClick={() => openConsole(vm)}
+      >
         Console
       </Action>
       {vm.state === "paused"
@@ -40,25 +46,33 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
         ? dialog("Stop", disabledReason(vm, VM_ACTIONS.stop), (forms) => forms.stopVm(vm))
         : direct(vm.state === "suspended" ? VM_ACTIONS.resume : VM_ACTIONS.start, "main")}
       <Menu label="More">
-        {vm.state === "migrating" ? (
-          <FormButton form={(forms) => forms.abortMigration(vm)}>Cancel migration</FormButton>
-        ) : (
-          <FormButton blocked={unlessIn("running", "paused", "stopped")} form={(forms) => forms.migrateVm(vm)}>
-            Migrate
-          </FormButton>
+        {isOnHost && (
+          <>
+            {vm.state === "migrating" ? (
+              <FormButton form={(forms) => forms.abortMigration(vm)}>Cancel migration</FormButton>
+            ) : (
+              <FormButton blocked={unlessIn("running", "paused", "stopped")} form={(forms) => forms.migrateVm(vm)}>
+                Migrate
+              </FormButton>
+            )}
+            {direct(VM_ACTIONS.pause)}
+            {dialog("Suspend to disk", unlessIn("running"), (forms) => forms.suspendVm(vm))}
+            {dialog("Force restart", disabledReason(vm, { action: "force-restart" }), (forms) => forms.resetVm(vm))}
+          </>
         )}
-        {direct(VM_ACTIONS.pause)}
-        {dialog("Suspend to disk", unlessIn("running"), (forms) => forms.suspendVm(vm))}
-        {dialog("Force restart", disabledReason(vm, { action: "force-restart" }), (forms) => forms.resetVm(vm))}
         {dialog("Force stop", disabledReason(vm, { action: "force-shutdown" }), (forms) => forms.forceStopVm(vm))}
         <hr />
         {dialog("Edit details", null, (forms) => forms.changeVm(vm))}
-        {dialog("Set guest password", unlessIn("running"), (forms) => forms.setGuestPassword(vm))}
-        {dialog("Update SSH keys", unlessIn("running"), (forms) => forms.changeGuestKey(vm))}
-        {dialog("Clone", null, (forms) => forms.cloneVm(vm))}
-        {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
-        {dialog("Create image", null, (forms) => forms.captureImage(vm))}
-        {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
+        {isOnHost && (
+          <>
+            {dialog("Set guest password", unlessIn("running"), (forms) => forms.setGuestPassword(vm))}
+            {dialog("Update SSH keys", unlessIn("running"), (forms) => forms.changeGuestKey(vm))}
+            {dialog("Clone", null, (forms) => forms.cloneVm(vm))}
+            {dialog("Create template", vm.state === "stopped" ? null : "stop the VM first", (forms) => forms.createTemplate(vm))}
+            {dialog("Create image", null, (forms) => forms.captureImage(vm))}
+            {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
+          </>
+        )}
         {vm.replica !== null &&
           dialog("Fail over", vm.replica.syncedAtMs === 0 ? "its first sync is not complete" : null, (forms) => forms.failOverVm(vm))}
         {hasBackupDisk("restoring") && dialog("Resume restore", null, (forms) => forms.resumeRestore(vm))}

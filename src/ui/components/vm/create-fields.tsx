@@ -3,7 +3,12 @@ import { useComputed, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { formatMib } from "../../../base/units.ts";
-import type { ListNetworksResponse__Output, ListPoolsResponse__Output, ListVdcsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type {
+  ListCloudsResponse__Output,
+  ListNetworksResponse__Output,
+  ListPoolsResponse__Output,
+  ListVdcsResponse__Output,
+} from "../../../gen/roost/v1/resource.ts";
 import { isGranted } from "../../../model/access/grant-list.ts";
 import { canUseNetwork } from "../../../model/network/tenancy.ts";
 import type { HaVerdict__Output } from "../../../gen/roost/v1/vm.ts";
@@ -44,6 +49,9 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
   const networks =
     useQuery<ListNetworksResponse__Output>("/networks", ["network"]).value.value?.networks.filter((one) => canUseNetwork(one, draft.vdc)) ??
     [];
+  const clouds =
+    useQuery<ListCloudsResponse__Output>("/clouds", ["cloud"]).value.value?.clouds.filter((one) => one.vdcs.includes(draft.vdc)) ?? [];
+  const cloudOptions = { "": "None", any: "Any", ...choices(clouds.map(({ name }) => name)) };
   const names = networks.map(({ name }) => name);
   const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
   // The selected network may be another vdc's.
@@ -147,6 +155,8 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
         {hosts.length > 0 && input("node", { label: "Node", options: nodeOptions })}
+        {(clouds.length > 0 || draft.cloud !== "") &&
+          input("cloud", { label: "Cloud", options: cloudOptions, help: "Used if no host fits" })}
         {hosts.length > 1 &&
           input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
       </div>

@@ -50,6 +50,7 @@ export function CreateVm(): JSX.Element {
     vdc: selectableVdcs()[0] ?? "default",
     ip: "",
     node: "",
+    cloud: "",
     labels: "",
     maxLoss: "",
     user: "",

@@ -39,6 +39,7 @@ import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-model
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { SnapshotsTab } from "../storage/snapshots.tsx";
 import { formatReplica } from "../../../model/storage/replica-status.ts";
+import { formatInstance } from "../../../model/cloud/format.ts";
 
 const TABS = {
   summary: "Summary",
@@ -75,8 +76,8 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
   if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`Could not load ${row.name}.`} error={error} />;
   // The Placement tab reveals nodes, which tenants may not see.
-  const { where: _, ...others } = TABS;
-  const tabs = canViewCluster() ? TABS : others;
+  const hidden = [...(canViewCluster() ? [] : ["where"]), ...(vm.instance === null ? [] : ["snapshots", "backups"])];
+  const tabs = Object.fromEntries(Object.entries(TABS).filter(([key]) => !hidden.includes(key)));
   const tab = activeTab(tabs);
   return (
     <>
@@ -107,7 +108,8 @@ function Header({ vm }: { vm: Vm }): JSX.Element {
           <p aria-live="polite">
             {!hasQuorum.value && "Last known state: "}
             <StatusBadge shape={shape}>{word}</StatusBadge>
-            {vm.node !== "" && (
+            {vm.instance !== null && ` in cloud ${vm.instance.cloud}`}
+            {vm.nodeId !== "" && (
               <>
                 {" "}
                 on <NodeName name={vm.node} />
@@ -165,6 +167,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <DetailRow name="Memory" value={formatMib(memoryMib)} />
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
+            {vm.instance !== null && <DetailRow name="Cloud" value={formatInstance(vm.instance)} />}
             <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
             {vm.replica !== null && <ReplicaRow vm={vm} />}
             <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
@@ -180,9 +183,9 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             </FormButton>
           </div>
         </section>
-        <LastOutput vm={vm} />
+        {vm.instance === null && <LastOutput vm={vm} />}
       </div>
-      {vm.node !== "" && <UsageCharts of={{ vm: vm.name }} memoryMib={memoryMib} />}
+      {vm.nodeId !== "" && <UsageCharts of={{ vm: vm.name }} memoryMib={memoryMib} />}
     </div>
   );
 }

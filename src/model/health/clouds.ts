@@ -1,0 +1,38 @@
+/** Findings about clouds, from what the leader has reported. Pure. */
+import { formatList } from "../../base/text/format-list.ts";
+import { sortedRows } from "../resource.ts";
+import type { View } from "../view.ts";
+import { type Finding, findingSubject } from "./doctor.ts";
+
+export function cloudFindings(view: View): Finding[] {
+  const found: Finding[] = [];
+  for (const { id, name, problem, strays = [], missing = [] } of sortedRows(view.clouds)) {
+    const about = { where: "cluster", subject: `cloud ${name}` };
+    if (problem !== undefined)
+      found.push({
+        code: "cloud",
+        severity: view.claimsByNode.has(id) ? "error" : "warning",
+        ...about,
+        what: `${problem}; no VM is placed there, and the states of its VMs may be out of date`,
+        do: `check its endpoint and credentials with \`roost cloud show ${name}\`; if it is gone for good, run \`roost cloud abandon ${name}\``,
+      });
+    if (strays.length > 0)
+      found.push({
+        code: "cloud-strays",
+        severity: "warning",
+        ...about,
+        what: `instances that belong to no VM are costing money: ${formatList(strays)}`,
+        do: `terminate them with \`roost cloud terminate-strays ${name}\``,
+      });
+    for (const { definition } of missing.flatMap((vmId) => view.vms.get(vmId) ?? []).filter((vm) => vm.instance?.cloudId === id))
+      found.push({
+        code: "cloud-missing",
+        severity: "error",
+        where: "cluster",
+        ...findingSubject("vm", definition.name),
+        what: `cloud ${name} no longer lists it, but has not reported it as terminated`,
+        do: `look for it in the cloud; if it is gone, run \`roost cloud abandon ${name} ${definition.name}\``,
+      });
+  }
+  return found;
+}

@@ -1,0 +1,16 @@
+import t from "tap";
+import { cloudCluster } from "../../support/cluster/clouds.ts";
+import { runCloudFaults } from "./faults.ts";
+
+await t.test("random faults", (t) => runCloudFaults(t, 1, 300));
+
+await t.test("a request that reaches the cloud after a later one was refused is cleaned up", async (t) => {
+  const { addCloud, createVm, pass, vm } = await cloudCluster(t);
+  const aws = await addCloud("aws");
+  const faults = ["late", "no-capacity"] as const;
+  let launches = 0;
+  aws.fault = (method) => (method === "launch" ? (faults[launches++] ?? null) : null);
+  await createVm("web");
+  await pass(80);
+  t.same([aws.instances.length, aws.alive.map(({ id }) => id)], [2, [vm("web").instance?.id]]);
+});

@@ -1,0 +1,31 @@
+/** The forms on the Clouds page that terminate strays and abandon instances. */
+import type { State } from "../../src/state/state.ts";
+import type { Case } from "../support/web/form-case.ts";
+
+const CONNECTION = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "secret" } as const;
+
+/** @param must runs command lines, and throws if one fails */
+export function listCloudCases(state: State, must: (...lines: string[]) => Promise<void>): Record<string, Case> {
+  return {
+    terminateStrays: {
+      async before() {
+        await must("roost vm create remote --image debian-13 --network none --stopped");
+        const vm = state.vms.get(state.vmIdByName.get("remote")!)!;
+        const instance = { cloudId: "aws", generation: 1, type: "small", image: "ami-1", costPerHour: 0, id: "i-1" };
+        state.write({ table: "vms", key: vm.id, row: { ...vm, instance } });
+        const spec = { id: "aws", name: "aws", ...CONNECTION, images: {}, instanceTypes: [], maxVms: 1, vdcs: ["default"] };
+        state.write({ table: "clouds", key: "aws", row: { ...spec, strays: ["i-2"], missing: [vm.id], revision: 1 } });
+      },
+      at: "/clouds",
+      press: ["Terminate strays*"],
+      would: /i-2/,
+    },
+    abandonInstances: {
+      at: "/clouds",
+      press: ["Abandon instances*"],
+      would: /remote/,
+      shows: "0/1",
+      after: () => must("roost vm delete remote --yes", "roost cloud delete aws --yes"),
+    },
+  };
+}
