@@ -50,7 +50,7 @@ export async function startTimedHost(t: Test, createService: (store: Store, cloc
       await lead();
     },
     changeLeader: (): void => void (leader = createService(store, clock, server.newId)),
-    applyService(flags = ""): Promise<string> {
+    applyService: (flags = ""): Promise<string> => {
       const vm = "{cpus: 1, memory: 64MiB, disks: [{size: 1GiB}]}";
       host.files.set("farm.yaml", `name: farm\nroles:\n  web: {vm: ${vm}, min: 2, max: 8, autoscale: {cpu-percent: 50}}\n`);
       return run(`service apply -f farm.yaml ${flags}`);
