@@ -250,13 +250,8 @@ const CASES: Record<string, Case> = {
   ...listStorageCases(cluster),
   takeOverPool: {
     before() {
-      const missing = {
-        poolId: state.poolIdByName.get("fast"),
-        available: false,
-        problem: "its marker is missing",
-        totalBytes: 0,
-        freeBytes: 0,
-      };
+      const poolId = state.poolIdByName.get("fast");
+      const missing = { poolId, available: false, problem: "its marker is missing", totalBytes: 0, freeBytes: 0 };
       return tellOf("n2", { pools: [...nodeNamed("n2").info!.pools, missing] });
     },
     at: "/storage",
@@ -541,7 +536,7 @@ t.test("no form is without a case", (t) => {
 
 async function openForm({ at, press, row }: Case): Promise<void> {
   const path = at.replace("LAST", () => `t${Math.max(...[...state.tasks.keys()].map((id) => Number(id.slice(1))))}`);
-  // The page is not loaded anew, which would double the time of this test.
+  // Reloading the page would double the time of this test.
   for (const next of ["/nowhere", path])
     await page.evaluate(`history.pushState(null, "", "${next}"), dispatchEvent(new Event("popstate"))`);
   const place = row === undefined ? page : page.locator("tr", { hasText: row });

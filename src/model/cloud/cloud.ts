@@ -39,7 +39,7 @@ export interface CloudSpec {
   caFingerprint: string;
   /** The secret access key or the API token. Encrypted in the state. */
   secret: string;
-  /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. A `roost` cloud defaults to its image of the same name. */
+  /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. With the `roost` driver, the default is the same name. */
   images: Record<string, string>;
   /** A VM gets the cheapest type that is large enough. If there are none, which only `roost` allows, it gets the size that it asks for. */
   instanceTypes: InstanceType[];

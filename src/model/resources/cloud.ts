@@ -104,7 +104,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     const { id, name, driver, endpoint, region, accessKeyId, caFingerprint, images, maxVms, vdcs } = cloud;
     const vms = listCloudVms(view, id);
     return {
-      ...{ id, name, driver, endpoint, region, accessKeyId, caFingerprint, secret: "", images, maxVms, vdcs },
+      id, name, driver, endpoint, region, accessKeyId, caFingerprint, secret: "", images, maxVms, vdcs,
       instanceTypes: instanceTypes.map(formatInstanceType),
       maxCostPerHour: maxCostPerHour === undefined ? undefined : fromMicros(maxCostPerHour),
       vms: vms.map(({ definition }) => definition.name),
@@ -133,7 +133,8 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
 };
 
 function formatSpending({ costPerHour, maxCostPerHour }: Cloud__Output): string {
-  return `${formatRate(costPerHour)}${maxCostPerHour === undefined ? "" : `/${formatRate(maxCostPerHour)}`}`;
+  // Over REST, an unset field is null.
+  return `${formatRate(costPerHour)}${typeof maxCostPerHour === "number" ? `/${formatRate(maxCostPerHour)}` : ""}`;
 }
 
 function parseInstanceType(given: string, index: number): InstanceType {
@@ -153,7 +154,7 @@ function formatInstanceType({ name, cpus, memoryMib, costPerHour }: InstanceType
 
 function validateCloud(cloud: CloudSpec): Violation[] {
   const { name, driver, endpoint, region, instanceTypes, maxVms } = cloud;
-  const isEc2 = driver === "ec2";
+  const isEc2 = driver !== "roost";
   const required = isEc2 ? (["region", "accessKeyId", "instanceTypes"] as const) : (["endpoint", "caFingerprint"] as const);
   const unused = isEc2 ? (["caFingerprint"] as const) : (["region", "accessKeyId"] as const);
   const rules: (readonly [isBroken: boolean, field: string, message: string])[] = [

@@ -46,7 +46,8 @@ export function addUnwanted(tx: Transaction, cloudId: string, keys: readonly str
 }
 
 /** A request that timed out earlier may still reach the cloud after it has refused a later one. */
-export function onLaunchRefused(tx: Transaction, vm: Vm, { isLaunched: _, ...instance }: VmInstance): Vm {
+export function onLaunchRefused(tx: Transaction, vm: Vm, launched: VmInstance): Vm {
+  const { isLaunched: _, ...instance } = launched;
   addUnwanted(tx, instance.cloudId, [formatLaunchKey({ vmId: vm.id, generation: instance.generation })]);
   return { ...vm, instance };
 }

@@ -22,7 +22,8 @@ export async function runCloudFaults(t: Test, seed: number, steps: number): Prom
   }
   await createVm("model", "--memory 2GiB --cloud any --network none");
   const { definition: model } = vm("model");
-  const disks = model.disks.map(({ volumeId: _, ...disk }) => disk);
+  const disks = structuredClone(model.disks);
+  for (const disk of disks) delete disk.volumeId;
   const request = (vmId: string, action: VmAction): Promise<unknown> =>
     store.propose({ type: "vm.desire", vmId, action, nodeId: null }, { actor: "test" }).catch((thrown: unknown) => {
       if (!(thrown instanceof RoostError)) throw thrown;
@@ -51,7 +52,7 @@ export async function runCloudFaults(t: Test, seed: number, steps: number): Prom
     const found = clouds.flatMap(({ alive }) => alive).find(({ vmId }) => vmId === id);
     t.ok(state in settled && found?.state === (instance && settled[state]), `${id} is ${state}, and its instance is ${found?.state}`);
   }
-  for (const id of [...store.state.vms.keys()]) await request(id, "delete");
+  for (const id of new Set(store.state.vms.keys())) await request(id, "delete");
   await pass(60);
   t.same([store.state.vms.size, store.state.tasksByObject.size, clouds.flatMap(({ alive }) => alive)], [0, 0, []], "nothing is left");
 }

@@ -59,7 +59,7 @@ export async function cloudCluster(t: Test) {
 
   const step = async (): Promise<void> => {
     for (const service of services) await service.run(store.term);
-    for (const taskId of [...(store.state.tasksByNode.get(nodeId) ?? [])])
+    for (const taskId of new Set(store.state.tasksByNode.get(nodeId)))
       for (const { path, attempt, generation } of store.state.tasks.get(taskId)!.jobs.filter(isDispatched)) {
         const result = { taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [] as never[] } as const;
         await store.propose({ type: "task.answer", ...result }, { actor: "test" });
@@ -81,17 +81,17 @@ export async function cloudCluster(t: Test) {
     run,
     roost,
     vm: (name: string): Vm => store.state.vms.get(store.state.vmIdByName.get(name) ?? "")!,
-    async addCloud(name: string, flags = TYPES): Promise<FakeCloud> {
+    addCloud: async (name: string, flags = TYPES): Promise<FakeCloud> => {
       await roost(`cloud create ${name} --region ${name}-1 ${EC2} ${flags}`);
       return getCloud(name);
     },
     /** By default, one that is too large for the host. */
     createVm: (name: string, flags = "--memory 2GiB --cloud any") => roost(`vm create ${name} --image debian ${flags}`),
-    async pass(seconds: number): Promise<void> {
+    pass: async (seconds: number): Promise<void> => {
       for (let ms = 0; ms < seconds * 1_000; ms += STEP_MS) await step();
     },
     /** The old leader's requests are still in flight. */
-    changeLeader(): void {
+    changeLeader: (): void => {
       store.leads = { ...store.leads, term: ++store.term };
     },
   };

@@ -80,7 +80,6 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     findings.push(...tunnelFindings(look.view, context.nowMs()));
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
     findings.push(...scheduleFindings(look.view, context.nowMs()));
-    findings.push(...ignoredLimitFindings(look.view));
     findings.push(...cloudFindings(look.view), ...ignoredLimitFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));

@@ -487,7 +487,7 @@ export interface CreateCloudRequest__Output {
   caFingerprint: string;
   /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
   secret: string;
-  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. A roost cloud defaults to its image of the same name. */
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
   instanceTypes: string[];
@@ -527,7 +527,7 @@ export interface UpdateCloudRequest__Output {
   caFingerprint: string;
   /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
   secret: string;
-  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. A roost cloud defaults to its image of the same name. */
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
   instanceTypes: string[];
