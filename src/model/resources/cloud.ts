@@ -104,7 +104,17 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     const { id, name, driver, endpoint, region, accessKeyId, caFingerprint, images, maxVms, vdcs } = cloud;
     const vms = listCloudVms(view, id);
     return {
-      id, name, driver, endpoint, region, accessKeyId, caFingerprint, secret: "", images, maxVms, vdcs,
+      id,
+      name,
+      driver,
+      endpoint,
+      region,
+      accessKeyId,
+      caFingerprint,
+      secret: "",
+      images,
+      maxVms,
+      vdcs,
       instanceTypes: instanceTypes.map(formatInstanceType),
       maxCostPerHour: maxCostPerHour === undefined ? undefined : fromMicros(maxCostPerHour),
       vms: vms.map(({ definition }) => definition.name),

@@ -22,8 +22,7 @@ await t.test("a VM goes to a cloud only if it allows that and no host fits", asy
   t.same(
     aws.alive
       .map(({ spec }) => [spec.name, spec.type, spec.image, spec.tunnelPort])
-      .toSorted()
-      .toReversed(),
+      .toSorted(([a], [b]) => String(b).localeCompare(String(a))),
     [
       ["second", "small", "ami-1", 51_871],
       ["big", "large", "ami-1", 51_871],
