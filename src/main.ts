@@ -28,6 +28,7 @@ const handlers: Handlers = {
   schedulerReplay: async (files, options) => (await import("./offline/scheduler.ts")).schedulerReplay(files, options),
   schedulerRebalance: async (cluster, options) => (await import("./offline/scheduler.ts")).schedulerRebalance(cluster, options),
   schedulerWhatIf: async (cluster, script) => (await import("./offline/scheduler.ts")).schedulerWhatIf(cluster, script),
+  testPlugin: async (program, options) => (await import("./offline/driver-test.ts")).testPlugin(program, options),
 };
 
 async function main(words: string[]): Promise<void> {

@@ -51,6 +51,7 @@ const ROOT: Overview = {
         install: "Install roost as a system service",
         uninstall: "Remove the roost system service",
         config: "Show the configuration of this host's agent",
+        driver: "List drivers and plugins, and test a plugin",
         state: "Back up and restore the cluster state",
         datacenter: "Show the health of all datacenters",
       },

@@ -57,6 +57,7 @@ export const NO_DRY_RUN: ReadonlySet<string> = new Set([
   "login",
   "ui",
   "cluster bench",
+  "driver test",
   "storage ceph",
   "vm console",
   "vm ssh",

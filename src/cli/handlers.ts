@@ -1,6 +1,14 @@
 /** Higher-layer functions that the CLI calls. src/main.ts supplies them and loads each one lazily. */
 import type { ConfigKey } from "../model/node/config.ts";
-import type { ReaddressReport, RecoverOptions, RecoverReport, RejoinReport, RestoreReport } from "../model/cluster/offline-reports.ts";
+import type {
+  DriverTestOptions,
+  DriverTestResult,
+  ReaddressReport,
+  RecoverOptions,
+  RecoverReport,
+  RejoinReport,
+  RestoreReport,
+} from "../model/cluster/offline-reports.ts";
 
 /** Flags as the user typed them. The daemon merges them with the environment and the config file (resolveConfig). */
 export interface DaemonOptions {
@@ -68,6 +76,8 @@ export interface Handlers {
     options: { maxMib: number | null; maxSteps: number | null; minGain?: number },
   ) => Promise<OfflineResult>;
   schedulerWhatIf: (cluster: string, script: string) => Promise<OfflineResult>;
+  /** Runs the contract suite against a plugin, and yields the result of each case. */
+  testPlugin: (program: string, options: DriverTestOptions) => Promise<AsyncIterable<DriverTestResult>>;
 }
 
 export interface UpgradeResult {

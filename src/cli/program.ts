@@ -16,6 +16,7 @@ import { addEventCommands } from "./commands/cluster/events.ts";
 import { addLogCommand } from "./commands/node/log.ts";
 import { addDoctorCommand } from "./commands/cluster/doctor.ts";
 import { addDaemonCommands } from "./commands/node/daemon.ts";
+import { addDriverCommands } from "./commands/node/driver.ts";
 import { addHaCommands } from "./commands/ha/ha.ts";
 import { addLimitCommands } from "./commands/limits.ts";
 import { addSchedulerCommands } from "./commands/placement/scheduler.ts";
@@ -111,6 +112,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
   addUpgradeCommand(program, io, handlers);
   addClusterCommands(program, io, handlers);
   addNodeCommands(program, io, handlers);
+  addDriverCommands(program, io, handlers);
   addTokenCommands(program, io);
   addVmCommands(program, io);
   addTaskCommands(program, io);

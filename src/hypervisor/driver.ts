@@ -1,6 +1,6 @@
 /**
  * The hypervisor driver contract. A driver controls one node's hypervisor, and knows nothing about claims, Raft or pools. It is told what
- * to run, and reports what is running. Every implementation passes the contract suite in test/contract/driver.ts.
+ * to run, and reports what is running. Every implementation passes the contract suite (contract/cases.ts, and test/contract/driver.ts for the optional parts).
  *
  * Rules for every driver:
  * - `define` is idempotent for the same spec, never starts anything, and never marks a domain for autostart.
@@ -489,6 +489,8 @@ export interface Capabilities {
   /** True only if a guest has actually run with hardware virtualization here. Otherwise guests are emulated. */
   hardwareAccelerated: boolean;
   cpus: number;
+  /** Its guests run on another machine, so `cpus` counts instead of this host's CPUs. */
+  isRemote?: boolean;
   memoryMib: number;
   cpuModel: string;
   /** Null if unknown. */
@@ -502,10 +504,6 @@ export interface Capabilities {
   diskBuses: DiskAttachment["bus"][];
   /** Sessions that may be open at once. */
   maxSessions: number;
-  /** The driver supports vdcs, so limits can apply per vdc. */
-  vdcs?: boolean;
-  /** A cloud driver that also handles network devices over the same connection. */
-  devices?: boolean;
 }
 
 /**

@@ -2,7 +2,7 @@
 import { cpus, totalmem } from "node:os";
 import { join } from "node:path";
 import { parseMemoryOption, type NodeConfig } from "../model/node/config.ts";
-import { RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, RoostError } from "../base/errors.ts";
 import type { Driver, DriverContext } from "./driver.ts";
 import { checkLibvirtHost, openLibvirt } from "./libvirt/setup.ts";
 import { FileDomainStore } from "./simulated/file-store.ts";
@@ -10,7 +10,7 @@ import { SimulatedDriver } from "./simulated/driver.ts";
 
 interface DriverEntry {
   /** The hypervisor need not be available yet, because the agent waits for it. */
-  open(context: DriverContext): Driver;
+  open(context: DriverContext): Driver | Promise<Driver>;
   /** Why this host cannot run the driver's VMs yet, and what to do; null if it can. Absent: the driver needs nothing from the host. */
   checkHost?(config: NodeConfig): Promise<string | null>;
   /** True if its guests are processes on this host, and use the host's CPUs, firmware, bridges and files. */
@@ -22,6 +22,7 @@ interface DriverEntry {
 /** A new driver needs an entry here, and its name in the `driver` option (src/model/node/config.ts). */
 const DRIVERS: Readonly<Record<string, DriverEntry>> = {
   libvirt: { open: openLibvirt, checkHost: checkLibvirtHost, runsOnHost: true, hasGuestAgents: true },
+  script: { open: openScript, checkHost: checkScriptHost, runsOnHost: true, hasGuestAgents: false },
   simulated: { open: openSimulated, runsOnHost: false, hasGuestAgents: false },
 };
 
@@ -39,10 +40,10 @@ export function runsOnHost(name: string): boolean {
 }
 
 /** @throws RoostError `not-found` if `config.driver` is not in the table */
-export function openDriver(context: DriverContext): Driver {
+export async function openDriver(context: DriverContext): Promise<Driver> {
   const entry = findDriver(context.config.driver);
   if (entry === undefined) throw new RoostError({ kind: "not-found", what: "driver", name: context.config.driver });
-  return entry.open(context);
+  return await entry.open(context);
 }
 
 /** Why this host cannot run VMs yet, and what to do; null if it can, as far as is visible from outside. */
@@ -60,6 +61,21 @@ export function checkDriverSwitch({ driver, data }: Pick<NodeConfig, "driver" | 
   throw new RoostError(
     { kind: "precondition", reason: `the node in ${data} uses the ${before} driver, and the ${driver} driver would not see its VMs` },
     `start the node with \`--driver ${before}\`; to try the ${driver} driver, create another node with its own \`--data\` directory`,
+  );
+}
+
+async function openScript({ config, ...context }: DriverContext): Promise<Driver> {
+  if (config.driverProgram === "") throw invalid("--driver-program", "is required by the script driver", "see `roost docs plugins`");
+  const { openScriptDriver } = await import("./script/driver.ts");
+  const paths = { dir: join(config.data, "script"), pidPath: join(config.data, "script", "plugin.pid") };
+  return await openScriptDriver({ ...context, ...paths, program: config.driverProgram });
+}
+
+async function checkScriptHost({ driverProgram }: NodeConfig): Promise<string | null> {
+  const { requireTrustedProgram } = await import("./script/plugin.ts");
+  return await requireTrustedProgram(driverProgram).then(
+    () => null,
+    (thrown: unknown) => `this host cannot run VMs yet: ${asRoostError(thrown).message}`,
   );
 }
 

@@ -3,7 +3,7 @@ import { RoostError, type Violation } from "../base/errors.ts";
 import type { DomainSpec } from "./driver.ts";
 import type { DiskAddress } from "../model/storage/disk.ts";
 
-const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
+export const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
 const MAC = /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/;
 /** A disk keeps its target when its bus changes. */
 const ANY_TARGET = /^[vsh]d[a-z]{1,2}$/;

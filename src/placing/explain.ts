@@ -7,6 +7,7 @@ import { planPlacements } from "../scheduler/plan.ts";
 import { toCertificate } from "../scheduler/explain/record.ts";
 import { oldestHistoryIndex, HistoryCursor } from "../state/history.ts";
 import type { State } from "../state/state.ts";
+import { toMigrationDecision } from "../state/vm/decisions.ts";
 import { loadPlanInputs } from "./replay.ts";
 import { nodesToAvoid } from "./request.ts";
 
@@ -28,7 +29,9 @@ export interface VmExplanation {
 /** `revision`: index of the command that carried the decision; null for the last one. */
 export function explainVm(present: State, vm: Vm, revision: number | null): VmExplanation {
   const decisions = vm.decisions ?? [];
-  const decision = (revision === null ? decisions.at(-1) : decisions.find((one) => one.index === revision)) ?? null;
+  const decision =
+    (revision === null ? decisions.at(-1) : (decisions.find((one) => one.index === revision) ?? findMigration(present, vm, revision))) ??
+    null;
   const index = decision?.index ?? revision;
   const row = index === null ? undefined : [...present.history.values()].find((one) => one.index === index);
   const certificate = row?.certificate?.vms.includes(vm.id) === true ? row.certificate : null;
@@ -53,6 +56,16 @@ export function explainVm(present: State, vm: Vm, revision: number | null): VmEx
   if (!answer.same) answer.problem = "the replayed plan differs from the recorded plan, which was created by a different version of roost";
   answer.regenerated = explainPlacement(view, request, certificate.seed, vm.id, view.usage);
   return answer;
+}
+
+/** A VM's row names only its last few completed migrations. The task also names one that is running, has failed or is older. */
+function findMigration(present: State, vm: Vm, index: number): VmDecision | undefined {
+  const task = [...present.tasks.values()].find(
+    (one) => one.object.id === vm.id && one.action === "migrate" && one.decision?.index === index,
+  );
+  if (task?.decision === undefined) return undefined;
+  const why = task.cause === "asked" ? `requested by ${task.actor}` : task.cause;
+  return toMigrationDecision(task.decision.nodeId, { index, atMs: task.createdAtMs, for: why });
 }
 
 /** For a live migration: every node's verdict at the time of the decision. The node that was asked for or chosen comes first. */

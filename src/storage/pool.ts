@@ -218,13 +218,20 @@ export interface RemoteFile {
   close(): Promise<void>;
 }
 
+/** Writes the image at a URL into an existing, empty file. */
+export type ImageTransfer = (url: string, path: string, signal: AbortSignal) => Promise<void>;
+
 export interface Downloads {
   /**
    * Downloads the image at an HTTP or HTTPS URL and returns its location, which is valid until `drop`. An interrupted call with the same key is
    * resumed if the file is unchanged on the server. The checksum is SHA-256 or SHA-512 in hex, or null. Throws `invalid` on a checksum mismatch
-   * or if the file is not an image; `exhausted` if it leaves too little space; `unavailable`; `precondition`.
+   * or if the file is not an image; `exhausted` if it leaves too little space; `unavailable`; `precondition`. Other URLs need a `transfer`.
    */
-  get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation>;
+  get(
+    key: string,
+    from: { url: string; checksum: string | null; transfer?: ImageTransfer | undefined },
+    options?: CreateVolumeOptions,
+  ): Promise<VolumeLocation>;
   /**
    * The same for an image on another node. `open` is called for each attempt, and must lead to the same data each time. With
    * `isRaw` its format is not probed, because a guest may have written its first bytes.

@@ -333,7 +333,7 @@ t.test("tasks in trouble", async (t) => {
     "settings reset simulated.openSession",
     "settings set openSessions 2",
     "settings set openSession.libvirt 2",
-    "settings set vcd.openSession many",
+    "settings set ec2.openSession many",
   ]);
   // Without a quorum VMs may have ended, and nobody could write that down.
   const { leads } = store;

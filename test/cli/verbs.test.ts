@@ -25,6 +25,7 @@ const MISSING: Readonly<Record<string, string>> = {
   trash: "create set",
   // Fixed sets. A zone exists while it has nodes, and hosts become nodes with `roost join`.
   config: "create set delete",
+  driver: "show create set delete",
   settings: "create delete",
   zone: "create delete",
   node: "create",

@@ -1,31 +1,16 @@
 /**
- * The contract of a hypervisor driver as a suite: every implementation is run through it with a harness that
- * knows how to do to its hypervisor, behind the driver's back, what the world does.
+ * The contract of the built-in hypervisor drivers: the core cases, and those that need the optional parts, or a harness that can interfere
+ * with the hypervisor.
  */
 import t from "tap";
 import { RoostError, isRetryable } from "../../src/base/errors.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import type {
-  DomainEvent,
-  DomainRef,
-  DomainSpec,
-  DomainState,
-  DomainStats,
-  Driver,
-  DriverAction,
-  Session,
-} from "../../src/hypervisor/driver.ts";
+import { CORE_CASES, type CoreHarness, EventLog, runCase, waitUntil } from "../../src/hypervisor/contract/cases.ts";
+import type { DomainRef, DomainSpec, DomainState, DriverAction, Session } from "../../src/hypervisor/driver.ts";
 import { isGone, kill } from "../../src/hypervisor/process/kill.ts";
 import { checkBackups } from "./backups.ts";
 
-export interface DriverHarness {
-  /** It owns no node's domains but those of `n1`. */
-  driver: Driver;
-  clusterId: string;
-  /** A spec that this hypervisor can start at once. */
-  spec(vm: { vmId: string; generation: number; name: string }): Promise<DomainSpec>;
-  /** Resolves when the guest can hear a request to power off, and has come up so many times (default 1). */
-  guestReady(spec: DomainSpec, boots?: number): Promise<void>;
+export interface DriverHarness extends CoreHarness {
   /** Runs a domain that is not this node's: without any mark, or with this one. Returns whether it still runs. */
   startForeign(
     vmId: string,
@@ -43,59 +28,12 @@ export interface DriverHarness {
   killDaemon(): Promise<() => Promise<void>>;
   /** The daemon stops answering. Returns how to thaw it. */
   freezeDaemon(): Promise<() => Promise<void>>;
-  /** A second driver on the same hypervisor, as an agent that was started again has. */
-  again(): Promise<Driver>;
   /** False if the recipe names nothing that a keeper could end. */
   killable: boolean;
   stop(): Promise<void>;
 }
 
-/** Generous: nothing is measured, it only ends a test whose event never comes. */
-const EVENT_LIMIT_MS = 20_000;
 const ACTIONS: DriverAction[] = ["shutdown", "destroy", "reset", "pause", "resume", "stats"];
-
-class EventLog {
-  readonly events: DomainEvent[] = [];
-  readonly stop: () => void;
-  private readonly waiting = new Set<() => void>();
-
-  constructor(driver: Driver) {
-    this.stop = driver.watch((event) => {
-      this.events.push(event);
-      for (const look of this.waiting) look();
-    });
-  }
-
-  of(ref: DomainRef): string[] {
-    const own = this.events.filter((event) => "vmId" in event && event.vmId === ref.vmId);
-    return own.map((event) => (event.kind === "gone" ? `gone/${event.cause}` : event.kind));
-  }
-
-  async until(what: string, done: () => boolean): Promise<void> {
-    if (done()) return;
-    await new Promise<void>((resolve, reject) => {
-      const timer = setTimeout(() => {
-        this.waiting.delete(look);
-        reject(new Error(`no ${what} within ${EVENT_LIMIT_MS} ms; events: ${JSON.stringify(this.events)}`));
-      }, EVENT_LIMIT_MS);
-      const look = (): void => {
-        if (!done()) return;
-        clearTimeout(timer);
-        this.waiting.delete(look);
-        resolve();
-      };
-      this.waiting.add(look);
-    });
-  }
-
-  gone(ref: DomainRef): Promise<void> {
-    return this.until(`gone of ${ref.vmId}`, () => this.of(ref).some((kind) => kind.startsWith("gone")));
-  }
-
-  has(kind: DomainEvent["kind"]): Promise<void> {
-    return this.until(kind, () => this.events.some((event) => event.kind === kind));
-  }
-}
 
 async function faultOf(promise: Promise<unknown>): Promise<RoostError["fault"]> {
   try {
@@ -135,26 +73,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
     };
     const stateOf = async (ref: DomainRef): Promise<DomainState | null> => (await session.state(ref))?.state ?? null;
 
-    await t.test("capabilities are found out once", async (t) => {
-      const first = await driver.capabilities();
-      t.ok(first.cpus > 0 && first.memoryMib > 0 && first.hypervisor !== "" && first.arch !== "");
-      t.ok(first.actions.includes("start") && first.actions.includes("destroy"));
-      t.strictSame(await driver.capabilities(), first);
-    });
-
-    await t.test("define starts nothing and may be repeated", async (t) => {
-      const { spec, log } = await fresh();
-      await session.define(structuredClone(spec));
-      t.equal(await stateOf(spec), "defined");
-      const listed = (await session.list()).filter((status) => status.vmId === spec.vmId);
-      t.strictSame(listed, [{ vmId: spec.vmId, generation: 7, clusterId: harness.clusterId, name: spec.name, state: "defined" }]);
-      await session.undefine(spec);
-      t.equal(await stateOf(spec), null);
-      await session.undefine(spec);
-      t.equal((await faultOf(session.start(spec, { paused: false }))).kind, "not-found");
-      t.strictSame(log.of(spec), []);
-      log.stop();
-    });
+    for (const one of CORE_CASES) await t.test(one.name, async (t) => t.equal(await runCase(harness, one), "passed"));
 
     await t.test("backup jobs and pauses for a capture", async (t) => {
       const { spec, log } = await fresh();
@@ -174,43 +93,14 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       t.equal(await stateOf(good), null);
     });
 
-    await t.test("start paused, resume, pause, resume, reset", async (t) => {
+    await t.test("CPU pinning, and actions on another generation", async (t) => {
       const { spec, log } = await fresh();
-      await session.start(spec, { paused: true });
-      t.equal(await stateOf(spec), "paused");
-      await session.resume(spec);
-      await session.resume(spec);
-      t.equal(await stateOf(spec), "running");
-      await session.pause(spec);
-      await session.pause(spec);
-      t.equal(await stateOf(spec), "paused");
-      await session.resume(spec);
+      await session.start(spec, { paused: false });
       await session.confine(spec, { vcpus: spec.cpus, cpus: [0] });
-      await session.reset(spec);
-      t.equal(await stateOf(spec), "running");
-      const stats = async (): Promise<DomainStats> => {
-        for (;;) {
-          const found = (await session.stats()).find(({ vmId }) => vmId === spec.vmId);
-          if (found !== undefined) return found;
-          // It is busy with its reset.
-          await new Promise((resolve) => setTimeout(resolve, 20));
-        }
-      };
-      const counters = await stats();
-      t.equal(counters.generation, spec.generation);
-      t.ok(Object.values(counters).every((value: unknown) => typeof value === "string" || Number(value) >= 0));
-      t.equal(counters.cpus, spec.cpus);
-      t.ok(counters.memoryBytes > 0);
-      // It runs, so this must grow.
-      while ((await stats()).cpuTimeNs <= counters.cpuTimeNs) await new Promise((resolve) => setTimeout(resolve, 20));
-      t.equal((await faultOf(session.start(spec, { paused: false }))).kind, "precondition", "it runs already");
-      t.equal((await faultOf(session.undefine(spec))).kind, "precondition");
+      const older = { vmId: spec.vmId, generation: 6 };
+      t.equal((await faultOf(session.confine(older, { vcpus: 1, cpus: [0] }))).kind, "not-found");
+      for (const action of ["pause", "reset", "shutdown"] as const) t.equal((await faultOf(session[action](older))).kind, "not-found");
       await session.destroy(spec);
-      await log.gone(spec);
-      const kinds = log.of(spec);
-      for (const kind of ["started", "paused", "resumed", "gone/destroyed"]) t.ok(kinds.includes(kind), `${kind} in ${kinds.join(" ")}`);
-      t.equal(kinds.at(-1), "gone/destroyed");
-      t.equal(await stateOf(spec), "defined", "it can be started again");
       log.stop();
     });
 
@@ -231,67 +121,6 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       t.same((await session.devices(spec)).disks, targets, "what is not there need not be taken away");
       await session.destroy(spec);
       await log.gone(spec);
-      log.stop();
-    });
-
-    await t.test("reset and reboot bring the guest up anew, and the domain stays", async (t) => {
-      const { spec, log } = await fresh();
-      await session.start(spec, { paused: false });
-      await harness.guestReady(spec);
-      await session.reset(spec);
-      await harness.guestReady(spec, 2);
-      t.equal(await stateOf(spec), "running");
-      // Asked: the guest ends its work first, and is not ended with it.
-      await session.reboot(spec);
-      await harness.guestReady(spec, 3);
-      t.equal(await stateOf(spec), "running");
-      t.notOk(
-        log.of(spec).some((kind) => kind.startsWith("gone")),
-        `nothing says that it ended: ${log.of(spec).join(" ")}`,
-      );
-      await session.destroy(spec);
-      await log.gone(spec);
-      log.stop();
-    });
-
-    await t.test("shutdown asks the guest, watch tells when it is gone", async (t) => {
-      const { spec, log } = await fresh();
-      await session.start(spec, { paused: false });
-      await harness.guestReady(spec);
-      await session.shutdown(spec);
-      await log.gone(spec);
-      t.equal(log.of(spec).at(-1), "gone/shutdown");
-      t.equal(await stateOf(spec), "defined");
-      t.equal((await faultOf(session.shutdown(spec))).kind, "not-found");
-      log.stop();
-    });
-
-    await t.test("destroy may be repeated and spares other generations", async (t) => {
-      const { spec, log } = await fresh();
-      await session.start(spec, { paused: false });
-      const older = { vmId: spec.vmId, generation: 6 };
-      await session.destroy(older);
-      await session.undefine(older);
-      const calls: (() => Promise<unknown>)[] = [
-        () => session.pause(older),
-        () => session.resume(older),
-        () => session.reset(older),
-        () => session.confine(older, { vcpus: 1, cpus: [0] }),
-        () => session.shutdown(older),
-      ];
-      // One after the other: a refusal that nobody waits for yet would count as unhandled.
-      for (const call of calls) t.equal((await faultOf(call())).kind, "not-found");
-      t.equal(await session.state(older), null);
-      t.equal(await stateOf(spec), "running");
-      const newer = await harness.spec({ vmId: spec.vmId, generation: 8, name: spec.name });
-      await session.define(newer);
-      t.equal((await faultOf(session.start(newer, { paused: true }))).kind, "precondition", "never two generations of one VM");
-      await session.destroy(spec);
-      await session.destroy(spec);
-      await log.gone(spec);
-      await session.start(newer, { paused: true });
-      t.strictSame((await session.list()).find((status) => status.vmId === spec.vmId && status.state === "paused")?.generation, 8);
-      await session.destroy(newer);
       log.stop();
     });
 
@@ -326,7 +155,7 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
         // Another domain's event follows the foreign one's: had there been one, it would have come first.
         const after = await fresh();
         await session.start(after.spec, { paused: true });
-        await after.log.until("started", () => after.log.of(after.spec).includes("started"));
+        await waitUntil("started", () => after.log.of(after.spec).includes("started"));
         t.strictSame(log.of(spec), []);
         await session.destroy(after.spec);
         log.stop();
@@ -386,24 +215,6 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
       }
       await session.destroy(spec);
       await Promise.all(ended);
-      log.stop();
-    });
-
-    await t.test("another driver on the same hypervisor finds the domains again", async (t) => {
-      const { spec, log } = await fresh();
-      await session.start(spec, { paused: false });
-      const other = await harness.again();
-      const otherLog = new EventLog(other);
-      const otherSession = await other.login();
-      const found = (await otherSession.list()).filter((status) => status.vmId === spec.vmId);
-      t.strictSame(found, [{ vmId: spec.vmId, generation: 7, clusterId: harness.clusterId, name: spec.name, state: "running" }]);
-      await otherSession.destroy(spec);
-      await otherLog.gone(spec);
-      await log.gone(spec);
-      t.equal(otherLog.of(spec).at(-1), "gone/destroyed");
-      t.equal(await otherSession.state(spec), null, "nothing of it is left for a driver that never defined it");
-      await otherSession.logout();
-      await other.close();
       log.stop();
     });
 
@@ -492,16 +303,6 @@ export function driverContract(name: string, makeHarness: () => Promise<DriverHa
         log.stop();
       },
     );
-
-    await t.test("domains start side by side", async (t) => {
-      const vms = await Promise.all(Array.from({ length: 4 }, () => fresh()));
-      await Promise.all(vms.map(({ spec }) => session.start(spec, { paused: true })));
-      const running = new Set((await session.list()).filter((status) => status.state === "paused").map((status) => status.vmId));
-      t.ok(vms.every(({ spec }) => running.has(spec.vmId)));
-      await Promise.all(vms.map(({ spec }) => session.destroy(spec)));
-      t.notOk((await session.list()).some((status) => status.state !== "defined"));
-      for (const { log } of vms) log.stop();
-    });
 
     await t.test("what is not supported is refused", async (t) => {
       const { actions } = await driver.capabilities();

@@ -2,11 +2,10 @@
 import t from "tap";
 import { explainIgnoredLimit, ignoredLimitFindings } from "../../src/model/task/ignored-limits.ts";
 import { addPortForward, createDeviceFactory, FIREWALL, PROTECTED } from "../support/cluster/devices.ts";
-import { type FactoryOptions, overlap, peak, type Span, trace } from "../support/cluster/task-engine.ts";
+import { type FactoryOptions, peak, type Span, trace } from "../support/cluster/task-engine.ts";
 
 const ofPool = (pool: string, vdc?: string) => (span: Span) => span.pool === pool && (vdc === undefined || span.vdc === vdc);
 const named = (job: string) => (span: Span) => span.job === job;
-const isDevice = ofPool("device");
 
 /** Deploys six VMs with a firewall and a port forward in each vdc. */
 async function deploy(options: Partial<FactoryOptions>, vdcs = ["red", "blue"]): Promise<Span[]> {
@@ -73,16 +72,6 @@ t.test("a saturated device never delays compute", async (t) => {
   t.equal(Math.max(...factory.spans.filter(({ vm }) => vm.startsWith("plain")).map(({ toMs }) => toMs)), 400);
 });
 
-t.test("a cloud driver that also manages devices has one pool for both", async (t) => {
-  const nodes = { n1: { driver: "vcd", devices: true } };
-  const settings = { "vcd.openSession": 3, "vcd.device.openSession": 9 };
-  const spans = await deploy({ nodes, settings, takesMs: SLOW });
-  t.equal(peak(spans), 3, trace(spans));
-  t.ok(overlap(spans, isDevice, ofPool("compute")));
-  const { state } = createDeviceFactory({ nodes, settings }).store;
-  t.match(ignoredLimitFindings(state), [{ subject: "vcd.device.openSession", what: /vcd.openSession applies to both/ }]);
-});
-
 t.test("settings without effect", async (t) => {
   const expected = {
     "device.openSession": /^$/,
@@ -90,7 +79,9 @@ t.test("settings without effect", async (t) => {
     "simulated.openSession": /^$/,
     "nat.device.openSession": /nothing is configured on the nat device/,
     "nsx.device.openSession": /no device named nsx/,
-    "vcd.openSession": /no node uses the vcd driver/,
+    "script.openSession": /no node uses the script driver/,
+    "ec2.openSession": /no cloud uses the ec2 driver/,
+    "ec2.device.openSession": /no cloud uses the ec2 driver/,
     "nas.backup.openSession": /no backup store named nas/,
   };
   const settings = Object.fromEntries(Object.keys(expected).map((key) => [key, 5]));

@@ -1,59 +1,23 @@
-/** Concurrency limits. Each case comes with a trace of who worked when that proves what overlapped and what did not. */
+/** Concurrency limits in virtual time, with a trace of what overlapped. driver-limits.long.test.ts measures them at the real drivers' endpoints. */
 import t from "tap";
 import { seededRandom } from "../../src/base/random.ts";
 import { parseLimitKey, parseLimit } from "../../src/model/task/limit-settings.ts";
 import type { NodeInfo } from "../../src/model/node/node.ts";
 import { explainLimits, listSlotPools } from "../../src/tasks/queue-view.ts";
-import { Factory, overlap, peak, trace, type FactoryOptions, type Span } from "../support/cluster/task-engine.ts";
+import { createDeviceFactory } from "../support/cluster/devices.ts";
+import { Factory, overlap, peak, trace, type Span } from "../support/cluster/task-engine.ts";
 
-const VCD: Partial<NodeInfo> = { driver: "vcd", vdcs: true };
-const KVM: Partial<NodeInfo> = { driver: "kvm" };
+const SCRIPT: Partial<NodeInfo> = { driver: "script" };
+const LIBVIRT: Partial<NodeInfo> = { driver: "libvirt" };
 
 const ofVdc = (vdc: string) => (span: Span) => span.vdc === vdc;
 const named = (job: string) => (span: Span) => span.job === job;
 const on = (node: string) => (span: Span) => span.node === node;
 
-/** Two vdcs of eight VMs each on one node. */
-async function twoVdcs(info: Partial<NodeInfo>, settings: FactoryOptions["settings"]): Promise<readonly Span[]> {
-  const factory = new Factory({ nodes: { n1: info }, settings: settings ?? {} });
-  factory.deploy("n1", "red", 8);
-  factory.deploy("n1", "blue", 8);
-  await factory.run();
-  // 16 deploys, each configure and power-on.
-  if (factory.spans.length !== 32) throw new Error(`${factory.spans.length} jobs were done, not 32:\n${trace(factory.spans)}`);
-  return factory.spans;
-}
-
-const ONE_BY_VDC = { "vcd.openSession": 1, "vcd.openSession.byvdc": "true" };
-
-t.test("vcd =1 and byvdc, two vdcs: one operation in each vdc at a time, the two overlap", async (t) => {
-  const spans = await twoVdcs(VCD, ONE_BY_VDC);
-  t.equal(peak(spans, ofVdc("red")), 1, trace(spans));
-  t.equal(peak(spans, ofVdc("blue")), 1);
-  t.ok(overlap(spans, ofVdc("red"), ofVdc("blue")));
-  t.equal(peak(spans), 2);
-});
-
-t.test("the same settings, another driver: the default 2 whatever the vdc", async (t) => {
-  for (const info of [KVM, { ...KVM, vdcs: true }]) {
-    const spans = await twoVdcs(info, ONE_BY_VDC);
-    t.equal(peak(spans), 2, trace(spans));
-    const factory = new Factory({ nodes: { n1: info }, settings: ONE_BY_VDC });
-    factory.deploy("n1", "red", 6);
-    await factory.run();
-    t.equal(peak(factory.spans), 2, "one vdc alone has both");
-  }
-});
-
-t.test("byvdc with a driver without vdc: 2 in all", async (t) => {
-  const spans = await twoVdcs(KVM, { "openSession.byvdc": "true", "kvm.openSession.byvdc": "true" });
-  t.equal(peak(spans), 2, trace(spans));
-});
-
 t.test("=1 with faststatechanges: one configure at a time, each power-on at once after its configure", async (t) => {
   const factory = new Factory({
-    nodes: { n1: KVM },
-    settings: { "kvm.openSession": 1, "kvm.openSession.faststatechanges": "true" },
+    nodes: { n1: LIBVIRT },
+    settings: { "libvirt.openSession": 1, "libvirt.openSession.faststatechanges": "true" },
     takesMs: { configure: 100, "power-on": 60 },
   });
   const ids = factory.deploy("n1", "red", 8);
@@ -72,7 +36,7 @@ t.test("=1 with faststatechanges: one configure at a time, each power-on at once
 t.test("with faststatechanges deploys peak at twice openSession, and other state changes are unlimited", async (t) => {
   for (const powerOnMs of [20, 100, 700]) {
     const factory = new Factory({
-      nodes: { n1: KVM },
+      nodes: { n1: LIBVIRT },
       settings: { openSession: 3, "openSession.faststatechanges": "true" },
       takesMs: { configure: 100, "power-on": powerOnMs },
     });
@@ -90,7 +54,7 @@ t.test("with faststatechanges deploys peak at twice openSession, and other state
 });
 
 t.test("=1 on one endpoint leaves the others alone", async (t) => {
-  const factory = new Factory({ nodes: { n1: VCD, n2: VCD, n3: KVM }, settings: { "vcd.openSession": 1 } });
+  const factory = new Factory({ nodes: { n1: SCRIPT, n2: SCRIPT, n3: LIBVIRT }, settings: { "script.openSession": 1 } });
   for (const node of ["n1", "n2", "n3"]) factory.deploy(node, "red", 6, node);
   await factory.run();
   const { spans } = factory;
@@ -107,7 +71,7 @@ t.test("=1 on one endpoint leaves the others alone", async (t) => {
 
 t.test("saturating backup never delays compute", async (t) => {
   const ends = async (backups: number): Promise<number> => {
-    const factory = new Factory({ nodes: { n1: KVM }, takesMs: { "perform-backup": 1_000 } });
+    const factory = new Factory({ nodes: { n1: LIBVIRT }, takesMs: { "perform-backup": 1_000 } });
     const running = factory.deploy("n1", "red", 6);
     await factory.run();
     factory.spans.length = 0;
@@ -125,15 +89,6 @@ t.test("saturating backup never delays compute", async (t) => {
   t.equal(await ends(6), 400);
 });
 
-t.test("=2 with byvdc: 2 × vdcs in all", async (t) => {
-  const factory = new Factory({ nodes: { n1: VCD }, settings: { openSession: 2, "openSession.byvdc": "true" } });
-  const vdcs = ["red", "blue", "green", "white", "black"];
-  for (const vdc of vdcs) factory.deploy("n1", vdc, 5);
-  await factory.run();
-  for (const vdc of vdcs) t.equal(peak(factory.spans, ofVdc(vdc)), 2, vdc);
-  t.equal(peak(factory.spans), 2 * vdcs.length, trace(factory.spans));
-});
-
 t.test("never more than the driver allows for, or than it has CPUs", async (t) => {
   for (const [info, most] of [
     [{ cpus: 3 }, 3],
@@ -149,38 +104,38 @@ t.test("never more than the driver allows for, or than it has CPUs", async (t) =
 });
 
 t.test("the platform's value, a kind's own, live", async (t) => {
-  const factory = new Factory({ nodes: { n1: KVM } });
+  const factory = new Factory({ nodes: { n1: LIBVIRT } });
   factory.deploy("n1", "red", 40);
   await factory.run(1_000);
   t.equal(peak(factory.spans), 2);
   factory.spans.length = 0;
-  factory.do({ type: "setting.update", key: "kvm.openSession", value: 5 });
+  factory.do({ type: "setting.update", key: "libvirt.openSession", value: 5 });
   await factory.run(2_000);
   t.equal(peak(factory.spans), 5, "more at once with the next change");
-  factory.do({ type: "setting.reset", key: "kvm.openSession", vdc: "" });
+  factory.do({ type: "setting.reset", key: "libvirt.openSession", vdc: "" });
   await factory.run(2_200);
   factory.spans.length = 0;
   await factory.run();
   t.equal(peak(factory.spans), 2, "and the platform's again");
 
-  t.same(parseLimitKey("vcd.openSession"), { kind: "vcd", base: "openSession" });
-  t.same(parseLimitKey("nsx.device.openSession.byvdc"), { kind: "nsx", base: "device.openSession.byvdc" });
-  t.same(parseLimitKey("veeam.backup.openSession"), { kind: "veeam", base: "backup.openSession" });
+  t.same(parseLimitKey("ec2.openSession"), { kind: "ec2", base: "openSession" });
+  t.same(parseLimitKey("nat.device.openSession.byvdc"), { kind: "nat", base: "device.openSession.byvdc" });
+  t.same(parseLimitKey("nas.backup.openSession"), { kind: "nas", base: "backup.openSession" });
   for (const none of [
     "openSession",
     "device.openSession",
-    "vcd.openSession.byVdc",
+    "ec2.openSession.byVdc",
     "a.b.openSession",
-    "nsx.device.openSession.faststatechanges",
-    "Vcd.openSession",
+    "nat.device.openSession.faststatechanges",
+    "Ec2.openSession",
   ])
     t.equal(parseLimitKey(none), null, none);
-  t.match(parseLimit("vcd.openSession", "0"), { ok: false, expected: /from 1/ });
-  t.match(parseLimit("vcd.openSession.byvdc", "yes"), { ok: false });
+  t.match(parseLimit("ec2.openSession", "0"), { ok: false, expected: /from 1/ });
+  t.match(parseLimit("ec2.openSession.byvdc", "yes"), { ok: false });
 });
 
 t.test("without faststatechanges every state change takes a slot, and waiting for a guest none", async (t) => {
-  const factory = new Factory({ nodes: { n1: KVM }, settings: { openSession: 2 }, takesMs: { "wait-for-power-off": 5_000 } });
+  const factory = new Factory({ nodes: { n1: LIBVIRT }, settings: { openSession: 2 }, takesMs: { "wait-for-power-off": 5_000 } });
   const ids = factory.deploy("n1", "red", 6);
   await factory.run();
   factory.spans.length = 0;
@@ -200,7 +155,7 @@ t.test("under a flood by one vdc none waits longer than one operation of each ot
   const seed = Number(process.env["ROOST_SEED"] ?? 7);
   t.comment(`seed ${seed}`);
   const random = seededRandom(seed);
-  const factory = new Factory({ nodes: { n1: KVM }, settings: { openSession: 1 } });
+  const factory = new Factory({ nodes: { n1: LIBVIRT }, settings: { openSession: 1 } });
   factory.deploy("n1", "flood", 200);
   const late = ["red", "blue", "green"];
   let count = 0;
@@ -236,7 +191,7 @@ t.test("under a flood by one vdc none waits longer than one operation of each ot
 });
 
 t.test("recoveries have slots of their own: a busy node takes a dead one's VMs at once, and goes on with its own", async (t) => {
-  const factory = new Factory({ nodes: { n0: KVM, n1: KVM, n2: KVM }, settings: { "ha.openSession": 5 } });
+  const factory = new Factory({ nodes: { n0: LIBVIRT, n1: LIBVIRT, n2: LIBVIRT }, settings: { "ha.openSession": 5 } });
   const lost = factory.deploy("n1", "red", 20, "lost");
   await factory.run();
   factory.deploy("n2", "blue", 8);
@@ -265,7 +220,10 @@ t.test("recoveries have slots of their own: a busy node takes a dead one's VMs a
 });
 
 t.test("who holds, who waits at which place, and for about how long", async (t) => {
-  const factory = new Factory({ nodes: { n1: KVM, n2: VCD }, settings: { "kvm.openSession": 1, "vcd.openSession.byvdc": "true" } });
+  const factory = createDeviceFactory({
+    nodes: { n1: LIBVIRT, n2: SCRIPT },
+    settings: { "libvirt.openSession": 1, "script.openSession.byvdc": "true" },
+  });
   factory.deploy("n1", "red", 1, "old");
   await factory.run();
   factory.deploy("n1", "red", 3);
@@ -273,7 +231,7 @@ t.test("who holds, who waits at which place, and for about how long", async (t) 
   factory.deploy("n2", "blue", 3, "there");
   await factory.run(factory.nowMs + 10);
   const { state, nowMs } = factory.store;
-  const pools = listSlotPools(state, nowMs);
+  const pools = listSlotPools(state, nowMs).filter(({ kind }) => kind === "compute");
   t.same(
     pools.map(({ key, connection, vdc, limit, why, holders, waiting }) => [
       key,
@@ -285,7 +243,7 @@ t.test("who holds, who waits at which place, and for about how long", async (t) 
       waiting.map((one) => one.objectName),
     ]),
     [
-      ["compute/n1", "n1", "", 1, "kvm.openSession", ["red-0"], ["blue-0", "red-1", "blue-1", "red-2"]],
+      ["compute/n1", "n1", "", 1, "libvirt.openSession", ["red-0"], ["blue-0", "red-1", "blue-1", "red-2"]],
       ["compute/n2/vdc/blue", "n2", "blue", 2, "openSession, per vdc", ["there-0", "there-1"], ["there-2"]],
     ],
   );

@@ -10,7 +10,7 @@ import type { Job, JobProgress, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import type { RemoteFile, VolumeLocation } from "../../storage/pool.ts";
+import type { ImageTransfer, RemoteFile, VolumeLocation } from "../../storage/pool.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { Command } from "../../state/commands.ts";
@@ -24,6 +24,8 @@ export interface NodeServices {
   applyRules: (signal: AbortSignal) => Promise<boolean>;
   /** Locates an image file that is stored on this node, outside its pools. */
   openHostImage: (path: string) => Promise<VolumeLocation>;
+  /** Writes the image at a URL into a file, through the plugin for its scheme. */
+  transferImage?: ImageTransfer;
   /** Opens the volume's image on another node. */
   openImage: (volume: Volume, signal: AbortSignal) => Promise<RemoteFile>;
   captureVm: CaptureVm;

@@ -168,7 +168,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
           { name: what, checksum, isRaw: formatFromName(volume.file) === "raw", open: () => call.openImage(volume, call.signal) },
           options,
         )
-      : await pool.downloads.get(volumeMarkOwner(volume), { url, checksum }, options);
+      : await pool.downloads.get(volumeMarkOwner(volume), { url, checksum, transfer: call.transferImage }, options);
   call.step?.(STEPS.downloaded, what);
   return at;
 }

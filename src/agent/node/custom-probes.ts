@@ -1,6 +1,6 @@
 /**
- * Runs each executable in the probes directory, which prints KEY=VALUE lines for requirements and rank. Time and size limits keep
- * a broken probe from delaying the agent.
+ * Runs each executable in the probes directory, which prints KEY=VALUE lines for requirements and rank, and asks the node's plugins
+ * for theirs. Time and size limits keep a broken probe from delaying the agent.
  */
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
@@ -8,12 +8,23 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
+import type { NodePlugin } from "../../model/node/node.ts";
 
 export interface ProbeResults {
   /** Sorted by key. */
   values: Record<string, string>;
   /** Messages that start with the file name: `gpu: line 3 is not KEY=VALUE`. */
   problems: string[];
+  /** Absent if the node has none. */
+  plugins?: NodePlugin[];
+}
+
+interface ProbeRunnerDeps {
+  /** The programs in the node's `plugins` option. */
+  plugins?: readonly string[];
+  clock: Clock;
+  log: Logger;
+  changed: () => void;
 }
 
 export interface ProbeLimits {
@@ -34,12 +45,12 @@ const LINE_PATTERN = /^([A-Za-z_][A-Za-z0-9_]{0,62})=(.*)$/;
 /** Runs the probes now and every 30 s, and keeps their last results. */
 export class ProbeRunner {
   readonly #dir: string;
-  readonly #deps: { clock: Clock; log: Logger; changed: () => void };
+  readonly #deps: ProbeRunnerDeps;
   #current: ProbeResults = { values: {}, problems: [] };
   #cancel: (() => void) | null = null;
   #running = false;
 
-  constructor(dir: string, deps: { clock: Clock; log: Logger; changed: () => void }) {
+  constructor(dir: string, deps: ProbeRunnerDeps) {
     this.#dir = dir;
     this.#deps = deps;
   }
@@ -59,9 +70,9 @@ export class ProbeRunner {
   }
 
   async #runOnce(): Promise<void> {
-    const { clock, log, changed } = this.#deps;
+    const { plugins, clock, log, changed } = this.#deps;
     try {
-      const found = await runProbes(this.#dir);
+      const found = await runProbes(this.#dir, LIMITS, plugins);
       const differs = JSON.stringify(found) !== JSON.stringify(this.#current);
       this.#current = found;
       if (differs && this.#running) changed();
@@ -73,7 +84,7 @@ export class ProbeRunner {
 }
 
 /** Runs every executable of the directory once, a few at a time. Without a directory there are no probes. */
-export async function runProbes(dir: string, limits: ProbeLimits = LIMITS): Promise<ProbeResults> {
+export async function runProbes(dir: string, limits: ProbeLimits = LIMITS, programs: readonly string[] = []): Promise<ProbeResults> {
   const problems: string[] = [];
   const files = await listExecutables(dir, problems);
   const answers = new Map<string, { text: string } | { problem: string }>();
@@ -98,10 +109,13 @@ export async function runProbes(dir: string, limits: ProbeLimits = LIMITS): Prom
     if ("problem" in answer) problems.push(answer.problem);
     else parseOutput(file, answer.text, values, problems);
   }
+  const probed = programs.length === 0 ? [] : await (await import("./plugins.ts")).probePlugins(programs, limits.timeoutMs);
+  for (const { plugin, lines } of probed) parseOutput(plugin.name, lines.join("\n"), values, problems);
+  const plugins = probed.length === 0 ? {} : { plugins: probed.map(({ plugin }) => plugin) };
   const sorted = [...values].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([key, { value }]) => [key, value]);
   const report =
     problems.length > MAX_PROBLEMS ? [...problems.slice(0, MAX_PROBLEMS), `and ${problems.length - MAX_PROBLEMS} more`] : problems;
-  return { values: Object.fromEntries(sorted) as Record<string, string>, problems: report };
+  return { values: Object.fromEntries(sorted) as Record<string, string>, problems: report, ...plugins };
 }
 
 function parseOutput(file: string, text: string, values: Map<string, { value: string; file: string }>, problems: string[]): void {

@@ -219,6 +219,7 @@ export function toNode(view: View, node: Node, usage: Usage, leaderId: string | 
     cpuFeatures: whole ? (info?.cpuFeatures ?? []) : [],
     values: info?.values ?? {},
     probeProblems: info?.probeProblems ?? [],
+    plugins: info?.plugins ?? [],
     // The state of a node that is not ready already gives the reason.
     problems: [...(info?.notReady === undefined || node.state === "not-ready" ? [] : [info.notReady.why]), ...(info?.problems ?? [])],
     ...(info?.freeMemoryMib === undefined ? {} : { freeMemoryMib: info.freeMemoryMib }),

@@ -24,6 +24,7 @@ export function toTask(view: View, task: Task, nowMs: number): TaskMessage {
     startedAtMs: task.startedAtMs ?? 0,
     endedAtMs: task.endedAtMs ?? 0,
     targetNode: nodeName(view, task.targetNodeId),
+    decision: task.decision === undefined ? null : { revision: task.decision.index, node: nodeName(view, task.decision.nodeId) },
     jobs: task.jobs.map((job) => toJob(view, job)),
     cancelledBy: task.cancel === null ? "" : resolveNodeNames(view, task.cancel.by),
     cancelledAtMs: task.cancel?.atMs ?? 0,

@@ -21,7 +21,10 @@ export function describeNodeWait(view: View, node: Node, nowMs: number): string 
     return `a planned agent restart (parked for up to ${formatDuration(node.parkedMs)}); its VMs stay in place until then`;
   if (node.state === "not-ready") {
     const notReady = node.info?.notReady;
-    const goOn = notReady?.blind === true ? "; its VMs keep running, and you can still force stop or delete them" : "";
+    const goOn =
+      notReady?.blind === true && node.info?.keeperCannotKill !== true
+        ? "; its VMs keep running, and you can still force stop or delete them"
+        : "";
     return `its hypervisor to recover (${notReady?.why ?? node.stateWhy}); the node then becomes ready automatically${goOn}`;
   }
   const storage = node.state === "draining" ? checkStorageDrained(view, node.id) : null;

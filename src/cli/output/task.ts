@@ -90,6 +90,7 @@ export function formatTask(io: Io, task: Task__Output): string {
     [task.endedAtMs === 0 ? "Elapsed" : "Duration", took === null ? "" : formatElapsed(took)],
     ["Cancelled", task.cancelledBy === "" ? "" : `by ${task.cancelledBy}, ${formatTime(task.cancelledAtMs)}`],
     ["Target node", task.targetNode],
+    ["Decision", formatDecision(task)],
   ]);
   if (task.summary !== "") text += `\n${task.summary}\n`;
   text += `\n${jobTable(io, task)}`;
@@ -135,4 +136,10 @@ export function formatTaskLine(io: Io, task: Task__Output): string {
 
 function firstSentence(text: string): string {
   return text.split("\n")[0] ?? "";
+}
+
+function formatDecision({ decision, objectName }: Task__Output): string {
+  if (decision === null) return "";
+  const { revision, node } = decision;
+  return `revision ${revision}${node === "" ? "" : ` chose ${node}`}; see \`roost explain ${objectName} --revision ${revision}\``;
 }

@@ -58,8 +58,6 @@ export interface NodeInfoSources {
 const HYPERVISOR_FIELDS = [
   "hypervisor",
   "maxSessions",
-  "vdcs",
-  "devices",
   "hardwareAccelerated",
   "arch",
   "cpus",
@@ -81,7 +79,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const capabilities = informants.notReady?.blind === true ? null : await driver.capabilities();
   const memoryMib = parseMemoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
-  const { values, problems } = probes.current;
+  const { values, problems, plugins } = probes.current;
   const { guardian, watchdogMs, freezes, version = 0 } = await informants.keeper();
   const { lostAddress, networks, storage } = informants;
   const wrong = [
@@ -123,6 +121,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(informants.backupStores.length === 0 ? {} : { backupStores: informants.backupStores }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
     ...(problems.length === 0 ? {} : { probeProblems: problems }),
+    ...(plugins !== undefined && { plugins }),
     ...(await load.sample(probed.memoryMib)),
     guardian,
     ...(watchdogMs === undefined ? {} : { watchdogMs }),
@@ -156,12 +155,10 @@ function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: No
   return {
     hypervisor: `${capabilities.hypervisor} ${capabilities.version}`.trim(),
     maxSessions: capabilities.maxSessions,
-    ...(capabilities.vdcs === true ? { vdcs: true } : {}),
-    ...(capabilities.devices === true ? { devices: true } : {}),
     hardwareAccelerated: capabilities.hardwareAccelerated,
     arch: capabilities.arch,
     // Placement counts the CPUs that the driver can provide.
-    cpus: runsOnHost(kind) ? host.cpus : capabilities.cpus,
+    cpus: runsOnHost(kind) && capabilities.isRemote !== true ? host.cpus : capabilities.cpus,
     ...(cpuTopology === null ? {} : { cpuTopology }),
     ...(cpuModels === null ? {} : { cpuModels }),
     ...(cpuFeatures === null ? {} : { cpuFeatures }),

@@ -145,7 +145,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   });
   const seeds = new SeedStore(join(publicDir(context), "seeds"));
   const load = new LoadMeter();
-  const probes = new ProbeRunner(join(config.data, "probes"), { clock, log, changed: () => void report("probe results") });
+  const plugins = config.plugins === "" ? [] : config.plugins.split(",");
+  const probes = new ProbeRunner(join(config.data, "probes"), { plugins, clock, log, changed: () => void report("probe results") });
   const captures: Captures = new Captures({
     nodeId,
     store: replica,
@@ -169,6 +170,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     restores: createRestoreServices(exports, driver, serialLogs),
     pools: () => pools.current(),
     openHostImage: (path) => openHostImage(path, folders),
+    transferImage: async (...args) => (await import("../../agent/node/plugins.ts")).transferImage(plugins, ...args),
     openImage: (volume, signal) => transfers.openImage(volume, signal),
     captureVm: (request, use) => captures.capture(request, use),
     openVolume: (volume, signal) => transfers.open(volume, signal),

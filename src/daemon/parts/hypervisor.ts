@@ -27,7 +27,7 @@ export async function openHypervisor(context: PartContext, store: Store, bootClo
   // If a removed node left VMs running here, only this agent can stop them.
   const owns = (id: string): boolean => id === nodeId || store.view().nodes.get(id)?.state === "removed";
   const driverLog = log.child("driver");
-  const driver = openDriver({
+  const driver = await openDriver({
     config: identity.witness === true ? { ...config, driver: WITNESS_DRIVER } : config,
     clusterId,
     owns,

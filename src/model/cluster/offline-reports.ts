@@ -69,3 +69,16 @@ export interface RestoreReport {
   /** The backup's nodes. Those not confirmed `off` must be accounted for before any VM starts. */
   nodes: { name: string; off: boolean; vms: number }[];
 }
+
+export interface DriverTestOptions {
+  /** An image for a transfer plugin to download. */
+  url: string | undefined;
+  signal: AbortSignal;
+}
+
+export interface DriverTestResult {
+  name: string;
+  result: "passed" | "failed" | "skipped";
+  /** Why it failed. */
+  reason: string;
+}

@@ -261,7 +261,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
     const target = typeof subject === "string" ? { subject, about: { kind: "node" as const, name: where } } : subject;
     found.push({ code, severity, where, ...target, what, do: todo });
   };
-  const notReady = view.nodes.get(nodeId)?.info?.notReady;
+  const { notReady, keeperCannotKill } = view.nodes.get(nodeId)?.info ?? {};
   if (notReady !== undefined) {
     const meanwhile = notReady.blind ? "; its VMs keep running in the meantime, and you can still force stop or delete them" : "";
     add(
@@ -269,7 +269,9 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "error",
       "hypervisor",
       `${notReady.why}; no VMs are placed on this node`,
-      `check \`journalctl -u libvirtd\` on ${where}${meanwhile}`,
+      keeperCannotKill === true
+        ? `check the driver plugin on ${where}; its VMs stay there, and cannot be stopped until it responds`
+        : `check \`journalctl -u libvirtd\` on ${where}${meanwhile}`,
     );
   } else if (inspection.hypervisorProblem !== "")
     add(

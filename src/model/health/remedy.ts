@@ -56,7 +56,9 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
       return node?.state === "unreachable" ? [remedy("node fence", [node.name])] : [];
     case "hypervisor":
       // Fencing kills its VMs, so that they can restart elsewhere.
-      return node?.info?.notReady?.blind === true && hasVms(view, node) ? [remedy("node fence", [node.name])] : [];
+      return node?.info?.notReady?.blind === true && node.info.keeperCannotKill !== true && hasVms(view, node)
+        ? [remedy("node fence", [node.name])]
+        : [];
     case "retry-fails":
       return about?.kind === "task" ? [remedy("task cancel", [name])] : [];
     case "pool":

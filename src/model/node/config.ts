@@ -16,6 +16,8 @@ export interface NodeConfig {
   zone: string;
   labels: string;
   driver: string;
+  driverProgram: string;
+  plugins: string;
   libvirtUri: string;
   guardian: string;
   memory: string;
@@ -39,6 +41,8 @@ export interface ConfigRule {
   about: string;
   valid: (text: string) => boolean;
 }
+
+const MAX_PLUGINS = 16;
 
 const isLabel = (text: string): boolean => /^[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?$/.test(text);
 const oneOf =
@@ -107,11 +111,27 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     flag: "--driver <kind>",
     env: "ROOST_DRIVER",
     initial: "libvirt",
-    expected: "libvirt or simulated",
+    expected: "libvirt, script or simulated",
     about:
-      "Hypervisor driver. With libvirt, the node waits until libvirt responds. The simulated driver runs no real VMs, so you can try roost without a hypervisor.",
+      "Hypervisor driver. With libvirt, the node waits until libvirt responds. The script driver runs VMs through the plugin that `--driver-program` names. The simulated driver runs no real VMs, so you can try roost without a hypervisor.",
     // `auto` comes from older config files. It means libvirt.
-    valid: oneOf("libvirt", "simulated", "auto"),
+    valid: oneOf("libvirt", "script", "simulated", "auto"),
+  },
+  driverProgram: {
+    flag: "--driver-program <file>",
+    env: "ROOST_DRIVER_PROGRAM",
+    initial: "",
+    expected: "an absolute path",
+    about: "Plugin that runs this node's VMs. Required by `--driver script`. See `roost docs plugins`.",
+    valid: (text) => isCanonicalPath(text),
+  },
+  plugins: {
+    flag: "--plugins <file,...>",
+    env: "ROOST_PLUGINS",
+    initial: "",
+    expected: `up to ${MAX_PLUGINS} comma-separated absolute paths`,
+    about: "Plugins that this node runs as host probes and to import images. See `roost docs plugins`.",
+    valid: (text) => text.split(",").length <= MAX_PLUGINS && text.split(",").every((path) => isCanonicalPath(path)),
   },
   libvirtUri: {
     flag: "--libvirt-uri <uri>",
@@ -231,6 +251,8 @@ export const isIdentityKey = (key: ConfigKey): key is IdentityKey => IDENTITY_KE
 /** Options that `roost up` and `roost join` save in the data directory for later runs. The log level changes too often to be saved. */
 export const SAVED_KEYS = [
   "driver",
+  "driverProgram",
+  "plugins",
   "libvirtUri",
   "guardian",
   "memory",

@@ -129,6 +129,17 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   return `${away.length} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable (${formatList(away)}); stopping ${own.name} as well would break quorum and stop the HA-protected VMs on all nodes`;
 }
 
+export interface NodePlugin {
+  /** The program's file name. */
+  name: string;
+  version: string;
+  probe: boolean;
+  /** The URL schemes from which it imports images. */
+  schemes: string[];
+  /** Why its last run failed; empty if it succeeded. */
+  problem: string;
+}
+
 /** Why a responsive node cannot start VMs. */
 export interface NotReadyReason {
   /** A short phrase, such as `libvirtd is not responding`. */
@@ -191,9 +202,6 @@ export interface NodeInfo {
   hypervisor: string;
   /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
   maxSessions?: number | null;
-  /** `vdcs`: the driver supports vdcs. `devices`: it is a cloud driver that also manages network devices. */
-  vdcs?: boolean;
-  devices?: boolean;
   /** Network devices that this node has drivers for. */
   connections?: NodeConnection[];
   /** The backup stores in directories that this node has checked. `problem` is empty if it can use the store. */
@@ -229,6 +237,8 @@ export interface NodeInfo {
   resetFor?: string[];
   /** Probe errors, for display. */
   probeProblems?: string[];
+  /** The probe and transfer plugins in the node's configuration. */
+  plugins?: NodePlugin[];
   memoryMib: number;
   /** Memory reserved for the host. */
   reserveMib: number;
@@ -340,8 +350,6 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   driver: text,
   hypervisor: text,
   maxSessions: optional(nullable(wholeNumber)),
-  vdcs: optional(flag),
-  devices: optional(flag),
   backupStores: optional(list(object({ storeId: text, problem: text }))),
   connections: optional(
     list(
@@ -379,6 +387,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   problems: optional(list(text)),
   resetFor: optional(list(text)),
   probeProblems: optional(list(text)),
+  plugins: optional(list(objectSchema<NodePlugin>({ name: text, version: text, probe: flag, schemes: list(text), problem: text }))),
   memoryMib: number,
   reserveMib: number,
   guardian: nullable(text),

@@ -115,7 +115,12 @@ export function holdsName({ removed, copyOf, snapshotId, state }: Volume): boole
 
 /** True for a source that is downloaded. */
 export function isUrlSource(source: string): boolean {
-  return /^https?:\/\//i.test(source);
+  return /^[a-z][a-z0-9+.-]*:\/\//i.test(source);
+}
+
+/** The scheme of a URL that only a transfer plugin can download; null for any other source. */
+export function findPluginScheme(source: string): string | null {
+  return isUrlSource(source) && !/^https?:/i.test(source) ? source.slice(0, source.indexOf(":")).toLowerCase() : null;
 }
 
 /** Parses `upload:NAME/BYTES`. The size keeps a partial upload from becoming a volume. */

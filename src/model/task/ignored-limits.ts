@@ -33,10 +33,9 @@ function explain(view: View, base: SettingKey, kind: string | null): string {
   const nodes = hosts.filter(({ info }) => kind === null || info?.driver === kind);
   const clouds = [...view.clouds.values()].filter(({ driver }) => kind === null || driver === kind);
   if (kind !== null && clouds[0] !== undefined) return explainForCloud(view, base, clouds[0].driver);
+  if (kind !== null && Object.hasOwn(CLOUD_TRAITS, kind)) return `no cloud uses the ${kind} driver`;
   if (base === "openSession.byvdc" && clouds.some(({ driver }) => CLOUD_TRAITS[driver].vdcs)) return "";
   if (base.startsWith("device.")) {
-    const cloud = nodes.every(({ info }) => info?.devices === true) ? nodes[0]?.info?.driver : undefined;
-    if (cloud !== undefined) return `${cloud} manages both VMs and devices, so ${cloud}.openSession applies to both`;
     const present: string[] = listPresentDevices(view);
     if (kind === null) return present.length > 0 ? "" : NO_DEVICE;
     if (present.includes(kind)) return "";

@@ -1,6 +1,6 @@
 /**
  * The settings of concurrency limits: the general value, and with a prefix the one for a kind of driver, device or backup store:
- * `vcd.openSession`, `nsx.device.openSession`, `nas.backup.openSession.byvdc`.
+ * `ec2.openSession`, `nat.device.openSession`, `nas.backup.openSession.byvdc`.
  */
 import type { Cluster } from "../cluster/cluster.ts";
 import { parseSetting } from "../parse-settings.ts";

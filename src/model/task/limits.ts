@@ -63,7 +63,7 @@ export function findJobConnection(view: View, task: Task, job: Job, node: Execut
 /** Each node has its own slots for a device, so the jobs of an unreachable node hold up no other node. */
 export function deviceConnection(view: View, node: Executor, device: DeviceKind): Connection {
   // Compute and network operations share one pool if they use the same endpoint.
-  if (isCloud(node) || node.info?.devices === true) return computeConnection(view, node);
+  if (isCloud(node)) return computeConnection(view, node);
   return { pool: "device", id: `${device}/${node.id}`, driver: device, sessions: null, vdcs: true };
 }
 
@@ -77,7 +77,7 @@ export function computeConnection(view: View, node: Executor): Connection {
   const { info } = node;
   const sessions = info === null ? null : Math.min(info.maxSessions ?? info.cpus, info.cpus);
   // A network device that separates vdcs does so for any hypervisor.
-  const vdcs = info?.vdcs === true || (info?.connections?.some((one) => one.vdcs) === true && hasDevice(view));
+  const vdcs = info?.connections?.some((one) => one.vdcs) === true && hasDevice(view);
   return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs };
 }
 

@@ -210,6 +210,8 @@ export interface Task {
   endedRevision: number | null;
   /** For `migrate`: where to. For tasks of volumes, and for `move-disks`: the node that does their jobs. */
   targetNodeId: string | null;
+  /** The placement decision that it carries out: the index of the command that made it, and the chosen node or cloud. Since level 5. */
+  decision?: { index: number; nodeId: string };
   /** For `move-disks`: where to. */
   targetPool?: string;
   /** For a `CopyAction`: what it copies, and where to. */

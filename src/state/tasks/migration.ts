@@ -4,7 +4,7 @@ import { STEPS } from "../../model/task/definitions.ts";
 import type { Job, ResourceUse, Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
-import { updateTask, tryUpdateTask, enqueue } from "./queue.ts";
+import { updateTask, tryUpdateTask, enqueue, withDecision } from "./queue.ts";
 import { deleteMigratedFiles } from "../storage/copy-rows.ts";
 
 /** The VM's unfinished migration task. A VM has at most one. */
@@ -16,7 +16,15 @@ export function findMigrationTask(tx: Transaction, vmId: string): Task | undefin
 export function startMigrationTask(tx: Transaction, vm: Vm, from: Claim, to: Claim, cause: string, uses: ResourceUse[]): Task {
   const task = enqueue(tx, { action: "migrate", vm, cause, targetNodeId: to.nodeId, uses });
   const { nodeId, generation } = from;
-  return updateTask(tx, task, { kind: "sent", path: "0", attempt: 1, undo: false, nodeId, generation, slot: null });
+  return updateTask(tx, withDecision(tx, task, to.nodeId), {
+    kind: "sent",
+    path: "0",
+    attempt: 1,
+    undo: false,
+    nodeId,
+    generation,
+    slot: null,
+  });
 }
 
 /** From now on the target lets the guest run. */

@@ -18,6 +18,7 @@ import {
 } from "../../model/task/task.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type Vm } from "../../model/vm/vm.ts";
+import { LEVEL_5 } from "../feature-levels.ts";
 import type { EventKind } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { listTaskDevices, withDeviceJobs } from "./devices.ts";
@@ -150,13 +151,18 @@ export function setDeviceJobs(tx: Transaction, task: Task, devices: readonly Dev
 export function updateTask(tx: Transaction, task: Task, event: TaskEvent): Task {
   const reduced = reduce(task, event, { atMs: tx.atMs, revision: tx.index });
   if (!reduced.ok) throw new RoostError({ kind: "precondition", reason: reduced.why });
-  const after = reduced.task;
-  if (after === task) return task;
+  if (reduced.task === task) return task;
+  const after = event.kind === "placed" ? withDecision(tx, reduced.task, event.nodeId) : reduced.task;
   tx.put("tasks", task.id, after);
   emitTaskChanges(tx, task, after);
   if (after.object.kind === "volume" && after.copy === undefined && FINISHED_STATES.has(after.state)) onVolumeTaskEnded(tx, after);
   if (after.action === "move-disks" && FINISHED_STATES.has(after.state)) onDiskMoveEnded(tx, after);
   return after;
+}
+
+/** Records that the task carries out the placement that this command decides. */
+export function withDecision(tx: Transaction, task: Task, nodeId: string): Task {
+  return tx.hasLevel(LEVEL_5) ? { ...task, decision: { index: tx.index, nodeId } } : task;
 }
 
 /** The same as `updateTask`, but an event that comes too late is ignored. */

@@ -30,11 +30,16 @@ export function createDecisionRecorder(tx: Transaction, certificate: Certificate
   };
 }
 
-/** A finished live migration is now the last decision about the VM. It was decided on the view before the command that began it. */
+/** A finished live migration is now the last decision about the VM. */
 export function recordMigrationDecision(vm: Vm, nodeId: string, decided: NonNullable<Migration["decided"]>): Pick<Vm, "decisions"> {
+  return appendDecision(vm, toMigrationDecision(nodeId, decided));
+}
+
+/** A migration was decided on the view before the command that began it. */
+export function toMigrationDecision(nodeId: string, decided: NonNullable<Migration["decided"]>): VmDecision {
   const { index, atMs } = decided;
   const none = { score: null, refused: {}, top: [], method: "", proven: false };
-  return appendDecision(vm, { index, viewIndex: index - 1, atMs, nodeId, ...none, moved: decided.for });
+  return { index, viewIndex: index - 1, atMs, nodeId, ...none, moved: decided.for };
 }
 
 function appendDecision(vm: Vm, decision: VmDecision): Pick<Vm, "decisions"> {

@@ -9,8 +9,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../../base/errors.ts";
 import { ProgramError } from "../../base/process/run.ts";
-import { formatBytes } from "../../base/units.ts";
+import { formatBytes, formatDuration } from "../../base/units.ts";
 import { formatCount } from "../../base/text/plural.ts";
+import { findPluginScheme } from "../../model/storage/volume.ts";
 import { verifyChecksum } from "../images/checksum.ts";
 import { curl, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
@@ -32,6 +33,7 @@ export interface PoolDir {
 const POLL_MS = 500;
 /** A connection that stalls for this long is replaced. */
 const STALL_SECONDS = 30;
+const PLUGIN_STALL_MS = 120_000;
 const RETRY_MIN_MS = 250;
 const RETRY_MAX_MS = 30_000;
 /** Consecutive attempts without progress. A URL that never worked is probably wrong; one that did may be down for a few minutes. */
@@ -74,10 +76,12 @@ export class DirDownloads implements Downloads {
     this.#dir = dir;
   }
 
-  async get(key: string, from: { url: string; checksum: string | null }, options?: CreateVolumeOptions): Promise<VolumeLocation> {
+  async get(key: string, { transfer, ...from }: Parameters<Downloads["get"]>[1], options?: CreateVolumeOptions): Promise<VolumeLocation> {
     const work = `downloading ${from.url}`;
     const path = this.#path(key);
-    await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
+    if (transfer !== undefined && findPluginScheme(from.url) !== null)
+      await this.#transfer(path, work, (signal) => transfer(from.url, path, signal), options);
+    else await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
     if (from.checksum !== null) await verifyChecksum(path, { name: from.url, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
     return await verifyImage(await this.#dir.withPool(work, () => inspectImage(path, from.url)), from.url, {
       ...options,
@@ -125,6 +129,25 @@ export class DirDownloads implements Downloads {
   #path(key: string): string {
     const name = createHash("sha256").update(key).digest("hex").slice(0, 32);
     return join(this.#dir.path, `.roost-download.${this.#dir.nodeId}.${name}`);
+  }
+
+  /** A plugin cannot resume, so it always starts with an empty file. It is stopped if the file stops growing, or fills the pool. */
+  async #transfer(path: string, work: string, write: (signal: AbortSignal) => Promise<void>, options?: CreateVolumeOptions): Promise<void> {
+    await this.#clear(path, work);
+    await this.#dir.withPool(work, () => writeFile(path, "", { mode: 0o600 }));
+    const stop = new AbortController();
+    let last = { mtimeMs: 0, seenMs: performance.now() };
+    const look = async (): Promise<void> => {
+      const { mtimeMs } = await this.#dir.withPool(work, () => stat(path));
+      if (mtimeMs !== last.mtimeMs) last = { mtimeMs, seenMs: performance.now() };
+      if (performance.now() - last.seenMs > PLUGIN_STALL_MS)
+        stop.abort(precondition(`${work}: the plugin wrote nothing for ${formatDuration(PLUGIN_STALL_MS)}`));
+      await this.#dir.requireSpace(0, work);
+    };
+    const stopLooking = startPolling(look, (thrown) => {
+      if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") stop.abort(thrown);
+    });
+    await write(AbortSignal.any([stop.signal, options?.signal ?? stop.signal])).finally(stopLooking);
   }
 
   /** Repeats `attempt`, which appends to the file, as long as it makes progress. */

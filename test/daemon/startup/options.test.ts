@@ -39,6 +39,8 @@ t.test("a detached agent gets every option that was resolved, whatever its envir
   const given: Record<Exclude<keyof NodeConfig, "name" | "listen" | "advertise" | "zone" | "labels">, string> = {
     data: "/srv/roost",
     driver: "simulated",
+    driverProgram: "/opt/plugins/xen",
+    plugins: "/opt/plugins/gpu,/opt/plugins/s3",
     libvirtUri: "test:///default",
     guardian: "file",
     memory: "16GiB",

@@ -138,6 +138,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
     schedulerExplain: async (...words) => (handled.push(["explain", ...words]), { json: [], table: { head: ["NODE"], rows: [] } }),
     schedulerReplay: async (...words) => (handled.push(["replay", ...words]), { json: {}, table: { head: ["VM"], rows: [] } }),
     schedulerRebalance: async (...words) => (handled.push(["rebalance", ...words]), { json: {}, table: { head: ["VM"], rows: [] } }),
+    testPlugin: async (program, options) => (await import("../../../src/offline/driver-test.ts")).testPlugin(program, options),
     schedulerWhatIf: async (...words) => (handled.push(["what-if", ...words]), { json: {}, table: { head: ["VM"], rows: [] } }),
   };
   let requests = 0;

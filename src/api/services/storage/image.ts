@@ -26,7 +26,7 @@ import { requireRole } from "../../auth/authorize.ts";
 import { type CallContext, findCachedResult, propose, readState, timeLeftMs } from "../../context.ts";
 import { nodeName } from "../../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../../lookup.ts";
-import { parseVolumeSource } from "./volume-source.ts";
+import { chooseSourceNode, parseVolumeSource } from "./volume-source.ts";
 
 function toImage(view: View, name: string, copies: readonly Volume[]): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
@@ -190,7 +190,8 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     const view = context.store.view();
     const { trust, ...found } = await resolveKnownImage(context, { source, checksum });
     const from = parseVolumeSource(context, { path: found.source, checksum: found.checksum });
-    const { nodeId, ...place } = chooseImportTarget(view, { pool, node }, context.nodeId);
+    const { nodeId: preferred, ...place } = chooseImportTarget(view, { pool, node }, context.nodeId);
+    const nodeId = chooseSourceNode(view, from.source, preferred, node === "" ? listPoolNodes(view, place.pool) : []);
     const volume = { id: context.newId(), ...place, file: imageFileName(name), ...from, image: name };
     const { taskIds } = await propose(context, { type: "volume.import", volume, nodeId }, requestId);
     const now = context.store.view();

@@ -1,10 +1,12 @@
 /** Parses the source of a new volume: a file on a node, a URL or an upload. */
-import { RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
 import { isPrintable } from "../../../base/text/sanitize.ts";
-import { isUrlSource, parseUploadSource, type Volume } from "../../../model/storage/volume.ts";
+import { findPluginScheme, isUrlSource, parseUploadSource, type Volume } from "../../../model/storage/volume.ts";
+import type { View } from "../../../model/view.ts";
 import { DEFAULT_VDC } from "../../../model/vm/vm.ts";
 import { requireStrongAuth } from "../../auth/authorize.ts";
 import type { CallContext } from "../../context.ts";
+import { nodeName } from "../../messages/convert.ts";
 
 const MAX_SOURCE_LENGTH = 4_096;
 
@@ -17,6 +19,20 @@ export function parseVolumeSource(
   // A copy of the node's keys could be downloaded as an image.
   if (isFile(path) && identity.kind === "user") requireStrongAuth(identity, "copying a file from a node", "recent");
   return { source: path, vdc: DEFAULT_VDC, ...(checksum === "" ? {} : { checksum: checksum.toLowerCase().replace(/^.*:/, "") }) };
+}
+
+/** The node that imports a source: `nodeId`, unless the source needs a plugin that only other candidates have. */
+export function chooseSourceNode(view: View, source: string, nodeId: string, candidates: readonly string[] = []): string {
+  const scheme = findPluginScheme(source);
+  if (scheme === null) return nodeId;
+  const able = [...view.nodes.values()].filter(
+    ({ state, info }) => state !== "removed" && info?.plugins?.some(({ schemes }) => schemes.includes(scheme)) === true,
+  );
+  const chosen = [nodeId, ...candidates].find((id) => able.some((node) => node.id === id));
+  if (chosen !== undefined) return chosen;
+  if (able.length === 0)
+    throw invalid("path", `no node has a plugin for ${scheme}:// URLs`, "use an https:// URL, or see `roost docs plugins`");
+  throw invalid("node", `node ${nodeName(view, nodeId)} has no plugin for ${scheme}:// URLs`, `pass \`--node ${able[0]?.name}\``);
 }
 
 function isFile(source: string): boolean {

@@ -17,7 +17,7 @@ import { type CallContext, findCachedResult, propose, readState } from "../../co
 import { nodeName } from "../../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey } from "../../lookup.ts";
 import { requireDisksInPlace } from "../../vm/admission.ts";
-import { parseVolumeSource } from "./volume-source.ts";
+import { chooseSourceNode, parseVolumeSource } from "./volume-source.ts";
 import { getTrashTime } from "../../../model/storage/trash.ts";
 
 function toVolume(view: View, volume: Volume): VolumeMessage {
@@ -114,7 +114,11 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
   ImportVolume: ({ name, path, node, checksum, requestId }, context) =>
     changeVolume(context, requestId, (view) => {
       const volume = { id: context.newId(), ...parseNewReference(name), ...parseVolumeSource(context, { path, checksum }) };
-      return { type: "volume.import", volume, nodeId: node === "" ? context.nodeId : findNode(view, node).id };
+      return {
+        type: "volume.import",
+        volume,
+        nodeId: chooseSourceNode(view, path, node === "" ? context.nodeId : findNode(view, node).id),
+      };
     }),
 
   CloneVolume: ({ volume, name, pool, node, policy, requestId }, context) =>

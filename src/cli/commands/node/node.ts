@@ -140,6 +140,7 @@ function formatNode(io: Io, node: NodeWithUsage): string {
     ]),
     ...node.problems.map((problem) => `${colorize(io, "red", `Problem: ${problem}`)}\n`),
     ...node.probeProblems.map((problem) => `${colorize(io, "yellow", `Probe ${problem}`)}\n`),
+    ...node.plugins.flatMap(({ problem }) => (problem === "" ? [] : `${colorize(io, "yellow", `Problem: ${problem}`)}\n`)),
     ...node.pools.map((pool) => `Pool ${pool.name}: ${size(pool)}\n`),
   ].join("");
 }

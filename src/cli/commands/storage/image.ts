@@ -138,7 +138,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .alias("create")
     .summary("Import an image from a URL, a file or the catalog")
     .description(
-      `Import an image from an HTTPS URL, a file, standard input (-) or the built-in catalog: ${[...KNOWN_IMAGES.keys()].join(", ")}.`,
+      `Import an image from an HTTPS URL, a file, standard input (-) or the built-in catalog: ${[...KNOWN_IMAGES.keys()].join(", ")}. Plugins can add other URL schemes.`,
     )
     .option("--from-vm <vm>", "Create the image from the first disk of a stopped VM")
     .option("--from-volume <volume>", "Create the image from a volume")

@@ -94,6 +94,8 @@ export interface Node__Output {
   /** The values printed by the node's probes, for use in `requirements` and `rank`, and any probe errors. */
   values: { [key: string]: string };
   probeProblems: string[];
+  /** The probe and transfer plugins in the node's configuration. They cannot be changed through the API. */
+  plugins: NodePlugin__Output[];
   /** Short descriptions of problems on the node. */
   problems: string[];
   /** Measured free memory, rounded. Unset if it is not measured. */
@@ -127,6 +129,19 @@ export interface Node__Output {
   edges: string[];
 }
 export type Node = Sent<Node__Output>;
+
+export interface NodePlugin__Output {
+  /** The program's file name. */
+  name: string;
+  version: string;
+  /** Whether it is a host probe. */
+  probe: boolean;
+  /** The URL schemes from which it imports images. */
+  schemes: string[];
+  /** Why its last run failed. Empty if it succeeded. */
+  problem: string;
+}
+export type NodePlugin = Sent<NodePlugin__Output>;
 
 export interface ForeignVm__Output {
   id: string;

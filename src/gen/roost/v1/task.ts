@@ -61,6 +61,8 @@ export interface Task__Output {
   parent: string;
   /** For the task of a service: the tasks of its members, oldest first. Only GetTask returns them. */
   subtasks: Subtask__Output[];
+  /** The placement decision that it carries out. Null if it places nothing, or is still waiting for one. */
+  decision: TaskDecision__Output | null;
 }
 export type Task = Sent<Task__Output>;
 
@@ -73,6 +75,14 @@ export interface Subtask__Output {
   error: string;
 }
 export type Subtask = Sent<Subtask__Output>;
+
+export interface TaskDecision__Output {
+  /** Identifies the decision in ExplainVm. */
+  revision: number;
+  /** The chosen node or cloud. */
+  node: string;
+}
+export type TaskDecision = Sent<TaskDecision__Output>;
 
 export interface Job__Output {
   /** The position in the tree, such as `0`, `1` or `1.0`. */

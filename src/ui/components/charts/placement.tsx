@@ -36,13 +36,19 @@ export function PlacementTab({ vm }: { vm: Vm }): JSX.Element {
         {clouds}
       </section>
       <div class="two">
-        {verdicts.length > 0 && <Decision vm={vm} answer={value} verdicts={verdicts} />}
+        {verdicts.length > 0 && <Decision isOpen={isPending(vm)} answer={value} verdicts={verdicts} />}
         {easiest !== undefined && (isPending(vm) || answers.every((answer) => !answer.fits || answer.node === vm.node)) && (
           <SuggestedChange answer={easiest} />
         )}
       </div>
     </div>
   );
+}
+
+/** The decision that a task carries out. Nothing is shown once the VM is deleted, or the decision has left the history. */
+export function PastDecision({ vmId, revision }: { vmId: string; revision: number }): JSX.Element | null {
+  const { value } = useQuery<ExplainVmResponse__Output>(`/vms/${vmId}/explain?revision=${revision}`, []).value;
+  return value === null || value.verdicts.length === 0 ? null : <Decision isOpen={false} answer={value} verdicts={value.verdicts} />;
 }
 
 function PlacementChart({
@@ -136,11 +142,12 @@ function NodeFit({ vm, node, answer, verdict }: NodeFitProps): JSX.Element {
 }
 
 function Decision({
-  vm,
+  isOpen,
   answer,
   verdicts,
 }: {
-  vm: VmRow;
+  /** The VM is still pending. */
+  isOpen: boolean;
   answer: ExplainVmResponse__Output;
   verdicts: readonly NodeVerdict__Output[];
 }): JSX.Element {
@@ -157,11 +164,10 @@ function Decision({
   return (
     <section class="stack">
       <div>
-        <h2>{isPending(vm) ? "Why it is pending" : `Why it was placed on ${answer.decision?.node || answer.node}`}</h2>
+        <h2>{isOpen ? "Why it is pending" : `Why it was placed on ${answer.decision?.node || answer.node}`}</h2>
         <p class="soft">
-          {formatNumber(eligible)} of {formatCount(verdicts.length, "node")} {isPending(vm) ? "can run it" : "could run it"}
-          {isPending(vm) || answer.decision === null ? "" : ` at ${formatTime(answer.decision.atMs)}`}.
-          {hasScores && " The lowest score wins."}
+          {formatNumber(eligible)} of {formatCount(verdicts.length, "node")} {isOpen ? "can run it" : "could run it"}
+          {isOpen || answer.decision === null ? "" : ` at ${formatTime(answer.decision.atMs)}`}.{hasScores && " The lowest score wins."}
         </p>
       </div>
       <Table

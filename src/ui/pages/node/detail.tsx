@@ -341,6 +341,10 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
     ["Address", node.apiAddress],
     ["Version", node.version],
     ["Hypervisor", node.hypervisor],
+    ...node.plugins.map(({ name, probe, schemes, problem }) => {
+      const provides = [...(probe ? ["Host probe"] : []), ...schemes.map((scheme) => `Imports ${scheme}:// URLs`)];
+      return [`Plugin ${name}`, problem || provides.join(", ")] as const;
+    }),
     ["Zone", node.zone],
     ["Labels", formatLabels(node).join(", ")],
     ["Edges", node.edges.join(", ")],

@@ -3,8 +3,9 @@ import type { JSX } from "preact";
 import type { GetTaskResponse__Output, Job__Output, Task__Output } from "../../../gen/roost/v1/task.ts";
 import { FormButton } from "../../components/form/button.tsx";
 import { Skeleton, ErrorMessage, Prose, type Shape, StatusBadge } from "../../components/basics.tsx";
+import { PastDecision } from "../../components/charts/placement.tsx";
 import { isOpen, describeTask } from "../../components/tasks.tsx";
-import { PERIODIC, useQuery } from "../../client/store.ts";
+import { canViewCluster, PERIODIC, useQuery } from "../../client/store.ts";
 import { formatActor, formatTime, formatSeconds } from "../../format/text.ts";
 
 const JOB_BADGES: Readonly<Record<string, readonly [Shape, string]>> = {
@@ -76,6 +77,7 @@ export function TaskPage({ name }: { name: string }): JSX.Element {
           </tbody>
         </table>
       </section>
+      {task.decision !== null && canViewCluster() && <PastDecision vmId={task.objectId} revision={task.decision.revision} />}
     </>
   );
 }
@@ -104,6 +106,12 @@ function Header({ task }: { task: Task__Output }): JSX.Element {
           </div>
         )}
       </div>
+      {task.decision !== null && (
+        <p>
+          It carries out the placement decision at revision {task.decision.revision}
+          {task.decision.node === "" ? "" : `, which chose ${task.decision.node}`}.
+        </p>
+      )}
       {task.followedBy !== "" && (
         <p>
           Continued in task <a href={`/tasks/${task.followedBy}`}>{task.followedBy}</a>.

@@ -1,0 +1,37 @@
+/** Runs probe and transfer plugins. Each use starts a process of its own, so an idle plugin costs nothing, and a hung one affects nothing else. */
+import { basename } from "node:path";
+import { asRoostError, precondition } from "../../base/errors.ts";
+import { clean, Plugin } from "../../hypervisor/script/plugin.ts";
+import type { NodePlugin } from "../../model/node/node.ts";
+import { findPluginScheme } from "../../model/storage/volume.ts";
+
+/** Asks each plugin what it provides, and a probe for its values, which are returned as KEY=VALUE lines. Never throws. */
+export function probePlugins(programs: readonly string[], timeoutMs: number): Promise<{ plugin: NodePlugin; lines: string[] }[]> {
+  return Promise.all(
+    programs.map(async (program) => {
+      let info: NodePlugin = { name: basename(program), version: "", probe: false, schemes: [], problem: "" };
+      try {
+        using plugin = await Plugin.start(program);
+        const { version, probe = false, schemes = [] } = await plugin.hello();
+        info = { ...info, version, probe, schemes };
+        const { values } = probe ? await plugin.call("probe", {}, { timeoutMs }) : { values: {} };
+        return { plugin: info, lines: Object.entries(values).map(([key, value]) => clean(`${key}=${value}`, 400)) };
+      } catch (thrown) {
+        return { plugin: { ...info, problem: asRoostError(thrown).message }, lines: [] };
+      }
+    }),
+  );
+}
+
+/** Writes the image at `url` into the file, through the first plugin that declares its scheme. */
+export async function transferImage(programs: readonly string[], url: string, path: string, signal: AbortSignal): Promise<void> {
+  const scheme = findPluginScheme(url) ?? "";
+  const problems: string[] = [];
+  const skip = (thrown: unknown): undefined => void problems.push(`; ${asRoostError(thrown).message}`);
+  for (const program of programs) {
+    using plugin = await Plugin.start(program).catch(skip);
+    const hello = await plugin?.hello().catch(skip);
+    if (hello?.schemes?.includes(scheme) === true) return void (await plugin?.call("fetch", { url, path }, { signal }));
+  }
+  throw precondition(`this node has no plugin for ${scheme}:// URLs${problems.join("")}`, "check its plugins with `roost driver list`");
+}

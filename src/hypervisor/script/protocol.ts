@@ -1,0 +1,75 @@
+/** What a plugin may answer. docs/reference/plugin-protocol.md describes the protocol for plugin authors. */
+import { flag, type Infer, list, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+
+/** Raise this only for a change that would break existing plugins. New methods and fields do not. */
+export const PROTOCOL_VERSION = 1;
+
+const compute = object({
+  hypervisor: text,
+  /** Besides `start`, `resume` and `destroy`, which are required. Unknown ones are ignored. */
+  actions: optional(list(text)),
+  arch: optional(text),
+  hardwareAccelerated: optional(flag),
+  /** Set if the guests run on another machine. */
+  cpus: optional(wholeNumber),
+});
+
+const domain = object({
+  vmId: text,
+  generation: wholeNumber,
+  clusterId: text,
+  nodeId: text,
+  name: text,
+  state: oneOf("running", "paused", "gone"),
+  cause: optional(oneOf("shutdown", "host", "destroyed", "crashed", "unknown")),
+  detail: optional(text),
+  serialSocket: optional(text),
+  vncSocket: optional(text),
+});
+
+const counters = object({
+  vmId: text,
+  generation: wholeNumber,
+  cpus: wholeNumber,
+  cpuTimeNs: number,
+  memoryBytes: number,
+  diskReadBytes: optional(number),
+  diskWriteBytes: optional(number),
+  netRxBytes: optional(number),
+  netTxBytes: optional(number),
+});
+
+const done = object({});
+
+/** The result of each method. */
+export const RESULTS = {
+  hello: object({
+    protocol: wholeNumber,
+    name: text,
+    version: text,
+    compute: optional(compute),
+    probe: optional(flag),
+    schemes: optional(list(text)),
+  }),
+  list: object({ domains: list(domain) }),
+  start: done,
+  resume: done,
+  destroy: done,
+  pause: done,
+  shutdown: done,
+  reboot: done,
+  reset: done,
+  stats: object({ domains: list(counters) }),
+  probe: object({ values: record(text) }),
+  fetch: done,
+};
+
+export type Method = keyof typeof RESULTS;
+export type Result<M extends Method> = Infer<(typeof RESULTS)[M]>;
+export type PluginDomain = Infer<typeof domain>;
+
+export const RESPONSE = object({
+  id: wholeNumber,
+  result: optional(done),
+  error: optional(object({ code: optional(text), message: text })),
+});

@@ -1,0 +1,79 @@
+/** `roost driver test`: runs the driver contract on a plugin, in a temporary directory and under a cluster ID of its own. */
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { sleep } from "../base/async/sleep.ts";
+import { systemClock } from "../base/clock.ts";
+import { asRoostError, precondition } from "../base/errors.ts";
+import { newId } from "../base/ids.ts";
+import { silentLogger } from "../base/log.ts";
+import { runProbes } from "../agent/node/custom-probes.ts";
+import { transferImage } from "../agent/node/plugins.ts";
+import { CORE_CASES, type CoreHarness, runCase, waitUntil } from "../hypervisor/contract/cases.ts";
+import { GUEST_UP, guestDisk } from "../hypervisor/contract/guest.ts";
+import { openScriptDriver } from "../hypervisor/script/driver.ts";
+import { Plugin } from "../hypervisor/script/plugin.ts";
+import type { DriverTestOptions, DriverTestResult } from "../model/cluster/offline-reports.ts";
+import { inspectImage } from "../storage/images/header.ts";
+
+/** Without a serial console, nothing shows when the guest has booted. */
+const BLIND_BOOT_MS = 10_000;
+
+/** @throws RoostError if the plugin cannot be started, or its `hello` is invalid */
+export async function* testPlugin(program: string, { url, signal }: DriverTestOptions): AsyncGenerator<DriverTestResult> {
+  await using cleanup = new AsyncDisposableStack();
+  const plugin = cleanup.use(await Plugin.start(program));
+  const { compute, probe = false, schemes = [] } = await plugin.hello();
+  if (compute === undefined && !probe && schemes.length === 0)
+    throw precondition("the plugin declares none of `compute`, `probe` and `schemes`", "see `roost docs plugin-protocol`");
+  const dir = cleanup.adopt(await mkdtemp(join(tmpdir(), "roost-")), (made) => rm(made, { recursive: true, force: true }));
+  if (probe)
+    yield await attempt("probe returns valid values", async () => {
+      const { problems, plugins } = await runProbes(dir, undefined, [program]);
+      const problem = problems[0] ?? plugins?.[0]?.problem ?? "";
+      if (problem !== "") throw precondition(problem);
+      return "passed";
+    });
+  if (schemes.length > 0)
+    yield await attempt("fetch downloads the image at --url", async () => {
+      if (url === undefined) return "skipped";
+      const path = join(dir, "image");
+      await writeFile(path, "");
+      await transferImage([program], url, path, signal);
+      await inspectImage(path, url);
+      return "passed";
+    });
+  if (compute === undefined) return;
+  const harness = cleanup.adopt(await openPluginHarness(program, dir), ({ driver }) => driver.close());
+  for (const one of CORE_CASES) if (!signal.aborted) yield await attempt(one.name, () => runCase(harness, one));
+}
+
+async function attempt(name: string, run: () => Promise<"passed" | "skipped">): Promise<DriverTestResult> {
+  return await run().then(
+    (result) => ({ name, result, reason: "" }),
+    (thrown: unknown) => ({ name, result: "failed", reason: asRoostError(thrown).message }),
+  );
+}
+
+async function openPluginHarness(program: string, dir: string): Promise<CoreHarness> {
+  const clusterId = newId();
+  const options = { program, dir, clusterId, owns: (id: string) => id === "n1", clock: systemClock, log: silentLogger, pollMs: 200 };
+  const driver = await openScriptDriver(options);
+  return {
+    driver,
+    clusterId,
+    again: () => openScriptDriver(options),
+    async spec(vm) {
+      const path = join(dir, `${vm.vmId}-${vm.generation}.raw`);
+      await writeFile(path, guestDisk());
+      const source = { kind: "file", path, format: "raw" } as const;
+      const disks = [{ source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "default" } as const];
+      return { ...vm, clusterId, nodeId: "n1", cpus: 1, memoryMib: 64, boot: null, disks, nics: [], serialLogPath: `${path}.log` };
+    },
+    async guestReady({ serialLogPath }, boots = 1) {
+      if (!(await driver.capabilities()).actions.includes("console")) return await sleep(BLIND_BOOT_MS);
+      const read = (): Promise<string> => readFile(serialLogPath ?? "", "utf8").catch(() => "");
+      await waitUntil(`"${GUEST_UP}" in the serial log`, async () => (await read()).split(GUEST_UP).length > boots);
+    },
+  };
+}
