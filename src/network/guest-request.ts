@@ -23,7 +23,7 @@ export async function requireGuestSuccess(request: GuestRequest, maxStatus: numb
   await exchange(request, maxStatus, async () => {});
 }
 
-/** Returns the non-negative decimal number that the guest sends as the body or, without a path, before it closes the connection. */
+/** Returns the non-negative decimal number that the guest sends as the body. */
 export async function readGuestNumber(request: GuestRequest): Promise<number> {
   return await exchange(request, 200, async (body) => {
     let text = "";
