@@ -3,6 +3,7 @@ import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edges/load-balancer.ts";
 import { toIpv6 } from "../../src/model/network/network.ts";
+import { Haproxy } from "../../src/network/edge/haproxy.ts";
 import { isInstalled } from "../../src/network/required-programs.ts";
 import { BalancerSite } from "./load-balancer.ts";
 import { INNER } from "./site.ts";
@@ -20,6 +21,13 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     t.same(await lb.listAnswers(), ["web1", "web2"]);
     t.equal(await lb.get("/client"), lb.client, "X-Forwarded-For names the client");
     t.equal(await site.sh("h1", `ps -o uid= -p ${await listProcesses()}`), "65534");
+  });
+
+  await t.test("counts each request as a session, also on a reused connection", async (t) => {
+    const haproxy = new Haproxy(edge.namespace);
+    const before = (await haproxy.readSessions())!;
+    await site.sh("client", `curl -s --noproxy '*' 'http://${lb.address}/?[1-5]'`);
+    t.equal((await haproxy.readSessions())!.total, before.total + 5);
   });
 
   await t.test("listens on IPv6", async (t) => {

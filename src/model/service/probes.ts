@@ -1,4 +1,5 @@
 /** Which node asks a member, and what it has to ask. Pure. */
+import { findAccessNodeId } from "../network/cloud-gateway.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { findRole, type GuestEndpoint, isStaying } from "./service.ts";
@@ -10,13 +11,7 @@ export interface PendingCheck extends GuestEndpoint {
 
 /** The node that runs the member. For one in a cloud, the node that holds its gateway. Null if there is none. */
 export function findProbingNodeId(view: View, vm: Vm): string | null {
-  if (vm.claim === null || (vm.state !== "running" && vm.state !== "migrating")) return null;
-  if (vm.instance === undefined) return vm.claim.nodeId;
-  const networks = new Set(vm.definition.nics.map(({ network }) => network));
-  const isInNetwork = ({ networkId }: { networkId: string }): boolean => networks.has(view.networks.get(networkId)?.name);
-  return (
-    [...view.edges.values()].find(({ kind, ports }) => (kind as string) === "cloud-gateway" && ports.some(isInNetwork))?.nodeId ?? null
-  );
+  return vm.state === "running" || vm.state === "migrating" ? findAccessNodeId(view, vm) : null;
 }
 
 /** The check that the member has yet to pass, if any. */
