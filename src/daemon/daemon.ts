@@ -109,7 +109,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
   const autoscaling = startAutoscaling(context, replica, usage);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, autoscaling, guests, networks });
+  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, autoscaling: autoscaling.hooks, guests, networks });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);
   startLogRotation(context);
@@ -117,7 +117,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
 
   // The cluster's work, which only the leader does.
   startCephCoordinator(context, replica);
-  startLeaderServices(context, replica, boots);
+  startLeaderServices(context, replica, boots, autoscaling);
   startAlerts(context, api);
   startRestoreLoop(context, api);
   startSchedules(context, api);

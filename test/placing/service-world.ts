@@ -72,7 +72,8 @@ export class ServiceWorld {
   }
 
   async apply(roles: Role[]): Promise<void> {
-    await this.propose({ type: "service.apply", spec: { id: "shop", name: "shop", vdc: "default", roles }, counts: {} } as Command);
+    const spec = { id: "shop", name: "shop", vdc: "default", roles };
+    await this.propose({ type: "service.apply", spec, counts: {}, loadBalancers: [], policies: [] });
   }
 
   propose(command: Command, nodeId?: string): Promise<unknown> {

@@ -6,7 +6,6 @@ import type { UsageSource } from "../../agent/usage/meter.ts";
 import type { Hooks } from "../../api/context.ts";
 import { unavailable } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
-import { runWhileLeading } from "../../cluster/leadership.ts";
 import type { Store } from "../../cluster/store.ts";
 import { formatNodeState, isResponsive } from "../../model/node/node.ts";
 import type { Sample } from "../../model/service/load.ts";
@@ -14,12 +13,19 @@ import { Haproxy } from "../../network/edge/haproxy.ts";
 import { EdgeNamespace } from "../../network/edge/namespace.ts";
 import { connectToGuest } from "../../network/guest-port.ts";
 import { Autoscaler } from "../../placing/autoscaler.ts";
+import type { CloudService } from "../../placing/cloud/service.ts";
 import { type PartContext, publicDir } from "./context.ts";
 
 const NODE_TIMEOUT_MS = GUEST_TIMEOUT_MS + 3_000;
 
-export function startAutoscaling(context: PartContext, store: Store, usage: UsageSource): Hooks["autoscaling"] {
-  const { identity, certificate, stopping, components, clock, log } = context;
+export interface AutoscalingPart {
+  hooks: Hooks["autoscaling"];
+  /** Returns the leader's service, whose measurements the hooks then show. */
+  createAutoscaler(clouds: Pick<CloudService, "readCpuLoad">): Autoscaler;
+}
+
+export function startAutoscaling(context: PartContext, store: Store, usage: UsageSource): AutoscalingPart {
+  const { identity, certificate, stopping, clock } = context;
   const { nodeId } = identity;
   const deps: ProberDeps = { nodeId, store, connect: (vm, port) => connectToGuest(store.view(), nodeId, vm, port), clock };
   const prober = new MemberProber(deps);
@@ -40,8 +46,11 @@ export function startAutoscaling(context: PartContext, store: Store, usage: Usag
       client.close();
     }
   };
-  const autoscaler = new Autoscaler({ store, readNodeLoad, readCloudLoad: () => Promise.resolve(new Map()), clock });
   stopping.onStop(prober.start());
-  stopping.onStop(runWhileLeading(store, [autoscaler], { clock, log, components }));
-  return { measure: () => sampler.measure(), findLoad: (serviceId, role) => autoscaler.findLoad(serviceId, role) };
+  let autoscaler: Autoscaler | undefined;
+  return {
+    hooks: { measure: () => sampler.measure(), findLoad: (serviceId, role) => autoscaler?.findLoad(serviceId, role) },
+    createAutoscaler: (clouds) =>
+      (autoscaler = new Autoscaler({ store, readNodeLoad, readCloudLoad: (id, instanceIds) => clouds.readCpuLoad(id, instanceIds), clock })),
+  };
 }

@@ -18,6 +18,7 @@ import { backupStoreService } from "../../tasks/backup-stores.ts";
 import { imagesService } from "../../tasks/image-replication.ts";
 import { tasksService } from "../../tasks/loop.ts";
 import { trashService } from "../../tasks/trash-purge.ts";
+import type { AutoscalingPart } from "./autoscale.ts";
 import type { PartContext } from "./context.ts";
 import { replicationService } from "../../placing/disk-replicas.ts";
 import { openCloudDriver } from "../../cloud/drivers.ts";
@@ -30,6 +31,7 @@ export function startLeaderServices(
   { identity, vault, stopping, components, clock, log }: PartContext,
   replica: Replica,
   boots: HostBoots,
+  autoscaling: AutoscalingPart,
 ): void {
   const { nodeId } = identity;
   const supervisor = new Supervisor({ store: replica, source: replica, clock, log });
@@ -61,6 +63,7 @@ export function startLeaderServices(
     replicationService(replica, { clock }),
     tasksService(replica, { clock }),
     clouds,
+    autoscaling.createAutoscaler(clouds),
     trashService(replica, { clock }),
     backupStoreService(replica, { clock }),
     imagesService(replica, { clock, newId }),
