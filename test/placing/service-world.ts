@@ -73,7 +73,8 @@ export class ServiceWorld {
 
   async apply(roles: Role[]): Promise<void> {
     const spec = { id: "shop", name: "shop", vdc: "default", roles };
-    await this.propose({ type: "service.apply", spec, counts: {}, loadBalancers: [], policies: [] });
+    const counts = Object.fromEntries(roles.map(({ name, min }) => [name, min]));
+    await this.propose({ type: "service.apply", spec, counts, loadBalancers: [], policies: [] });
   }
 
   propose(command: Command, nodeId?: string): Promise<unknown> {
