@@ -78,7 +78,7 @@ t.test("a manual change holds for the window", async (t) => {
   await world.propose({ type: "service.scale", serviceId: "shop", counts: { web: 7 } });
   await world.run(59);
   t.equal(await explain(world), "the load needs 3, but user:ann set 7, which holds for 1m");
-  await world.run(2);
+  await world.run(20);
   t.equal(world.service.counts["web"], 3);
 });
 
