@@ -109,7 +109,18 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   const { ready } = agent.agent;
   const usage = await startUsageMeter(context, replica, hypervisor.driver);
   const autoscaling = startAutoscaling(context, replica, usage);
-  const api = await serveApi(context, { consensus, keeper, hypervisor, serialLogs, agent, transfer, usage, autoscaling: autoscaling.hooks, guests, networks });
+  const api = await serveApi(context, {
+    consensus,
+    keeper,
+    hypervisor,
+    serialLogs,
+    agent,
+    transfer,
+    usage,
+    autoscaling: autoscaling.hooks,
+    guests,
+    networks,
+  });
   agent.start();
   maintainSerialLogs(context, serialLogs, replica, ready);
   startLogRotation(context);

@@ -6,7 +6,14 @@ import { type GuestRequest, readGuestNumber, requireGuestSuccess } from "../../s
 /** `closed` resolves once the node has hung up. */
 async function serve(t: Test, respond: (socket: Socket) => void, path = "/", timeoutMs = 20_000) {
   const closed = Promise.withResolvers<void>();
-  const server = createServer((socket) => respond(socket.on("error", () => {}).on("close", () => closed.resolve()).resume()));
+  const server = createServer((socket) =>
+    respond(
+      socket
+        .on("error", () => {})
+        .on("close", () => closed.resolve())
+        .resume(),
+    ),
+  );
   t.teardown(() => void server.close());
   await once(server.listen(0, "127.0.0.1"), "listening");
   const dial = async (): Promise<Socket> => {
@@ -17,12 +24,15 @@ async function serve(t: Test, respond: (socket: Socket) => void, path = "/", tim
   return { connect: dial, path, timeoutMs, closed: closed.promise } satisfies GuestRequest & { closed: unknown };
 }
 
-const http = (status: number, body = "") => (socket: Socket) =>
-  void socket.end(`HTTP/1.0 ${status} X\r\nLocation: http://192.0.2.1/\r\n\r\n${body}`);
+const http =
+  (status: number, body = "") =>
+  (socket: Socket) =>
+    void socket.end(`HTTP/1.0 ${status} X\r\nLocation: http://192.0.2.1/\r\n\r\n${body}`);
 
 function flood(first: string, repeated: string): (socket: Socket) => void {
   return (socket) => {
-    const write = (error?: Error | null): void => void (error ?? socket.write(repeated.repeat(100), (failed) => setImmediate(write, failed)));
+    const write = (error?: Error | null): void =>
+      void (error ?? socket.write(repeated.repeat(100), (failed) => setImmediate(write, failed)));
     socket.write(first, write);
   };
 }

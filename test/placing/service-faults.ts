@@ -34,7 +34,9 @@ export async function runServiceFaults(seed: number): Promise<void> {
     return [
       create("db", { min: count, max: count }),
       create("web", { min: 1 + random.below(2), max: 3 + random.below(4), after: ["db"], autoscale: { cpuPercent: 50, windowMs: 60_000 } }),
-      ...(random.below(5) === 0 ? [] : [create("worker", { min: 0, max: 4, after: ["db"], drain: check, autoscale: { metric, windowMs: 30_000 } })]),
+      ...(random.below(5) === 0
+        ? []
+        : [create("worker", { min: 0, max: 4, after: ["db"], drain: check, autoscale: { metric, windowMs: 30_000 } })]),
     ];
   };
 
@@ -48,7 +50,12 @@ export async function runServiceFaults(seed: number): Promise<void> {
     return broken.get(key)!;
   };
   const countReady = (name: string): number =>
-    world.listMembers(name).filter((vm) => isReady(vm, world.service.roles.find((one) => one.name === name)!)).length;
+    world.listMembers(name).filter((vm) =>
+      isReady(
+        vm,
+        world.service.roles.find((one) => one.name === name)!,
+      ),
+    ).length;
   world.passes = (vm, kind) => !isBroken(vm, kind === "ready" ? "unready" : "stubborn");
   world.succeeds = (vm, { name }) => (name === "wait-for-power-off" ? !isBroken(vm, "stubborn") : random.unit() >= odds.failingJob);
   world.measure = ({ kind }) => {
@@ -61,7 +68,8 @@ export async function runServiceFaults(seed: number): Promise<void> {
   let violation = "";
   store.subscribe(({ events }) => {
     for (const { kind, subjectName, message } of events)
-      if (/^(service|node.state|vm.state|vm.deleted|task.failed)/.test(kind)) trace.push(`${store.nowMs / 1_000} ${kind} ${subjectName}: ${message}`);
+      if (/^(service|node.state|vm.state|vm.deleted|task.failed)/.test(kind))
+        trace.push(`${store.nowMs / 1_000} ${kind} ${subjectName}: ${message}`);
     for (const { name, min, max } of world.service?.roles ?? []) {
       const size = world.listMembers(name).filter((vm) => vm.claim !== null || !vm.desired.deleted).length;
       const count = world.service.counts[name]!;
@@ -84,9 +92,16 @@ export async function runServiceFaults(seed: number): Promise<void> {
     disconnect: () => world.disconnect(pick(["n2", "n3"])),
     expire: () => Promise.all([...world.down].map((id) => world.expire(id))),
     reconnect: () => world.down.size > 0 && world.reconnect(pick([...world.down]), random.below(2) === 0),
-    crash: () => withMember((vm) => (world.down.has(vm.claim?.nodeId ?? "") ? Promise.resolve() : world.report(vm, { kind: "gone", cause: pick(["crashed", "shutdown"]), detail: "" }))),
+    crash: () =>
+      withMember((vm) =>
+        world.down.has(vm.claim?.nodeId ?? "")
+          ? Promise.resolve()
+          : world.report(vm, { kind: "gone", cause: pick(["crashed", "shutdown"]), detail: "" }),
+      ),
     user: () =>
-      withMember(({ id }) => world.attempt({ type: "vm.desire", vmId: id, action: pick(["delete", "shutdown", "force-shutdown", "start"]), nodeId: null })),
+      withMember(({ id }) =>
+        world.attempt({ type: "vm.desire", vmId: id, action: pick(["delete", "shutdown", "force-shutdown", "start"]), nodeId: null }),
+      ),
     scale: () => world.attempt({ type: "service.scale", serviceId: "shop", counts: { [pick(["web", "worker"])]: random.below(7) } }),
     power: () => world.attempt({ type: "service.power", serviceId: "shop", power: pick(["on", "on", "off"]) }),
     cancel() {
@@ -109,12 +124,15 @@ export async function runServiceFaults(seed: number): Promise<void> {
     const { service } = world;
     if (service?.power !== "on") return `the service is ${service?.power ?? "gone"}`;
     if (findServiceTask(state, service) !== undefined) return "its task is unfinished";
-    const orphan = world.listMembers().find((vm) => !isStaying(vm) || !roles.some(({ name, digest }) => vm.member.role === name && vm.member.digest === digest));
+    const orphan = world
+      .listMembers()
+      .find((vm) => !isStaying(vm) || !roles.some(({ name, digest }) => vm.member.role === name && vm.member.digest === digest));
     if (orphan !== undefined) return `${orphan.definition.name} is still there`;
     for (const { name, min, max } of roles) {
       const wanted = Math.max(min, Math.min(max, load[name as "web"] ?? 0));
       const actual = [service.counts[name], world.listMembers(name).length, countReady(name)];
-      if (actual.some((count) => count !== wanted)) return `role ${name} should have ${wanted}, but count, members and ready are ${actual.join(", ")}`;
+      if (actual.some((count) => count !== wanted))
+        return `role ${name} should have ${wanted}, but count, members and ready are ${actual.join(", ")}`;
     }
     return "";
   };
@@ -134,7 +152,8 @@ export async function runServiceFaults(seed: number): Promise<void> {
   trace.push(`${store.nowMs / 1_000} HEALED, with the load ${JSON.stringify(load)}`);
   for (const id of [...world.down]) await world.reconnect(id);
   for (let seconds = 0; seconds < CONVERGE_SECONDS && violation === "" && (describeGap() !== "" || seconds === 0); seconds += 30) {
-    for (const vmId of fillers.filter((id) => state.vms.has(id))) await world.attempt({ type: "vm.desire", vmId, action: "delete", nodeId: null });
+    for (const vmId of fillers.filter((id) => state.vms.has(id)))
+      await world.attempt({ type: "vm.desire", vmId, action: "delete", nodeId: null });
     // These three wait for a user by design: a deployment that was rolled back, a stopped service, and an update that has halted.
     if (world.service === undefined || world.service.halted !== undefined) await apply();
     if (world.service?.power === "off") await world.attempt({ type: "service.power", serviceId: "shop", power: "on" });
@@ -143,6 +162,11 @@ export async function runServiceFaults(seed: number): Promise<void> {
   }
   const problem = violation || describeGap();
   if (problem === "") return;
-  const members = world.listMembers().map(({ definition, state, desired, member, pendingReasons }) => `${definition.name} ${state} ${JSON.stringify([desired, member, pendingReasons])}`);
+  const members = world
+    .listMembers()
+    .map(
+      ({ definition, state, desired, member, pendingReasons }) =>
+        `${definition.name} ${state} ${JSON.stringify([desired, member, pendingReasons])}`,
+    );
   assert.fail([...trace.slice(-60), ...members, `seed ${seed}: ${problem}`].join("\n"));
 }

@@ -106,13 +106,17 @@ export class ServiceWorld {
     for (const fail of this.#unanswered.splice(0)) fail();
     await this.attempt({ type: "node.alive", nodeId });
     const { parkRevision, apiAddress, peerAddress } = state.nodes.get(nodeId)!;
-    await this.propose({ type: "node.hello", nodeId, info: { ...NODE_INFO, bootId: `boot-${nodeId}` }, parkRevision, apiAddress, peerAddress }, nodeId);
+    await this.propose(
+      { type: "node.hello", nodeId, info: { ...NODE_INFO, bootId: `boot-${nodeId}` }, parkRevision, apiAddress, peerAddress },
+      nodeId,
+    );
     for (const vm of [...state.vms.values()].filter((one) => one.claim?.nodeId === nodeId && one.state === "unknown"))
       await this.report(vm, hasRebooted ? { kind: "gone", cause: "crashed", detail: "" } : { kind: "running" });
   }
 
   async report({ id: vmId, claim }: Vm, observed: Command<"vm.report">["observed"]): Promise<void> {
-    if (claim !== null) await this.attempt({ type: "vm.report", vmId, nodeId: claim.nodeId, generation: claim.generation, observed }, claim.nodeId);
+    if (claim !== null)
+      await this.attempt({ type: "vm.report", vmId, nodeId: claim.nodeId, generation: claim.generation, observed }, claim.nodeId);
   }
 
   /** Lets time pass in steps, in each of which every part runs once. */
@@ -137,8 +141,10 @@ export class ServiceWorld {
         const { path, attempt, nodeId, generation } = job;
         if (nodeId === null || this.down.has(nodeId)) continue;
         const isOk = this.succeeds(vm, job);
-        const outcome = isOk === true ? { ok: true as const } : { ok: false as const, error: { code: "broken", message: "it broke", hint: "" } };
-        if (isOk !== null) await this.attempt({ type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] }, nodeId);
+        const outcome =
+          isOk === true ? { ok: true as const } : { ok: false as const, error: { code: "broken", message: "it broke", hint: "" } };
+        if (isOk !== null)
+          await this.attempt({ type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] }, nodeId);
       }
   }
 

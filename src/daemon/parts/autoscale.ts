@@ -51,6 +51,11 @@ export function startAutoscaling(context: PartContext, store: Store, usage: Usag
   return {
     hooks: { measure: () => sampler.measure(), findLoad: (serviceId, role) => autoscaler?.findLoad(serviceId, role) },
     createAutoscaler: (clouds) =>
-      (autoscaler = new Autoscaler({ store, readNodeLoad, readCloudLoad: (id, instanceIds) => clouds.readCpuLoad(id, instanceIds), clock })),
+      (autoscaler = new Autoscaler({
+        store,
+        readNodeLoad,
+        readCloudLoad: (id, instanceIds) => clouds.readCpuLoad(id, instanceIds),
+        clock,
+      })),
   };
 }
