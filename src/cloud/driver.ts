@@ -10,8 +10,11 @@
  * - Responses are untrusted input.
  */
 import type { Clock } from "../base/clock.ts";
+import type { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { CloudSpec } from "../model/cloud/cloud.ts";
+import type { VmDevices } from "../model/cloud/devices.ts";
+import type { DeviceKind } from "../model/task/device-jobs.ts";
 import type { ContextDefinition } from "../model/vm/vm.ts";
 
 export interface CloudContext {
@@ -40,6 +43,10 @@ export interface CloudDriver {
   terminate(id: string): Promise<InstanceState>;
   /** Recent CPU load by instance id, where 1 is one busy vCPU. Absent: the cloud does not report it. */
   readCpuLoad?(ids: readonly string[]): Promise<Map<string, number>>;
+  /** Creates, updates and deletes the cloud's own network devices until they match. `wanted` covers all of the cluster's instances. */
+  syncDevices?(wanted: readonly VmDevices[]): Promise<DeviceReport>;
+  /** Absent: images cannot be exported to it. */
+  readonly images?: CloudImages;
   /** Deletes what the driver has created besides instances, such as networks, before the cloud is deleted. It can be repeated. */
   release?(): Promise<void>;
   close(): Promise<void>;
@@ -75,4 +82,29 @@ export interface Instance extends InstanceRef {
   state: InstanceState;
   /** The `HOST:PORT` that leads to its `tunnelPort`. Null while it has none. It can change at each start. */
   tunnelEndpoint: string | null;
+}
+
+export interface DeviceReport {
+  /** Describes everything besides instances that may cost money, such as `elastic IP 192.0.2.1 (VM web1)`. */
+  resources: string[];
+  failures: { device: DeviceKind; vmIds: string[]; error: RoostError }[];
+  /** False if something has to wait for the cloud, so that another pass is needed soon. */
+  isSettled: boolean;
+}
+
+export interface CloudImages {
+  /** Returns the cloud's name of the new image, or of the one that an earlier call with this key has completed. */
+  upload(upload: ImageUpload): Promise<string>;
+  /** Deletes whatever the uploads with this key have created. */
+  discard(key: string): Promise<void>;
+}
+
+export interface ImageUpload {
+  key: string;
+  name: string;
+  arch: string;
+  sizeBytes: number;
+  /** Fills `target` from the raw disk. Both functions reject once the upload is cancelled. */
+  read: (offset: number, target: Buffer) => Promise<void>;
+  pause: (delayMs: number) => Promise<void>;
 }

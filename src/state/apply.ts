@@ -50,6 +50,7 @@ import * as suspension from "./vm/suspend.ts";
 import * as changes from "./vm/update.ts";
 import * as vm from "./vm/vm.ts";
 import * as volumeManagement from "./storage/volume-management.ts";
+import { exportImage } from "./cloud/export-image.ts";
 import * as volume from "./storage/volumes.ts";
 import { type Command, validateCommand, type CommandType, type Envelope } from "./commands.ts";
 import { recordHistory } from "./history.ts";
@@ -153,6 +154,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "volume.delete": volume.remove,
   "volume.adopt-orphan": adoptOrphan,
   "image.copy": volume.copyImage,
+  "image.export": exportImage,
   "image.delete": volume.removeImage,
   "snapshot.create": snapshot.create,
   "snapshot.rollback": snapshot.rollBack,

@@ -11,6 +11,7 @@ import { PROTECTED } from "../support/cluster/devices.ts";
 import { BACKUP_CASES } from "./backups.ts";
 import { COPY_CASES } from "./copies.ts";
 import { attach, createDevices, UPDATE_DEVICES } from "./devices.ts";
+import { EXPORT_IMAGE } from "./exports.ts";
 import { LIVE_RESTORE, RESTORE_CASES } from "./restores.ts";
 import type { World } from "./world.ts";
 
@@ -68,6 +69,7 @@ const ASKED: Partial<Record<TaskAction, Omit<Case, "action" | "disks">>> = {
   "cold-migrate": { before: "stopped", after: "stopped", ask: migrateCold },
   delete: { before: "running", after: "absent", ask: desire("delete") },
   "import-volume": { before: "absent", after: "present", ask: importVolume },
+  "export-image": EXPORT_IMAGE,
   "create-volume": { before: "absent", after: "present", ask: createVolume },
   "resize-volume": { before: "present", after: "present", ask: resizeVolume },
   "delete-volume": { before: "present", after: "absent", ask: deleteVolume },

@@ -30,6 +30,7 @@ import { backupStoreService } from "../../src/tasks/backup-stores.ts";
 import { tasksService } from "../../src/tasks/loop.ts";
 import type { Replica } from "./consensus.ts";
 import { MemoryPool, type Shelf } from "./memory-pool.ts";
+import { openImageCloud } from "./exports.ts";
 import type { World } from "./world.ts";
 import { NO_TUNNELS } from "../support/cluster/transports.ts";
 import type { BackupDiskExport } from "../../src/agent/backups/stores.ts";
@@ -235,6 +236,8 @@ class AgentProcess {
       captureVm: (request, use) => this.#captures.capture(request, use),
       backupStores: { use: (storeId, work) => work(this.#openBackupStore(storeId)) },
       openBackupDisk,
+      readVolume: async () => ({ sizeBytes: 0, read: async () => {}, [Symbol.asyncDispose]: async () => {} }),
+      openCloud: async () => openImageCloud(world, (operation, change) => this.#gate(operation, [...host.replica.view().volumes.keys()].join(), change)),
       restores: {
         exports: new BackupExports(host.nodeId, {
           view: () => host.replica.view(),

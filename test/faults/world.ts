@@ -59,6 +59,7 @@ export class World {
   readonly consensus: Consensus;
   readonly hosts: Host[] = [];
   readonly backups = new MemoryBackupStore();
+  readonly machineImages = new Set<string>();
   readonly log: Logger;
   /** Asked at each call; what it answers is thrown. */
   onCall: (call: Call) => RoostError | null = () => null;

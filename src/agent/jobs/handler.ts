@@ -1,7 +1,9 @@
 /** The contract between the worker and the handler of a job. */
 import type { BackupStores } from "../backups/stores.ts";
 import type { CaptureVm } from "../capture/contract.ts";
-import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
+import type { CloudDriver } from "../../cloud/driver.ts";
+import type { Cloud } from "../../model/cloud/cloud.ts";
+import type { DiskReader, OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -31,6 +33,10 @@ export interface NodeServices {
   captureVm: CaptureVm;
   /** Opens a volume that nothing is writing to. One that is local to another node is read over the network. */
   openVolume: (volume: Volume, signal: AbortSignal) => Promise<OpenDisk>;
+  /** The same, for a job that needs the bytes itself. */
+  readVolume: (volume: Volume, signal: AbortSignal) => Promise<DiskReader>;
+  /** Only a voter can. The caller closes the driver. */
+  openCloud: (cloud: Cloud) => Promise<CloudDriver>;
   /** Opens one disk of a backup. `lastError` explains a failed read. */
   openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   backupStores: Pick<BackupStores, "use">;

@@ -9,6 +9,7 @@ import { DEVICE_HANDLERS } from "./devices.ts";
 import { copyDisksJob } from "./disk-move.ts";
 import type { JobContext, JobHandler } from "./handler.ts";
 import { attachBackupJob, detachBackupJob } from "./backup-disks.ts";
+import { exportImageJob } from "./export-image.ts";
 import { finishRestoreJob } from "./finish-restore.ts";
 import { testBackupJob } from "./test-backup.ts";
 import { copyImageJob, createVolumeJob, removeVolumeJob, resizeVolumeJob } from "./volumes.ts";
@@ -22,6 +23,7 @@ const HANDLERS: { [Name in WorkerJob]: JobHandler<Name> } = {
   "collect-garbage": collectGarbageJob,
   "check-disks": checkDisksJob,
   "copy-image": copyImageJob,
+  "export-image": exportImageJob,
   "copy-disks": copyDisksJob,
   "copy-volumes": copyVolumesJob,
   "finish-restore": finishRestoreJob,

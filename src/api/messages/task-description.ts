@@ -53,6 +53,7 @@ const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
   "force-shutdown": "stop --force",
   "force-restart": "restart --force",
   "import-volume": "import",
+  "export-image": "export",
   "create-volume": "create",
   "resize-volume": "resize",
   "delete-volume": "delete",
@@ -340,6 +341,7 @@ export function retryCommand({ action, connection, targetPool = "", object: { ki
   const verb = ACTION_VERBS[action] ?? action;
   const image = kind === "volume" ? parseImageName(name) : null;
   const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;
+  if (action === "export-image") return `${words} --cloud CLOUD`;
   return action === "import-volume" ? `${words} ${image === null ? "FILE" : "SOURCE"}` : words;
 }
 

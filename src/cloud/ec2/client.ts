@@ -10,7 +10,7 @@ import { sanitize } from "../../base/text/sanitize.ts";
 import type { CloudContext } from "../driver.ts";
 
 const API_VERSIONS = { ec2: "2016-11-15", elasticloadbalancing: "2015-12-01" } as const;
-export const REQUEST_TIMEOUT_MS = 30_000;
+const REQUEST_TIMEOUT_MS = 30_000;
 const MAX_RESPONSE_BYTES = 16 * 2 ** 20;
 const MAX_PAGES = 1_000;
 /** AWS accepts a signature for 5 minutes. */
@@ -65,7 +65,7 @@ export interface Parameters {
   [name: string]: Parameter;
 }
 
-export class AwsError extends RoostError {
+class AwsError extends RoostError {
   readonly code: string;
 
   constructor({ fault, hint }: RoostError, code: string) {
@@ -93,6 +93,7 @@ export class AwsClient {
   readonly #context: CloudContext;
   readonly #agent: Agent;
   #clockOffsetMs = 0;
+  #isClosed = false;
 
   constructor(context: CloudContext) {
     this.#context = context;
@@ -141,6 +142,7 @@ export class AwsClient {
   }
 
   close(): void {
+    this.#isClosed = true;
     this.#agent.destroy();
   }
 
@@ -152,6 +154,8 @@ export class AwsClient {
   }
 
   async #exchange(service: string, action: string, { method, path, body, headers }: HttpRequest) {
+    // A deposed leader must not go on with a sequence of requests.
+    if (this.#isClosed) throw unavailable("the connection to the cloud was closed");
     const { cloud, clock } = this.#context;
     const { region } = cloud;
     const url = new URL(path, cloud.endpoint || `https://${service}.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`);

@@ -1,9 +1,12 @@
 /** The driver for Amazon EC2 and compatible clouds (docs/design/056-ec2.md). */
 import { SerialQueue } from "../../base/async/serial-queue.ts";
-import { invalid, precondition } from "../../base/errors.ts";
-import type { CloudContext, CloudDriver, Instance, InstanceSpec, InstanceState } from "../driver.ts";
+import { invalid, precondition, unavailable } from "../../base/errors.ts";
+import type { VmDevices } from "../../model/cloud/devices.ts";
+import type { CloudContext, CloudDriver, CloudImages, DeviceReport, Instance, InstanceSpec, InstanceState } from "../driver.ts";
 import { Account } from "./account.ts";
 import { ignore, type Parameters } from "./client.ts";
+import { syncDevices } from "./devices.ts";
+import { deleteImages, uploadImage } from "./images.ts";
 import { describeInstances, readState, requireInstance, toInstance } from "./instances.ts";
 import { encodeUserData } from "./user-data.ts";
 import { deleteVpcs, ensureSecurityGroup, ensureVpc } from "./vpc.ts";
@@ -11,6 +14,10 @@ import { deleteVpcs, ensureSecurityGroup, ensureVpc } from "./vpc.ts";
 const UDP = "17";
 
 export class Ec2Driver implements CloudDriver {
+  readonly images: CloudImages = {
+    upload: (upload) => uploadImage(this.#account, upload),
+    discard: (key) => deleteImages(this.#account, { "tag:roost:export": key }),
+  };
   readonly #account: Account;
   readonly #networkQueue = new SerialQueue();
   /** By vdc and tunnel port. */
@@ -79,11 +86,19 @@ export class Ec2Driver implements CloudDriver {
     return instance !== undefined && readState(instance, "currentState") === "terminated" ? "terminated" : "terminating";
   }
 
+  syncDevices(wanted: readonly VmDevices[]): Promise<DeviceReport> {
+    return syncDevices(this.#account, wanted);
+  }
+
   async release(): Promise<void> {
     const ids = (await this.list()).flatMap(({ id, state }) => (state === "terminated" ? [] : id));
     if (ids.length > 0) throw precondition(`the cloud still has instances of this cluster: ${ids.join(", ")}`, "terminate them first");
     this.#interfaces.clear();
+    const { failures, isSettled } = await this.syncDevices([]);
+    if (failures[0] !== undefined) throw failures[0].error;
+    if (!isSettled) throw unavailable("the cloud is still deleting devices");
     await deleteVpcs(this.#account);
+    await deleteImages(this.#account);
   }
 
   async close(): Promise<void> {

@@ -85,6 +85,11 @@ export async function ensureSecurityGroup(account: Account, VpcId: string, name:
   const group =
     (await find()) ?? (await account.call("CreateSecurityGroup", parameters).catch(ignore(/^InvalidGroup\.Duplicate/))) ?? (await find());
   if (group === undefined) throw unavailable(`the cloud does not list security group ${name} yet`);
+  return await setIngress(account, group, rules);
+}
+
+/** Returns the group's id. */
+export async function setIngress(account: Account, group: Element, rules: readonly IngressRule[]): Promise<string> {
   const GroupId = group.id("groupId");
   const index = (permissions: Parameters[]) => new Map(permissions.map((one) => [JSON.stringify(one), one]));
   const present = index(group.list("ipPermissions").flatMap(readPermissions));

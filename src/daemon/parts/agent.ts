@@ -43,6 +43,9 @@ import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { DEVICE_CONNECTIONS } from "../../model/task/device-jobs.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import { openCloudDriver } from "../../cloud/drivers.ts";
+import { openDiskReader } from "../../storage/copy/read-volume.ts";
+import { decryptCloud } from "../../cluster/secrets/cloud-secrets.ts";
 import { readPoolSecrets } from "../../cluster/secrets/pool-secrets.ts";
 import { readEdgeKey } from "../../cluster/secrets/edge-keys.ts";
 import type { Pool } from "../../model/storage/pool.ts";
@@ -174,9 +177,11 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     openImage: (volume, signal) => transfers.openImage(volume, signal),
     captureVm: (request, use) => captures.capture(request, use),
     openVolume: (volume, signal) => transfers.open(volume, signal),
+    readVolume: async (volume, signal) => await openDiskReader(await transfers.open(volume, signal), signal),
+    openCloud: (cloud) =>
+      openCloudDriver({ cloud: decryptCloud(vault, replica.view(), cloud), clusterId: identity.clusterId, clock, log: log.child("cloud") }),
     backupStores,
     openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
-
     clock,
     log: log.child("jobs"),
   });

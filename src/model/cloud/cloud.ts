@@ -4,12 +4,19 @@
  */
 import { precondition } from "../../base/errors.ts";
 import type { Micros } from "../pricing/money.ts";
+import type { Task } from "../task/task.ts";
+import type { JobParams } from "../task/worker-jobs.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 
 export const CLOUD_DRIVERS = ["ec2", "roost"] as const;
 
 export type CloudDriverName = (typeof CLOUD_DRIVERS)[number];
+
+/** A cloud's counterparts of firewalls, floating IPs and load balancers (devices.ts). */
+export const CLOUD_DEVICES = ["security-group", "elastic-ip", "load-balancer"] as const;
+
+export type CloudDevice = (typeof CLOUD_DEVICES)[number];
 
 export interface CloudTraits {
   /** It keeps vdcs apart, so `openSession.byvdc` applies. */
@@ -48,6 +55,8 @@ export interface CloudSpec {
   maxCostPerHour?: Micros;
   /** The vdcs that may use it. */
   vdcs: string[];
+  /** What roost may create for its VMs. Absent: nothing, so they are reachable only through their tunnels. */
+  devices?: CloudDevice[];
 }
 
 export interface Cloud extends CloudSpec {
@@ -130,4 +139,11 @@ export function requireOnHost(view: Pick<View, "clouds">, vm: Vm, what: string):
     `VM ${vm.definition.name} is in ${where}, where roost cannot ${what}`,
     "see `roost docs clouds` for what a cloud VM supports",
   );
+}
+
+/** The unfinished exports of images to a cloud. */
+export function listExportTasks(view: Pick<View, "tasks">, cloudId: string): Task[] {
+  const isOpen = ({ action, endedAtMs, jobs }: Task): boolean =>
+    action === "export-image" && endedAtMs === null && (jobs[0]!.params as JobParams<"export-image">).cloudId === cloudId;
+  return [...view.tasks.values()].filter(isOpen).toSorted((a, b) => a.number - b.number);
 }

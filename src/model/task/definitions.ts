@@ -39,6 +39,7 @@ export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
   "collect-garbage": job("collect-garbage"),
   "import-volume": job("copy-image"),
   "copy-image": job("copy-image"),
+  "export-image": job("export-image"),
   "create-volume": job("create-volume"),
   "resize-volume": job("resize-volume"),
   "delete-volume": job("remove-volume"),

@@ -40,6 +40,8 @@ export type TaskAction =
   | "import-volume"
   /** Copies an image from one node to another. */
   | "copy-image"
+  /** Uploads an image to a cloud. */
+  | "export-image"
   | "create-volume"
   | "resize-volume"
   | "delete-volume"

@@ -91,6 +91,13 @@ export const WORKER_JOBS = {
     undo: "delete the copy",
     result: object({ volume: volumeMetadataSchema }),
   },
+  "export-image": {
+    ...DEFAULTS,
+    limit: "volume.importTimeoutMs",
+    undo: "delete what was uploaded",
+    params: object({ cloudId: text }),
+    result: object({ imageId: text }),
+  },
   "copy-disks": {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",

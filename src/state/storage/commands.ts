@@ -39,6 +39,7 @@ export const VOLUME_COMMANDS = {
   "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }, { level: 5 }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),
+  "image.export": command({ name: text, cloudId: text }, { level: 5 }),
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
   /** `expired`: refused unless the volume is still in the trash and its time there is over. Since level 5. */

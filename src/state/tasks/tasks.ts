@@ -17,6 +17,7 @@ import { onVolumeCreated } from "./volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelServiceTask } from "../service/services.ts";
 import { cancelStorageTask } from "../storage/ceph-tasks.ts";
+import { onImageExported } from "../cloud/export-image.ts";
 import { onDisksCopied } from "../storage/disk-move.ts";
 import { requireOwnNode } from "../node/transitions.ts";
 import { recordAgentRun } from "../node/node.ts";
@@ -133,6 +134,7 @@ export function progress(tx: Transaction, command: Command<"task.progress">): Co
 const RESULT_APPLIERS: { [Name in WorkerJob]?: (tx: Transaction, task: Task, result: JobResult<Name>) => void } = {
   "copy-image": (tx, task, { volume }) => onVolumeCreated(tx, task, volume),
   "copy-disks": (tx, task, { copied = [] }) => void (task.state === "done" && onDisksCopied(tx, task, copied)),
+  "export-image": onImageExported,
   "mirror-disks": onDisksMirrored,
   "fetch-disks": (tx, task, { copied = [] }) => void (task.state === "done" && onDisksFetched(tx, task, copied)),
 };

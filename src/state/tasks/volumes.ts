@@ -13,7 +13,7 @@ export function onVolumeCreated(tx: Transaction, { object }: Task, facts: Volume
 /** Drops the row of a volume without data, after a failed import or a deletion. */
 export function onVolumeTaskEnded(tx: Transaction, { action, state, object }: Task): void {
   const volume = tx.get("volumes", object.id);
-  if (volume === undefined || action === "resize-volume") return;
+  if (volume === undefined || action === "resize-volume" || action === "export-image") return;
   const isThere = (action !== "delete-volume") === (state === "done");
   if (isThere) {
     tx.put("volumes", volume.id, { ...volume, state: "ready", revision: tx.index });

@@ -13,3 +13,9 @@ export interface OpenDisk extends ReadableDisk {
   /** Idempotent, and never rejects. */
   close(): Promise<void>;
 }
+
+/** Reads a disk as a guest sees it. */
+export interface DiskReader extends AsyncDisposable {
+  sizeBytes: number;
+  read(offset: number, target: Buffer): Promise<void>;
+}

@@ -1,6 +1,7 @@
-/** Streams a volume to a user. */
+/** Reads the contents of a volume, to send them out of the cluster. */
 import { readParts } from "../dir/atomic-files.ts";
 import type { FilePart, StoragePool } from "../pool.ts";
+import type { DiskReader, OpenDisk } from "./disk-reader.ts";
 import { exportUnlocked } from "./export.ts";
 import { NbdClient } from "./nbd-client.ts";
 import { ALLOCATION_CONTEXT } from "./nbd-protocol.ts";
@@ -23,4 +24,14 @@ export async function* readVolume(pool: StoragePool, name: string, from: number,
   } finally {
     await served.close();
   }
+}
+
+/** Disposing of the reader closes the disk, as does a failure. */
+export async function openDiskReader(disk: OpenDisk, signal: AbortSignal): Promise<DiskReader> {
+  await using stack = new AsyncDisposableStack();
+  stack.defer(() => disk.close());
+  const served = stack.adopt(await exportUnlocked(disk.location, undefined), (one) => one.close());
+  const client = stack.use(await NbdClient.connect(served.address, ALLOCATION_CONTEXT, signal));
+  const opened = stack.move();
+  return { sizeBytes: client.sizeBytes, read: (offset, target) => client.read(offset, target), [Symbol.asyncDispose]: () => opened.disposeAsync() };
 }

@@ -52,6 +52,7 @@ const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
   "delete-service": ["delete service", "Deleting service", "Deleted service"],
   "import-volume": ["import", "Importing", "Imported"],
   "copy-image": ["copy", "Copying", "Copied"],
+  "export-image": ["export", "Exporting", "Exported"],
   "create-volume": ["create", "Creating", "Created"],
   "resize-volume": ["resize", "Resizing", "Resized"],
   "delete-volume": ["delete", "Deleting", "Deleted"],

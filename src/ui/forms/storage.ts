@@ -38,6 +38,17 @@ export async function importVolume(): Promise<Form> {
   });
 }
 
+export function exportImage({ name }: Image__Output, clouds: readonly string[]): Form {
+  return form({
+    title: `Export image ${name}`,
+    about: "Uploads the image as a machine image, which the cloud's new instances then use. The cloud charges for storing it.",
+    verb: "Export image",
+    fields: { cloud: { label: "Cloud", options: choices(clouds) } },
+    call: (body) => ({ method: "POST", path: `/images/${encodeURIComponent(name)}/export`, body }),
+    command: ({ cloud }) => formatCommand(["image", "export", name], { cloud }),
+  });
+}
+
 export function deleteImage({ name }: Image__Output): Form {
   return deleteForm(`image ${name}`, "This permanently deletes all copies of the image.", `/images/${encodeURIComponent(name)}`, [
     "image",

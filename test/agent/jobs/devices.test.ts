@@ -50,6 +50,8 @@ async function serve(settings: Record<string, string | number> = {}, errors: Job
       restores: NO_RESTORES,
       captureVm: absent,
       openVolume: absent,
+      readVolume: absent,
+      openCloud: absent,
       openBackupDisk: absent,
       openHostImage: absent,
       openImage: absent,

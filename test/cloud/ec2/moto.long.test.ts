@@ -8,6 +8,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import type { InstanceSpec } from "../../../src/cloud/driver.ts";
 import { toFilters } from "../../../src/cloud/ec2/account.ts";
 import { Ec2Driver } from "../../../src/cloud/ec2/driver.ts";
+import type { VmDevices } from "../../../src/model/cloud/devices.ts";
 import { cloudContract, newInstanceSpec } from "../../contract/cloud.ts";
 
 t.setTimeout(600_000);
@@ -94,5 +95,79 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
       "BlockDeviceMapping.1.Ebs.VolumeSize": "101",
       "BlockDeviceMapping.1.Ebs.DeleteOnTermination": "true",
     });
+  });
+
+  t.test("devices follow what is wanted, survive lost responses, and leave nothing behind", async (t) => {
+    const { driver, find, listIngress, countNetworks } = setUp(t);
+    const { id: instanceId, vmId } = await driver.launch(newSpec({ tunnelPort: 51_820 }));
+    const balancer = { id: "lb", name: "shop", port: 80, memberPort: 8_080, checkPath: "/healthz", isActive: true };
+    const ingress = [
+      { protocol: "6", ports: [443, 443] as const, source: "0.0.0.0/0" },
+      { protocol: "1", ports: null, source: "192.0.2.0/24" },
+      { protocol: "any", ports: null, source: "192.0.2.7/32" },
+    ];
+    const vm = { vmId, name: "web1", instanceId, ingress, hasAddress: true, balancers: [balancer] };
+    const elb = (action: string, name: string, parameters = {}) => admin.list(action, name, parameters, "elasticloadbalancing");
+    const listTargets = async (): Promise<string[]> => {
+      const [group] = await elb("DescribeTargetGroups", "TargetGroups");
+      const targets = await elb("DescribeTargetHealth", "TargetHealthDescriptions", { TargetGroupArn: group?.id("TargetGroupArn") });
+      return targets.map((one) => one.id("Target", "Id"));
+    };
+    const sync = async (wanted: VmDevices[]) => {
+      const before = front.requests.length;
+      const { resources, failures } = await driver.syncDevices(wanted);
+      const changes = front.requests.slice(before).flatMap(({ action }) => (action.startsWith("Describe") ? [] : action));
+      return { resources, changes, failures: failures.map(({ device, error }) => `${device}: ${error.message}`) };
+    };
+
+    for (const action of ["CreateSecurityGroup", "AllocateAddress", "CreateLoadBalancer"]) front.fail(action, "lose-response");
+    t.match((await sync([vm])).failures, [/^firewall: no response/, /^nat: no response/, /^load-balancer: no response/]);
+    t.same((await sync([vm])).failures, []);
+    const { resources, changes } = await sync([vm]);
+    t.same(changes, []);
+    t.match(resources.join("; "), /^elastic IP \S+ \(VM web1\); load balancer \S+:80 \(shop\)$/);
+    const rules = ["-1/@192.0.2.7/32", "icmp/-1@192.0.2.0/24", "tcp/443@0.0.0.0/0", "tcp/8080@100.64.0.0/16", "udp/51820@0.0.0.0/0"];
+    t.same(await listIngress(), rules);
+    t.same(await listTargets(), [instanceId]);
+    t.same(
+      (await find("DescribeAddresses", "addressesSet")).map((one) => one.text("instanceId")),
+      [instanceId],
+    );
+
+    await sync([{ ...vm, ingress: [], hasAddress: false, balancers: [{ ...balancer, isActive: false }] }]);
+    t.same(await listIngress(), rules.slice(-2));
+    t.same(await listTargets(), []);
+    t.same(await find("DescribeAddresses", "addressesSet"), []);
+
+    await sync([vm]);
+    await driver.terminate(instanceId);
+    t.hasStrict(await sync([vm]), { resources: [], failures: [] });
+    t.same(await elb("DescribeLoadBalancers", "LoadBalancers"), []);
+    t.same(await elb("DescribeTargetGroups", "TargetGroups"), []);
+    t.same(await find("DescribeAddresses", "addressesSet"), []);
+    t.has(await countNetworks(), { groups: 1 });
+  });
+
+  t.test("an upload sends only the blocks with data, and is repeated without a second image or snapshot", async (t) => {
+    const { driver, other, find } = setUp(t);
+    const disk = Buffer.alloc(3 * 2 ** 19 + 100);
+    disk.write("boot");
+    disk.write("end", disk.length - 3);
+    const read = async (offset: number, target: Buffer) => void disk.copy(target, 0, offset);
+    const upload = { key: "t1", name: "debian", arch: "x86_64", sizeBytes: disk.length, read, pause: async () => {} };
+    await t.rejects(driver.images.upload({ ...upload, read: () => Promise.reject(new Error("cancelled")) }), /cancelled/);
+    const before = front.requests.length;
+    front.fail("RegisterImage", "lose-response");
+    const id = await driver.images.upload(upload);
+    t.same(
+      front.requests.slice(before).flatMap(({ action }) => /^PUT .*\/(\d+)$/.exec(action)?.[1] ?? []).toSorted(),
+      ["0", "3"],
+    );
+    t.equal(await other.images.upload(upload), id);
+    t.equal((await find("DescribeImages", "imagesSet")).length, 1);
+    t.match((await driver.syncDevices([])).resources.join("; "), /^machine image ami-\w+ \(image debian\); snapshot snap-\w+ \(image debian\)$/);
+    await driver.terminate((await driver.launch(newSpec({ image: id }))).id);
+    await driver.images.discard("t1");
+    t.same((await driver.syncDevices([])).resources, []);
   });
 });

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, request as sendRequest, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { gunzipSync } from "node:zlib";
+import aws4, { type Credentials } from "aws4";
 import { SerialQueue } from "../../../src/base/async/serial-queue.ts";
 
 export interface LaunchedInstance {
@@ -26,6 +27,12 @@ export interface FrontRequest {
   /** `RunInstances`, or the method and path for a REST API. */
   action: string;
   parameters: URLSearchParams;
+}
+
+interface MotoAccess {
+  port: number;
+  region: string;
+  key: Credentials;
 }
 
 interface Reply {
@@ -60,16 +67,16 @@ export class Ec2Front {
   readonly #tokens = new Map<string, { id: string; parameters: string; reply: Reply }>();
   /** moto is not thread-safe. */
   readonly #queue = new SerialQueue();
-  readonly #motoPort: number;
+  readonly #moto: MotoAccess;
   readonly #options: FrontOptions;
 
-  private constructor(motoPort: number, options: FrontOptions) {
-    this.#motoPort = motoPort;
+  private constructor(moto: MotoAccess, options: FrontOptions) {
+    this.#moto = moto;
     this.#options = options;
   }
 
-  static async start(motoPort: number, options: FrontOptions): Promise<Ec2Front> {
-    const front = new Ec2Front(motoPort, options);
+  static async start(moto: MotoAccess, options: FrontOptions): Promise<Ec2Front> {
+    const front = new Ec2Front(moto, options);
     const { host = "127.0.0.1" } = options;
     await once(front.#server.listen(0, host), "listening");
     front.endpoint = `http://${host}:${(front.#server.address() as AddressInfo).port}`;
@@ -155,7 +162,10 @@ export class Ec2Front {
 
   /** The headers stay as they are, because they are signed. */
   async #forward({ method, url: path, headers }: IncomingMessage, body: Buffer): Promise<Reply> {
-    const outgoing = sendRequest({ host: "127.0.0.1", port: this.#motoPort, method, path, headers, agent: false }).end(body);
+    const { port, region, key } = this.#moto;
+    // moto miscalculates the signature of a request without a body, which only CompleteSnapshot is.
+    const sent = body.length > 0 ? { headers, body } : aws4.sign({ service: "ebs", region, method, path, body: "{}" }, key);
+    const outgoing = sendRequest({ host: "127.0.0.1", port, method, path, headers: sent.headers, agent: false }).end(sent.body);
     const [message] = (await once(outgoing, "response")) as [IncomingMessage];
     const text = Buffer.concat(await message.toArray()).toString();
     return { status: message.statusCode!, text: text.replaceAll(">54.214.", ">198.19.") };

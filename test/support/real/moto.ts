@@ -79,7 +79,7 @@ export async function startMoto(options: FrontOptions = {}): Promise<Moto> {
   await callAnonymously("elasticloadbalancing", "2015-12-01", { Action: "DescribeLoadBalancers" });
   await post("/moto-api/reset-auth", "0", { "content-type": "text/plain" });
 
-  const front = await Ec2Front.start(PORT, options);
+  const front = await Ec2Front.start({ port: PORT, region: REGION, key: { ...key, secretAccessKey: key.secret } }, options);
   const cloud: CloudSpec = {
     id: "cloud-1",
     name: "aws",

@@ -265,6 +265,15 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     }
   },
 
+  async ExportImage({ image: name, cloud, requestId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    findImage(view, name);
+    const cloudId = [...view.clouds.values()].find((one) => one.name === cloud)?.id;
+    if (cloudId === undefined) throw notFound("cloud", cloud, "list the clouds with `roost cloud list`");
+    const { taskIds } = await propose(context, { type: "image.export", name, cloudId }, requestId);
+    return { taskId: taskIds?.[0] ?? "" };
+  },
+
   async DeleteImage({ image, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, requestId);

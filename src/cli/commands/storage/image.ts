@@ -181,6 +181,19 @@ Examples:
     });
 
   image
+    .command("export <name>")
+    .summary("Upload an image to a cloud as a machine image")
+    .description("Upload an image to an ec2 cloud as a machine image, which its new instances then use. See `roost docs ec2`.")
+    .requiredOption("--cloud <cloud>", "Cloud to upload it to")
+    .option(...WAIT)
+    .sessionAction(async (session, name: string, { cloud, wait = false }: { cloud: string; wait?: boolean }) => {
+      const { taskId } = await session.call("ImageService", "ExportImage", { image: name, cloud, requestId: io.newId() });
+      if (wait) await followTask(session, { id: taskId, name }, { onward: false });
+      if (session.isStructured) return await session.print(session.json("ExportImageResponse")({ taskId }));
+      io.out(`${name}: ${wait ? `exported to cloud ${cloud}` : `exporting; follow it with \`roost task watch ${taskId}\``}\n`);
+    });
+
+  image
     .command("delete <image...>")
     .alias("rm")
     .description("Delete unused images")

@@ -6,13 +6,13 @@ import { formatBytes } from "../../../base/units.ts";
 import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
 import { TransferRate } from "../../../base/async/transfer-rate.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts";
-import type { ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
+import type { ListCloudsResponse__Output, ListPoolsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { GetTaskResponse__Output } from "../../../gen/roost/v1/task.ts";
 import { send } from "../../client/api.ts";
 import { Action, EquivalentCommand, Prose, StatusBadge } from "../../components/basics.tsx";
 import { FileField, type UploadProgress } from "../../components/form/file-field.tsx";
 import { Field, TextField, useSubmit } from "../../components/form/fields.tsx";
-import { DeleteButton } from "../../components/form/button.tsx";
+import { DeleteButton, FormButton } from "../../components/form/button.tsx";
 import { Table } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
 import { formatCurl, formatCommand } from "../../format/shell-commands.ts";
@@ -29,6 +29,8 @@ function renderState({ state }: Image__Output): JSX.Element {
 
 export function Images(): JSX.Element {
   const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
+  const clouds = useQuery<ListCloudsResponse__Output>(hasRole("admin", null) ? "/clouds" : "", ["cloud"]).value.value?.clouds ?? [];
+  const targets = clouds.flatMap(({ name, driver }) => (driver === "ec2" ? name : []));
   return (
     <>
       <h1>{value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${formatCount(value.images.length, "image")}`}</h1>
@@ -50,6 +52,11 @@ export function Images(): JSX.Element {
               <a class="btn" href={`/create?image=${encodeURIComponent(image.name)}`}>
                 Create VM<span class="hear"> from {image.name}</span>
               </a>
+            )}
+            {targets.length > 0 && image.state === "ready" && image.vdc === "default" && (
+              <FormButton role="admin" form={(forms) => forms.exportImage(image, targets)}>
+                Export<span class="hear"> image {image.name}</span>
+              </FormButton>
             )}
             <DeleteButton
               what={`image ${image.name}`}

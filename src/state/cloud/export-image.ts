@@ -1,0 +1,45 @@
+/** Starts the export of an image to a cloud, and records the machine image that it has become. */
+import { notFound, precondition } from "../../base/errors.ts";
+import { listExportTasks } from "../../model/cloud/cloud.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { groupImageCopies } from "../../model/storage/image.ts";
+import { listNodesWithPool } from "../../model/storage/volume.ts";
+import type { Task } from "../../model/task/task.ts";
+import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import { getVolumePool } from "../storage/volumes.ts";
+import { enqueue } from "../tasks/queue.ts";
+import type { Transaction } from "../transaction.ts";
+
+export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.export">): CommandResult {
+  const cloud = tx.get("clouds", cloudId);
+  if (cloud === undefined) throw notFound("cloud", cloudId);
+  if (cloud.driver !== "ec2")
+    throw precondition(`cloud ${cloud.name} is another roost cluster`, "import the image there with `roost image import`");
+  const copies = (groupImageCopies(tx.state).get(name) ?? []).filter(({ state }) => state === "ready");
+  // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
+  if (copies.some(({ vdc }) => vdc !== DEFAULT_VDC)) throw precondition(`image ${name} is private, but a cloud's images are shared by all vdcs`);
+  const running = listExportTasks(tx.state, cloudId).find(({ object }) => copies.some(({ id }) => id === object.id));
+  if (running !== undefined) return { taskIds: [running.id] };
+  const voters = tx.rows("nodes", (node) => node.role === "voter" && node.witness !== true && isResponsive(node));
+  // A local copy can be read over the network, but a voter that has its own is faster.
+  const choices = copies.flatMap((volume) => {
+    const ids = volume.nodeId === null ? listNodesWithPool(voters, getVolumePool(tx, volume)) : voters.map(({ id }) => id);
+    return ids.map((nodeId) => ({ volume, nodeId }));
+  });
+  const choice = choices.find(({ volume, nodeId }) => volume.nodeId === nodeId) ?? choices[0];
+  if (choice === undefined)
+    throw precondition(`no voter can read a complete copy of image ${name}`, `check its state with \`roost image show ${name}\``);
+  const { volume, nodeId: targetNodeId } = choice;
+  const uses = [{ kind: "volume", id: volume.id, access: "shared" }] as const;
+  return { taskIds: [enqueue(tx, { action: "export-image", volume, cause: "asked", targetNodeId, uses, params: { cloudId } }).id] };
+}
+
+export function onImageExported(tx: Transaction, { state, object, jobs }: Task, { imageId }: JobResult<"export-image">): void {
+  const cloud = tx.get("clouds", (jobs[0]!.params as JobParams<"export-image">).cloudId);
+  const name = tx.get("volumes", object.id)?.image;
+  if (state !== "done" || cloud === undefined || name === undefined) return;
+  tx.put("clouds", cloud.id, { ...cloud, images: { ...cloud.images, [name]: imageId }, revision: tx.index });
+}
