@@ -161,7 +161,7 @@ export class Ec2Front {
   }
 
   /** The headers stay as they are, because they are signed. */
-  async #forward({ method, url: path, headers }: IncomingMessage, body: Buffer): Promise<Reply> {
+  async #forward({ method = "", url: path = "", headers }: IncomingMessage, body: Buffer): Promise<Reply> {
     const { port, region, key } = this.#moto;
     // moto miscalculates the signature of a request without a body, which only CompleteSnapshot is.
     const sent = body.length > 0 ? { headers, body } : aws4.sign({ service: "ebs", region, method, path, body: "{}" }, key);

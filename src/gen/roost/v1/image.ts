@@ -13,6 +13,8 @@ export interface ImageService {
   UploadImage: Rpc<UploadImageRequest__Output, UploadImageResponse__Output>;
   /** Streams the contents of an image. */
   DownloadImage: Rpc<DownloadImageRequest__Output, DownloadImageResponse__Output>;
+  /** Starts a task that uploads an image to an ec2 cloud as a machine image, and adds that to the cloud's images. */
+  ExportImage: Rpc<ExportImageRequest__Output, ExportImageResponse__Output>;
   /** Deletes all copies of an image. Fails while a VM uses it. VMs created from it have their own disks and are not affected. */
   DeleteImage: Rpc<DeleteImageRequest__Output, DeleteImageResponse__Output>;
 }
@@ -149,6 +151,19 @@ export interface DownloadImageResponse__Output {
   totalBytes: number;
 }
 export type DownloadImageResponse = Sent<DownloadImageResponse__Output>;
+
+export interface ExportImageRequest__Output {
+  image: string;
+  /** Required. */
+  cloud: string;
+  requestId: string;
+}
+export type ExportImageRequest = Sent<ExportImageRequest__Output>;
+
+export interface ExportImageResponse__Output {
+  taskId: string;
+}
+export type ExportImageResponse = Sent<ExportImageResponse__Output>;
 
 export interface DeleteImageRequest__Output {
   image: string;
