@@ -17,7 +17,7 @@ import { armSchedule, findActionDueTime, findDueTime, validateActionTimes, valid
 import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./services/backup/stores.ts";
-import { checkCloud } from "./services/placement/cloud.ts";
+import { checkCloud, releaseCloud } from "./services/placement/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./vpn-keys.ts";
 import { waitForNodes } from "./wait-for-nodes.ts";
 
@@ -32,6 +32,8 @@ interface Hooks<Row> {
   complete?: (spec: Row, before: Row | undefined, view: View, context: CallContext) => Promise<Row>;
   /** Waits after a create, so that the response can report what the nodes found. */
   settle?: (spec: Row, context: CallContext) => Promise<void>;
+  /** Runs before the delete of an unused row is proposed, except in a dry run. Throws to refuse it. */
+  release?: (row: Row, view: View, context: CallContext) => Promise<void>;
   /** Further fields of the message. */
   extend?: (row: Row, view: View, nowMs: number) => object;
   /** Fields that only the response to a create contains. */
@@ -47,7 +49,7 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
   },
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },
-  clouds: { admit: checkCloud },
+  clouds: { admit: checkCloud, release: releaseCloud },
   clusterAddresses: {
     async admit({ ip }, before, view, context) {
       // The applier refuses an address that the cluster itself uses, and names the holder.

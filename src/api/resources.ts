@@ -121,6 +121,10 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
   const row = findVisible(kind, name, view, context, "destroy");
   getHooks(kind).authorize?.(row, row, view, context);
   const key = resourceKey(row);
+  const { release } = getHooks(kind);
+  // Otherwise the applier refuses the delete.
+  const isDeletable = (): boolean => (ifRevision ?? row.revision) === row.revision && (kind.usedBy?.(row, view) ?? []).length === 0;
+  if (release !== undefined && context.isDryRun !== true && isDeletable()) await release(row, view, context);
   await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
   // Its addresses stay leased until its node has withdrawn them, and the caller may want to use them again.
   if (view.edges.has(key)) await waitForNodes(context, ({ id }) => context.store.view().edges.get(key)?.nodeId !== id);

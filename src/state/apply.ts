@@ -198,6 +198,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "service.scale": service.scale,
   "cloud.observe": cloud.observe,
   "cloud.report": cloud.report,
+  "cloud.report-devices": cloud.reportDevices,
   "cloud.terminate-strays": cloud.terminateStrays,
   "cloud.abandon": cloud.abandon,
   "task.start": task.start,

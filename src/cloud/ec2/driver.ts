@@ -92,7 +92,7 @@ export class Ec2Driver implements CloudDriver {
 
   async release(): Promise<void> {
     const ids = (await this.list()).flatMap(({ id, state }) => (state === "terminated" ? [] : id));
-    if (ids.length > 0) throw precondition(`the cloud still has instances of this cluster: ${ids.join(", ")}`, "terminate them first");
+    if (ids.length > 0) throw precondition(`the cloud still has instances of this cluster: ${ids.join(", ")}`);
     this.#interfaces.clear();
     const { failures, isSettled } = await this.syncDevices([]);
     if (failures[0] !== undefined) throw failures[0].error;

@@ -68,6 +68,10 @@ export interface Cloud extends CloudSpec {
   missing?: string[];
   /** Instances, by id or launch key, that the leader terminates if it finds them without a VM. Oldest first. */
   unwanted?: string[];
+  /** Describes what the driver has created there besides instances, if it may cost money. */
+  resources?: string[];
+  /** Why the leader's last attempts to update or list those have failed. */
+  deviceProblem?: string;
   createdAtMs?: number;
   revision?: number;
 }

@@ -3,7 +3,7 @@ import { invalid, type Violation, RoostError } from "../../base/errors.ts";
 import { list, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytesExact, parseBytes } from "../../base/units.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
-import { ANY_CLOUD, type Cloud, CLOUD_DRIVERS, type CloudSpec, type InstanceType, listCloudVms, sumCostPerHour } from "../cloud/cloud.ts";
+import { ANY_CLOUD, type Cloud, CLOUD_DEVICES, CLOUD_DRIVERS, type CloudSpec, type InstanceType, listCloudVms, listExportTasks, sumCostPerHour } from "../cloud/cloud.ts";
 import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
 import type { ResourceKind } from "../resource.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
@@ -44,8 +44,9 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     maxVms: { type: "integer", label: "Maximum VMs", help: "most instances, including stopped ones", default: String(DEFAULT_MAX_VMS) },
     maxCostPerHour: { type: "money", label: "Maximum cost per hour", help: "most that the running instances may cost per hour" },
     vdcs: { type: "list", picks: "vdcs", label: "Tenants", help: "vdcs whose VMs may use it", default: DEFAULT_VDC },
+    devices: { type: "list", flag: "--device", label: "Devices", help: "for ec2: what to create for VMs", choices: CLOUD_DEVICES },
   },
-  advancedFields: ["vdcs"],
+  advancedFields: ["vdcs", "devices"],
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
     { label: "Location", cell: ({ region, endpoint }) => region || endpoint },
@@ -54,13 +55,14 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
     { label: "Problem", cell: ({ problem, strays }) => problem || (strays.length > 0 ? `stray instances: ${strays.length}` : "") },
   ],
-  details: ({ vms, missingVms, strays }) => [
+  details: ({ vms, missingVms, strays, resources }) => [
     ["Instances", vms.join(", ")],
     ["Missing", missingVms.join(", ")],
     ["Strays", strays.join(", ")],
+    ["Resources", resources.join(", ")],
   ],
   example: "aws --driver ec2 --region eu-west-1 --access-key-id ID --secret-file key.txt --instance-type t3.small:2:2GiB:0.0228",
-  deleteWarning: "The cluster will forget its credentials. Nothing in the cloud is deleted.",
+  deleteWarning: "The cluster will forget its credentials. For ec2, the VPCs and machine images that it created are deleted too.",
 
   schema: objectSchema<CloudSpec>({
     id: text,
@@ -76,12 +78,15 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     maxVms: wholeNumber,
     maxCostPerHour: optional(wholeNumber),
     vdcs: list(text),
+    devices: optional(list(oneOf(...CLOUD_DEVICES))),
   }),
   toSpec(input, { before, newId }) {
     const { name, endpoint, region, accessKeyId, caFingerprint, images, maxCostPerHour } = input;
     const driver = CLOUD_DRIVERS.find((one) => one === input.driver);
     if (driver === undefined) throw invalid("driver", `expected one of ${CLOUD_DRIVERS.join(", ")}`);
     if (maxCostPerHour !== undefined && !isValidAmount(maxCostPerHour)) throw invalid("maxCostPerHour", "expected an amount such as 2.50");
+    const devices = CLOUD_DEVICES.filter((device) => input.devices.includes(device));
+    if (devices.length < new Set(input.devices).size) throw invalid("devices", `expected any of ${CLOUD_DEVICES.join(", ")}`);
     // Otherwise whoever can change the cloud could have its stored secret sent to a server of their own.
     const isSamePeer = driver === "roost" ? before?.caFingerprint === caFingerprint : before?.endpoint === endpoint;
     return {
@@ -98,6 +103,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       maxVms: input.maxVms ?? DEFAULT_MAX_VMS,
       ...(maxCostPerHour !== undefined && { maxCostPerHour: toMicros(maxCostPerHour) }),
       vdcs: input.vdcs.length === 0 ? [DEFAULT_VDC] : [...new Set(input.vdcs)].toSorted(),
+      ...(devices.length > 0 && { devices }),
     };
   },
   toMessage({ maxCostPerHour, instanceTypes, problem = "", strays = [], createdAtMs = 0, revision = 0, ...cloud }, view) {
@@ -120,6 +126,8 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       vms: vms.map(({ definition }) => definition.name),
       costPerHour: fromMicros(sumCostPerHour(vms)),
       missingVms: vms.flatMap((vm) => (cloud.missing?.includes(vm.id) === true ? vm.definition.name : [])),
+      devices: cloud.devices ?? [],
+      resources: cloud.resources ?? [],
       problem,
       strays,
       createdAtMs,
@@ -138,7 +146,10 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       throw new RoostError({ kind: "exists", what: "node", name }, "choose another name");
   },
   summarize: ({ driver, region, endpoint }) => `${driver} cloud at ${region || endpoint}`,
-  usedBy: ({ id }, view) => listCloudVms(view, id).map(({ definition }) => `VM ${definition.name}`),
+  usedBy: ({ id }, view) => [
+    ...listCloudVms(view, id).map(({ definition }) => `VM ${definition.name}`),
+    ...listExportTasks(view, id).map((task) => `task ${task.id}`),
+  ],
   mapSecrets: (cloud, replace) => ({ ...cloud, secret: replace({ place: `cloud/${cloud.id}/secret`, text: cloud.secret }) }),
 };
 
@@ -171,6 +182,7 @@ function validateCloud(cloud: CloudSpec): Violation[] {
     [name === ANY_CLOUD, "name", `\`${ANY_CLOUD}\` is reserved, because it stands for every cloud`],
     ...required.map((field) => [cloud[field].length === 0, field, `is required for the ${driver} driver`] as const),
     ...unused.map((field) => [cloud[field] !== "", field, `does not apply to the ${driver} driver`] as const),
+    [!isEc2 && cloud.devices !== undefined, "devices", `does not apply to the ${driver} driver`],
     [cloud.secret === "", "secret", `is required, and must be given again when the ${isEc2 ? "endpoint" : "CA fingerprint"} changes`],
     [!/^[a-z0-9-]{0,32}$/.test(region), "region", "expected a region such as eu-west-1"],
     [isEc2 && !/^(?:https?:\/\/[^\s/@?#]+\/?)?$/.test(endpoint), "endpoint", "expected a URL such as https://ec2.example.org"],

@@ -6,9 +6,11 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import type { CloudVm } from "../../model/cloud/cloud.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
+import { mapDeviceJobs } from "../../model/task/device-jobs.ts";
 import { findJob } from "../../model/task/flow.ts";
 import { isDispatched, type Job, type JobName, type Step, type Task, TASK_LIMITS } from "../../model/task/task.ts";
 import type { Command } from "../../state/commands.ts";
+import type { DeviceReconciler } from "./devices.ts";
 import { type CloudSession, POLL_MS } from "./session.ts";
 import { parseKeyLines } from "../../base/crypto/authorized-keys.ts";
 
@@ -34,7 +36,18 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   "power-off": { run: (run) => (run.task.action === "delete" ? terminate(run) : powerOff(run)) },
   reboot: { run: reboot },
   unconfigure: { run: terminate },
+  ...mapDeviceJobs(() => ({ run: confirmDevice, undo: confirmDevice })),
 };
+
+/** The job's progress is part of the state that the pass applies, so an undo is the same call. */
+async function confirmDevice(run: CloudJob): Promise<void> {
+  await run.call(async () => {
+    const { failures } = await run.devices.sync();
+    const failure = failures.find(({ device, vmIds }) => device === JOBS[run.job.name].device && vmIds.includes(run.task.object.id));
+    if (failure !== undefined) throw failure.error;
+  });
+  run.step("cloud updated");
+}
 
 async function launch(run: CloudJob): Promise<void> {
   if (run.vm.instance.id === undefined) {
@@ -131,14 +144,16 @@ function requireAlive(instance: Instance): Instance {
 /** One attempt of a job or of its undo. */
 export class CloudJob {
   readonly session: CloudSession;
+  readonly devices: DeviceReconciler;
   readonly task: Task;
   readonly job: Job;
   readonly key: { taskId: string; path: string; attempt: number; nodeId: string };
   readonly #steps: Step[] = [];
   readonly #startedAtMs: number;
 
-  constructor(session: CloudSession, task: Task, job: Job) {
+  constructor(session: CloudSession, devices: DeviceReconciler, task: Task, job: Job) {
     this.session = session;
+    this.devices = devices;
     this.task = task;
     this.job = job;
     this.key = { taskId: task.id, path: job.path, attempt: job.attempt, nodeId: session.cloud.id };

@@ -1,9 +1,16 @@
 /** The leader serves all clouds: it runs their jobs and watches their instances (docs/design/055-clouds.md). */
 import type { LeaderService } from "../../cluster/leadership.ts";
 import { isDispatched } from "../../model/task/task.ts";
+import { DeviceReconciler } from "./devices.ts";
 import { CloudJob } from "./jobs.ts";
 import { CloudMonitor } from "./monitor.ts";
 import { type CloudEffects, CloudSession, POLL_MS } from "./session.ts";
+
+interface ServedCloud {
+  session: CloudSession;
+  monitor: CloudMonitor;
+  devices: DeviceReconciler;
+}
 
 export class CloudService implements LeaderService {
   readonly name = "clouds";
@@ -11,7 +18,7 @@ export class CloudService implements LeaderService {
   readonly intervalMs = POLL_MS;
   readonly #effects: CloudEffects;
   /** By cloud id. */
-  readonly #served = new Map<string, { session: CloudSession; monitor: CloudMonitor }>();
+  readonly #served = new Map<string, ServedCloud>();
   /** The VMs with a job in progress. A cancelled job may still be waiting for a response, and the next one must not overtake it. */
   readonly #busy = new Set<string>();
   readonly #unsubscribe: () => void;
@@ -27,10 +34,11 @@ export class CloudService implements LeaderService {
       let served = this.#served.get(cloud.id);
       if (served === undefined) {
         const session = new CloudSession(cloud, term, this.#effects);
-        this.#served.set(cloud.id, (served = { session, monitor: new CloudMonitor(session) }));
+        this.#served.set(cloud.id, (served = { session, monitor: new CloudMonitor(session), devices: new DeviceReconciler(session) }));
       }
       served.monitor.tick();
-      this.#startJobs(served.session);
+      served.devices.tick();
+      this.#startJobs(served);
     }
   }
 
@@ -45,7 +53,8 @@ export class CloudService implements LeaderService {
     await Promise.all([...this.#served.values()].map(({ session }) => session.close()));
   }
 
-  #startJobs(session: CloudSession): void {
+  #startJobs(served: ServedCloud): void {
+    const { session, devices } = served;
     if (!session.isOpen) return;
     const view = this.#effects.store.view();
     for (const taskId of view.tasksByNode.get(session.cloud.id) ?? []) {
@@ -53,9 +62,9 @@ export class CloudService implements LeaderService {
       const job = task?.jobs.find((one) => isDispatched(one) && one.nodeId === session.cloud.id);
       if (task === undefined || job === undefined || this.#busy.has(task.object.id)) continue;
       this.#busy.add(task.object.id);
-      void new CloudJob(session, task, job).run().finally(() => {
+      void new CloudJob(session, devices, task, job).run().finally(() => {
         this.#busy.delete(task.object.id);
-        this.#startJobs(session);
+        this.#startJobs(served);
       });
     }
   }

@@ -60,6 +60,13 @@ export function report(tx: Transaction, { cloudId, problem, strays, missing }: C
   return { ids: [cloudId] };
 }
 
+export function reportDevices(tx: Transaction, { cloudId, problem, resources }: Command<"cloud.report-devices">): CommandResult {
+  requireLeader(tx);
+  const { deviceProblem: _, ...cloud } = requireCloud(tx, cloudId);
+  tx.put("clouds", cloudId, { ...cloud, ...(problem !== null && { deviceProblem: problem }), resources: [...resources] });
+  return { ids: [cloudId] };
+}
+
 export function terminateStrays(tx: Transaction, { cloudId, ids }: Command<"cloud.terminate-strays">): CommandResult {
   const { name, strays = [] } = requireCloud(tx, cloudId);
   const unknown = ids.find((id) => !strays.includes(id));

@@ -27,6 +27,7 @@ export const CLOUD_COMMANDS = {
   "cloud.observe": command({ vmId: text, generation: wholeNumber, observed: observation }, BY_LEADER),
   /** The fields of the cloud's row. */
   "cloud.report": command({ cloudId: text, problem: nullable(text), strays: readonlyList(text), missing: readonlyList(text) }, BY_LEADER),
+  "cloud.report-devices": command({ cloudId: text, problem: nullable(text), resources: readonlyList(text) }, BY_LEADER),
   /** Has the leader terminate these strays. */
   "cloud.terminate-strays": command({ cloudId: text, ids: readonlyList(text) }, { level: 5 }),
   /** An operator confirms that the instances of these VMs are gone, although the cloud does not. */

@@ -1,4 +1,5 @@
 /** Adds the jobs of network devices to a VM's tasks. A VM that uses no device gets none. */
+import { listCloudDevices } from "../../model/cloud/devices.ts";
 import { listDeviceResources, listPresentDevices } from "../../model/network/devices.ts";
 import { JOBS, newJob } from "../../model/task/definitions.ts";
 import type { DeviceKind, DeviceOperation } from "../../model/task/device-jobs.ts";
@@ -17,6 +18,7 @@ const OPERATIONS: Partial<Record<TaskAction, DeviceOperation>> = {
 
 /** The devices that the VM uses and that its node has drivers for. None while it has no node. */
 function listUsedDevices(tx: Transaction, vm: Vm): DeviceKind[] {
+  if (vm.instance !== undefined) return vm.claim === null ? [] : listCloudDevices(tx.state, vm);
   const connections = tx.get("nodes", vm.claim?.nodeId ?? "")?.info?.connections ?? [];
   return listPresentDevices(tx.state).filter(
     (device) => connections.some(({ name }) => name === device) && listDeviceResources(tx.state, vm, device).length > 0,
@@ -40,21 +42,19 @@ export function listChangedDevices(tx: Transaction, before: Vm, after: Vm): Devi
 }
 
 /**
- * Returns the jobs with one for each device, in sequence, between the placement and the task's other jobs. It replaces earlier device jobs, none
- * of which may be dispatched. Their attempts are kept, so that a late result is still refused.
+ * Returns the jobs with one for each device, in sequence, between the placement and the task's other jobs. In a cloud they also follow
+ * `configure`, which creates the instance that they apply to. It replaces earlier device jobs, none of which may be dispatched. Their attempts are
+ * kept, so that a late result is still refused.
  */
-export function withDeviceJobs({ action, jobs }: Pick<Task, "action" | "jobs">, devices: readonly DeviceKind[]): Job[] {
+export function withDeviceJobs({ action, jobs }: Pick<Task, "action" | "jobs">, devices: readonly DeviceKind[], isInCloud = false): Job[] {
   const operation = OPERATIONS[action];
   const own = jobs.filter(({ name }) => JOBS[name].device === undefined);
   if (operation === undefined || (devices.length === 0 && own.length === jobs.length)) return jobs;
-  const placement = own.filter(({ name }) => name === "place");
-  const [first, ...rest] = own.slice(placement.length);
-  let after = placement.map(({ path }) => path);
+  const first = own.filter(({ name }) => name === "place" || (isInCloud && name === "configure"));
   // Connections are drained before the rules that carry them are closed.
-  const added = (operation === "unregister" ? devices.toReversed() : devices).map((device): Job => {
-    const job = newJob(device, `${operation}-${device}`, after);
-    after = [job.path];
-    return { ...job, attempt: jobs.find(({ path }) => path === device)?.attempt ?? 0 };
-  });
-  return [...placement, ...added, ...(first === undefined ? [] : [{ ...first, after }]), ...rest];
+  const added = (operation === "unregister" ? devices.toReversed() : devices).map(
+    (device): Job => ({ ...newJob(device, `${operation}-${device}`, []), attempt: jobs.find(({ path }) => path === device)?.attempt ?? 0 }),
+  );
+  const sequence = [...first, ...added, ...own.slice(first.length)];
+  return sequence.map((job, i) => ({ ...job, after: i === 0 ? [] : [sequence[i - 1]!.path] }));
 }

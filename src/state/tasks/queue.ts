@@ -141,7 +141,7 @@ export function enqueue(
 
 /** Replaces the device jobs of a task whose jobs are all waiting. */
 export function setDeviceJobs(tx: Transaction, task: Task, devices: readonly DeviceKind[]): Task {
-  const jobs = withDeviceJobs(task, devices);
+  const jobs = withDeviceJobs(task, devices, tx.get("vms", task.object.id)?.instance !== undefined);
   if (jobs === task.jobs) return task;
   tx.put("tasks", task.id, { ...task, jobs });
   return { ...task, jobs };

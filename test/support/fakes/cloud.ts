@@ -1,9 +1,10 @@
 /** A cloud in memory. Its instances change state after a delay, and its requests can fail in the ways that real ones do. */
 import type { Clock } from "../../../src/base/clock.ts";
 import { denied, invalid, RoostError, unavailable } from "../../../src/base/errors.ts";
-import type { CloudDriver, Instance, InstanceSpec, InstanceState } from "../../../src/cloud/driver.ts";
+import type { CloudDriver, DeviceReport, Instance, InstanceSpec, InstanceState } from "../../../src/cloud/driver.ts";
+import type { VmDevices } from "../../../src/model/cloud/devices.ts";
 
-type Method = "list" | "launch" | "start" | "stop" | "reboot" | "terminate";
+type Method = "devices" | "list" | "launch" | "start" | "stop" | "reboot" | "terminate";
 
 /** `lost`: the request takes effect, but its response is lost. `late`: it times out, and takes effect a minute later. */
 export type CloudFault = "throttled" | "lost" | "late" | "no-capacity" | "denied" | "invalid";
@@ -25,6 +26,10 @@ export class FakeCloud {
   /** How long a new instance is missing from the list. */
   listDelayMs = 0;
   secret = "secret";
+  /** What the last pass over its devices was given, and what the next ones report. */
+  devices: readonly VmDevices[] = [];
+  deviceReport: DeviceReport = { resources: [], failures: [], isSettled: true };
+  isReleased = false;
   readonly #clock: Clock;
   #starts = 0;
 
@@ -94,6 +99,11 @@ export class FakeCloud {
       stop: async (id) => void (await change("stop", id, ["running"], "stopping")),
       reboot: async (id) => void (await request("reboot", () => this.#get(id).reboots++)),
       terminate: (id) => change("terminate", id, ["pending", "running", "stopping", "stopped"], "terminating"),
+      syncDevices: async (wanted) => {
+        await request("devices", () => (this.devices = wanted));
+        return this.deviceReport;
+      },
+      release: async () => void (this.isReleased = true),
       close: async () => {},
     };
   }

@@ -1,5 +1,5 @@
 /** What the API does for clouds besides the standard methods. */
-import { RoostError } from "../../../base/errors.ts";
+import { precondition, RoostError } from "../../../base/errors.ts";
 import { decryptCloud } from "../../../cluster/secrets/cloud-secrets.ts";
 import type { Cloud } from "../../../model/cloud/cloud.ts";
 import type { View } from "../../../model/view.ts";
@@ -44,6 +44,21 @@ export async function checkCloud(spec: Cloud, before: Cloud | undefined, view: V
     // As a violation, it is shown at its flag, or with its file and line. As `denied`, it would seem to be about the caller.
     const field = error.fault.kind === "denied" ? "secret" : "endpoint";
     throw new RoostError({ kind: "invalid", violations: [{ field, message: error.message }] }, error.hint);
+  } finally {
+    await driver.close();
+  }
+}
+
+/** Deletes what the driver has created, because nothing lists it afterward. A cloud that is gone for good must not block its own deletion. */
+export async function releaseCloud(cloud: Cloud, view: View, context: CallContext): Promise<void> {
+  if (cloud.problem !== undefined) return;
+  const driver = await context.hooks.openCloud(decryptCloud(context.vault, view, cloud));
+  try {
+    await driver.release?.();
+  } catch (error) {
+    if (!(error instanceof RoostError)) throw error;
+    const hint = (cloud.strays ?? []).length > 0 ? `run \`roost cloud terminate-strays ${cloud.name}\` first` : "try again in a few minutes";
+    throw precondition(`failed to clean up cloud ${cloud.name}: ${error.message}`, hint);
   } finally {
     await driver.close();
   }
