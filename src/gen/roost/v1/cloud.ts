@@ -60,6 +60,10 @@ export interface Cloud__Output {
   _maxCostPerHour?: "maxCostPerHour" | undefined;
   /** The vdcs whose VMs may use it. Defaults to `default`. */
   vdcs: string[];
+  /** For ec2: the devices that roost may create for its VMs. Each is security-group, elastic-ip or load-balancer. */
+  devices: string[];
+  /** What roost has created there besides instances, if it may cost money: elastic IPs, load balancers, machine images and snapshots. */
+  resources: string[];
   /** The VMs that have an instance there. */
   vms: string[];
   /** What its running instances cost per hour. */

@@ -44,7 +44,7 @@ export interface ResourceService {
   CreateCloud: Rpc<CreateCloudRequest__Output, CreateCloudResponse__Output>;
   /** Updates the given fields of a cloud. */
   UpdateCloud: Rpc<UpdateCloudRequest__Output, UpdateCloudResponse__Output>;
-  /** Deletes a cloud. The cluster will forget its credentials. Nothing in the cloud is deleted. */
+  /** Deletes a cloud. The cluster will forget its credentials. For ec2, the VPCs and machine images that it created are deleted too. */
   DeleteCloud: Rpc<DeleteCloudRequest__Output, DeleteCloudResponse__Output>;
   /** Lists networks, sorted by name. */
   ListNetworks: Rpc<ListNetworksRequest__Output, ListNetworksResponse__Output>;
@@ -499,6 +499,8 @@ export interface CreateCloudRequest__Output {
   _maxCostPerHour?: "maxCostPerHour" | undefined;
   /** The vdcs whose VMs may use it. Defaults to `default`. */
   vdcs: string[];
+  /** For ec2: the devices that roost may create for its VMs. Each is security-group, elastic-ip or load-balancer. */
+  devices: string[];
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -539,6 +541,8 @@ export interface UpdateCloudRequest__Output {
   _maxCostPerHour?: "maxCostPerHour" | undefined;
   /** The vdcs whose VMs may use it. Defaults to `default`. */
   vdcs: string[];
+  /** For ec2: the devices that roost may create for its VMs. Each is security-group, elastic-ip or load-balancer. */
+  devices: string[];
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
