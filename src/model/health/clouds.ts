@@ -6,7 +6,7 @@ import { type Finding, findingSubject } from "./doctor.ts";
 
 export function cloudFindings(view: View): Finding[] {
   const found: Finding[] = [];
-  for (const { id, name, problem, strays = [], missing = [] } of sortedRows(view.clouds)) {
+  for (const { id, name, problem, deviceProblem, strays = [], missing = [] } of sortedRows(view.clouds)) {
     const about = { where: "cluster", subject: `cloud ${name}` };
     if (problem !== undefined)
       found.push({
@@ -15,6 +15,14 @@ export function cloudFindings(view: View): Finding[] {
         ...about,
         what: `${problem}; no VM is placed there, and the states of its VMs may be out of date`,
         do: `check its endpoint and credentials with \`roost cloud show ${name}\`; if it is gone for good, run \`roost cloud abandon ${name}\``,
+      });
+    if (problem === undefined && deviceProblem !== undefined)
+      found.push({
+        code: "cloud-devices",
+        severity: "warning",
+        ...about,
+        what: `${deviceProblem}; its security groups, elastic IPs or load balancers may be out of date`,
+        do: "check the account's quotas and the IAM policy; see `roost docs ec2`",
       });
     if (strays.length > 0)
       found.push({

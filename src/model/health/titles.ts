@@ -30,6 +30,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   certificate: ({ where }) => (where === "cluster" ? "The cluster CA needs to be rotated" : `The certificate of ${where} needs attention`),
   clock: ({ where }) => `The clock on ${where} is wrong`,
   cloud: ({ subject }) => `${capitalize(subject)} is unavailable`,
+  "cloud-devices": ({ subject }) => `The devices of ${subject} cannot be updated`,
   "cloud-missing": ({ name }) => `The instance of VM ${name} is missing`,
   "cloud-strays": ({ subject }) => `${capitalize(subject)} has stray instances`,
   command: ({ where }) => `The cluster could not apply a change sent by ${where}`,

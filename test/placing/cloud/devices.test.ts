@@ -66,7 +66,7 @@ t.test("rules that the cloud refuses roll the launch back, and lasting failures 
   t.has(findTask("deploy"), { state: "failed", error: { message: "too many rules" } });
   t.equal(cloud.instances[0]?.state, "terminated");
   t.match(await roost("cloud show aws"), /Resources:? +elastic IP 192\.0\.2\.9 \(unused\)/);
-  t.match((await run("doctor")).out, /too many rules/);
+  t.match((await run("doctor")).out, /too many rules; its security groups/);
 });
 
 t.test("a cloud is cleaned up only when it is really deleted", async (t) => {
