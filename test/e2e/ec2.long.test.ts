@@ -55,7 +55,7 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
   };
   t.match(await roost("node list"), /n1 .*leader/);
   await roost("firewall create web --vms web1 --allow tcp/443@0.0.0.0/0");
-  await roost("vm create web1 --image base --memory 900GiB --cloud aws --no-network");
+  await roost("vm create web1 --image base --memory 900GiB --cloud aws --network none");
   await until("vm list", /web1 +running +aws/);
   t.ok(countLaunches() >= 4);
   t.equal(front.launched.length, 1);

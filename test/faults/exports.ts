@@ -40,7 +40,10 @@ export const EXPORT_IMAGE: Omit<Case, "action" | "disks"> = {
 };
 
 /** @param gate injects the faults */
-export function openImageCloud({ machineImages }: World, gate: <T>(operation: string, change: () => Promise<T>) => Promise<T>): CloudDriver {
+export function openImageCloud(
+  { machineImages }: World,
+  gate: <T>(operation: string, change: () => Promise<T>) => Promise<T>,
+): CloudDriver {
   const driver: Pick<CloudDriver, "images" | "close"> = {
     images: {
       upload: ({ key }) => gate("cloud.upload", async () => (machineImages.add(key), key)),

@@ -237,7 +237,8 @@ class AgentProcess {
       backupStores: { use: (storeId, work) => work(this.#openBackupStore(storeId)) },
       openBackupDisk,
       readVolume: async () => ({ sizeBytes: 0, read: async () => {}, [Symbol.asyncDispose]: async () => {} }),
-      openCloud: async () => openImageCloud(world, (operation, change) => this.#gate(operation, [...host.replica.view().volumes.keys()].join(), change)),
+      openCloud: async () =>
+        openImageCloud(world, (operation, change) => this.#gate(operation, [...host.replica.view().volumes.keys()].join(), change)),
       restores: {
         exports: new BackupExports(host.nodeId, {
           view: () => host.replica.view(),

@@ -1,4 +1,4 @@
-/** The forms on the Clouds page that terminate strays and abandon instances. */
+/** The forms that terminate strays, abandon instances and export an image. */
 import type { State } from "../../src/state/state.ts";
 import type { Case } from "../support/web/form-case.ts";
 
@@ -25,7 +25,17 @@ export function listCloudCases(state: State, must: (...lines: string[]) => Promi
       press: ["Abandon instances*"],
       would: /remote/,
       shows: "0/1",
-      after: () => must("roost vm delete remote --yes", "roost cloud delete aws --yes"),
+      after: () => must("roost vm delete remote --yes"),
+    },
+    exportImage: {
+      at: "/images",
+      press: ["Export image debian-13"],
+      would: /debian-13/,
+      async after() {
+        const task = [...state.tasks.values()].find(({ action }) => action === "export-image")!;
+        await must(`roost task cancel ${task.id}`);
+        state.write({ table: "clouds", key: "aws", row: null });
+      },
     },
   };
 }

@@ -120,8 +120,16 @@ async function syncBalancers(pass: Pass): Promise<void> {
     ({ balancer: { id, port, memberPort, checkPath } }) => prefix + account.deriveToken(id, port, memberPort, checkPath).slice(0, 12),
   );
   for (const [name, members] of memberships)
-    await attempt(pass, "load-balancer", members.map(({ vm }) => vm), () => syncBalancer(pass, name, members, balancers.get(name), groups.get(name)));
-  const unused = [["load balancer", "LoadBalancer", balancers], ["target group", "TargetGroup", groups]] as const;
+    await attempt(
+      pass,
+      "load-balancer",
+      members.map(({ vm }) => vm),
+      () => syncBalancer(pass, name, members, balancers.get(name), groups.get(name)),
+    );
+  const unused = [
+    ["load balancer", "LoadBalancer", balancers],
+    ["target group", "TargetGroup", groups],
+  ] as const;
   for (const [noun, kind, resources] of unused)
     for (const [name, resource] of resources) {
       const remove = () => account.call(`Delete${kind}`, { [`${kind}Arn`]: resource.id(`${kind}Arn`) }, ELB);
@@ -129,7 +137,13 @@ async function syncBalancers(pass: Pass): Promise<void> {
     }
 }
 
-async function syncBalancer(pass: Pass, Name: string, members: { vm: Target; balancer: CloudBalancer }[], existing?: Element, group?: Element) {
+async function syncBalancer(
+  pass: Pass,
+  Name: string,
+  members: { vm: Target; balancer: CloudBalancer }[],
+  existing?: Element,
+  group?: Element,
+) {
   const call = (action: string, parameters: Parameters): Promise<Element> => pass.account.call(action, parameters, ELB);
   const { vm, balancer } = members.find((member) => member.vm.instance !== undefined) ?? members[0]!;
   const Tags = pass.account.listTags({ Name: balancer.name });
@@ -143,14 +157,21 @@ async function syncBalancer(pass: Pass, Name: string, members: { vm: Target; bal
   group ??= await create("TargetGroup", { Protocol: "TCP", Port: balancer.memberPort, VpcId: existing.id("VpcId"), ...check });
   const [LoadBalancerArn, TargetGroupArn] = [existing.id("LoadBalancerArn"), group.id("TargetGroupArn")];
   if (group.list("LoadBalancerArns").length === 0)
-    await call("CreateListener", { LoadBalancerArn, Protocol: "TCP", Port: balancer.port, DefaultActions: [{ Type: "forward", TargetGroupArn }] });
+    await call("CreateListener", {
+      LoadBalancerArn,
+      Protocol: "TCP",
+      Port: balancer.port,
+      DefaultActions: [{ Type: "forward", TargetGroupArn }],
+    });
   const registered = (await call("DescribeTargetHealth", { TargetGroupArn }))
     .list("TargetHealthDescriptions")
     .flatMap((target) => (target.text("TargetHealth", "State") === "draining" ? [] : target.id("Target", "Id")));
   const active = members.flatMap((member) => (member.balancer.isActive ? member.vm : []));
   const missing = active.filter(({ instanceId }) => !registered.includes(instanceId));
   // Only a running instance can be registered.
-  const added = missing.flatMap(({ instance, instanceId: Id }) => (instance !== undefined && readState(instance) === "running" ? { Id } : []));
+  const added = missing.flatMap(({ instance, instanceId: Id }) =>
+    instance !== undefined && readState(instance) === "running" ? { Id } : [],
+  );
   const removed = registered.flatMap((Id) => (active.some(({ instanceId }) => instanceId === Id) ? [] : { Id }));
   if (added.length < missing.length) pass.isSettled = false;
   if (added.length > 0) await call("RegisterTargets", { TargetGroupArn, Targets: added });

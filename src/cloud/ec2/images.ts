@@ -22,7 +22,12 @@ export async function uploadImage(account: Account, upload: ImageUpload): Promis
   const VolumeSize = Math.max(1, Math.ceil(sizeBytes / 2 ** 30));
   const body = JSON.stringify({ VolumeSize, ClientToken: crypto.randomUUID(), Tags: account.listTags(tags) });
   const send = (action: string, http: HttpRequest): Promise<string> => retry(upload, () => account.send("ebs", action, http));
-  const started = await send("StartSnapshot", { method: "POST", path: "/snapshots", headers: { "Content-Type": "application/json" }, body });
+  const started = await send("StartSnapshot", {
+    method: "POST",
+    path: "/snapshots",
+    headers: { "Content-Type": "application/json" },
+    body,
+  });
   const SnapshotId = parseJson(started).id("SnapshotId");
   let count = 0;
   const indexes = Array.from({ length: Math.ceil(sizeBytes / BLOCK_BYTES) }).keys();

@@ -3,7 +3,17 @@ import { invalid, type Violation, RoostError } from "../../base/errors.ts";
 import { list, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytesExact, parseBytes } from "../../base/units.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
-import { ANY_CLOUD, type Cloud, CLOUD_DEVICES, CLOUD_DRIVERS, type CloudSpec, type InstanceType, listCloudVms, listExportTasks, sumCostPerHour } from "../cloud/cloud.ts";
+import {
+  ANY_CLOUD,
+  type Cloud,
+  CLOUD_DEVICES,
+  CLOUD_DRIVERS,
+  type CloudSpec,
+  type InstanceType,
+  listCloudVms,
+  listExportTasks,
+  sumCostPerHour,
+} from "../cloud/cloud.ts";
 import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
 import type { ResourceKind } from "../resource.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";

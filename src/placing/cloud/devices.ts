@@ -35,7 +35,9 @@ export class DeviceReconciler {
     if (!CLOUD_TRAITS[cloud.driver].devices || nowMs - this.#checkedAtMs < POLL_MS) return;
     this.#checkedAtMs = nowMs;
     if (nowMs < this.#dueAtMs && (cloud.devices === undefined || toKey(this.#listWanted()) === this.#key)) return;
-    this.sync().catch((thrown: unknown) => effects.log.info("failed to update a cloud's devices", { reason: asRoostError(thrown).message }));
+    this.sync().catch((thrown: unknown) =>
+      effects.log.info("failed to update a cloud's devices", { reason: asRoostError(thrown).message }),
+    );
   }
 
   /** A pass that starts after this call. All callers that are waiting share it. */

@@ -20,7 +20,8 @@ export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.e
     throw precondition(`cloud ${cloud.name} is another roost cluster`, "import the image there with `roost image import`");
   const copies = (groupImageCopies(tx.state).get(name) ?? []).filter(({ state }) => state === "ready");
   // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
-  if (copies.some(({ vdc }) => vdc !== DEFAULT_VDC)) throw precondition(`image ${name} is private, but a cloud's images are shared by all vdcs`);
+  if (copies.some(({ vdc }) => vdc !== DEFAULT_VDC))
+    throw precondition(`image ${name} is private, but a cloud's images are shared by all vdcs`);
   const running = listExportTasks(tx.state, cloudId).find(({ object }) => copies.some(({ id }) => id === object.id));
   if (running !== undefined) return { taskIds: [running.id] };
   const voters = tx.rows("nodes", (node) => node.role === "voter" && node.witness !== true && isResponsive(node));

@@ -52,9 +52,10 @@ export function withDeviceJobs({ action, jobs }: Pick<Task, "action" | "jobs">, 
   if (operation === undefined || (devices.length === 0 && own.length === jobs.length)) return jobs;
   const first = own.filter(({ name }) => name === "place" || (isInCloud && name === "configure"));
   // Connections are drained before the rules that carry them are closed.
-  const added = (operation === "unregister" ? devices.toReversed() : devices).map(
-    (device): Job => ({ ...newJob(device, `${operation}-${device}`, []), attempt: jobs.find(({ path }) => path === device)?.attempt ?? 0 }),
-  );
+  const added = (operation === "unregister" ? devices.toReversed() : devices).map((device): Job => ({
+    ...newJob(device, `${operation}-${device}`, []),
+    attempt: jobs.find(({ path }) => path === device)?.attempt ?? 0,
+  }));
   const sequence = [...first, ...added, ...own.slice(first.length)];
   return sequence.map((job, i) => ({ ...job, after: i === 0 ? [] : [sequence[i - 1]!.path] }));
 }

@@ -33,5 +33,9 @@ export async function openDiskReader(disk: OpenDisk, signal: AbortSignal): Promi
   const served = stack.adopt(await exportUnlocked(disk.location, undefined), (one) => one.close());
   const client = stack.use(await NbdClient.connect(served.address, ALLOCATION_CONTEXT, signal));
   const opened = stack.move();
-  return { sizeBytes: client.sizeBytes, read: (offset, target) => client.read(offset, target), [Symbol.asyncDispose]: () => opened.disposeAsync() };
+  return {
+    sizeBytes: client.sizeBytes,
+    read: (offset, target) => client.read(offset, target),
+    [Symbol.asyncDispose]: () => opened.disposeAsync(),
+  };
 }

@@ -50,7 +50,9 @@ function toInstance(id: string, state: string, ip = "192.0.2.1"): string {
 t.test("a listing follows all pages, filters by the cluster's tag, and is signed as another library would", async (t) => {
   const first = toPage([toInstance("i-1", "running"), toInstance("i-2", "running", "evil.example")], "next");
   const second = toPage([toInstance("i-3", "shutting-down"), toInstance("i-4", "unheard-of")]);
-  const { driver, endpoint, requests } = await setUp(t, (response, parameters) => response.end(parameters.has("NextToken") ? second : first));
+  const { driver, endpoint, requests } = await setUp(t, (response, parameters) =>
+    response.end(parameters.has("NextToken") ? second : first),
+  );
   const vm = { vmId: "007", generation: 2 };
   t.strictSame(await driver.list(), [
     { id: "i-1", ...vm, state: "running", tunnelEndpoint: "192.0.2.1:51871" },

@@ -160,12 +160,18 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
     front.fail("RegisterImage", "lose-response");
     const id = await driver.images.upload(upload);
     t.same(
-      front.requests.slice(before).flatMap(({ action }) => /^PUT .*\/(\d+)$/.exec(action)?.[1] ?? []).toSorted(),
+      front.requests
+        .slice(before)
+        .flatMap(({ action }) => /^PUT .*\/(\d+)$/.exec(action)?.[1] ?? [])
+        .toSorted(),
       ["0", "3"],
     );
     t.equal(await other.images.upload(upload), id);
     t.equal((await find("DescribeImages", "imagesSet")).length, 1);
-    t.match((await driver.syncDevices([])).resources.join("; "), /^machine image ami-\w+ \(image debian\); snapshot snap-\w+ \(image debian\)$/);
+    t.match(
+      (await driver.syncDevices([])).resources.join("; "),
+      /^machine image ami-\w+ \(image debian\); snapshot snap-\w+ \(image debian\)$/,
+    );
     await driver.terminate((await driver.launch(newSpec({ image: id }))).id);
     await driver.images.discard("t1");
     t.same((await driver.syncDevices([])).resources, []);

@@ -26,6 +26,10 @@ t.test("a rule that a deny rule overlaps is left out", async (t) => {
 
 t.test("a vdc's firewall cannot widen the cluster's", async (t) => {
   const tenant = { vdc: "acme", allow: ["tcp/22@0.0.0.0/0", "tcp/22@192.0.2.7", "tcp/443@0.0.0.0/0"] };
-  t.same(open({ allow: ["tcp/443", "tcp/22@192.0.2.0/24"] }, tenant), ["6/22-22@192.0.2.0/24", "6/22-22@192.0.2.7/32", "6/443-443@0.0.0.0/0"]);
+  t.same(open({ allow: ["tcp/443", "tcp/22@192.0.2.0/24"] }, tenant), [
+    "6/22-22@192.0.2.0/24",
+    "6/22-22@192.0.2.7/32",
+    "6/443-443@0.0.0.0/0",
+  ]);
   t.same(open({ allow: ["tcp/443"] }, tenant), ["6/443-443@0.0.0.0/0"]);
 });

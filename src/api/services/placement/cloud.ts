@@ -57,7 +57,8 @@ export async function releaseCloud(cloud: Cloud, view: View, context: CallContex
     await driver.release?.();
   } catch (error) {
     if (!(error instanceof RoostError)) throw error;
-    const hint = (cloud.strays ?? []).length > 0 ? `run \`roost cloud terminate-strays ${cloud.name}\` first` : "try again in a few minutes";
+    const hint =
+      (cloud.strays ?? []).length > 0 ? `run \`roost cloud terminate-strays ${cloud.name}\` first` : "try again in a few minutes";
     throw precondition(`failed to clean up cloud ${cloud.name}: ${error.message}`, hint);
   } finally {
     await driver.close();
