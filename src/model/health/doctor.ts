@@ -98,6 +98,7 @@ export type FindingCode =
   | "replica"
   | "edge"
   | "cloud"
+  | "cloud-devices"
   | "cloud-missing"
   | "cloud-strays"
   | "clock"
