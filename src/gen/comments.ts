@@ -794,6 +794,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetRunRecordsRequest.fromMs": "Only runs that overlap this period, by this node's clock. 0 for no limit.",
   "GetRunRecordsResponse.nowMs": "The node's current time.",
   "GetServiceRequest.service": "Required. The name or id.",
+  "GetServiceResponse.definition": "Applying it changes nothing. Guest secrets are redacted for viewers.",
   "GetSnapshotRequest.snapshot": "An id, or VM/NAME. With `volume`, the name of one of that volume's snapshots.",
   "GetStatusRequest.consistency": "A linearizable read falls back to a stale one if there is no quorum.",
   "GetStatusResponse": "Callers who only have roles in some vdcs get the VMs and tasks of those vdcs, and no `quorum`, `nodes`, `shutdown`, `alerts` or `storage_*`.",

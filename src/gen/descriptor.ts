@@ -371,7 +371,7 @@ const json: unknown = { "nested": {
    "GetScheduleRequest": {"fields":{"name":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},
    "GetScheduleResponse": {"fields":{"schedule":{"type":"Schedule","id":1},"read":{"type":"ReadInfo","id":2}}},
    "GetServiceRequest": {"fields":{"service":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},
-   "GetServiceResponse": {"fields":{"service":{"type":"Service","id":1},"read":{"type":"ReadInfo","id":2}}},
+   "GetServiceResponse": {"fields":{"service":{"type":"Service","id":1},"read":{"type":"ReadInfo","id":2},"definition":{"type":"ServiceDefinition","id":3}}},
    "GetSnapshotRequest": {"fields":{"snapshot":{"type":"string","id":1},"volume":{"type":"string","id":2},"consistency":{"type":"Consistency","id":3}}},
    "GetSnapshotResponse": {"fields":{"snapshot":{"type":"Snapshot","id":1},"read":{"type":"ReadInfo","id":2}}},
    "GetStatusRequest": {"fields":{"consistency":{"type":"Consistency","id":1}}},

@@ -1,7 +1,9 @@
 /** Converts services to API messages. */
-import type { Service as ServiceMessage, Service__Output, ServiceMember, ServiceRole } from "../../gen/roost/v1/service.ts";
+import type { Service as ServiceMessage, Service__Output, RoleDefinition, ServiceDefinition, ServiceMember, ServiceRole } from "../../gen/roost/v1/service.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import { findEdgeAddress } from "../../model/network/service-networks.ts";
+import { LOAD_BALANCER } from "../../model/resources/load-balancer.ts";
+import { POLICY } from "../../model/resources/policy.ts";
 import { findAddress } from "../../model/service/context.ts";
 import { isStaying, type MemberVm, type Service } from "../../model/service/service.ts";
 import {
@@ -35,19 +37,44 @@ export function toService(view: View, service: Service, reader: Identity, nowMs:
   const roles = listRoleStatus(view, service);
   const task = findServiceTask(view, service);
   const problem = findProblem(service, roles, nowMs);
-  const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
   return {
     id,
     name,
     vdc,
     state: deriveState(service, roles, task, problem),
     problem: problem ?? "",
-    roles: roles.map((status) => toRole(view, status, isOperator)),
+    roles: roles.map((status) => toRole(view, status, isOperator(reader, service))),
     scalings,
     task: task?.id ?? "",
     createdAtMs,
     revision,
   };
+}
+
+function isOperator(reader: Identity, { vdc }: Service): boolean {
+  return reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
+}
+
+/** The definition with its defaults filled in, and without what the service sets itself. */
+export function toServiceDefinition(view: View, service: Service, reader: Identity): ServiceDefinition {
+  const roles = service.roles.map((role): RoleDefinition => {
+    const { name, template = "", min, max, after, ready = null, drain = null, autoscale = null } = role;
+    const { service: _service, role: _role, ...labels } = role.definition.labels;
+    const balancer = view.loadBalancers.get(role.loadBalancerId ?? "");
+    return {
+      name,
+      vm: { ...toDefinition(role.definition, isOperator(reader, service)), name: "", vdc: "", labels },
+      template,
+      ...(role.hasNoRange === true ? { count: min } : { min, max }),
+      after,
+      ready,
+      drain,
+      autoscale,
+      placement: role.policyIds.flatMap((id) => view.policies.get(id) ?? []).map((policy) => POLICY.toMessage(policy, view)),
+      loadBalancer: balancer === undefined ? null : { ...LOAD_BALANCER.toMessage(balancer, view), address: balancer.ip ?? "" },
+    };
+  });
+  return { name: service.name, vdc: service.vdc, roles };
 }
 
 function deriveState({ power }: Service, roles: readonly RoleStatus[], task: Task | undefined, problem: string | null): State {

@@ -12,7 +12,7 @@ import type { CommandResult } from "../../../state/outcome.ts";
 import { requireRole } from "../../auth/authorize.ts";
 import { inferVdc } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
-import { toService } from "../../messages/service.ts";
+import { toService, toServiceDefinition } from "../../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 
 function tryFindService({ services }: View, text: string): Service | undefined {
@@ -70,7 +70,9 @@ export const serviceService: ServiceMethods<"ServiceService", CallContext> = {
 
   async GetService(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    return { service: toService(view, findService(view, request.service), context.identity, context.nowMs()), read: info };
+    const row = findService(view, request.service);
+    const { identity } = context;
+    return { service: toService(view, row, identity, context.nowMs()), definition: toServiceDefinition(view, row, identity), read: info };
   },
 
   ScaleService(request, context) {

@@ -2,7 +2,7 @@
 import { invalid } from "../../../base/errors.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import type { Service__Output, ServiceMember__Output, ServiceRole__Output } from "../../../gen/roost/v1/service.ts";
-import { readServiceFile } from "../../../model/service/service-file.ts";
+import { readServiceFile, writeServiceFile } from "../../../model/service/service-file.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
@@ -10,7 +10,7 @@ import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { parseFile } from "../../input/definition-file.ts";
 import { isDryRun } from "../../io.ts";
-import type { Column } from "../../output/format.ts";
+import { type Column, toYaml } from "../../output/format.ts";
 import { formatFields, formatTable } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
 import { printWarnings } from "../../resource.ts";
@@ -155,6 +155,16 @@ export function addServiceCommands(program: RoostCommand): void {
     .sessionAction((session, names: string[]) =>
       showEach(session, names, { find: (name) => getService(session, name), json: session.json("Service"), text: formatService }),
     );
+
+  service
+    .command("export <service>")
+    .description("Print the definition of a service as a service file")
+    .sessionAction(async (session, name: string) => {
+      const { definition } = await session.call("ServiceService", "GetService", { service: name, consistency: session.consistency });
+      const file = writeServiceFile(definition ?? {});
+      if (session.isStructured) await session.print(file);
+      else session.io.out(await toYaml(file));
+    });
 
   service
     .command("scale <service> <role=count...>")

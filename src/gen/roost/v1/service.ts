@@ -228,6 +228,8 @@ export type GetServiceRequest = Sent<GetServiceRequest__Output>;
 export interface GetServiceResponse__Output {
   service: Service__Output | null;
   read: ReadInfo__Output | null;
+  /** Applying it changes nothing. Guest secrets are redacted for viewers. */
+  definition: ServiceDefinition__Output | null;
 }
 export type GetServiceResponse = Sent<GetServiceResponse__Output>;
 

@@ -1,0 +1,246 @@
+/** Services through the CLI, with the real controller, scheduler and orchestrator on a manual clock. */
+import { setImmediate } from "node:timers/promises";
+import tap, { type Test } from "tap";
+import { listMembers as listBalanced } from "../../src/model/network/load-balancer.ts";
+import { findPendingCheck } from "../../src/model/service/probes.ts";
+import { isDispatched, type Job } from "../../src/model/task/task.ts";
+import type { Vm } from "../../src/model/vm/vm.ts";
+import { placementService } from "../../src/placing/loop.ts";
+import { serviceController } from "../../src/placing/services.ts";
+import { tasksService } from "../../src/tasks/loop.ts";
+import { cloudCluster } from "../support/cluster/clouds.ts";
+import { ManualClock } from "../support/fakes/manual-clock.ts";
+
+const VM = "cpus: 1, memory: 128MiB, disks: [{image: debian}]";
+
+const shop = ({ db = "", web = "min: 2, max: 4", version = 1 } = {}): string => `name: shop
+roles:
+  web: {vm: {${VM}, labels: {version: v${version}}}, after: [db], ready: {port: 80, timeout: 20s}, ${web}}
+  db: {vm: {${VM}}, ready: {port: 5432, timeout: 20s}, ${db}}
+`;
+
+async function open(t: Test) {
+  const { host, store, run, roost, vm } = await cloudCluster(t);
+  const nodeId = host.cluster.nodeIds[0]!;
+  const clock = new ManualClock();
+  clock.wallMs = () => store.nowMs;
+  const loops = [serviceController(store, { clock }), placementService(store, { clock, newId: host.cluster.server.newId }), tasksService(store, { clock })];
+  const guests = { passes: (_vm: Vm, _check: string) => true, fails: (_vm: Vm, _job: Job) => false };
+  const events: string[] = [];
+  const peak = { members: 0, leaving: 0 };
+  store.subscribe((change) => {
+    for (const { kind, subjectName, transition } of change.events) if (kind === "vm.state") events.push(`${subjectName} ${transition?.to}`);
+    const web = [...store.state.vms.values()].filter(({ member }) => member?.role === "web");
+    peak.members = Math.max(peak.members, web.length);
+    peak.leaving = Math.max(peak.leaving, web.filter(({ member }) => member?.leaving !== undefined).length);
+  });
+  const playNode = async (): Promise<void> => {
+    for (const task of [...(store.state.tasksByNode.get(nodeId) ?? [])].map((id) => store.state.tasks.get(id)!))
+      for (const job of task.jobs.filter(isDispatched)) {
+        const isFailure = job.state === "sent" && guests.fails(store.state.vms.get(task.object.id)!, job);
+        const outcome = isFailure ? ({ ok: false, error: { code: "timeout", message: "it broke", hint: "" } } as const) : ({ ok: true } as const);
+        const { path, attempt, generation } = job;
+        await store.propose({ type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] }, { actor: "test" });
+      }
+    for (const member of store.state.vms.values()) {
+      const passed = findPendingCheck(store.state, member)?.kind;
+      if (passed !== undefined && member.state === "running" && guests.passes(member, passed))
+        await store.propose({ type: "member.report", vmId: member.id, generation: member.generation, passed }, { actor: "test" });
+    }
+  };
+  const pass = async (seconds: number): Promise<void> => {
+    for (let step = 0; step < seconds * 2; step++) {
+      for (const loop of loops) await loop.run(store.term);
+      await playNode();
+      await setImmediate();
+      store.nowMs += 500;
+      clock.advance(500);
+    }
+  };
+  const apply = (text: string, flags = "") => (host.files.set("shop.yaml", text), run(`service apply -f shop.yaml${flags}`));
+  return {
+    ...{ host, store, run, roost, vm, guests, events, peak, pass, apply },
+    async deploy(text: string, seconds = 10): Promise<void> {
+      t.match(await apply(text), { code: 0, err: /^$/ });
+      await pass(seconds);
+    },
+    names: (): string[] => [...store.state.vmIdByName.keys()].toSorted(),
+    versions: (): string[] => [...store.state.vms.values()].flatMap(({ definition }) => definition.labels["version"] ?? []).toSorted(),
+    task: () => [...store.state.tasks.values()].findLast(({ object }) => object.kind === "service")!,
+    trashed: (): string[] => [...store.state.trash.values()].map((row) => row.vm.definition.name).toSorted(),
+  };
+}
+
+tap.test("a deployment is one task, which starts each role once the roles before it are ready", async (t) => {
+  const { apply, deploy, guests, names, pass, roost, store, task, vm } = await open(t);
+  const file = shop({ web: "count: 2, load-balancer: {port: 80}, placement: [{rule: prefer, place: different-nodes}]" });
+  t.match(await apply(file, " --dry-run"), { code: 0 });
+  t.same(names(), []);
+  guests.passes = () => false;
+  await deploy(file, 5);
+  t.same([vm("shop-db-1").state, vm("shop-web-1").state], ["running", "stopped"]);
+  t.match(await roost(`task show ${task().id}`), /db: 0 of 1 ready \(VM shop-db-1 is not ready yet\)/);
+  guests.passes = () => true;
+  await pass(5);
+  t.equal(task().state, "done");
+  t.match(await roost(`task show ${task().id}`), /deploy-role db +done[^]*deploy +shop-db-1 +done\n.*shop-web-1 +done\n.*shop-web-2 +done/);
+  t.match(await roost("service list"), /shop +running +db 1\/1, web 2\/2 +10\.200\.[\d.]+:80/);
+  t.match(await roost("policy show shop-web-placement-1"), /Matched VMs: +shop-web-1, shop-web-2/);
+  const env = vm("shop-db-1").definition.context?.files?.["/etc/roost/service.env"];
+  t.match(env, `ROOST_WEB_ADDRESSES="${["shop-web-1", "shop-web-2"].map((name) => vm(name).definition.nics[0]?.ip).join(" ")}"`);
+  t.match(env, /ROOST_WEB_ENDPOINT="10\.200\.[\d.]+:80"/);
+
+  t.match(await apply(file), { out: "shop: unchanged\n" });
+  t.match(await apply(await roost("service export shop")), { out: "shop: unchanged\n" });
+  await t.rejects(roost("image delete debian --yes"), /service shop creates its members from it/);
+  await roost("service delete shop --yes");
+  await pass(10);
+  t.same([task().state, names(), store.state.trash.size], ["done", [], 3]);
+  t.same([store.state.services.size, store.state.loadBalancers.size, store.state.policies.size, store.state.leases.size], [0, 0, 0, 0]);
+  await roost("vm undelete shop-db-1");
+  t.equal(vm("shop-db-1").member, undefined);
+});
+
+tap.test("bad input is refused with its line, and nothing is created", async (t) => {
+  const { apply, names, store } = await open(t);
+  const { err, code } = await apply(`name: shop
+roles:
+  a:
+    vm: {${VM}}
+    after: [b]
+    min: 5
+    max: 2
+  b:
+    vm: {cpus: 0, memory: 128MiB}
+    after: [a, dbb]
+  db:
+    template: missing
+  web:
+    vm: {${VM}, nics: [{ip: 10.200.0.9}]}
+    count: 2
+    autoscale: {sessions: 10}
+    load-balancer: {port: 0}
+`);
+  t.not(code, 0);
+  for (const line of [
+    /shop\.yaml:5:5: roles\.a\.after: the start order has a cycle: a after b after a/,
+    /shop\.yaml:7:5: roles\.a\.max: expected at least `min` \(5\), not 2/,
+    /shop\.yaml:9:10: roles\.b\.vm\.cpus/,
+    /shop\.yaml:10:16: roles\.b\.after\[1\]: unknown role "dbb".*db/,
+    /shop\.yaml:12:5: roles\.db\.template: template "missing" not found/,
+    /shop\.yaml:14:.*nics\[0\]\.ip: cannot be the same/,
+    /shop\.yaml:16:5: .*needs a range/,
+    /shop\.yaml:17:21: roles\.web\.load-balancer\.port/,
+  ])
+    t.match(err, line);
+  t.match((await apply(shop({ db: "redy: {}" }))).err, /shop\.yaml:4:\d+: roles\.db\.redy: unknown key/);
+  t.same([names(), store.state.services.size], [[], 0]);
+});
+
+tap.test("a deployment rolls back as a whole", async (t) => {
+  const { deploy, guests, names, pass, roost, store, task, trashed } = await open(t);
+  guests.passes = ({ definition }) => definition.name !== "shop-web-2";
+  await deploy(shop({ web: "count: 2, load-balancer: {port: 80}" }), 40);
+  t.match(task(), { state: "failed", error: { message: /shop-web-2 did not pass its readiness check on port 80 within 20s/ } });
+  t.same([names(), store.state.services.size, store.state.leases.size], [[], 0, 0]);
+  t.same(trashed(), ["shop-db-1", "shop-web-1"], "members that have served may hold data");
+
+  guests.passes = () => false;
+  await deploy(shop(), 3);
+  await roost(`task cancel ${task().id}`);
+  await pass(5);
+  t.same([task().state, names(), store.state.services.size, trashed().length], ["cancelled", [], 0, 2]);
+});
+
+tap.test("a member leaves the load balancer and finishes its work before it is removed", async (t) => {
+  const { deploy, guests, names, pass, roost, store, task, trashed, vm } = await open(t);
+  await deploy(shop({ web: "min: 1, max: 4, count: 3, drain: {port: 80, path: /done, timeout: 60s}, load-balancer: {port: 80}" }));
+  await t.rejects(roost("service scale shop web=5"), /expected 1 to 4 members, not 5/);
+  const balancer = [...store.state.loadBalancers.values()][0]!;
+  const report = (members: Record<string, string>): void =>
+    store.state.write({ table: "edges", key: balancer.id, row: { ...store.state.edges.get(balancer.id)!, status: { problem: "", members } } });
+  report({ "shop-web-3": "draining" });
+  guests.passes = ({ definition }) => definition.name !== "shop-web-2";
+  await roost("service scale shop web=1");
+  await pass(10);
+  t.same(listBalanced(store.state, balancer).map(({ isActive }) => isActive), [true, false, false]);
+  t.same([vm("shop-web-2").state, vm("shop-web-3").state], ["running", "running"]);
+  report({});
+  await pass(5);
+  t.same(names(), ["shop-db-1", "shop-web-1", "shop-web-2"]);
+  guests.fails = (_vm, { name }) => name === "wait-for-power-off";
+  await pass(55);
+  t.same([names(), trashed(), task().state], [["shop-db-1", "shop-web-1"], [], "done"], "a guest that never cooperates is removed too");
+  t.match(await roost("service show shop"), /web +3 to 1 +user:root/);
+});
+
+for (const [range, most] of [["count: 3", 3], ["min: 3, max: 5", 4]] as const)
+  tap.test(`an update replaces one member at a time, and stops at the first that is not ready (${range})`, async (t) => {
+    const { deploy, guests, peak, roost, task, versions, vm } = await open(t);
+    await deploy(shop({ web: range }));
+    const db = vm("shop-db-1").id;
+    await deploy(shop({ web: range, version: 2 }), 25);
+    t.same([task().state, versions(), peak, vm("shop-db-1").id], ["done", ["v2", "v2", "v2"], { members: most, leaving: 1 }, db]);
+
+    guests.passes = ({ definition }) => definition.labels["version"] !== "v3";
+    await deploy(shop({ web: range, version: 3 }), 50);
+    t.same([task().state, versions()], ["failed", ["v2", "v2", most === 3 ? "v3" : "v2"]]);
+    t.match(await roost("service list"), /degraded.*the update has stopped: VM shop-web-\d did not pass/);
+    await deploy(shop({ web: range, version: 2 }));
+    t.same([task().state, versions()], ["done", ["v2", "v2", "v2"]], "the earlier file goes back");
+
+    await deploy(shop({ web: range, version: 3 }), 30);
+    guests.passes = ({ createdAtMs }) => createdAtMs >= task().createdAtMs;
+    await deploy(shop({ web: range, version: 3 }), 30);
+    t.same([task().state, versions()], ["done", ["v3", "v3", "v3"]], "the same file continues");
+  });
+
+tap.test("an update proceeds on a full cluster", async (t) => {
+  const { deploy, task, versions } = await open(t);
+  const file = (version: number): string => shop({ version }).replace("128MiB", "800MiB");
+  await deploy(file(1));
+  await deploy(file(2), 30);
+  t.same([task().state, versions()], ["done", ["v2", "v2"]]);
+});
+
+tap.test("stop and start follow the order, and lost members come back", async (t) => {
+  const { deploy, events, guests, names, pass, roost, task, vm } = await open(t);
+  await deploy(shop());
+  events.length = 0;
+  await roost("service stop shop");
+  await pass(8);
+  t.ok(events.indexOf("shop-web-2 stopped") < events.indexOf("shop-db-1 shutdown"));
+  t.match(await roost("service list"), /stopped/);
+  await roost("service start shop");
+  await pass(8);
+  t.ok(events.indexOf("shop-db-1 running") < events.indexOf("shop-web-1 pending"));
+  t.equal(task().state, "done");
+
+  const [db, web] = [vm("shop-db-1").id, vm("shop-web-2").id];
+  await roost("vm delete shop-web-1 --now --yes");
+  await roost("vm stop shop-db-1 shop-web-2");
+  guests.passes = ({ id }) => id !== web;
+  await pass(70);
+  t.match(await roost("service list"), /running +db 1\/1, web 2\/2/);
+  t.equal(vm("shop-db-1").id, db, "a member of a fixed role is restarted");
+  t.notOk(names().some((name) => vm(name).id === web), "one that stays unready in a range is replaced");
+});
+
+tap.test("quotas hold, also for members that the controller creates", async (t) => {
+  const { apply, deploy, names, pass, roost, store } = await open(t);
+  await roost("vdc create acme --max-vms 2");
+  await roost("network create inner --vdc acme");
+  const file = `vdc: acme\n${shop({ web: "min: 2, max: 6" })}`;
+  t.match((await apply(file)).err, /quota exceeded in vdc acme/);
+  await roost("vdc set acme --max-vms 4");
+  await deploy(file);
+  await t.rejects(roost("service scale shop web=4"), /quota exceeded/);
+  const serviceId = [...store.state.services.keys()][0]!;
+  await store.propose({ type: "service.scale", serviceId, counts: { web: 5 }, by: "autoscaler" }, { actor: "test" });
+  await pass(10);
+  t.equal(names().length, 4, "as many as fit");
+  t.match(await roost("service list"), /degraded.*quota exceeded/);
+  await roost("vdc set acme --max-vms 10");
+  await pass(35);
+  t.match(await roost("service list"), /running +db 1\/1, web 5\/5 *\n/);
+});
