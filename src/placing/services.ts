@@ -95,37 +95,32 @@ function judgeJob({ service, roles, task, nowMs }: Situation, job: Job): Service
 }
 
 function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
-  const { view, service, task, nowMs } = now;
   const { role, members, staying, outdated, wanted } = status;
   const isRolling = findRollingRole(now) === status;
   // If the range allows it, a replacement is ready before the old member leaves.
   const target = isRolling && wanted > 0 ? Math.min(role.max, wanted + 1) : wanted;
   const removable = sortForRemoval(status).filter((vm) => !isProtected(vm));
-  if (staying.length > target) return forVms("leave", removable.slice(0, staying.length - target));
-
+  if (staying.length > target && removable.length > 0) return forVms("leave", removable.slice(0, staying.length - target));
   const broken = isDisposable(role) ? removable.filter((vm) => isBroken(now, role, vm)) : [];
   if (broken.length > 0) return forVms("leave", broken);
-  const isSteady =
-    staying.length === target &&
-    members.every((vm) => (isStaying(vm) ? outdated.includes(vm) || isReady(vm, role) : !countsTowardMax(view, vm)));
+
+  const counted = members.filter((vm) => countsTowardMax(now.view, vm));
+  const isRemoving = counted.length > staying.length;
+  const unproven = staying.filter((vm) => !outdated.includes(vm) && !isReady(vm, role));
   // On a full cluster, the extra member needs the capacity of an outdated one.
-  const waiting = staying.filter((vm) => !outdated.includes(vm) && !isReady(vm, role));
-  const isCrowded =
-    members.length === wanted + 1 && staying.length === members.length && waiting.length === 1 && waiting[0]!.pendingReasons.length > 0;
-  const replaced = isRolling && (isSteady || isCrowded) ? removable.find((vm) => outdated.includes(vm)) : undefined;
+  const isCrowded = target > wanted && unproven.length === 1 && unproven[0]!.pendingReasons.length > 0;
+  const canReplace = isRolling && !isRemoving && staying.length === target && (unproven.length === 0 || isCrowded);
+  const replaced = canReplace ? removable.find((vm) => outdated.includes(vm)) : undefined;
   if (replaced !== undefined) return forVms("leave", [replaced]);
 
-  const count = Math.min(
-    (waiting.length > 0 ? wanted : target) - staying.length,
-    role.max - members.filter((vm) => countsTowardMax(view, vm)).length,
-  );
-  const isDue = (vm: Vm): boolean =>
-    vm.history.length === 1 ||
-    vm.stateSinceMs <= service.changedAtMs ||
-    nowMs - vm.stateSinceMs >= RESTART_DELAY_MS ||
-    (vm.state === "stopped" && task?.action === "start-service");
-  const stopped = staying.filter((vm) => (vm.state === "stopped" || vm.state === "failed") && isDue(vm));
-  return [...(count > 0 ? [{ kind: "add", role: role.name, count } as const] : []), ...forVms("start", canStart(now, role) ? stopped : [])];
+  const count = Math.min((isRemoving || unproven.length > 0 ? wanted : target) - staying.length, role.max - counted.length);
+  const due = canStart(now, role) ? staying.filter((vm) => isStartDue(now, vm)) : [];
+  return [...(count > 0 ? [{ kind: "add", role: role.name, count } as const] : []), ...forVms("start", due)];
+}
+
+function isStartDue({ service, task, nowMs }: Situation, { state, stateSinceMs, history }: Vm): boolean {
+  if (state === "stopped" && (history.length === 1 || task?.action === "start-service")) return true;
+  return (state === "stopped" || state === "failed") && (stateSinceMs <= service.changedAtMs || nowMs - stateSinceMs >= RESTART_DELAY_MS);
 }
 
 /** The role whose members are being replaced: the first that has outdated ones, once the new members of the roles before it have become ready. */

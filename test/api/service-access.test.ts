@@ -12,6 +12,7 @@ const apply = (by: RpcClient, name: string, vdc: string, role: RoleDefinition = 
 
 tap.test("a tenant manages only their own services, with the rights that they have for VMs", async (t) => {
   const { root, certified } = await openTestApi(t);
+  await create(root, "boss", "admin");
   await create(root, "ann", "", { web: "operator", db: "viewer" });
   const ann = await certified("ann");
   await apply(root, "theirs", "hidden");

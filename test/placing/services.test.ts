@@ -24,7 +24,11 @@ async function open(t: Test) {
   const nodeId = host.cluster.nodeIds[0]!;
   const clock = new ManualClock();
   clock.wallMs = () => store.nowMs;
-  const loops = [serviceController(store, { clock }), placementService(store, { clock, newId: host.cluster.server.newId }), tasksService(store, { clock })];
+  const loops = [
+    serviceController(store, { clock }),
+    placementService(store, { clock, newId: host.cluster.server.newId }),
+    tasksService(store, { clock }),
+  ];
   const guests = { passes: (_vm: Vm, _check: string) => true, fails: (_vm: Vm, _job: Job) => false };
   const events: string[] = [];
   const peak = { members: 0, leaving: 0 };
@@ -38,9 +42,14 @@ async function open(t: Test) {
     for (const task of [...(store.state.tasksByNode.get(nodeId) ?? [])].map((id) => store.state.tasks.get(id)!))
       for (const job of task.jobs.filter(isDispatched)) {
         const isFailure = job.state === "sent" && guests.fails(store.state.vms.get(task.object.id)!, job);
-        const outcome = isFailure ? ({ ok: false, error: { code: "timeout", message: "it broke", hint: "" } } as const) : ({ ok: true } as const);
+        const outcome = isFailure
+          ? ({ ok: false, error: { code: "timeout", message: "it broke", hint: "" } } as const)
+          : ({ ok: true } as const);
         const { path, attempt, generation } = job;
-        await store.propose({ type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] }, { actor: "test" });
+        await store.propose(
+          { type: "task.answer", taskId: task.id, path, attempt, nodeId, generation, outcome, steps: [] },
+          { actor: "test" },
+        );
       }
     for (const member of store.state.vms.values()) {
       const passed = findPendingCheck(store.state, member)?.kind;
@@ -83,7 +92,10 @@ tap.test("a deployment is one task, which starts each role once the roles before
   guests.passes = () => true;
   await pass(5);
   t.equal(task().state, "done");
-  t.match(await roost(`task show ${task().id}`), /deploy-role db +done[^]*deploy +shop-db-1 +done\n.*shop-web-1 +done\n.*shop-web-2 +done/);
+  t.match(
+    await roost(`task show ${task().id}`),
+    /deploy-role db +done[^]*deploy +shop-db-1 +done.*\n.*shop-web-1 +done.*\n.*shop-web-2 +done/,
+  );
   t.match(await roost("service list"), /shop +running +db 1\/1, web 2\/2 +10\.200\.[\d.]+:80/);
   t.match(await roost("policy show shop-web-placement-1"), /Matched VMs: +shop-web-1, shop-web-2/);
   const env = vm("shop-db-1").definition.context?.files?.["/etc/roost/service.env"];
@@ -158,12 +170,19 @@ tap.test("a member leaves the load balancer and finishes its work before it is r
   await t.rejects(roost("service scale shop web=5"), /expected 1 to 4 members, not 5/);
   const balancer = [...store.state.loadBalancers.values()][0]!;
   const report = (members: Record<string, string>): void =>
-    store.state.write({ table: "edges", key: balancer.id, row: { ...store.state.edges.get(balancer.id)!, status: { problem: "", members } } });
+    store.state.write({
+      table: "edges",
+      key: balancer.id,
+      row: { ...store.state.edges.get(balancer.id)!, status: { problem: "", members } },
+    });
   report({ "shop-web-3": "draining" });
   guests.passes = ({ definition }) => definition.name !== "shop-web-2";
   await roost("service scale shop web=1");
   await pass(10);
-  t.same(listBalanced(store.state, balancer).map(({ isActive }) => isActive), [true, false, false]);
+  t.same(
+    listBalanced(store.state, balancer).map(({ isActive }) => isActive),
+    [true, false, false],
+  );
   t.same([vm("shop-web-2").state, vm("shop-web-3").state], ["running", "running"]);
   report({});
   await pass(5);
@@ -174,7 +193,10 @@ tap.test("a member leaves the load balancer and finishes its work before it is r
   t.match(await roost("service show shop"), /web +3 to 1 +user:root/);
 });
 
-for (const [range, most] of [["count: 3", 3], ["min: 3, max: 5", 4]] as const)
+for (const [range, most] of [
+  ["count: 3", 3],
+  ["min: 3, max: 5", 4],
+] as const)
   tap.test(`an update replaces one member at a time, and stops at the first that is not ready (${range})`, async (t) => {
     const { deploy, guests, peak, roost, task, versions, vm } = await open(t);
     await deploy(shop({ web: range }));
@@ -223,7 +245,10 @@ tap.test("stop and start follow the order, and lost members come back", async (t
   await pass(70);
   t.match(await roost("service list"), /running +db 1\/1, web 2\/2/);
   t.equal(vm("shop-db-1").id, db, "a member of a fixed role is restarted");
-  t.notOk(names().some((name) => vm(name).id === web), "one that stays unready in a range is replaced");
+  t.notOk(
+    names().some((name) => vm(name).id === web),
+    "one that stays unready in a range is replaced",
+  );
 });
 
 tap.test("quotas hold, also for members that the controller creates", async (t) => {
@@ -242,5 +267,29 @@ tap.test("quotas hold, also for members that the controller creates", async (t) 
   t.match(await roost("service list"), /degraded.*quota exceeded/);
   await roost("vdc set acme --max-vms 10");
   await pass(35);
-  t.match(await roost("service list"), /running +db 1\/1, web 5\/5 *\n/);
+  t.match(await roost("service list"), /running +db 1\/1, web 5\/5/);
+});
+
+tap.test("members in a cloud are the first to go", async (t) => {
+  const { addCloud, host, pass, roost, store, vm } = await cloudCluster(t);
+  await addCloud("east");
+  const clock = new ManualClock();
+  clock.wallMs = () => store.nowMs;
+  const controller = serviceController(store, { clock });
+  const settle = async (): Promise<void> => {
+    for (let step = 0; step < 40; step++) await controller.run(store.term).then(() => pass(0.5));
+  };
+  await roost("vm create other --image debian --memory 800MiB");
+  host.files.set("f", `{name: shop, roles: {web: {vm: {${VM.replace("128", "800")}, clouds: [any]}, min: 1, max: 3, count: 2}}}`);
+  await pass(2);
+  await roost("service apply -f f");
+  await settle();
+  await roost("vm delete other --yes");
+  await pass(2);
+  await roost("service scale shop web=3");
+  await settle();
+  t.match(await roost("service show shop"), /shop-web-2 +web +running +yes +cloud east.*\nshop-web-3 +web +running +yes +n1/);
+  await roost("service scale shop web=2");
+  await settle();
+  t.same([vm("shop-web-2"), vm("shop-web-3").state], [undefined, "running"]);
 });

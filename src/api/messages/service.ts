@@ -1,5 +1,12 @@
 /** Converts services to API messages. */
-import type { Service as ServiceMessage, Service__Output, RoleDefinition, ServiceDefinition, ServiceMember, ServiceRole } from "../../gen/roost/v1/service.ts";
+import type {
+  Service as ServiceMessage,
+  Service__Output,
+  RoleDefinition,
+  ServiceDefinition,
+  ServiceMember,
+  ServiceRole,
+} from "../../gen/roost/v1/service.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import { findEdgeAddress } from "../../model/network/service-networks.ts";
 import { LOAD_BALANCER } from "../../model/resources/load-balancer.ts";
