@@ -237,7 +237,8 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     // Over HTTP it is called by the tus protocol (src/web/tus.ts).
     UploadImage: allowVoters(admin("image", null)),
     DownloadImage: inVdc(allowNodes(operate("image", null))),
-    ExportImage: admin("image", "POST /images/{image}/export"),
+    // Not `ExportImage`, because that verb marks a method as read-only.
+    PublishImage: admin("image", "POST /images/{image}/export"),
     DeleteImage: inVdc(operate("image", "DELETE /images/{image}")),
   },
   SnapshotService: {

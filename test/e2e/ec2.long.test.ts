@@ -2,7 +2,7 @@
 import { motoMissing, startMoto } from "../support/real/moto.ts";
 import "../support/real/private-network.ts";
 import { execFileSync } from "node:child_process";
-import { mkdir, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
@@ -26,13 +26,11 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
     client!.until(`${line} shows ${pattern}`, async () => pattern.test((await client!.roost(...line.split(" "))).out), STEP_MS);
   await until("node list", /(?:ready.*(?:leader|voter).*){3}/s);
 
-  const [pool, disk, secret] = ["pool", "disk.qcow2", "secret"].map((name) => join(hosts.root, name)) as [string, string, string];
-  await mkdir(pool);
+  const [disk, secret] = [join(hosts.root, "disk.qcow2"), join(hosts.root, "secret")];
   await writeFile(secret, cloud.secret);
   execFileSync("qemu-img", ["create", "-f", "qcow2", disk, "8M"]);
   execFileSync("qemu-io", ["-c", "write -P 7 1M 4k", disk]);
-  await roost(`pool create shared --path ${pool} --shared`);
-  await roost(`image import base ${disk} --pool shared --wait`);
+  await roost(`image import base ${disk} --wait`);
   const access = `--endpoint ${cloud.endpoint} --region ${cloud.region} --access-key-id ${cloud.accessKeyId} --secret-file ${secret}`;
   await roost(`cloud create aws --driver ec2 ${access} --instance-type x1.16xlarge:64:976GiB:6.7 --device security-group`);
 

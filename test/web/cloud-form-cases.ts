@@ -31,11 +31,7 @@ export function listCloudCases(state: State, must: (...lines: string[]) => Promi
       at: "/images",
       press: ["Export image debian-13"],
       would: /debian-13/,
-      async after() {
-        const task = [...state.tasks.values()].find(({ action }) => action === "export-image")!;
-        await must(`roost task cancel ${task.id}`);
-        state.write({ table: "clouds", key: "aws", row: null });
-      },
+      after: async () => void state.write({ table: "clouds", key: "aws", row: null }),
     },
   };
 }

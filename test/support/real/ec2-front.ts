@@ -126,6 +126,7 @@ export class Ec2Front {
   async #execute({ action, parameters }: FrontRequest, forward: () => Promise<Reply>): Promise<Reply> {
     if (action === "RunInstances") return await this.#launch(parameters, forward);
     const reply = await forward();
+    if (action === "RegisterImage" && reply.status === 200) await this.#tagImage(/<imageId>([^<]*)/.exec(reply.text)![1]!, parameters);
     if (action === "DescribeInstances") return { ...reply, text: omitReservations(reply.text, this.unlisted) };
     const instance = this.launched.find(({ id }) => id === parameters.get("InstanceId.1"));
     if (action === "TerminateInstances" && reply.status === 200 && instance !== undefined && !this.terminated.has(instance.id)) {
@@ -160,11 +161,23 @@ export class Ec2Front {
     return reply;
   }
 
+  /** moto ignores the tags of RegisterImage. */
+  async #tagImage(id: string, parameters: URLSearchParams): Promise<void> {
+    const query = new URLSearchParams({ Action: "CreateTags", Version: "2016-11-15", "ResourceId.1": id });
+    for (const [name, value] of parameters) if (name.includes(".Tag.")) query.set(name.slice(name.indexOf(".Tag.") + 1), value);
+    const body = query.toString();
+    const { headers } = aws4.sign({ service: "ec2", region: this.#moto.region, body }, this.#moto.key);
+    await this.#forward({ method: "POST", url: "/", headers } as IncomingMessage, Buffer.from(body));
+  }
+
   /** The headers stay as they are, because they are signed. */
   async #forward({ method = "", url: path = "", headers }: IncomingMessage, body: Buffer): Promise<Reply> {
     const { port, region, key } = this.#moto;
     // moto miscalculates the signature of a request without a body, which only CompleteSnapshot is.
-    const sent = body.length > 0 ? { headers, body } : aws4.sign({ service: "ebs", region, method, path, body: "{}" }, key);
+    const sent =
+      body.length > 0
+        ? { headers, body }
+        : aws4.sign({ service: "ebs", region, method, path, body: "{}", headers: { "Content-Type": "application/json" } }, key);
     const outgoing = sendRequest({ host: "127.0.0.1", port, method, path, headers: sent.headers, agent: false }).end(sent.body);
     const [message] = (await once(outgoing, "response")) as [IncomingMessage];
     const text = Buffer.concat(await message.toArray()).toString();

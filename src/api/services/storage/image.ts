@@ -265,7 +265,7 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     }
   },
 
-  async ExportImage({ image: name, cloud, requestId }, context) {
+  async PublishImage({ image: name, cloud, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     findImage(view, name);
     const cloudId = [...view.clouds.values()].find((one) => one.name === cloud)?.id;

@@ -187,9 +187,9 @@ Examples:
     .requiredOption("--cloud <cloud>", "Cloud to upload it to")
     .option(...WAIT)
     .sessionAction(async (session, name: string, { cloud, wait = false }: { cloud: string; wait?: boolean }) => {
-      const { taskId } = await session.call("ImageService", "ExportImage", { image: name, cloud, requestId: io.newId() });
+      const { taskId } = await session.call("ImageService", "PublishImage", { image: name, cloud, requestId: io.newId() });
       if (wait) await followTask(session, { id: taskId, name }, { onward: false });
-      if (session.isStructured) return await session.print(session.json("ExportImageResponse")({ taskId }));
+      if (session.isStructured) return await session.print(session.json("PublishImageResponse")({ taskId }));
       io.out(`${name}: ${wait ? `exported to cloud ${cloud}` : `exporting; follow it with \`roost task watch ${taskId}\``}\n`);
     });
 

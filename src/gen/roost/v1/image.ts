@@ -14,7 +14,7 @@ export interface ImageService {
   /** Streams the contents of an image. */
   DownloadImage: Rpc<DownloadImageRequest__Output, DownloadImageResponse__Output>;
   /** Starts a task that uploads an image to an ec2 cloud as a machine image, and adds that to the cloud's images. */
-  ExportImage: Rpc<ExportImageRequest__Output, ExportImageResponse__Output>;
+  PublishImage: Rpc<PublishImageRequest__Output, PublishImageResponse__Output>;
   /** Deletes all copies of an image. Fails while a VM uses it. VMs created from it have their own disks and are not affected. */
   DeleteImage: Rpc<DeleteImageRequest__Output, DeleteImageResponse__Output>;
 }
@@ -152,18 +152,18 @@ export interface DownloadImageResponse__Output {
 }
 export type DownloadImageResponse = Sent<DownloadImageResponse__Output>;
 
-export interface ExportImageRequest__Output {
+export interface PublishImageRequest__Output {
   image: string;
   /** Required. */
   cloud: string;
   requestId: string;
 }
-export type ExportImageRequest = Sent<ExportImageRequest__Output>;
+export type PublishImageRequest = Sent<PublishImageRequest__Output>;
 
-export interface ExportImageResponse__Output {
+export interface PublishImageResponse__Output {
   taskId: string;
 }
-export type ExportImageResponse = Sent<ExportImageResponse__Output>;
+export type PublishImageResponse = Sent<PublishImageResponse__Output>;
 
 export interface DeleteImageRequest__Output {
   image: string;
