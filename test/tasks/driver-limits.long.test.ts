@@ -18,7 +18,7 @@ import { guestDisk } from "../support/real/guest.ts";
 import { Hosts } from "../support/real/loopback-hosts.ts";
 
 const LIMITS = { timeoutMs: 60_000 };
-const WAIT_MS = 300_000;
+const WAIT_MS = 120_000;
 /** How long an excess call gets to arrive while the others are held. Too short a time can only miss a failure. */
 const EXCESS_MS = 2_000;
 const VDCS = ["red", "blue", "green"];
@@ -99,7 +99,7 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
   const deploy = async (prefix: string, vdcs: readonly string[], count: number, cloud?: string): Promise<void> => {
     const shape = cloud === undefined ? { memoryMib: 16, disks: [] } : { memoryMib: 272, clouds: [cloud], disks: [{ image: "base" }] };
     const definitions = vdcs.flatMap((vdc) =>
-      Array.from({ length: count }, (_, i) => ({ name: `${prefix}-${vdc}-${i}`, vdc, cpus: 1, ...shape })),
+      Array.from({ length: count }, (_, i) => ({ name: `${prefix}-${vdc}-${i}`, vdc, cpus: 1, noNics: true, ...shape })),
     );
     await api.call("VmService", "CreateVm", { definitions }, LIMITS);
   };
@@ -248,5 +248,16 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
     await configure({ "ec2.openSession": "1" });
     const { out, err } = await n1.roost("settings", "set", "ec2.device.openSession", "9");
     t.match(out + err, /ec2.openSession applies to both/);
+    await roost("cloud set aws --device security-group");
+    await roost("firewall create web --vdc red --vms i-red-0,i-red-1 --allow tcp/80@0.0.0.0/0");
+    await expectPeaks(t, /launch/, [[/launch/, 1]], () => deploy("i", ["red"], 2, "aws"));
+    t.ok(calls.includes("end device"));
+    const jobs = (await listTasks()).filter(({ objectName }) => objectName.startsWith("i-")).flatMap((task) => task.jobs);
+    const sent = jobs.filter(({ name }) => name !== "place").toSorted((a, b) => a.sentAtMs - b.sentAtMs);
+    t.equal(sent.filter(({ name }) => name === "register-firewall").length, 2);
+    t.ok(
+      sent.slice(1).every((job, i) => sent[i]!.endedAtMs <= job.sentAtMs),
+      "no two jobs overlap",
+    );
   });
 });

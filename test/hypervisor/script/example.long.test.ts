@@ -78,7 +78,7 @@ t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a net
     await untilState("unknown");
     t.match(await n1.must("node", "show", "n2"), /whose VMs the keeper cannot kill/);
     await chmod(qemu, 0o777);
-    await n2.rejoin(...flags);
+    await n2.up(...flags);
     await n1.until("explained", async () => (await n1.must("driver", "list")).includes("writable by other users"));
     t.match(await show(), { state: "unknown", node: "n2" });
     t.notMatch(await readFile(`/proc/${hung}/stat`, "utf8").catch(() => ""), /\) T /, "the new agent killed the hung plugin");
