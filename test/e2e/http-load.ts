@@ -16,6 +16,10 @@ function send(): void {
 let timer: NodeJS.Timeout | undefined;
 for await (const rate of createInterface(process.stdin)) {
   clearInterval(timer);
-  timer = setInterval(send, 1_000 / Number(rate));
+  // A busy machine delays the timer, so each tick sends all the requests that are due.
+  let dueMs = performance.now();
+  timer = setInterval(() => {
+    for (; dueMs <= performance.now(); dueMs += 1_000 / Number(rate)) send();
+  }, 50);
 }
 clearInterval(timer);
