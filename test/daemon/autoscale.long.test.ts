@@ -1,5 +1,5 @@
-/** Checks, measurements and scaling with real agents and the simulated driver. */
-import { QueueService } from "../support/real/queue-service.ts";
+/** Checks, measurements and scaling with real agents, but without real guests. */
+import { HAS_OWN_NETWORK, QueueService } from "../support/real/queue-service.ts";
 import { writeFile } from "node:fs/promises";
 import t from "tap";
 import { Hosts } from "../support/real/loopback-hosts.ts";
@@ -8,14 +8,14 @@ t.setTimeout(600_000);
 
 t.test(
   "workers follow a queue from zero, and leave only with their consent",
-  { skip: process.getuid?.() !== 0 && "needs root" },
+  { skip: !HAS_OWN_NETWORK && "needs a network namespace" },
   async (t) => {
     const grid = await QueueService.start(t);
     t.comment(await grid.waitForExplanation(/grid-head-1: readiness check: GET \/ready returned status 503/));
     grid.failing.clear();
     grid.jobs = 5;
     t.comment(await grid.waitForExplanation(/worker: 3 of 3 ready[^]*0 → 3 +autoscaler +metric: 5 from 1 member, target 2 → 3/));
-    t.match(await grid.host.must("metrics"), /^roost_service_load\{service="grid",role="worker",vdc="default",signal="metric"\} 5$/m);
+    t.match(await grid.host.must("node", "metrics"), /^roost_service_load\{service="grid",role="worker",vdc="default",signal="metric"\} 5$/m);
     grid.failing.add("/drain");
     grid.jobs = 0;
     t.comment(await grid.waitForExplanation(/grid-worker-1: drain check: GET \/drain returned status 503/));

@@ -1,10 +1,15 @@
-/** A real agent with the simulated driver, and a service whose workers follow a queue. This process plays all guests. Needs root. */
+/** A real agent with real networks and a plugin that runs no guests, and a service whose workers follow a queue. This process plays all guests. Needs root. */
 import "./private-network.ts";
 import { once } from "node:events";
-import { writeFile } from "node:fs/promises";
+import { readlinkSync } from "node:fs";
+import { readdir, readFile, readlink, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { run } from "../../../scripts/lab/run.ts";
+import { RUN_DIR } from "../../../src/network/cleanup.ts";
+import { createFakePlugin } from "../fakes/plugin.ts";
 import { type Host, Hosts } from "./loopback-hosts.ts";
+
+export const HAS_OWN_NETWORK = readlinkSync("/proc/self/ns/net") !== readlinkSync(`/proc/${process.ppid}/ns/net`);
 
 const SUBNET = "10.77.0.0/24";
 const FILE = `name: grid
@@ -30,15 +35,25 @@ export class QueueService {
 
   /** Applies the service, without waiting for it. */
   static async start(t: { teardown(end: () => unknown): void }): Promise<QueueService> {
-    // It routes a subnet to the loopback interface.
-    if (process.env["TEST_IN_OWN_NETWORK"] === undefined) throw new Error("cannot create a network namespace");
+    // It changes routes, and kills everything in its namespace.
+    if (!HAS_OWN_NETWORK) throw new Error("cannot create a network namespace");
     const grid = new QueueService();
     const server = createServer(({ url = "" }, response) => response.writeHead(grid.failing.has(url) ? 503 : 200).end(String(grid.jobs)));
     t.teardown(() => void server.close());
     await once(server.listen(9_000), "listening");
     const hosts = await Hosts.create();
-    t.teardown(() => hosts.close());
-    const host = (grid.host = (await hosts.form(1))[0]!);
+    const host = (grid.host = await hosts.add("n1"));
+    t.teardown(async () => {
+      const identity = await readFile(`${host.data}/identity.json`, "utf8").catch(() => null);
+      await host.kill();
+      await killOthersInNamespace();
+      await hosts.close();
+      if (identity !== null) await rm(`${RUN_DIR}/${(JSON.parse(identity) as { nodeId: string }).nodeId}`, { recursive: true, force: true });
+    });
+    // A node with the simulated driver or a loopback address cannot reach its guests.
+    await run(["ip", "address", "add", "10.99.0.1/32", "dev", "lo"]);
+    const { program } = await createFakePlugin(`${hosts.root}/plugin`);
+    await host.up("--listen", "10.99.0.1:7710", "--driver", "script", "--driver-program", program);
     await host.must("network", "create", "grid", "--subnet", SUBNET);
     await host.until("bridged", async () => (await run(["ip", "route"])).includes(SUBNET));
     await run(["ip", "route", "add", "local", SUBNET, "dev", "lo"]);
@@ -57,4 +72,11 @@ export class QueueService {
     });
     return text;
   }
+}
+
+/** The keeper, the plugin and dnsmasq outlive the agent. */
+async function killOthersInNamespace(): Promise<void> {
+  const own = await readlink("/proc/self/ns/net");
+  for (const pid of (await readdir("/proc")).map(Number))
+    if (pid > 0 && pid !== process.pid && (await readlink(`/proc/${pid}/ns/net`).catch(() => "")) === own) process.kill(pid, "SIGKILL");
 }
