@@ -2,6 +2,8 @@
 import { HAS_OWN_NETWORK, QueueService } from "../support/real/queue-service.ts";
 import { writeFile } from "node:fs/promises";
 import t from "tap";
+import { createClient } from "../../src/base/rpc/client.ts";
+import { socketPath } from "../../src/model/node/config.ts";
 import { Hosts } from "../support/real/loopback-hosts.ts";
 
 t.setTimeout(600_000);
@@ -15,7 +17,9 @@ t.test(
     grid.failing.clear();
     grid.jobs = 5;
     t.comment(await grid.waitForExplanation(/worker: 3 of 3 ready[^]*0 → 3 +autoscaler +metric: 5 from 1 member, target 2 → 3/));
-    t.match(await grid.host.must("node", "metrics"), /^roost_service_load\{service="grid",role="worker",vdc="default",signal="metric"\} 5$/m);
+    const client = createClient({ endpoints: [socketPath(grid.host.data)] });
+    const { text } = await client.call("UsageService", "GetMetrics", {}, { timeoutMs: 30_000 }).finally(() => client.close());
+    t.match(text, /^roost_service_load\{service="grid",role="worker",vdc="default",signal="metric"\} 5$/m);
     grid.failing.add("/drain");
     grid.jobs = 0;
     t.comment(await grid.waitForExplanation(/grid-worker-1: drain check: GET \/drain returned status 503/));

@@ -150,7 +150,7 @@ export async function runServiceFaults(seed: number): Promise<void> {
   // A guest that never consents or shuts down must not block anything either.
   for (const key of broken.keys()) if (key.endsWith("unready")) broken.delete(key);
   trace.push(`${store.nowMs / 1_000} HEALED, with the load ${JSON.stringify(load)}`);
-  for (const id of [...world.down]) await world.reconnect(id);
+  for (const id of world.down) await world.reconnect(id);
   for (let seconds = 0; seconds < CONVERGE_SECONDS && violation === "" && (describeGap() !== "" || seconds === 0); seconds += 30) {
     for (const vmId of fillers.filter((id) => state.vms.has(id)))
       await world.attempt({ type: "vm.desire", vmId, action: "delete", nodeId: null });

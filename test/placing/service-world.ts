@@ -127,7 +127,7 @@ export class ServiceWorld {
       for (const service of this.#services) await service.run(store.term);
       const sends = orchestrate(store.state, { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
       if (sends.length > 0) await store.propose({ type: "task.dispatch", sends }, { actor: "orchestrator", term: store.term });
-      for (const vm of [...store.state.vms.values()]) await this.#serve(vm);
+      for (const vm of store.state.vms.values()) await this.#serve(vm);
     }
   }
 

@@ -48,7 +48,8 @@ export class QueueService {
       await host.kill();
       await killOthersInNamespace();
       await hosts.close();
-      if (identity !== null) await rm(`${RUN_DIR}/${(JSON.parse(identity) as { nodeId: string }).nodeId}`, { recursive: true, force: true });
+      if (identity !== null)
+        await rm(`${RUN_DIR}/${(JSON.parse(identity) as { nodeId: string }).nodeId}`, { recursive: true, force: true });
     });
     // A node with the simulated driver or a loopback address cannot reach its guests.
     await run(["ip", "address", "add", "10.99.0.1/32", "dev", "lo"]);
