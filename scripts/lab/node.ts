@@ -6,7 +6,7 @@ import { agentCommand, agentSocket, nodeDirsEnv, type AgentCommand, type AgentSt
 import type { CutDirection, LabBackend, LabNodeConfig, NetworkState } from "./backend.ts";
 import { powerNote } from "./namespaces.ts";
 import { isAlive, type LabProcess, type ProcessKind } from "./processes.ts";
-import { CommandError, tryRun, type RunResult } from "./run.ts";
+import { CommandError, run, tryRun, type RunResult } from "./run.ts";
 import { waitFor } from "./wait.ts";
 
 /** What can be killed: one kind of process, or the whole node at once. */
@@ -144,6 +144,18 @@ export class LabNode {
 
   resume(target: PauseTarget): Promise<number> {
     return this.#stopOrContinue(target, "SIGCONT", (one) => one.state !== "T");
+  }
+
+  /**
+   * Pauses the processes for this long, and returns how long they were really paused, in ms. `pause` and `resume` each scan all processes, which
+   * takes seconds on a busy machine, so a shell with a high priority keeps the time instead.
+   */
+  async stall(target: "agent" | "keeper", durationMs: number): Promise<number> {
+    const pids = this.processes(target).map(({ pid }) => String(pid));
+    const script = `from=$EPOCHREALTIME; kill -STOP "$@"; sleep ${durationMs / 1_000}; kill -CONT "$@"; echo $from $EPOCHREALTIME`;
+    const output = await run(["nice", "-n", "-20", "bash", "-c", script, "stall", ...pids]);
+    const [from = 0, to = 0] = output.replaceAll(",", ".").split(" ").map(Number);
+    return Math.round((to - from) * 1_000);
   }
 
   cut(direction: CutDirection = "both"): Promise<void> {

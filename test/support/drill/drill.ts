@@ -72,12 +72,11 @@ export async function runSoak(
   const endMs = performance.now() + options.minutes * 60_000;
   const boots = await cluster.storage?.listBoots();
   const stopLoad = await cluster.storage?.startLoad();
+  let longestMs = 0;
   while (performance.now() < endMs && options.signal?.aborted !== true) {
     const node = pick(cluster.lab.nodes, random);
     const target = random.below(3) === 0 ? "keeper" : "agent";
-    await node.pause(target);
-    await sleep(2_000);
-    await node.resume(target);
+    longestMs = Math.max(longestMs, await node.stall(target, 2_000));
     await sleep(1_000 + random.below(4_000));
     result.trials += 1;
     result.loads.push(loadavg()[0]!);
@@ -86,7 +85,7 @@ export async function runSoak(
     judge.recordMoves(before, after, new Set());
     before = after;
     if (result.trials % 10 === 0 || result.falseFailovers.length > moved)
-      options.log(`${result.trials} stalls, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
+      options.log(`${result.trials} stalls of at most ${longestMs} ms, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
   }
   await stopLoad?.();
   for (const [osd, epoch] of (await cluster.storage?.listBoots())?.entries() ?? [])
