@@ -12,7 +12,7 @@ import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./client/s
 /** The sidebar's entries, by heading. */
 const SIDEBAR = {
   "": ["Overview"],
-  Resources: ["VMs", "Nodes", "Storage", "Backups", "Networks"],
+  Resources: ["VMs", "Services", "Nodes", "Storage", "Backups", "Networks"],
   Operations: ["High availability", "Policies", "Alerts", "Activity"],
   Administration: ["Access", "Settings"],
 } as const;
@@ -65,6 +65,8 @@ const PAGES: readonly Page[] = [
   { path: "/vms", entry: "VMs", name: "VMs", key: "v", keywords: "virtual machines guests", docs: "how-to/create-vms", view: VmList, count: () => vms.value.size },
   { path: "/vms/:name", entry: "VMs", docs: "how-to/updating-vms", view: lazyView("VmPage") },
   { path: "/create", entry: "VMs", title: "Create VM", isVisible: () => hasRoleAnywhere("operator"), view: lazyView("CreateVm") },
+  { path: "/services", entry: "Services", name: "Services", keywords: "roles autoscaling groups", docs: "how-to/services", view: lazyView("ServiceList") },
+  { path: "/services/:name", entry: "Services", docs: "how-to/services", view: lazyView("ServicePage") },
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
   { path: "/clouds", entry: "Nodes", name: "Clouds", keywords: "ec2 aws burst", isVisible: canViewCluster, docs: "how-to/clouds", view: lazyView("Clouds") },

@@ -25,6 +25,9 @@ const PATHS = [
   "/templates",
   "/datacenters",
   "/vms/nobody",
+  "/services",
+  "/services/store",
+  "/services/nobody",
   "/nodes",
   "/nodes/n2",
   "/nodes/nobody",
@@ -259,7 +262,7 @@ t.test("the sidebar groups its entries, and related pages are tabs of one entry"
   const { page } = tab;
   await goTo(tab, "/tasks/t1");
   t.same(await page.locator(".side p").allTextContents(), ["Resources", "Operations", "Administration"]);
-  t.equal(await page.locator(".side li").count(), 12);
+  t.equal(await page.locator(".side li").count(), 13);
   t.same(await page.locator("[aria-current=page]").allInnerTexts(), ["Activity", "Tasks"]);
   await page.click(".side a:has-text('Storage')");
   await page.click(".tabs a:text-is('Trash')");

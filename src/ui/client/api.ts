@@ -33,8 +33,8 @@ interface Problem {
 
 /** These endpoints reject the `consistency` parameter: they query the nodes directly, or always read the latest state. */
 const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
-  "/firewalls/NAME/hits",
-  "/services/NAME/explain",
+  "/firewalls/*/hits",
+  "/services/*/explain",
   "/caller",
   "/doctor",
   "/usage",
@@ -44,8 +44,9 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/audit/entries",
 ]);
 
+/** Replaces a resource's name with `*`. */
 function toRoute(path: string): string {
-  return (path.split("?", 1)[0] ?? "").replace(/^\/(firewalls|services)\/[^/]+\//, "/$1/NAME/");
+  return (path.split("?", 1)[0] ?? "").replace(/^(\/[^/]+\/)[^/]+\//, "$1*/");
 }
 
 /** Reads from the serving node's copy of the state, so the web UI keeps working without a quorum. */

@@ -12,6 +12,7 @@ export * from "./node.ts";
 export * from "./policy.ts";
 export * from "./pool.ts";
 export * from "./remedy.ts";
+export * from "./service.ts";
 export * from "./snapshot.ts";
 export * from "./restore.ts";
 export * from "./storage.ts";

@@ -45,6 +45,7 @@ const isOperatorAnywhere = (): boolean => hasRoleAnywhere("operator");
 
 const ACTIONS: readonly SearchAction[] = [
   { name: "Create VM", href: "/create", isAllowed: isOperatorAnywhere },
+  { name: "Create service", href: "/services", isAllowed: isOperatorAnywhere, form: (forms) => forms.createService() },
   { name: "Add node", href: "/nodes", isAllowed: isAdmin, form: (forms) => forms.addNode() },
   { name: "Import image", href: "/images", isAllowed: isAdmin },
   { name: "Create network", href: "/networks", isAllowed: isOperatorAnywhere, form: (forms) => forms.createResource("network") },

@@ -26,3 +26,5 @@ export { VmPage } from "./vm/detail.tsx";
 export { Volumes } from "./storage/volumes.tsx";
 export { WhatIf } from "./ha/what-if.tsx";
 export { Clouds } from "./clouds.tsx";
+export { ServiceList } from "./service/list.tsx";
+export { ServicePage } from "./service/detail.tsx";
