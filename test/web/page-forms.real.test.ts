@@ -24,6 +24,7 @@ import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
 import { SCHEDULE_CASES } from "./schedule-form-cases.ts";
+import { SERVICE_CASES } from "./service-form-cases.ts";
 import { listCloudCases } from "./cloud-form-cases.ts";
 
 t.setTimeout(900_000);
@@ -82,17 +83,8 @@ store.subscribe(() => {
   if (node !== undefined) state.write({ table: "nodes", key: node.id, row: { ...node, state: "removed" } });
 });
 const foreign = { id: "f", name: "legacy", cpus: 1, memoryMib: 512 };
-server.hooks.describeUnmanaged = async () => ({
-  ...foreign,
-  arch: "x86_64",
-  isLocalTime: false,
-  disks: [],
-  nics: [],
-  hardware: "<domain/>",
-  bound: [],
-  leftOut: [],
-  faults: [],
-});
+const hardware = { arch: "x86_64", isLocalTime: false, disks: [], nics: [], hardware: "<domain/>" };
+server.hooks.describeUnmanaged = async () => ({ ...foreign, ...hardware, bound: [], leftOut: [], faults: [] });
 
 /** Without what is new in each call. The page also says which revision of a VM it has seen. */
 async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unknown> {
@@ -285,6 +277,7 @@ const CASES: Record<string, Case> = {
 
   ...BACKUP_CASES,
   ...SCHEDULE_CASES,
+  ...SERVICE_CASES,
   ...listRestoreCases(cluster),
 
   "createResource network": {
@@ -563,7 +556,7 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
   t.equal(state.index, index, "the plan changes nothing");
   if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
-  if (["changeVm", "createResource firewall", "fenceNode", "initStorage"].includes(name)) t.same(await findA11yProblems(page), []);
+  if (["changeVm", "createResource firewall", "fenceNode", "initStorage", "scaleService"].includes(name)) t.same(await findA11yProblems(page), []);
   const texts = await codeBlocks(page, "dialog");
   t.notMatch(texts.join(), SECRET);
   const byLines = [];

@@ -2,6 +2,7 @@
 import { systemClock } from "../../../src/base/clock.ts";
 import { getSettings } from "../../../src/model/placement/constraints.ts";
 import { placementService } from "../../../src/placing/loop.ts";
+import { serviceController } from "../../../src/placing/services.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { orchestrate, RoundRobin } from "../../../src/tasks/orchestrate.ts";
@@ -28,6 +29,7 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
   const cluster = await testCluster(nodes, () => `${String(++made).padStart(8, "0")}-0000-4000-8000-${String(made).padStart(12, "0")}`);
   const { store, nodeIds, server } = cluster;
   const service = placementService(store, { clock: systemClock, newId: server.newId });
+  const controller = serviceController(store, { clock: systemClock });
   const as = async (nodeId: string, command: Command): Promise<void> => {
     store.origin = nodeId;
     await store.propose(command, { actor: `node:${nodeId}` });
@@ -72,9 +74,13 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
     }
   };
   const live = async (): Promise<void> => {
-    store.nowMs = Date.now();
-    await service.run(store.term);
-    await work();
+    for (let index = -1; index !== store.state.index; ) {
+      store.nowMs = Date.now();
+      await service.run(store.term);
+      await work();
+      index = store.state.index;
+      await controller.run(store.term);
+    }
   };
   const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
   return {
