@@ -556,7 +556,8 @@ async function checkForm(t: Test, name: string, one: Case): Promise<void> {
   if (would !== null) await page.locator("dialog [role=status]", { hasText: would }).waitFor();
   t.equal(state.index, index, "the plan changes nothing");
   if (would !== null) t.equal(await page.locator("dialog [role=status] + .acts button.main").count(), 1, "it is above the button");
-  if (["changeVm", "createResource firewall", "fenceNode", "initStorage", "scaleService"].includes(name)) t.same(await findA11yProblems(page), []);
+  if (["changeVm", "createResource firewall", "fenceNode", "initStorage", "scaleService"].includes(name))
+    t.same(await findA11yProblems(page), []);
   const texts = await codeBlocks(page, "dialog");
   t.notMatch(texts.join(), SECRET);
   const byLines = [];

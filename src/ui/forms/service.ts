@@ -83,11 +83,18 @@ export function startService({ id, name }: Service__Output): Form {
 
 export function stopService({ id, name }: Service__Output): Form {
   const call = { method: "POST", path: `/services/${id}/stop`, body: {} };
-  return confirmForm(`Stop ${name}`, "Its roles shut down in reverse order. The members keep their disks.", call, ["service", "stop", name]);
+  return confirmForm(`Stop ${name}`, "Its roles shut down in reverse order. The members keep their disks.", call, [
+    "service",
+    "stop",
+    name,
+  ]);
 }
 
 export function deleteService({ id, name, roles }: Service__Output): Form {
   const members = formatCount(roles.flatMap((role) => role.members).length, "VM");
   const about = `This deletes its ${members}, load balancers and placement policies. Disks on this cluster's nodes go to the trash.`;
-  return { ...deleteForm(`service ${name}`, about, `/services/${id}`, ["service", "delete", name, "--yes"]), redirectTo: () => "/services" };
+  return {
+    ...deleteForm(`service ${name}`, about, `/services/${id}`, ["service", "delete", name, "--yes"]),
+    redirectTo: () => "/services",
+  };
 }

@@ -74,7 +74,7 @@ export async function autoCluster(nodes: number, memoryMib: number): Promise<Aut
     }
   };
   const live = async (): Promise<void> => {
-    for (let index = -1; index !== store.state.index; ) {
+    for (let index = -1; index !== store.state.index;) {
       store.nowMs = Date.now();
       await service.run(store.term);
       await work();

@@ -85,7 +85,9 @@ export async function runSoak(
     judge.recordMoves(before, after, new Set());
     before = after;
     if (result.trials % 10 === 0 || result.falseFailovers.length > moved)
-      options.log(`${result.trials} stalls of at most ${longestMs} ms, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`);
+      options.log(
+        `${result.trials} stalls of at most ${longestMs} ms, load ${loadavg()[0]!.toFixed(1)}, false failovers ${result.falseFailovers.length}`,
+      );
   }
   await stopLoad?.();
   for (const [osd, epoch] of (await cluster.storage?.listBoots())?.entries() ?? [])
