@@ -55,7 +55,7 @@ t.test("concurrency limits", { skip: motoMissing || seaweedfsMissing }, async (t
     return await propose(command, options);
   };
   let settling: Promise<void> | null = null;
-  const settler = setInterval(() => (settling ??= west.cluster.settle().finally(() => (settling = null))), 100);
+  const settler = setInterval(() => void (settling ??= west.cluster.settle().finally(() => (settling = null))), 100);
   // A backup writes its manifest once.
   const proxy = createServer((incoming, response) => {
     const { method, url: path = "", headers } = incoming;

@@ -60,7 +60,7 @@ export interface ContractCase {
   name: string;
   /** It is skipped unless the driver has these optional actions. */
   needs?: DriverAction[];
-  run(context: CaseContext): Promise<void>;
+  run: (context: CaseContext) => Promise<void>;
 }
 
 async function expectError(call: Promise<unknown>, kind: RoostError["fault"]["kind"]): Promise<void> {
@@ -205,7 +205,8 @@ export const CORE_CASES: readonly ContractCase[] = [
         const found = (await session.list()).filter(({ vmId }) => vmId === spec.vmId);
         assert.deepEqual(found, [toStatus(spec, "running")]);
       } finally {
-        await session.destroy(spec).finally(() => first.close());
+        await first.close();
+        await session.destroy(spec);
       }
       await log.gone(spec);
       assert.equal(log.of(spec).at(-1), "gone/destroyed");

@@ -23,7 +23,8 @@ t.test("an image comes from a path of the node or from an address, and whoever a
   const sum = "ab".repeat(32);
   const wrong: [path: string, checksum: string, message: RegExp][] = [
     ["debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path of an image on the node/],
-    ["ftp://example.org/debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path/],
+    ["ftp://example.org/debian.qcow2", "", /^path: no node has a plugin for ftp:\/\/ URLs/],
+    ["example.org/debian.qcow2", "", /^path: expected an https:\/\/ URL or the absolute path/],
     ["/srv/debian.qcow2", sum, /^checksum: is not supported/],
     ["https://", "", /^path: expected a URL such as/],
     ["https://me:secret@example.org/x", "abc", /^path: the URL must not contain a password.*; checksum: expected a SHA-256/],

@@ -45,7 +45,7 @@ t.test("the contract, with a plugin that has few optional actions", async (t) =>
   for (const one of CORE_CASES) results.push(await runCase({ ...harness, spec: (vm) => Promise.resolve({ ...SHAPE, ...vm }) }, one));
   t.equal(results.filter((result) => result === "skipped").length, 4, "reset, reboot, shutdown and stats");
   await t.rejects(session.reset(newSpec()), /is not supported/);
-  t.equal(driver.killRecipe, undefined);
+  t.notOk("killRecipe" in driver);
 });
 
 t.test("a killed plugin is restarted with backoff, and its domains are never reported as gone", async (t) => {
