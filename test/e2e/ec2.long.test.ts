@@ -40,7 +40,7 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
     ["2"],
     "the export sends the one block with data, at its offset in the guest's disk",
   );
-  const image = /base=(ami-\w+)/.exec(await roost("cloud show aws"))![1]!;
+  const image = /"base": "(ami-\w+)"/.exec(await roost("cloud show aws -o json"))![1]!;
 
   // No listing shows the instance, so only the token can prevent a second one.
   front.listsLate = true;

@@ -9,7 +9,11 @@ import { asRoostError, denied, invalid, RoostError, unavailable } from "../../ba
 import { sanitize } from "../../base/text/sanitize.ts";
 import type { CloudContext } from "../driver.ts";
 
-const API_VERSIONS = { ec2: "2016-11-15", elasticloadbalancing: "2015-12-01" } as const;
+/** The dialects of the Query API. */
+const APIS = {
+  ec2: { Version: "2016-11-15", separator: ".", hasResult: false, tokenParameter: "NextToken", tokenField: "nextToken" },
+  elasticloadbalancing: { Version: "2015-12-01", separator: ".member.", hasResult: true, tokenParameter: "Marker", tokenField: "NextMarker" },
+} as const;
 const REQUEST_TIMEOUT_MS = 30_000;
 const MAX_RESPONSE_BYTES = 16 * 2 ** 20;
 const MAX_PAGES = 1_000;
@@ -104,24 +108,25 @@ export class AwsClient {
   }
 
   /** Calls an action of the Query API. */
-  async call(action: string, parameters: Parameters = {}, service: keyof typeof API_VERSIONS = "ec2"): Promise<Element> {
-    const pairs = flatten({ Action: action, Version: API_VERSIONS[service], ...parameters }, "", service === "ec2" ? "." : ".member.");
+  async call(action: string, parameters: Parameters = {}, service: keyof typeof APIS = "ec2"): Promise<Element> {
+    const { Version, separator, hasResult } = APIS[service];
+    const pairs = flatten({ Action: action, Version, ...parameters }, "", separator);
     const text = await this.send(service, action, { method: "POST", path: "/", body: new URLSearchParams(pairs).toString() });
     const response = parseXml(text).get(`${action}Response`);
     // A truncated listing must not pass for an empty one.
     if (!response.exists)
       throw unavailable(`the cloud sent an invalid response to ${action}`, "check that the endpoint serves the EC2 API");
-    return service === "ec2" ? response : response.get(`${action}Result`);
+    return hasResult ? response.get(`${action}Result`) : response;
   }
 
   /** Returns the items of the list `name` from all pages. */
-  async list(action: string, name: string, parameters: Parameters = {}, service: keyof typeof API_VERSIONS = "ec2"): Promise<Element[]> {
-    const [parameter, field] = service === "ec2" ? ["NextToken", "nextToken"] : ["Marker", "NextMarker"];
+  async list(action: string, name: string, parameters: Parameters = {}, service: keyof typeof APIS = "ec2"): Promise<Element[]> {
+    const { tokenParameter, tokenField } = APIS[service];
     const items: Element[] = [];
     for (let page = 0, token = ""; page < MAX_PAGES; page++) {
-      const response = await this.call(action, { ...parameters, [parameter]: token || undefined }, service);
+      const response = await this.call(action, { ...parameters, [tokenParameter]: token || undefined }, service);
       items.push(...response.list(name));
-      token = response.text(field);
+      token = response.text(tokenField);
       if (token === "") return items;
     }
     throw unavailable(`the cloud sent more than ${MAX_PAGES} pages in response to ${action}`);

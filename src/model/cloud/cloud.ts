@@ -23,11 +23,13 @@ export interface CloudTraits {
   vdcs: boolean;
   /** It also runs the device jobs of its VMs, in the same slots as their other jobs. */
   devices: boolean;
+  /** Images can be exported to it. */
+  images: boolean;
 }
 
 export const CLOUD_TRAITS: Record<CloudDriverName, CloudTraits> = {
-  ec2: { vdcs: true, devices: true },
-  roost: { vdcs: false, devices: false },
+  ec2: { vdcs: true, devices: true, images: true },
+  roost: { vdcs: false, devices: false, images: false },
 };
 
 /** In a VM's `clouds`: every cloud that its vdc may use. */

@@ -1,6 +1,6 @@
 /** Starts the export of an image to a cloud, and records the machine image that it has become. */
 import { notFound, precondition } from "../../base/errors.ts";
-import { listExportTasks } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, listExportTasks } from "../../model/cloud/cloud.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { groupImageCopies } from "../../model/storage/image.ts";
 import { listNodesWithPool } from "../../model/storage/volume.ts";
@@ -16,8 +16,8 @@ import type { Transaction } from "../transaction.ts";
 export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.export">): CommandResult {
   const cloud = tx.get("clouds", cloudId);
   if (cloud === undefined) throw notFound("cloud", cloudId);
-  if (cloud.driver !== "ec2")
-    throw precondition(`cloud ${cloud.name} is another roost cluster`, "import the image there with `roost image import`");
+  if (!CLOUD_TRAITS[cloud.driver].images)
+    throw precondition(`cloud ${cloud.name} does not accept images`, "import the image there with `roost image import`");
   const copies = (groupImageCopies(tx.state).get(name) ?? []).filter(({ state }) => state === "ready");
   // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
   if (copies.some(({ vdc }) => vdc !== DEFAULT_VDC))

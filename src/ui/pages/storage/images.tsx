@@ -3,6 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatCount } from "../../../base/text/plural.ts";
 import { formatBytes } from "../../../base/units.ts";
+import { CLOUD_TRAITS, type CloudDriverName } from "../../../model/cloud/cloud.ts";
 import { deriveImageName, KNOWN_IMAGES } from "../../../model/storage/image-catalog.ts";
 import { TransferRate } from "../../../base/async/transfer-rate.ts";
 import type { Image__Output, ImportImageResponse__Output, ListImagesResponse__Output } from "../../../gen/roost/v1/image.ts";
@@ -30,7 +31,7 @@ function renderState({ state }: Image__Output): JSX.Element {
 export function Images(): JSX.Element {
   const { value, error } = useQuery<ListImagesResponse__Output>("/images", ["volume", "task"]).value;
   const clouds = useQuery<ListCloudsResponse__Output>(hasRole("admin", null) ? "/clouds" : "", ["cloud"]).value.value?.clouds ?? [];
-  const targets = clouds.flatMap(({ name, driver }) => (driver === "ec2" ? name : []));
+  const targets = clouds.flatMap(({ name, driver }) => (CLOUD_TRAITS[driver as CloudDriverName]?.images ? name : []));
   return (
     <>
       <h1>{value === null ? "Images" : value.images.length === 0 ? "No images yet." : `${formatCount(value.images.length, "image")}`}</h1>
