@@ -62,7 +62,8 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
 
   const clusterId = front.launched[0]!.tags["roost:cluster"]!;
   const other = new Ec2Driver({ cloud, clusterId, clock: systemClock, log: silentLogger });
-  const stray = await other.launch(newInstanceSpec({ image, type: "t3.small" })).finally(() => other.close());
+  const stray = await other.launch(newInstanceSpec({ image, type: "t3.small" }));
+  await other.close();
   await until("doctor", new RegExp(`costing money: ${stray.id}`));
   await roost("cloud terminate-strays aws --yes");
   await roost("vm delete web1 --force --yes --wait");

@@ -31,7 +31,7 @@ export function listCloudCases(state: State, must: (...lines: string[]) => Promi
       at: "/images",
       press: ["Export image debian-13"],
       would: /debian-13/,
-      after: async () => void state.write({ table: "clouds", key: "aws", row: null }),
+      after: async () => state.write({ table: "clouds", key: "aws", row: null }),
     },
   };
 }

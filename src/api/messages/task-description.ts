@@ -53,7 +53,6 @@ const ACTION_VERBS: Partial<Record<TaskAction, string>> = {
   "force-shutdown": "stop --force",
   "force-restart": "restart --force",
   "import-volume": "import",
-  "export-image": "export",
   "create-volume": "create",
   "resize-volume": "resize",
   "delete-volume": "delete",
@@ -341,7 +340,7 @@ export function retryCommand({ action, connection, targetPool = "", object: { ki
   const verb = ACTION_VERBS[action] ?? action;
   const image = kind === "volume" ? parseImageName(name) : null;
   const words = image === null ? `roost ${kind} ${verb} ${name}` : `roost image ${verb} ${image}`;
-  if (action === "export-image") return `${words} --cloud CLOUD`;
+  if (action === "export-image") return `roost image export ${image ?? "NAME"} --cloud CLOUD`;
   return action === "import-volume" ? `${words} ${image === null ? "FILE" : "SOURCE"}` : words;
 }
 

@@ -12,7 +12,13 @@ import type { CloudContext } from "../driver.ts";
 /** The dialects of the Query API. */
 const APIS = {
   ec2: { Version: "2016-11-15", separator: ".", hasResult: false, tokenParameter: "NextToken", tokenField: "nextToken" },
-  elasticloadbalancing: { Version: "2015-12-01", separator: ".member.", hasResult: true, tokenParameter: "Marker", tokenField: "NextMarker" },
+  elasticloadbalancing: {
+    Version: "2015-12-01",
+    separator: ".member.",
+    hasResult: true,
+    tokenParameter: "Marker",
+    tokenField: "NextMarker",
+  },
 } as const;
 const REQUEST_TIMEOUT_MS = 30_000;
 const MAX_RESPONSE_BYTES = 16 * 2 ** 20;

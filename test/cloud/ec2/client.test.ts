@@ -1,7 +1,7 @@
 /** Requests and errors of the EC2 driver, against a server with canned responses. The rest is in moto.long.test.ts. */
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { createServer, type IncomingHttpHeaders, type ServerResponse } from "node:http";
+import { createServer, type IncomingHttpHeaders, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { gunzipSync } from "node:zlib";
 import { AwsV4Signer } from "aws4fetch";
@@ -19,18 +19,19 @@ type Responder = (response: ServerResponse, parameters: URLSearchParams, headers
 
 async function setUp(t: Test, respond: Responder) {
   const requests: { body: string; headers: IncomingHttpHeaders }[] = [];
-  const server = createServer(async (request, response) => {
+  const serve = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const body = Buffer.concat(await request.toArray()).toString();
     requests.push({ body, headers: request.headers });
     response.sendDate = false;
     respond(response, new URLSearchParams(body), request.headers);
-  });
+  };
+  const server = createServer((request, response) => void serve(request, response));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const cloud = { name: "aws", endpoint, region: "eu-west-1", accessKeyId: KEYS.accessKeyId, secret: KEYS.secretAccessKey } as CloudSpec;
   const clock = new ManualClock();
   const driver = new Ec2Driver({ cloud, clusterId: "c1", clock, log: silentLogger });
-  t.teardown(() => Promise.all([driver.close(), server.close()]));
+  t.teardown(() => Promise.all([driver.close(), once(server.close(), "close")]));
   return { driver, clock, endpoint, requests };
 }
 

@@ -42,7 +42,7 @@ export interface Moto {
   image: string;
   /** Bypasses the front, and may do anything. */
   admin: AwsClient;
-  stop(): Promise<void>;
+  stop: () => Promise<void>;
 }
 
 /** Signatures and the IAM policy are checked. */
