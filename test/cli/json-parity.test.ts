@@ -43,9 +43,11 @@ for (const line of [
   await agents.quiet();
 }
 agents();
+host.files.set("service.yaml", "name: one\nroles: {app: {vm: {cpus: 1, memory: 64MiB}}}\n");
 host.files.set("nat.yaml", "name: nat\ncpus: 1\nmemory: 64MiB\n");
 for (const line of [
   "network create default",
+  "service apply -f service.yaml",
   "vm create -f nat.yaml --stopped",
   "port-forward create one --port 2222 --vm nat",
   "network create lan --bridge br0 --subnet 192.168.1.0/24 --first-address 192.168.1.200 --size 9 --gateway 192.168.1.1",
@@ -96,6 +98,8 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
   ["backup show b1", "/backups/b1", "backup"],
   ["template list", "/templates", "templates"],
   ["template show one", "/templates/one", "template"],
+  ["service list", "/services", "services"],
+  ["service show one", "/services/one", "service"],
   ["lease list", "/leases", "leases"],
   [`lease show ${leases[0]?.ip}`, "/leases", "leases.0"],
   ["trash list", "/trash", "vms"],

@@ -31,6 +31,8 @@ const MISSING: Readonly<Record<string, string>> = {
   node: "create",
   // Hardware is added, not created. `roost storage show` has the details.
   "storage disk": "show create set",
+  // `roost service apply` does both.
+  service: "create set",
   // Immutable.
   backup: "set",
   context: "set",

@@ -8,7 +8,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { findStorageWait } from "../../model/storage/ceph-progress.ts";
 import { findCeph } from "../../model/storage/ceph.ts";
-import { getRoleParams, SERVICE_JOBS } from "../../model/task/service-tasks.ts";
+import { getRoleParams, SERVICE_JOBS, SERVICE_TASKS } from "../../model/task/service-tasks.ts";
 import { getTaskDisks, STORAGE_TASKS, type StorageJob } from "../../model/task/storage-tasks.ts";
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
@@ -322,7 +322,7 @@ function describeRetry(task: Task): string {
 export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
   if (Object.hasOwn(STORAGE_TASKS, action) || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
   if (action === "deploy-service" || action === "update-service") return "roost service apply -f FILE";
-  if (kind === "service") return action === "scale-service" ? null : `roost service ${action.replace("-service", "")} ${name}`;
+  if (Object.hasOwn(SERVICE_TASKS, action)) return action === "scale-service" ? null : `roost service ${action.replace("-service", "")} ${name}`;
   if (action === "finish-restore") return `roost restore ${name} --resume`;
   if (action === "detach-backup") return `roost backup detach ${name}`;
   if (action === "test-backup" || action === "attach-backup") return null;
