@@ -322,7 +322,8 @@ function describeRetry(task: Task): string {
 export function retryCommand({ action, connection, targetPool = "", object: { kind, name } }: Task): string | null {
   if (Object.hasOwn(STORAGE_TASKS, action) || ["snapshot", "clone", "rollback", "restore"].includes(action)) return null;
   if (action === "deploy-service" || action === "update-service") return "roost service apply -f FILE";
-  if (Object.hasOwn(SERVICE_TASKS, action)) return action === "scale-service" ? null : `roost service ${action.replace("-service", "")} ${name}`;
+  if (Object.hasOwn(SERVICE_TASKS, action))
+    return action === "scale-service" ? null : `roost service ${action.replace("-service", "")} ${name}`;
   if (action === "finish-restore") return `roost restore ${name} --resume`;
   if (action === "detach-backup") return `roost backup detach ${name}`;
   if (action === "test-backup" || action === "attach-backup") return null;
