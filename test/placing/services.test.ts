@@ -68,7 +68,14 @@ async function open(t: Test) {
   };
   const apply = (text: string, flags = "") => (host.files.set("shop.yaml", text), run(`service apply -f shop.yaml${flags}`));
   return {
-    ...{ host, store, run, roost, vm, guests, events, peak, pass, apply },
+    store,
+    roost,
+    vm,
+    guests,
+    events,
+    peak,
+    pass,
+    apply,
     deploy: async (text: string, seconds = 10): Promise<void> => {
       t.match(await apply(text), { code: 0, err: /^$/ });
       await pass(seconds);

@@ -227,7 +227,9 @@ function readVm(
   max: number,
   scope: Scope,
 ): VmDefinition | undefined {
-  if (role.vm === null && role.template === "") return void scope.expect(false, "", "expected `vm` or `template`");
+  const isDefined = role.vm !== null || role.template !== "";
+  scope.expect(isDefined, "", "expected `vm` or `template`");
+  if (!isDefined) return undefined;
   const errors = scope.at("vm");
   const given = withDefaults<ReceivedDefinition>("VmDefinition", role.vm ?? {});
   errors.expect(given.name === "", "name", "cannot be set, because members are named SERVICE-ROLE-N");
