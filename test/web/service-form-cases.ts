@@ -3,7 +3,7 @@ import type { Case } from "../support/web/form-case.ts";
 
 const PAGE = "/services/blog";
 
-const formatFile = (memory: string): string => `name: blog\nroles:\n  web:\n    vm: { memory: ${memory} }\n    min: 1\n    max: 3`;
+const formatFile = (memory: string): string => `name: blog\nroles:\n  web:\n    vm: { cpus: 1, memory: ${memory} }\n    min: 1\n    max: 3`;
 
 export const SERVICE_CASES: Record<string, Case> = {
   createService: { at: "/services", press: ["Create service"], fill: { file: formatFile("128MiB") }, would: /blog/, shows: "blog-web-1" },

@@ -20,6 +20,7 @@ const EXAMPLE = `name: shop
 roles:
   web:
     vm:
+      cpus: 1
       memory: 1GiB
       disks:
         - image: debian-13
