@@ -67,6 +67,9 @@ const { leases } = await get<{ leases: { ip: string }[] }>("/leases");
 const { settings } = await get<{ settings: { key: string }[] }>("/settings");
 const { tokens } = await get<{ tokens: { id: string }[] }>("/join-tokens");
 storeBackup(store.state, store.state.vms.get(store.state.vmIdByName.get("web")!)!, { id: "b1", atMs: store.nowMs });
+const connection = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "secret" } as const;
+const cloud = { id: "aws", name: "aws", ...connection, images: {}, instanceTypes: [], maxVms: 1, vdcs: ["default"], revision: 1 };
+store.state.write({ table: "clouds", key: cloud.id, row: cloud });
 const [volumeId] = store.state.volumes.keys();
 
 /** A command line, its REST path, and the field of the response that it prints (all of it if absent). */
@@ -132,9 +135,9 @@ t.test("every list and show command is compared", async (t) => {
   const names = listCommands(program).map(([name]) => name);
   const isCompared = (name: string): boolean => PAIRS.some(([line]) => `${line} `.startsWith(`${name} `));
   const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));
-  // Contexts and the configuration are local files.
+  // Contexts, the configuration and drivers are local. The list of datacenters is put together from one request for each.
   t.same(
-    missing.filter((name) => !/^(context|config) /.test(name)),
+    missing.filter((name) => !/^(context|config|driver|datacenter) /.test(name)),
     [],
   );
 });

@@ -35,7 +35,7 @@ t.test("the contract", async (t) => {
   const { cloud, cluster } = await startOtherCluster(t);
   const { store } = cluster;
   let settling: Promise<void> | null = null;
-  const timer = setInterval(() => (settling ??= cluster.settle().finally(() => (settling = null))), 10);
+  const timer = setInterval(() => void (settling ??= cluster.settle().finally(() => (settling = null))), 10);
   t.teardown(() => clearInterval(timer));
   let losesResponse = false;
   const propose = store.propose.bind(store);

@@ -1,4 +1,4 @@
-/** A connection to another roost cluster as an ordinary API client. Nothing that the other side sends is trusted. */
+/** An ordinary API connection to another cluster. Nothing that the other side sends is trusted. */
 import { X509Certificate } from "node:crypto";
 import { asRoostError, denied, invalid, RoostError, unavailable } from "../../base/errors.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";

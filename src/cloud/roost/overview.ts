@@ -15,7 +15,7 @@ export async function readDatacenter(spec: RemoteSpec, clusterId: string, timeou
   const [status, pages] = await Promise.all([
     remote.call("StatusService", "GetStatus", STALE),
     fetchPages((page) => remote.call("VmService", "ListVms", { ...STALE, ...page })),
-  ]).finally(() => remote.close());
+  ]).finally(() => void remote.close());
   const vms = pages.flatMap((page) => page.vms).slice(0, MAX_VMS);
   return {
     health: status.health === "ok" || status.health === "warning" ? status.health : "error",
