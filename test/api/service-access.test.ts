@@ -41,3 +41,17 @@ tap.test("a tenant manages only their own services, with the rights that they ha
   ];
   for (const error of await Promise.all(refused.map(catchError))) t.match(error, { kind: "denied" });
 });
+
+tap.test("a tenant does not see what other tenants have in a shared cloud", async (t) => {
+  const { root, certified, cluster } = await openTestApi(t);
+  await create(root, "boss", "admin");
+  await create(root, "ann", "", { web: "operator" });
+  const connection = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "" } as const;
+  const spec = { id: "aws", name: "aws", ...connection, images: {}, instanceTypes: [], maxVms: 1, vdcs: ["web", "db"] };
+  const status = { resources: ["elastic IP 192.0.2.1 of VM payroll"], strays: ["i-payroll"] };
+  cluster.store.state.write({ table: "clouds", key: "aws", row: { ...spec, ...status } });
+  t.match(await root.call("ResourceService", "ListClouds", {}, LIMITS), { clouds: [status] });
+  const { clouds } = await (await certified("ann")).call("ResourceService", "ListClouds", {}, LIMITS);
+  t.equal(clouds.length, 1);
+  t.notMatch(JSON.stringify(clouds), /payroll/);
+});

@@ -77,7 +77,7 @@ async function open(t: Test) {
     pass,
     apply,
     deploy: async (text: string, seconds = 10): Promise<void> => {
-      t.match(await apply(text), { code: 0, err: /^$/ });
+      t.match(await apply(text), { code: 0, err: /^(.*will be replaced.*\n)*$/ });
       await pass(seconds);
     },
     names: (): string[] => [...store.state.vmIdByName.keys()].toSorted(),
@@ -223,6 +223,12 @@ for (const [range, most] of [
     await deploy(shop({ web: range, version: 3 }), 30);
     t.same([task().state, versions()], ["done", ["v3", "v3", "v3"]], "the same file continues");
   });
+
+tap.test("an update warns that replaced members get new disks", async (t) => {
+  const { apply, deploy } = await open(t);
+  await deploy(shop());
+  t.match(await apply(shop({ version: 2 })), { code: 0, err: /^.*members of role web will be replaced.*new disks.*\n$/ });
+});
 
 tap.test("an update proceeds on a full cluster", async (t) => {
   const { deploy, task, versions } = await open(t);

@@ -136,6 +136,8 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     tasks: only(view.tasks, ({ vdc }) => vdcs.has(vdc)),
     vmBackups: only(view.vmBackups, ({ vdc, foreign }) => foreign !== true && vdcs.has(vdc)),
   });
+  // These describe the instances and addresses of all tenants.
+  for (const [id, { resources: _, strays: _strays, deviceProblem: _problem, ...cloud }] of filtered.clouds) filtered.clouds.set(id, cloud);
   sources.set(filtered, view);
   return filtered;
 }

@@ -11,7 +11,7 @@ import { LOAD_BALANCER } from "../../../model/resources/load-balancer.ts";
 import { parsePolicy } from "../../../model/resources/policy.ts";
 import { SERVICE_ENV_PATH } from "../../../model/service/context.ts";
 import { type Autoscale, findRole, type ReadinessCheck, type Role, type Service, SERVICE_LIMITS } from "../../../model/service/service.ts";
-import { sortRoles } from "../../../model/service/status.ts";
+import { isDisposable, sortRoles } from "../../../model/service/status.ts";
 import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
@@ -61,7 +61,17 @@ export function buildApplyCommand(
   );
   if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
   const candidates = command.spec.roles.map(({ definition }) => ({ id: "", definition }));
-  return { command, warnings: [...warnUnknownBridges(view, candidates), ...warnIgnoredPolicies(view, candidates)] };
+  const replacements = before === undefined ? [] : warnReplacements(before, command.spec.roles);
+  return { command, warnings: [...replacements, ...warnUnknownBridges(view, candidates), ...warnIgnoredPolicies(view, candidates)] };
+}
+
+function warnReplacements(before: Service, roles: readonly Role[]): string[] {
+  return roles
+    .filter(({ name, digest }) => (before.counts[name] ?? 0) > 0 && findRole(before, name)?.digest !== digest)
+    .map((role) => {
+      const fate = isDisposable(role) ? "are deleted" : "go to the trash";
+      return `the members of role ${role.name} will be replaced by VMs with new disks, and their old disks ${fate}`;
+    });
 }
 
 /** Collects the violations of one part of the file. */
