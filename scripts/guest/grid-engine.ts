@@ -32,7 +32,7 @@ export async function ensureGridGuest(progress: Progress): Promise<string> {
   await buildOnce("root", packages, async () => {
     progress("Grid Engine guest: installing packages (first run only; takes a few minutes)");
     await ensurePackage("mmdebstrap", progress);
-    await installPackages([...packages, "jq", "kmod", "netbase", "procps"]);
+    await installPackages([...packages, "jq", "kmod", "mount", "netbase", "procps"]);
   });
   await buildOnce("disk", [packages, init, RC, DISK], async () => {
     progress("Grid Engine guest: writing the disk image");
@@ -61,10 +61,12 @@ async function installPackages(packages: readonly string[]): Promise<void> {
   const options = [
     ..."--variant=essential --mode=root --format=dir".split(" "),
     `--include=${packages.join(",")}`,
+    // gridengine-master cannot be installed unless the host name resolves.
+    "--setup-hook=hostname localhost",
     ...["doc", "man", "locale"].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`),
   ];
   // Use a private mount namespace, so that an interrupted run leaves no /dev mounted in a directory that the next run deletes.
-  await run(["unshare", "--mount", "mmdebstrap", ...options, "bookworm", ROOT], SLOW);
+  await run(["unshare", "--mount", "--uts", "mmdebstrap", ...options, "bookworm", ROOT], SLOW);
   await run(["cp", "-a", join(tree, "lib", "modules"), join(ROOT, "usr", "lib")], SLOW);
   await run(["chroot", ROOT, "depmod", ...(await readdir(join(tree, "lib", "modules")))], SLOW);
   await copyFile(await findKernel(tree), join(ROOT, "vmlinuz"));

@@ -6,7 +6,7 @@ mount -t proc proc /proc
 mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 mount -t tmpfs -o mode=755 run /run
-mkdir -p /run/lock /run/seed /run/parts
+mkdir -p /run/lock /run/sendsigs.omit.d /run/seed /run/parts
 ln -s /proc/self/fd /dev/fd
 modprobe -a virtio_net isofs button evdev
 mount -t iso9660 -o ro /dev/vdb /run/seed
