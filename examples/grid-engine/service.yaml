@@ -54,6 +54,7 @@ roles:
           domainname grid
           echo "$head" >/var/yp/ypservers
           service rpcbind start
+          echo NISSERVER=master >/etc/default/nis
           service ypserv start
           make -s -C /var/yp ALL='passwd group'
 
