@@ -27,7 +27,7 @@ printf '#!/bin/sh\nsync\nexec busybox poweroff -f\n' >/etc/acpi/PWRF/00000080
 chmod +x /etc/acpi/PWRF/00000080
 busybox acpid
 
-sed 1d vendor-data | jq -r '.write_files[]? | @sh "mkdir -p \(.path | rindex("/") as $end | .[:$end]); printf %s \(.content) >\(.path)"' | sh
+sed 1d vendor-data | jq -r '.write_files[]? | @sh "mkdir -p \(.path | rindex("/") as $slash | .[:$slash]); printf %s \(.content) >\(.path)"' | sh
 # Each part of a MIME message, or else the whole user data, is a shell script.
 busybox awk '
   NR == 1 && /^#!/ { part = "/run/parts/0" }
