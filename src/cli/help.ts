@@ -39,6 +39,7 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
   description: Shop front, ask Ann
   vdc: web                     # the virtual datacenter (tenant) that owns the VM; default: default
   partition: gold              # run only on nodes in this partition; default: nodes in no partition
+  # clouds: [any]              # clouds that it may run in if no host fits; see \`roost docs clouds\`
   requirements: label.disk = "ssd" & cpus >= 8   # run only on matching nodes (roost docs expressions)
   rank: freeMemoryMib          # prefer the node with the highest value, instead of the default score
   cpu-pinning: {numa: one}     # dedicated host CPUs, from one NUMA node (one) or from anywhere (any)

@@ -165,7 +165,7 @@ export class AwsClient {
   }
 
   async #exchange(service: string, action: string, { method, path, body, headers }: HttpRequest) {
-    // A deposed leader must not go on with a sequence of requests.
+    // A deposed leader must not continue a sequence of requests.
     if (this.#isClosed) throw unavailable("the connection to the cloud was closed");
     const { cloud, clock } = this.#context;
     const { region } = cloud;

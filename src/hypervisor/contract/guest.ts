@@ -1,7 +1,7 @@
 /**
  * A guest of 512 bytes for tests: prints `guest up` on the first serial port, then each second writes a rising counter to
  * sector 1 of its disk and prints `.` (`!` if the write failed), and when the ACPI power button is pressed prints
- * `guest off` and powers off. At a non-maskable interrupt it tells its panic device that its kernel panicked, and stands still. Boots in a fraction of a second under emulation, on a virtio or IDE disk.
+ * `guest off` and powers off. At a non-maskable interrupt it reports a kernel panic to its panic device, and halts. Boots in a fraction of a second under emulation, on a virtio or IDE disk.
  *
  * Assembled from (16-bit, at 0x7c00; AT&T syntax):
  *
