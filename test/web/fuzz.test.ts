@@ -57,7 +57,7 @@ const SLOW = /StopAgent|Fencing|WatchLog|VerifyCluster|SetNodeAddress|DownloadSt
 t.test("each request gets an answer, and none shows a bug", { timeout: 30_000 + count * 100 }, async (t) => {
   const { cluster, open, login } = await startTestWeb(t, await testCluster(2));
   const random: Random = seededRandom(seed);
-  const cookie = await login();
+  let cookie = await login();
   const routes = ROUTES.filter(({ path }) => !SLOW.test(path));
   const statuses = new Map<number, number>();
   for (let i = 0; i < count; i++) {
@@ -78,6 +78,8 @@ t.test("each request gets an answer, and none shows a bug", { timeout: 30_000 + 
     );
     const { statusCode: status = 0 } = response;
     statuses.set(status, (statuses.get(status) ?? 0) + 1);
+    // A request may have ended the session, and all later ones would be refused unread.
+    if (status === 401 && "cookie" in headers) cookie = await login();
     if (status >= 500 && status !== 501 && status !== 503 && status !== 504) {
       const parts: Buffer[] = [];
       for await (const part of response as AsyncIterable<Buffer>) parts.push(part);
