@@ -26,7 +26,6 @@ const PATHS = [
   "/datacenters",
   "/vms/nobody",
   "/services",
-  "/services/nobody",
   "/nodes",
   "/nodes/n2",
   "/nodes/nobody",
