@@ -1,5 +1,5 @@
 /** The five standard methods of every declared resource kind (src/model/resource.ts). */
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid } from "../base/errors.ts";
 import type { ServiceMethods } from "../base/rpc/rpc.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { sealSecret } from "../cluster/secrets/vault.ts";
@@ -152,7 +152,7 @@ function readChanges(kind: ResourceKind, request: WriteRequest, current: object)
   const violations = changed
     .filter(({ name, immutable }) => immutable === true && !isDeepEqual(request[name], (current as Values)[name]))
     .map(({ name }) => ({ field: name, message: `cannot be changed after the ${kindNoun(kind)} is created` }));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return Object.fromEntries(changed.map(({ name }) => [name, request[name]]));
 }
 
@@ -171,8 +171,7 @@ async function write(
 ): Promise<object> {
   const hooks = getHooks(kind);
   // The applier validates the spec again. Doing it here too keeps invalid requests out of the log.
-  const violations = [...validateSpec(kind, given, view, before), ...(hooks.validate?.(given, before) ?? [])];
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid([...validateSpec(kind, given, view, before), ...(hooks.validate?.(given, before) ?? [])]);
   hooks.authorize?.(given, before, view, context);
   const warnings = (await hooks.admit?.(given, before, view, context)) ?? [];
   const spec = (await hooks.complete?.(given, before, view, context)) ?? given;

@@ -4,7 +4,7 @@ export interface Clock {
   monotonicMs(): number;
   /** Wall clock, ms since 1970. */
   wallMs(): number;
-  /** Calls `run` once after the delay; returns a function that cancels it. Does not keep the process alive. */
+  /** Calls `run` once after the delay; returns a function that cancels it. */
   after(delayMs: number, run: () => void): () => void;
 }
 

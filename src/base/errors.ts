@@ -96,6 +96,11 @@ export function invalid(field: string, message: string, hint?: string): RoostErr
   return new RoostError({ kind: "invalid", violations: [{ field, message }] }, hint);
 }
 
+/** @throws RoostError `invalid` with all the violations, unless there are none. */
+export function throwIfInvalid(violations: Violation[], hint?: string): void {
+  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hint);
+}
+
 /** The error for a request that the current state does not allow. */
 export function precondition(reason: string, hint?: string, options?: ErrorOptions): RoostError {
   return new RoostError({ kind: "precondition", reason }, hint, options);

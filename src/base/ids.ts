@@ -1,5 +1,5 @@
 /** Ids are UUIDs, generated outside the replicated state and carried in commands. Users may type a unique prefix. */
-import { randomBytes, randomUUID } from "node:crypto";
+import { createHash, randomBytes, randomUUID } from "node:crypto";
 import { formatNoun, RoostError } from "./errors.ts";
 
 /** A new random UUID (RFC 9562, version 4), lower case. */
@@ -16,6 +16,11 @@ export function newRequestId(nowMs: number): string {
 /** Fresh random bytes from the system, for secrets. */
 export function newSecret(bytes: number): Uint8Array {
   return new Uint8Array(randomBytes(bytes));
+}
+
+/** The SHA-256 of a token's secret, in hex, which is all that the state stores. A plain hash is enough for 256 random bits. */
+export function hashSecret(secret: string): string {
+  return createHash("sha256").update(secret).digest("hex");
 }
 
 /** Shortest accepted id prefix. With fewer characters, typos would often match something. */

@@ -2,6 +2,11 @@
 
 export type ParsedQuantity = { ok: true; value: number } | { ok: false; expected: string };
 
+export const MIB = 2 ** 20;
+export const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
+export const DAY_MS = 24 * HOUR_MS;
+
 const SIZE_UNITS: Record<string, number> = {
   B: 1,
   KiB: 2 ** 10,
@@ -66,7 +71,7 @@ export function formatGeneration(generation: number): string {
   return `${Math.floor(generation / per)}.${generation % per}`;
 }
 
-const DURATION_UNITS: Record<string, number> = { ms: 1, s: 1e3, m: 6e4, h: 3.6e6, d: 8.64e7, year: 365 * 8.64e7 };
+const DURATION_UNITS: Record<string, number> = { ms: 1, s: 1e3, m: MINUTE_MS, h: HOUR_MS, d: DAY_MS, year: 365 * DAY_MS };
 const DURATION_PART = /(\d+(?:\.\d+)?) ?(ms|s|m|h|d|years?)/g;
 
 /** Milliseconds of `500ms`, `30s`, `5m`, `1h30m`, `2d`, `1 year`. A bare number is refused. */

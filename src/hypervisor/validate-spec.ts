@@ -1,5 +1,5 @@
 /** Validates a DomainSpec without a hypervisor or files. Returns all validation errors together, each with its field. */
-import { RoostError, type Violation } from "../base/errors.ts";
+import { throwIfInvalid, type Violation } from "../base/errors.ts";
 import type { DomainSpec } from "./driver.ts";
 import type { DiskAddress } from "../model/storage/disk.ts";
 
@@ -92,5 +92,5 @@ export function validateDomainSpec(spec: DomainSpec): Violation[] {
 export function requireValidSpec(spec: DomainSpec, clusterId: string, more: Violation[] = []): void {
   const violations = [...validateDomainSpec(spec), ...more];
   if (spec.clusterId !== clusterId) violations.push({ field: "clusterId", message: `this node belongs to cluster ${clusterId}` });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
 }

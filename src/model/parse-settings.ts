@@ -1,5 +1,5 @@
 /** Parses the settings that a user gave as text. */
-import { RoostError, type Violation } from "../base/errors.ts";
+import { throwIfInvalid, type Violation } from "../base/errors.ts";
 import { formatSetting, parseDuration, parseMib } from "../base/units.ts";
 import { parseKeyLines } from "../base/crypto/authorized-keys.ts";
 import { checkRank, formatExpressionError } from "./expression/check.ts";
@@ -75,6 +75,6 @@ export function parseSettings(wanted: Record<string, string>, prefix: string): P
     if (parsed.ok) settings[parsed.key] = parsed.value;
     else violations.push({ field: prefix + key, message: `expected ${parsed.expected}, not ${JSON.stringify(value)}` });
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return settings;
 }

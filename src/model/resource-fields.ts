@@ -1,5 +1,5 @@
 /** The fields of a resource as users write them: in a manifest, as a command-line flag, or in a form. */
-import { invalid, RoostError, type Violation } from "../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../base/errors.ts";
 import { parseKeyValue, formatPairs } from "../base/text/option-values.ts";
 import * as shape from "../base/text/input-shape.ts";
 import { formatDurationExact, parseDuration } from "../base/units.ts";
@@ -163,7 +163,7 @@ export function parseField({ type }: Pick<Field, "type">, words: readonly string
   if (type === "integer" && !/^-?\d{1,9}$/.test(text)) throw invalid(source, `expected a whole number, not ${JSON.stringify(text)}`);
   const violations: Violation[] = [];
   const value = CODECS[type].read(type === "integer" ? Number(text) : text, source, violations);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return value;
 }
 

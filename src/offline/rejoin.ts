@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { rename } from "node:fs/promises";
 import { join } from "node:path";
 import { precondition } from "../base/errors.ts";
-import { syncDir } from "../base/files/atomic-write.ts";
+import { syncPath } from "../base/files/atomic-write.ts";
 import { newSecret } from "../base/ids.ts";
 import { fetchAllPages } from "../base/pagination.ts";
 import { formatList } from "../base/text/format-list.ts";
@@ -88,7 +88,7 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
       const path = join(dataDir, part);
       if (existsSync(path)) await rename(path, `${path}${report.aside}`);
       // The order must also hold after a power cut, because a log without its votes must not be used with the old state.
-      await syncDir(dataDir);
+      await syncPath(dataDir);
     }
     return report;
   } finally {

@@ -1,5 +1,5 @@
 /** Parses `roost what-if` scenarios into statements with positions. Names are resolved when the statements run. Pure. */
-import { invalid, RoostError, type Violation } from "../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../base/errors.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { parseMib } from "../base/units.ts";
 
@@ -48,8 +48,7 @@ export function parseWhatIf(text: string): Statement[] {
     violations.push({ field: "script", message: `expected statements such as ${USAGE["fail"]}` });
   if (statements.length > WHAT_IF_LIMITS.statements)
     violations.push({ field: "script", message: `expected at most ${WHAT_IF_LIMITS.statements} statements, not ${statements.length}` });
-  if (violations.length > 0)
-    throw new RoostError({ kind: "invalid", violations }, "write a scenario such as 'fail n1; add 20 web; drain n2'");
+  throwIfInvalid(violations, "write a scenario such as 'fail n1; add 20 web; drain n2'");
   return statements;
 }
 

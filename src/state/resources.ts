@@ -1,5 +1,5 @@
 /** Applies the create, update and delete commands of every declared resource kind (src/model/resource.ts). */
-import { invalid, RoostError } from "../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid } from "../base/errors.ts";
 import { formatList } from "../base/text/format-list.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
 import {
@@ -93,8 +93,7 @@ function validate(tx: Transaction, kind: ResourceKind, spec: ResourceSpec, befor
   if (vdc !== null) requireVdc(tx, vdc);
   if (isTenantKind(kind) && before !== undefined && getResourceVdc(kind, before) !== vdc)
     throw invalid("vdc", `cannot be changed after the ${kindNoun(kind)} is created`);
-  const violations = validateSpec(kind, spec, tx.state, before);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateSpec(kind, spec, tx.state, before));
   for (const { text } of listSecrets(kind, spec)) requireSealedText(tx, text);
 }
 

@@ -1,6 +1,7 @@
 /** Findings about VM backups. Each covers all affected VMs, so that a failed store raises one alert and not thousands. */
 import { formatList } from "../base/text/format-list.ts";
 import { formatCount } from "../base/text/plural.ts";
+import { DAY_MS, HOUR_MS } from "../base/units.ts";
 import { compareBackups, isIntact, listVmBackups } from "../model/backup/backup.ts";
 import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../model/backup/schedule.ts";
 import type { Finding } from "../model/health/doctor.ts";
@@ -12,8 +13,6 @@ import type { DiskDefinition, Vm } from "../model/vm/vm.ts";
 import { listPastTicks } from "./cron.ts";
 import { restoreFindings } from "./restore-findings.ts";
 
-const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
 

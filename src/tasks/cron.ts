@@ -1,12 +1,11 @@
 /** Cron expressions and time zones, for backup schedules and scheduled actions. */
 import { Cron } from "croner";
 import { invalid, type Violation } from "../base/errors.ts";
+import { DAY_MS, MINUTE_MS } from "../base/units.ts";
 import type { LocalDay } from "../model/backup/retention.ts";
 import { type BackupSchedule, type BackupScheduleSpec, RUN_KINDS, type RunKind } from "../model/backup/schedule.ts";
 import type { Schedule, ScheduleSpec } from "../model/schedule/schedule.ts";
 
-const MINUTE_MS = 60_000;
-const DAY_MS = 86_400_000;
 const LOCAL_TIME = /^\d{4}-\d\d-\d\d[ T]\d\d:\d\d$/;
 const FIELDS: Record<RunKind, string> = { backup: "cron", verify: "verifyCron", test: "testCron" };
 

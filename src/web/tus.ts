@@ -5,7 +5,7 @@
  */
 import type { ApiDispatcher } from "../api/server.ts";
 import { validateChecksum } from "../api/services/storage/volume-source.ts";
-import { asRoostError, invalid, notFound, RoostError } from "../base/errors.ts";
+import { asRoostError, invalid, notFound, RoostError, throwIfInvalid } from "../base/errors.ts";
 import { deriveImageName } from "../model/storage/image-catalog.ts";
 import { newId } from "../base/ids.ts";
 import type { GetImageResponse__Output, ImportImageResponse__Output, UploadImageResponse__Output } from "../gen/roost/v1/image.ts";
@@ -67,8 +67,7 @@ async function createUpload(calls: ApiDispatcher, exchange: Exchange): Promise<U
   const image = purpose === "vm-import" ? "" : named;
   if (purpose !== "vm-import" && image === "")
     throw invalid("Upload-Metadata", 'expected an "image" or "filename" key that names the image');
-  const violations = validateChecksum(checksum);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateChecksum(checksum));
   const request = { upload: newId(), image, bytes, checksum, pool, node };
   const place = await appendChunk(calls, exchange, request);
   return { ...request, pool: place.pool, node: place.node };

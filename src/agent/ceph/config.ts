@@ -1,10 +1,9 @@
 /** The configuration file of a node's Ceph daemons, and the memory that they need. Pure. */
+import { MIB } from "../../base/units.ts";
 import { type Ceph, DAEMON_PORTS, formatMonitorHosts } from "../../model/storage/ceph.ts";
 import { STARTUP_TIMEOUTS } from "../../storage/ceph/timeouts.ts";
 
 type Options = Readonly<Record<string, string | number | boolean>>;
-
-const MIB = 2 ** 20;
 
 /** `monitorMib` includes the manager. Ceph's memory targets are not limits, so the reservations add a margin. */
 const PROFILES: Readonly<Record<Ceph["profile"], { monitorMib: number; diskMib: number; options: Options }>> = {

@@ -1,7 +1,7 @@
 /** This node's monitor and manager. A monitor store is deleted only after the other monitors have confirmed that they do without it. */
 import { existsSync } from "node:fs";
 import { mkdir, rename, rm, writeFile } from "node:fs/promises";
-import { syncDir } from "../../base/files/atomic-write.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { type CephMonitor, formatMonitorHosts } from "../../model/storage/ceph.ts";
 import { formatKeyring } from "./config.ts";
@@ -98,7 +98,7 @@ async function createMonitor(workspace: Workspace): Promise<void> {
     await rm(keyring);
   }
   await rename(store, workspace.path("mon"));
-  await syncDir(workspace.path());
+  await syncPath(workspace.path());
 }
 
 function formatAddress(monitor: CephMonitor): string {

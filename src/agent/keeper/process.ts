@@ -2,6 +2,7 @@
 import { mkdirSync, readFileSync } from "node:fs";
 import { createConnection } from "node:net";
 import { join } from "node:path";
+import { sleep } from "../../base/async/sleep.ts";
 import { type DetachedProcess, startDetached } from "../../base/process/detached.ts";
 import { NO_EXTRA_CAS } from "../../base/process/environment.ts";
 import { withHighPriority } from "../../base/process/priority.ts";
@@ -121,7 +122,7 @@ export async function ensureKeeper(options: SpawnOptions): Promise<"kept" | "sta
   const endMs = performance.now() + options.timeoutMs;
   while (performance.now() < endMs && keeper.exitReason() === null) {
     if (await pingKeeper(dataDir, 500)) return "started";
-    await new Promise((resolve) => setTimeout(resolve, 20));
+    await sleep(20);
   }
   const ended = keeper.exitReason();
   if (ended !== null) throw new RoostError({ kind: "unavailable", reason: `the keeper ${ended}` }, `see the log: ${paths.log}`);

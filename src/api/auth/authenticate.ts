@@ -1,6 +1,6 @@
 /** Identifies the caller from a TLS-verified certificate or a token. */
-import { createHash } from "node:crypto";
 import { denied, RoostError } from "../../base/errors.ts";
+import { hashSecret } from "../../base/ids.ts";
 import type { CallInfo, ClientCertificate } from "../../base/rpc/grpc-call.ts";
 import { parseCommonName } from "../../cluster/certificates/ca.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
@@ -117,11 +117,6 @@ export function formatApiToken(userId: string, secret: string): string {
   return `roost_${userId.replaceAll("-", "")}_${secret}`;
 }
 
-/** A plain hash is enough, because the secret has 256 random bits. */
-export function hashTokenSecret(secret: string): string {
-  return createHash("sha256").update(secret).digest("hex");
-}
-
 function authenticateToken(text: string, view: View, at: AuthContext): UserIdentity {
   const { nodeId, nowMs } = at;
   const answering = view.nodes.get(nodeId);
@@ -135,7 +130,7 @@ function authenticateToken(text: string, view: View, at: AuthContext): UserIdent
   const [, id = "", secret = ""] = TOKEN_PATTERN.exec(text) ?? [];
   const userId = id.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   const user: User | undefined = view.users.get(userId);
-  const hash = hashTokenSecret(secret);
+  const hash = hashSecret(secret);
   const token = user !== undefined && isActive(user) ? user.tokens.find((one) => one.secretHash === hash) : undefined;
   // Unknown, revoked and expired tokens all get the same error.
   if (user === undefined || token === undefined || token.expiresAtMs <= nowMs)

@@ -1,11 +1,10 @@
 /** Slows down password guessing. After a few failures, callers from the same network wait twice as long before each further attempt. */
 import { backoffMs } from "../../base/backoff.ts";
 import { RoostError } from "../../base/errors.ts";
-import { formatDuration } from "../../base/units.ts";
+import { formatDuration, HOUR_MS } from "../../base/units.ts";
 
 /** Failures without a delay: for one username from one network, and for all names from one network, which may be an office behind NAT. */
 export const FREE_FAILURES = { perName: 5, perNetwork: 20 } as const;
-const HOUR_MS = 3_600_000;
 const PASSWORD_DELAYS = { maxDelayMs: 5 * 60_000, forgetAfterMs: HOUR_MS };
 /** A code has only six digits. These limits allow about 24 guesses a day on each voter. */
 const CODE_DELAYS = { maxDelayMs: HOUR_MS, forgetAfterMs: 24 * HOUR_MS };

@@ -1,6 +1,7 @@
 /** Sessions are signed with a key that only voters hold, so a login writes nothing and every voter can verify it. */
 import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
+import { HOUR_MS } from "../../base/units.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
 import type { View } from "../../model/view.ts";
 
@@ -15,8 +16,6 @@ export interface Session {
   /** Wall clock, ms. */
   endsMs: number;
 }
-
-const HOUR_MS = 3_600_000;
 
 /** Session lifetime in ms. Sessions without a user, such as root's, cannot be revoked all at once, so they are short. */
 export function sessionTtlMs(of: Session["of"]): number {

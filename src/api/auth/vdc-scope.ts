@@ -522,11 +522,16 @@ function indexWriters(view: View): Writers {
   for (const vm of listVmsWithTrashed(view))
     for (const definition of listDefinitions(vm))
       for (const disk of definition.disks) {
-        // A saved file exists a moment before its row does.
-        const file = isOwnDisk(disk) ? (disk.save === disk.source ? null : (disk.save ?? null)) : disk.readonly ? null : disk.source;
+        const file = findWrittenFile(disk);
         if (file !== null) writers.set(file, [...(writers.get(file) ?? []), getVdcName(definition)]);
       }
   return writers;
+}
+
+function findWrittenFile(disk: DiskDefinition): string | null {
+  if (!isOwnDisk(disk)) return disk.readonly ? null : disk.source;
+  // A saved file exists a moment before its row does.
+  return disk.save === disk.source ? null : (disk.save ?? null);
 }
 
 function findVolumes(view: View, reference: string): Volume[] {

@@ -1,6 +1,6 @@
 /** Admission checks for VM definitions that need the cluster state. src/model/vm/validate.ts checks the definitions themselves. */
 import { hasPolicies } from "../../model/storage/storage-policy.ts";
-import { RoostError, type Violation } from "../../base/errors.ts";
+import { throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { type DetachedDisk, requireNoDetached } from "../../model/storage/detached-disks.ts";
@@ -47,7 +47,7 @@ export function checkMacs(view: View, candidates: readonly VmCandidate[], done: 
         warnings.push(`${definition.name}: ${mac} is also used by VM ${others[0].vm}, on bridge ${others[0].bridge}`);
     });
   });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, done);
+  throwIfInvalid(violations, done);
   return warnings;
 }
 

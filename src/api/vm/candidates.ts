@@ -1,5 +1,5 @@
 /** Validates the definitions of new VMs against the cluster. */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
 import { createViewValidator } from "../../model/vm/validate-in-cluster.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -69,6 +69,6 @@ export function validateAll(
       violations.push({ field, message: `a VM named ${JSON.stringify(input.name)} already exists` });
     });
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
+  throwIfInvalid(violations, "nothing was created");
   return candidates;
 }

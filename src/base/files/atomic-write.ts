@@ -8,11 +8,11 @@ export async function writeDurably(path: string, content: string | Uint8Array): 
   await rm(`${path}.new`, { force: true });
   await writeFile(`${path}.new`, content, { flag: "wx", mode: 0o600, flush: true });
   await rename(`${path}.new`, path);
-  await syncDir(dirname(path));
+  await syncPath(dirname(path));
 }
 
-/** Makes added and removed directory entries durable. */
-export async function syncDir(path: string): Promise<void> {
-  await using dir = await open(path, "r");
-  await dir.sync();
+/** Makes the bytes of a file, or the names in a directory, durable. */
+export async function syncPath(path: string): Promise<void> {
+  await using handle = await open(path, "r");
+  await handle.sync();
 }

@@ -4,7 +4,7 @@
  */
 import { isObject } from "../text/input-shape.ts";
 import protobuf from "protobufjs";
-import { invalid, RoostError, type Violation } from "../errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../errors.ts";
 import { checkJsonPartLimit } from "./message-complexity.ts";
 import { didYouMean } from "../text/suggest.ts";
 import { messageType, serviceMethods } from "./message-types.ts";
@@ -91,7 +91,7 @@ function scalarKind({ type }: protobuf.Field): keyof typeof EMPTY {
 export function encodeRequest(type: protobuf.Type, fields: Record<string, unknown>, from: "body" | "query"): Uint8Array {
   const violations: Violation[] = [];
   const read = readMessage(type, fields, { place: "", from, violations });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return type.encode(type.fromObject(read)).finish();
 }
 

@@ -1,6 +1,6 @@
 /** Parses YAML without reformatting scalars. */
 import { type Document, parseDocument, visit } from "yaml";
-import { invalid, RoostError } from "../errors.ts";
+import { invalid, throwIfInvalid } from "../errors.ts";
 
 /**
  * YAML reads `007` as 7, `1e3` as 1000 and `1.10` as 1.1, which would corrupt a VM name or label value. So a scalar that would not print back the
@@ -27,7 +27,7 @@ export function readYaml(path: string, text: string, hint: string): unknown {
     // Take only the first line, and drop the position from it, which `field` has already.
     message: (message.split("\n")[0] ?? "").replace(/ at line \d+, column \d+:?$/, ""),
   }));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hint);
+  throwIfInvalid(violations, hint);
   keepAsWritten(document);
   return document.toJS({ maxAliasCount: 100 }) as unknown;
 }

@@ -1,6 +1,6 @@
 /** Parses VM definitions and manifests: YAML documents, `vms: [...]`, a JSON array, or an OpenNebula template. Errors carry a line and column. */
 import { type DefinitionInput, readDefinition } from "../../model/vm/definition-format.ts";
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import type { TemplateKind } from "../../model/opennebula/read.ts";
 import type { Session } from "../client/session.ts";
 
@@ -80,7 +80,7 @@ export async function parseFile<T>(name: string, text: string, kind: FileKind<T>
   const broken: Violation[] = documents.flatMap((document) =>
     document.errors.map((error) => ({ field: place(error.pos[0]).text, message: error.message })),
   );
-  if (broken.length > 0) throw new RoostError({ kind: "invalid", violations: broken }, "fix the YAML syntax and try again");
+  throwIfInvalid(broken, "fix the YAML syntax and try again");
 
   const roots: { node: unknown; plain: unknown }[] = [];
   for (const document of documents) {

@@ -10,13 +10,13 @@ import { invalid, RoostError } from "../../base/errors.ts";
 import { exportKey, generateKeys, KEY_ALGORITHM as ALGORITHM, normalizePem } from "../../base/crypto/certificate-request.ts";
 import { splitPem, certificateNodeId } from "../../base/rpc/peer-certificate.ts";
 import { SERVER_NAME, type TlsIdentity } from "../../base/rpc/rpc.ts";
+import { DAY_MS } from "../../base/units.ts";
 import { defaultSettings } from "../../model/settings.ts";
 
 export { createKeyAndRequest } from "../../base/crypto/certificate-request.ts";
 
 /** The CA is backdated by this much, so that nodes with slightly skewed clocks accept it. */
 const BACKDATE_MS = 10 * 60_000;
-const DAY_MS = 86_400_000;
 export const CA_TTL_MS = 20 * 365 * DAY_MS;
 export const NODE_TTL_MS = defaultSettings()["node.certificateMs"];
 export const USER_TTL_MS = 365 * DAY_MS;

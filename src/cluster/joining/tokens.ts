@@ -67,14 +67,6 @@ export function encodeSecret(secret: Uint8Array): string {
 }
 
 /**
- * The hash that the cluster keeps, and that a join's command carries: SHA-256 in hex. A plain hash is enough because the secret has 256
- * random bits. Applying compares only hashes, so its timing tells nothing about the secret.
- */
-export function hashSecret(secret: string): string {
-  return createHash("sha256").update(secret).digest("hex");
-}
-
-/**
  * The id of a joining node: a UUID (RFC 9562, version 8) made from its key and the token's secret. If the answer was lost and the node asks
  * again, it gets the same id; no other node can get it.
  */

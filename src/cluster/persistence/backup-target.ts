@@ -1,8 +1,8 @@
 /** Stores backups off this host, in a mounted directory or through an administrator's command. */
 import { mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { syncDir } from "../../base/files/atomic-write.ts";
 import { RoostError } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
@@ -64,7 +64,7 @@ async function writeToDir(dir: string, data: string, head: StateBackupHeader, ta
   const name = backupFileName(head);
   const bytes = await writeBackupFile(join(dir, `${name}.partial`), head, tables);
   await rename(join(dir, `${name}.partial`), join(dir, name));
-  await syncDir(dir);
+  await syncPath(dir);
   const own = (await readdir(dir)).filter((file) => file.startsWith(backupFilePrefix(head)));
   const times = own.filter((file) => file.endsWith(".backup")).map((file) => file.slice(backupFilePrefix(head).length));
   for (const old of listExpiredBackups(times)) await rm(join(dir, backupFilePrefix(head) + old), { force: true });

@@ -1,6 +1,6 @@
 /** Simple domain XML, in both directions. What `formatDomainXml` writes, `readDomainXml` reads. */
 import { XMLBuilder, XMLValidator } from "fast-xml-parser";
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { listVolumes } from "../../cli/commands/storage/volume.ts";
 import { listResources } from "../../cli/resource.ts";
@@ -84,7 +84,7 @@ export async function readDomainXml(text: string): Promise<Domain> {
   const formatSize = (name: string): string => `${xml.textContent(child(name))} ${xml.getAttributes(child(name))["@_unit"] ?? "KiB"}`;
   if (xml.findChild(root, "currentMemory") !== undefined && formatSize("currentMemory") !== formatSize("memory"))
     violations.push({ field: "currentMemory", message: "must have the same value and unit as memory" });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   // The reader of `vm adopt` takes the paths in <os> and <disk> for files on the domain's original host.
   const devices = xml.childElements(child("devices"));
   const isDisk = (device: xml.Element): boolean => xml.tagName(device) === "disk";

@@ -1,5 +1,5 @@
 /** Starts, stops, defines and undefines domains with libvirt's meaning. None of this deletes a disk, or moves one to the trash. */
-import { precondition, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
 import { followTask } from "../../cli/client/follow-task.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { findVm, getVm } from "../../cli/commands/vm/select.ts";
@@ -60,7 +60,11 @@ export async function create(session: Session, xml: string): Promise<Vm__Output>
   const vm = await saveDomain(session, xml, { starts: true });
   await start(session, vm).catch(async (thrown: unknown) => {
     // A domain that could not be created does not exist.
-    if (isTransient(vm)) await removeIfSafe(session, vm.id).catch(() => {});
+    if (isTransient(vm))
+      await removeIfSafe(session, vm.id).catch((cause: unknown) => {
+        const hint = `the domain is still defined (${asRoostError(cause).message}); remove it with \`virsh undefine ${vm.name}\``;
+        throw new RoostError(asRoostError(thrown).fault, hint, { cause });
+      });
     throw thrown;
   });
   return await getVm(session, vm.id);

@@ -1,6 +1,6 @@
 /** The methods of OpenNebula's XML-RPC API that roost serves (docs/how-to/opennebula.md). The set is deliberately frozen. */
 import { delay, systemClock } from "../../base/clock.ts";
-import { invalid, precondition, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { newId, newRequestId } from "../../base/ids.ts";
 import { type Call, fetchCatalog, fetchHosts, fetchNetworks, fetchVms, findObject, terminateVm } from "../../cli/client/opennebula.ts";
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
@@ -79,7 +79,7 @@ const TEMPLATES = declareKind("VMTEMPLATE", {
 });
 
 function requireValid<T>({ input, violations }: { input: T; violations: Violation[] }): T {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return input;
 }
 

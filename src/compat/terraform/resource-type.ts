@@ -1,5 +1,5 @@
 /** What each type of resource implements. A plan and an apply run the same methods; in a plan, the session turns changes into dry runs. */
-import { asRoostError, type ErrorInfo, RoostError, type Violation } from "../../base/errors.ts";
+import { asRoostError, type ErrorInfo, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { followTask } from "../../cli/client/follow-task.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { Exit } from "../../cli/exit.ts";
@@ -50,7 +50,7 @@ export interface ResourceType {
 }
 
 export function requireValid<T>({ input, violations }: { input: T; violations: Violation[] }): T {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return input;
 }
 

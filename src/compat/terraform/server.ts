@@ -7,11 +7,11 @@ import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
 import * as x509 from "@peculiar/x509";
 import { precondition } from "../../base/errors.ts";
+import { DAY_MS } from "../../base/units.ts";
 import type { Io } from "../../cli/io.ts";
 import { defineService, type WireRequest } from "./protocol.ts";
 import { createProvider, type Methods } from "./provider.ts";
 
-const DAY_MS = 86_400_000;
 const PARENT_CHECK_MS = 1_000;
 
 export async function serveProvider(io: Io): Promise<void> {

@@ -1,4 +1,5 @@
 /** The last step of a join: the node confirms that it is serving. The daemon does this itself, so that it also happens after a crash. */
+import { sleep } from "../../base/async/sleep.ts";
 import { asRoostError, precondition } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { confirmJoin } from "../../cluster/joining/join.ts";
@@ -22,7 +23,7 @@ export async function confirmJoinWithRetry(identity: Identity, endpoints: string
         );
       }
       log.warn("join not confirmed yet; retrying", { reason: error.message });
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      await sleep(RETRY_MS);
     }
   }
 }

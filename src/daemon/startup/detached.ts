@@ -1,6 +1,7 @@
 /** Runs the agent as a system service or an unsupervised process that outlives the command that started it. */
 import { mkdir, readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
+import { sleep } from "../../base/async/sleep.ts";
 import { toFlags, type SavedOptions, type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
 import { startDetached } from "../../base/process/detached.ts";
@@ -116,6 +117,6 @@ async function waitUntil(what: string, logPath: string, holds: () => Promise<boo
   const endMs = Date.now() + START_TIMEOUT_MS;
   while (!(await holds())) {
     if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: START_TIMEOUT_MS }, `see the log: ${logPath}`);
-    await new Promise((resolve) => setTimeout(resolve, 100));
+    await sleep(100);
   }
 }

@@ -1,4 +1,5 @@
 /** `roost join` on a node whose certificate expired while it was offline: readmits the same node. */
+import { sleep } from "../../base/async/sleep.ts";
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, denied, precondition } from "../../base/errors.ts";
 import { createClient } from "../../base/rpc/client.ts";
@@ -64,7 +65,7 @@ export async function readmit(config: NodeConfig, token: JoinTokenPayload): Prom
         if (kind === "precondition" && isAnswerLost) return;
         isAnswerLost ||= kind === "timeout";
         if ((kind !== "unavailable" && kind !== "timeout") || Date.now() > endMs) throw thrown;
-        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+        await sleep(RETRY_MS);
       }
     }
   } finally {

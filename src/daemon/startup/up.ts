@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { sleep } from "../../base/async/sleep.ts";
 import { runsOnHost, checkHypervisor } from "../../hypervisor/drivers.ts";
 import { KeeperClient } from "../../agent/keeper/client.ts";
 import { systemClock } from "../../base/clock.ts";
@@ -16,7 +17,7 @@ import {
   resolveConfig,
   socketPath,
 } from "../../model/node/config.ts";
-import { asRoostError, precondition, RoostError } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { createProcessLogger, exitNow, setProcessName } from "../../base/process/self.ts";
 import type { Logger, LogLevel } from "../../base/log.ts";
 import { lowerHelperPriority } from "../../base/process/priority.ts";
@@ -119,7 +120,7 @@ async function isAlreadyRunning(config: NodeConfig, known: Identity, { flags, fo
     return false;
   }
   if (runs) violations.push(...listRestartFlags(running?.options ?? null, flags));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was started or changed");
+  throwIfInvalid(violations, "nothing was started or changed");
   if (!runs) return false;
   const who = `the agent on node ${known.name}${running === null ? "" : ` (process ${running.pid})`}`;
   if (!answers) {
@@ -137,7 +138,7 @@ async function waitForStableAgent(config: NodeConfig): Promise<{ running: Runnin
     const running = await findRunningAgent(config.data);
     const answers = await isServing(config);
     if (running === null || (answers && running.phase === "running") || Date.now() > endMs) return { running, answers };
-    await new Promise((resolve) => setTimeout(resolve, SETTLE_POLL_MS));
+    await sleep(SETTLE_POLL_MS);
   }
 }
 
@@ -230,7 +231,7 @@ export async function daemon(options: StartOptions): Promise<number> {
     return await runForeground(values, null, "started");
   } catch (thrown) {
     // systemd restarts a crashed agent immediately, so one that can never start would spin and use a whole CPU.
-    if (isService(values)) await new Promise((resolve) => setTimeout(resolve, RESTART_DELAY_MS));
+    if (isService(values)) await sleep(RESTART_DELAY_MS);
     throw thrown;
   }
 }
@@ -339,7 +340,7 @@ function rejectNonServiceFlags(config: NodeConfig, { flags, configFile, foregrou
       ? []
       : [{ field: "--config", message: `the system service only reads ${path}; copy your file to that path` }]),
   ];
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "or run the agent in this shell with `--foreground`");
+  throwIfInvalid(violations, "or run the agent in this shell with `--foreground`");
 }
 
 /** A state without an identity means that part of a node is missing. Do not create a new cluster on top of it. */

@@ -1,6 +1,7 @@
 /** Upgrades this host's node while its VMs keep running. Rolls back if the new version does not become ready. */
 import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { sleep } from "../../base/async/sleep.ts";
 import type { UpgradeState } from "../../api/context.ts";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
@@ -262,6 +263,6 @@ async function waitUntil(what: string, limitMs: number, holds: () => Promise<boo
   const endMs = Date.now() + limitMs;
   while (!(await holds())) {
     if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: limitMs });
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }

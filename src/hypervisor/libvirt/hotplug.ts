@@ -1,4 +1,5 @@
 /** Hot plug of disks, NICs, vCPUs and memory. libvirt adds them immediately, but removal needs the guest's cooperation. */
+import { sleep } from "../../base/async/sleep.ts";
 import { RoostError } from "../../base/errors.ts";
 import { formatDuration, formatMib } from "../../base/units.ts";
 import type { HotAdd } from "../../model/vm/hardware.ts";
@@ -98,7 +99,7 @@ export async function unplug({ client }: Calls, dom: NonnullDomain, device: Devi
   while ((await find()) !== undefined) {
     if (performance.now() > deadlineMs)
       throw notNowError(`the guest did not release the device within ${formatDuration(UNPLUG_TIMEOUT_MS)}`);
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }
 

@@ -2,6 +2,7 @@
 import { access, constants as fsConstants } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Duplex } from "node:stream";
+import { sleep } from "../../base/async/sleep.ts";
 import { precondition, RoostError, type Violation } from "../../base/errors.ts";
 import type { MachineLayout } from "../../model/vm/machine-layout.ts";
 import type { Counters } from "../../model/health/usage.ts";
@@ -198,7 +199,7 @@ export class LibvirtSession implements Session {
           });
         }
         if (hasLibvirtCode(error, constants.VIR_ERR_NO_DOMAIN)) continue;
-        await new Promise((resolve) => setTimeout(resolve, DESTROY_RETRY_MS));
+        await sleep(DESTROY_RETRY_MS);
       }
     }
   }

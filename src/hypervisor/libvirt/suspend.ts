@@ -3,6 +3,7 @@
  * (src/qemu/qemu_saveimage.h, libvirt 9.0). Any node may have written the file, so its XML is treated like that of an incoming migration.
  */
 import { constants as fs, type FileHandle, open } from "node:fs/promises";
+import { sleep } from "../../base/async/sleep.ts";
 import { RoostError } from "../../base/errors.ts";
 import type { DomainRef, DomainSpec, SavedDomain, SaveOptions } from "../driver.ts";
 import { invalidImageError } from "../driver-helpers.ts";
@@ -49,7 +50,7 @@ export async function abortSave({ client }: LibvirtDriverContext, dom: NonnullDo
       // The job or the domain is just ending.
       if (!hasLibvirtCode(error, constants.VIR_ERR_OPERATION_INVALID)) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, ABORT_POLL_MS));
+    await sleep(ABORT_POLL_MS);
   }
   throw new RoostError({ kind: "timeout", what: "aborting a suspend", afterMs: ABORT_TIMEOUT_MS });
 }

@@ -3,6 +3,7 @@
  * Until `thaw`, it cannot run or write, and no other program can resume it. The keeper does this with only a KillRecipe.
  * If a storage fence covers its disks, the signal alone is enough, which also works while the storage is unreachable.
  */
+import { sleep } from "../../base/async/sleep.ts";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { KillRecipe } from "../driver.ts";
@@ -89,7 +90,7 @@ async function stopProcess(process: Process, timeoutMs: number): Promise<void> {
   signalProcess(process, "SIGSTOP");
   for (const deadlineMs = performance.now() + timeoutMs; !isFullyStopped(process);) {
     if (performance.now() > deadlineMs) throw freezeError("its process did not stop");
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }
 
@@ -172,7 +173,7 @@ class Domain {
       if (jobOperation(job) !== constants.VIR_DOMAIN_JOB_OPERATION_BACKUP) throw freezeError("it is being migrated or saved");
       if (!ended) await this.call("DOMAIN_ABORT_JOB");
       ended = true;
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+      await sleep(POLL_MS);
     }
   }
 

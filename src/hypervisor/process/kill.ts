@@ -3,6 +3,7 @@
  * The keeper runs this in its own small process, so this file imports only Node's fs and the plain libvirt connection.
  */
 import { readFile, unlink } from "node:fs/promises";
+import { sleep } from "../../base/async/sleep.ts";
 import { RoostError, asRoostError, nullIfMissing } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
@@ -104,7 +105,7 @@ async function killProcess(recipe: KillRecipe & { kind: "libvirt" }, deadlineMs:
         { cause: trouble },
       );
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
   if (signalled.size > 0) return "signal";
   return byLibvirt || hadProcess ? "libvirt" : "absent";

@@ -49,8 +49,6 @@ export interface ForeignDisk {
   isDelta?: true;
   /** `file` is a device or path of the old host that was passed through. It must never be opened. */
   isHostPath?: true;
-  /** Proxmox VE: backups do not contain the disk. */
-  isExcludedFromBackup?: true;
 }
 
 export type ForeignController = "ide" | "sata" | "nvme" | "pvscsi" | "lsilogic" | "lsisas" | "buslogic" | "virtio" | "virtio-scsi";

@@ -108,7 +108,6 @@ function readDisk(address: string, properties: Settings, scsi: ForeignController
       controller: bus === "scsi" ? scsi : bus,
       address,
       ...(file.startsWith("/") && { isHostPath: true }),
-      ...(!isTrue(properties.get("backup") ?? "1") && { isExcludedFromBackup: true }),
     },
   ];
 }

@@ -2,7 +2,7 @@
  * Per-node options. Each can be set in the config file, the environment or a flag, in increasing order of precedence. Cluster-wide values are
  * settings (src/model/settings.ts).
  */
-import { RoostError, type Violation } from "../../base/errors.ts";
+import { throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { DEFAULT_API_PORT } from "../../base/host-port.ts";
 import { isCanonicalPath } from "../../base/text/sanitize.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
@@ -375,7 +375,7 @@ export function resolveConfig({ kept = {}, file = {}, env, flags }: ConfigSource
     const given = source === "flag" || source === "environment" ? values[key] : forgets ? rule.initial : known;
     if (given !== rule.initial) keep[key] = given;
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "list all options with `roost config list`");
+  throwIfInvalid(violations, "list all options with `roost config list`");
   return { values: values as NodeConfig, sources: sources as ResolvedConfig["sources"], kept: keep };
 }
 

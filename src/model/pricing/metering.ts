@@ -2,10 +2,9 @@
  * Metering (docs/design/060-pricing.md). Each running VM, volume and LAN address has a meter, which records since when it has been unchanged. When
  * it changes, its usage so far is added to a monthly record. All times are readings of the metering clock, which only the leader advances. Pure.
  */
+import { HOUR_MS } from "../../base/units.ts";
 import type { View } from "../view.ts";
 import { type Allocation, computeHourlyCost, type Rates } from "./rates.ts";
-
-const HOUR_MS = 3_600_000;
 
 /** How often the leader advances the metering clock. */
 export const TICK_INTERVAL_MS = 300_000;

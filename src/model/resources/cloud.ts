@@ -1,7 +1,7 @@
 /** The resource kind `cloud`. The API checks the credentials before it saves the row (src/api/services/placement/cloud.ts). */
 import { invalid, type Violation, RoostError } from "../../base/errors.ts";
 import { list, objectSchema, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
-import { formatBytesExact, parseBytes } from "../../base/units.ts";
+import { formatBytesExact, MIB, parseBytes } from "../../base/units.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
 import {
   ANY_CLOUD,
@@ -20,7 +20,6 @@ import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_MAX_VMS = 10;
 const MAX_VMS = 1_000;
-const MIB = 2 ** 20;
 
 export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   name: "cloud",

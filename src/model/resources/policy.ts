@@ -1,5 +1,5 @@
 /** The resource kind `policy`. The API names VMs and nodes; the row stores their ids. */
-import { RoostError, type Violation, precondition } from "../../base/errors.ts";
+import { RoostError, throwIfInvalid, type Violation, precondition } from "../../base/errors.ts";
 import { sortKeys } from "../../base/sort-keys.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Policy__Output } from "../../gen/roost/v1/policy.ts";
@@ -103,7 +103,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       target.length > 0 ? { ...input, ...NO_TARGET, ...Object.fromEntries(target) } : input,
       context,
     );
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(violations);
     return policy;
   },
   toMessage(policy, view) {

@@ -1,15 +1,13 @@
 /** The resource kind `receiver`: a webhook or a list of email addresses that is notified of alerts. */
 import { invalid } from "../../base/errors.ts";
 import { objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
-import { formatDurationExact } from "../../base/units.ts";
+import { DAY_MS, formatDurationExact } from "../../base/units.ts";
 import type { Receiver__Output } from "../../gen/roost/v1/alert.ts";
 import { deliverySchema, type Receiver, validateReceiver } from "../health/alert.ts";
 import { receiverSecretPath } from "../cluster/keyring.ts";
 import type { ResourceKind } from "../resource.ts";
 
 type Spec = Pick<Receiver, "name" | "by" | "secret" | "least" | "repeatMs">;
-
-const DAY_MS = 86_400_000;
 
 export const RECEIVER: ResourceKind<Receiver, Receiver__Output, Spec> = {
   name: "receiver",

@@ -1,7 +1,7 @@
 /** The resource kind `schedule`. The API validates its times (src/api/resource-hooks.ts). */
 import { RoostError, type Violation } from "../../base/errors.ts";
 import { flag, list, number, objectSchema, oneOf, record, text, wholeNumber } from "../../base/schema.ts";
-import { formatDurationExact } from "../../base/units.ts";
+import { formatDurationExact, MINUTE_MS } from "../../base/units.ts";
 import type { Schedule__Output } from "../../gen/roost/v1/schedule.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { formatSelector, VDC_FIELD } from "../resource-fields.ts";
@@ -23,7 +23,6 @@ import { validateLabels } from "../vm/validate.ts";
 const MAX_NAMED_VMS = 200;
 const MAX_PER_VDC = 100;
 const DEFAULT_KEEP = 7;
-const MINUTE_MS = 60_000;
 
 export const SCHEDULE: ResourceKind<Schedule, Schedule__Output, ScheduleSpec> = {
   name: "schedule",

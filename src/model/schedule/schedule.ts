@@ -1,4 +1,5 @@
 /** Scheduled actions (docs/design/061-scheduled-actions.md). The leader evaluates their times (src/tasks/schedules.ts). Pure. */
+import { HOUR_MS } from "../../base/units.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { canBackUp } from "../backup/schedule.ts";
 import type { Finding } from "../health/doctor.ts";
@@ -10,7 +11,6 @@ import type { Vm } from "../vm/vm.ts";
 export const SCHEDULE_ACTIONS = ["start", "stop", "snapshot", "scale"] as const;
 export type ScheduleAction = (typeof SCHEDULE_ACTIONS)[number];
 
-const HOUR_MS = 3_600_000;
 /** A late snapshot does no harm, but a late shutdown interrupts the people who have come back to work. */
 const DEFAULT_MAX_DELAY_MS: Record<ScheduleAction, number> = { start: HOUR_MS, stop: HOUR_MS / 4, snapshot: 24 * HOUR_MS, scale: HOUR_MS };
 const FAILURE_SHOWN_MS = 48 * HOUR_MS;

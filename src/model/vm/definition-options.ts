@@ -1,7 +1,7 @@
 /** Changes to single values of a definition, from `roost vm set` and the web UI. */
 import { type DefinitionInput, readDefinition, writeDefinition } from "./definition-format.ts";
 import { applyHardwareOptions, type HardwareOptions } from "./hardware-options.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, throwIfInvalid } from "../../base/errors.ts";
 import { parseIntOption, parseKeyValue } from "../../base/text/option-values.ts";
 import { formatBytesExact, parseBytes } from "../../base/units.ts";
 import { parseCpusOption } from "./cpu-share.ts";
@@ -95,7 +95,7 @@ export function applySetOptions(
     ...readReplicaOptions(options),
   };
   const { input, violations } = readDefinition(plain);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
+  throwIfInvalid(violations, "nothing was changed");
   return input;
 }
 

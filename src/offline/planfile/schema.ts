@@ -1,5 +1,5 @@
 /** The schema and validation of plan files, which hold a cluster and a request for offline planning (docs/reference/planfile.md). */
-import { RoostError, type Violation } from "../../base/errors.ts";
+import { throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { checkRank, checkRequirements, formatExpressionError } from "../../model/expression/check.ts";
 
 type Fields = Readonly<Record<string, Rule>>;
@@ -207,7 +207,7 @@ export function parsePlanCluster(value: unknown): PlanCluster {
       });
     }
   }
-  throwIfInvalid(violations, "the cluster file");
+  rejectInvalidFile(violations, "the cluster file");
   return cluster;
 }
 
@@ -225,13 +225,12 @@ export function parsePlanRequest(value: unknown): PlanFileRequest {
   }
   const known = Object.fromEntries(Object.keys(REQUEST).map((name) => [name, top[name] ?? null]));
   const options = parseRow(known, "", REQUEST, violations);
-  throwIfInvalid(violations, "the request file");
+  rejectInvalidFile(violations, "the request file");
   return { mode: "one-by-one", scoring: null, kind: "start", seed: "0", ...options, vms };
 }
 
-function throwIfInvalid(violations: Violation[], where: string): void {
-  if (violations.length > 0)
-    throw new RoostError({ kind: "invalid", violations }, `see \`roost docs planfile\` for the format of ${where}`);
+function rejectInvalidFile(violations: Violation[], where: string): void {
+  throwIfInvalid(violations, `see \`roost docs planfile\` for the format of ${where}`);
 }
 
 function parseRows<F extends Fields>(value: unknown, path: string, fields: F, violations: Violation[]): Row<F>[] {

@@ -10,7 +10,7 @@
  * and for a request: `mode batch`, `scoring balance`, `kind start`, `seed 7`, `vm web1` (a VM of the cluster) or
  * `vm new1 cpus=2 memory=2048` (a new one). A text that begins with `{` (or `[`) is JSON.
  */
-import { RoostError, type Violation } from "../../base/errors.ts";
+import { RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { parseMib } from "../../base/units.ts";
 
 const NUMBER_KEYS = new Set(["cpus", "cpuShare", "memoryRatio", "cpuRatio", "priority", "weight", "numa", "threadsPerCore"]);
@@ -86,7 +86,7 @@ function eachLine(
     if (words.includes(word)) take(word, rest, reportError);
     else reportError(`unknown keyword ${word}; expected one of ${words.join(", ")}`);
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
 }
 
 function parseNamedEntry(words: string[], reportError: (message: string) => void): Record<string, unknown> {

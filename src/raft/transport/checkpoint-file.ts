@@ -5,8 +5,8 @@
 import { type FileHandle, mkdir, open, readdir, rename, rm, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { crc32 } from "node:zlib";
-import { syncDir } from "../../base/files/atomic-write.ts";
 import { RoostError } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import type { CheckpointChunk, CheckpointInbox } from "./links.ts";
 
 /** Maximum chunk size. A larger length from the network or disk is rejected. */
@@ -80,7 +80,7 @@ export class PartialCheckpoint {
     await this.#file.sync();
     await this.#file.close();
     await rename(this.#path, path);
-    await syncDir(dirname(path));
+    await syncPath(dirname(path));
   }
 
   /** Closes the file so that the transfer can resume later. */

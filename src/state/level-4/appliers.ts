@@ -2,7 +2,7 @@
  * Replays the commands in src/state/level-4/commands.ts. Events and errors are part of the replicated state, so their kinds and the order of the
  * checks must stay exactly as in level 4. Only their wording may change (src/state/wording.ts).
  */
-import { invalid, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { validateReceiver } from "../../model/health/alert.ts";
@@ -227,10 +227,6 @@ function take<T extends TableName>(tx: Transaction, table: T, what: string, key:
 function done(tx: Transaction, event: EventKind, id: string, name: string, message: string): CommandResult {
   tx.emit(event, id, name, message);
   return { ids: [id] };
-}
-
-function throwIfInvalid(violations: Violation[]): void {
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
 }
 
 function throwNotFound(what: string, name: string, hint?: string): never {

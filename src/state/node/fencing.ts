@@ -3,7 +3,7 @@
  * open attempt, in the term in which the try started, and the node has not responded since the intent. A node that came back in between may be
  * running VMs again (docs/design/012-fencing.md).
  */
-import { RoostError } from "../../base/errors.ts";
+import { RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { validateFenceDevice, type FenceAttempt, FENCING_LIMITS, type FenceStep, type Fencing } from "../../model/ha/fencing.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -16,8 +16,7 @@ export function set(tx: Transaction, command: Command<"fencing.set">): CommandRe
   const node = tx.requireNode(command.nodeId);
   if (node.state === "removed") throw new RoostError({ kind: "precondition", reason: `node ${node.name} was removed` });
   const { device } = command;
-  const violations = validateFenceDevice(device);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateFenceDevice(device));
   requireSealed(tx, device);
   const before = tx.get("fencing", node.id);
   const others = (before?.devices ?? []).filter(({ name }) => name !== device.name);

@@ -1,6 +1,6 @@
 /** Appliers for nodes: joining, reports, and the end of their claims. */
 import { canKeeperKill } from "../../model/ha/claim.ts";
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import { listClusterIps } from "../../model/network/cluster-address.ts";
 import { formatList } from "../../base/text/format-list.ts";
@@ -383,7 +383,7 @@ export function edit(tx: Transaction, command: Command<"node.edit">): CommandRes
   ] as const) {
     if (value !== null && value !== "" && !isValidName(value)) violations.push({ field, message: `expected ${NAME_RULE}` });
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   const partition = command.partition ?? node.partition ?? "";
   const strangers = tx
     .listNodeVms(node.id)

@@ -1,5 +1,6 @@
 /** Keeps the meters in step with the rows that they measure, in the same transaction (docs/design/060-pricing.md). */
 import { RoostError } from "../../base/errors.ts";
+import { DAY_MS } from "../../base/units.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import {
   addTotals,
@@ -19,7 +20,6 @@ import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { countCpus, roundCpus } from "../../model/vm/cpu-share.ts";
 
-const DAY_MS = 86_400_000;
 /** Between two leaders, a longer time may be a wrong clock, so it is not charged. */
 const MAX_GAP_MS = DAY_MS;
 const RETENTION_MS = 3 * 366 * DAY_MS;

@@ -8,7 +8,7 @@ import {
   validateStoragePolicy,
 } from "../../model/storage/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
-import { invalid, precondition, RoostError } from "../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { legacyVmId, legacyVolumeId, vmFileName } from "../../model/storage/volume-names.ts";
@@ -98,8 +98,7 @@ export function requireValidPolicy(tx: Transaction, { pool, policy }: { pool: st
   if (policy === undefined) return;
   if (!hasPolicies(tx.state, pool))
     throw invalid("pool", `pool ${pool} has no storage policies; only the cluster storage does`, "see `roost docs cluster-storage`");
-  const violations = validateStoragePolicy(tx.state, policy).map(({ field, message }) => ({ field: prefix + field, message }));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateStoragePolicy(tx.state, policy).map(({ field, message }) => ({ field: prefix + field, message })));
 }
 
 /**

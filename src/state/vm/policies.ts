@@ -1,5 +1,5 @@
 /** Placement policies and the roles of zones. Their rows name other rows, so the names are checked here, too. */
-import { invalid, RoostError } from "../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid } from "../../base/errors.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { validatePolicy } from "../../model/placement/policy-validation.ts";
 import type { Policy } from "../../model/placement/policy.ts";
@@ -51,8 +51,7 @@ export function forgetNode(tx: Transaction, nodeId: string): void {
 }
 
 export function writePolicy(tx: Transaction, policy: Policy): void {
-  const violations = validatePolicy(policy, tx.state);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validatePolicy(policy, tx.state));
   const named = tx.state.policyIdByName.get(policy.name);
   if (named !== undefined && named !== policy.id) throw new RoostError({ kind: "exists", what: "policy", name: policy.name });
   POLICY.checkConflicts?.(policy, tx.state, undefined);

@@ -1,5 +1,5 @@
 /** Applies changes to VM definitions. Changes that cannot be applied live wait until the claim ends (`redefineVm` in transitions.ts). */
-import { invalid, precondition, RoostError, type Violation } from "../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { diffDefinitions, applyLiveFields } from "../../model/vm/validate.ts";
@@ -130,7 +130,7 @@ function requireDisksKept(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
     if (after.sizeBytes !== null && after.sizeBytes >= minBytes) return [];
     return [{ field: `${field}.size`, message: `expected ${formatBytesExact(minBytes)} or more: a disk can only grow` }];
   });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
+  throwIfInvalid(violations, "nothing was changed");
 }
 
 function isFreedImmediately(tx: Transaction, vm: Vm, wanted: VmDefinition, volume: Volume): boolean {

@@ -3,6 +3,7 @@ import { link, open, readdir, rename, stat, unlink, writeFile } from "node:fs/pr
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { nullIfMissing } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { errorCode } from "./errors.ts";
 import type { FilePart, ScratchUsage } from "../pool.ts";
 
@@ -68,12 +69,6 @@ export async function publish(temp: string, path: string, dir: string, replace =
   }
   await syncPath(dir);
   return true;
-}
-
-/** Makes the bytes of a file, or the names in a directory, durable. */
-export async function syncPath(path: string): Promise<void> {
-  await using handle = await open(path, "r");
-  await handle.sync();
 }
 
 /** Writes a small new file, completely or not at all. Returns false if there is one with that name. */

@@ -1,8 +1,8 @@
 /** The overlays of a live restore, the only volumes that are not complete by themselves (docs/design/036-restores.md). */
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
 import { checkSize, type CreateVolumeOptions, type Overlays, type PoolLimits, type VolumeInfo } from "../pool.ts";
 import { type FileAddress, formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
-import { syncPath } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
 import { NbdClient } from "../copy/nbd-client.ts";

@@ -2,8 +2,9 @@
 import { constants, copyFile, readFile, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { nullIfMissing } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import type { FileVersion, PoolFiles, ScratchFile, ScratchUsage } from "../pool.ts";
-import { createTemp, listTemps, removeTemp, sweepTemps, syncPath, unlinkIfExists } from "./atomic-files.ts";
+import { createTemp, listTemps, removeTemp, sweepTemps, unlinkIfExists } from "./atomic-files.ts";
 import type { PoolDir } from "./downloads.ts";
 import { errorCode, toPoolError } from "./errors.ts";
 import type { FileGuard } from "./io-timeout.ts";

@@ -2,6 +2,7 @@
  * Changes to a volume that are first stored beside it, in a qcow2 file, and merged later (docs/design/044-disk-replicas.md). QEMU's tools move all
  * of the data, so none passes through the agent.
  */
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatNbdUri, type NbdAddress } from "../../model/storage/disk.ts";
 import { toQemuImage } from "../../model/storage/qemu-image.ts";
@@ -9,7 +10,6 @@ import { measureVolume } from "../copy/copy-volume.ts";
 import { NbdClient } from "../copy/nbd-client.ts";
 import { ALLOCATION_CONTEXT, DIRTY, type Extent } from "../copy/nbd-protocol.ts";
 import type { Increments, PoolLimits, StoragePool } from "../pool.ts";
-import { syncPath } from "./atomic-files.ts";
 import { copyHoles, type CreateFile } from "./backed-volumes.ts";
 import type { PoolDir } from "./downloads.ts";
 

@@ -5,9 +5,10 @@
 import { readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { RoostError, nullIfMissing } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { parseJsonFields } from "../../base/text/input-shape.ts";
 import { staleError } from "../stale-error.ts";
-import { removeTemp, createTemp, syncPath, unlinkIfExists, writeExclusive } from "./atomic-files.ts";
+import { removeTemp, createTemp, unlinkIfExists, writeExclusive } from "./atomic-files.ts";
 import type { GenerationMarks, Mark, VolumeRecord } from "../generation-marks.ts";
 import { checkVolumeName } from "../names.ts";
 

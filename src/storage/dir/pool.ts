@@ -5,6 +5,7 @@
 import { access, constants, lstat, mkdir, readdir, realpath, stat, statfs, truncate } from "node:fs/promises";
 import { isAbsolute, join, sep } from "node:path";
 import { assert, denied, invalid, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
+import { syncPath } from "../../base/files/atomic-write.ts";
 import { isCanonicalPath } from "../../base/text/sanitize.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
@@ -23,7 +24,7 @@ import { DirFiles } from "./files.ts";
 import { createOverlays } from "./backed-volumes.ts";
 import { FileGuard } from "./io-timeout.ts";
 import { errorCode, toPoolError } from "./errors.ts";
-import { removeTemp, createTemp, publish, sweepTemps, syncPath, unlinkIfExists } from "./atomic-files.ts";
+import { removeTemp, createTemp, publish, sweepTemps, unlinkIfExists } from "./atomic-files.ts";
 import { type HostDirs, allowPathHint, defaultPoolPath, checkPathAllowed } from "./allowed-paths.ts";
 import type { GenerationMarks } from "../generation-marks.ts";
 import { requireUsableImage } from "../images/header.ts";

@@ -1,5 +1,6 @@
 /** Follows `GET /events` (docs/reference/rest.md). It resumes after the last revision seen, so no event is missed or repeated. */
 import { computed, signal } from "@preact/signals";
+import { sleep } from "./sleep.ts";
 import type { Event__Output } from "../../gen/roost/v1/cluster.ts";
 
 export type Event = Event__Output;
@@ -64,7 +65,7 @@ export async function followEvents(revision: number, { onEvent, onLogout, resync
     }
     clearTimeout(timer);
     link.value = { ...link.value, connected: false };
-    await new Promise((done) => setTimeout(done, RETRY_MS));
+    await sleep(RETRY_MS);
   }
 }
 

@@ -1,6 +1,7 @@
 /** The web UI's cluster state as signals: fetched once, then updated by events. Only measurements and progress are polled. */
 import { computed, type ReadonlySignal, signal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
+import { sleep } from "./sleep.ts";
 import { type Role, ROLES } from "../../model/access/rbac.ts";
 import type { GetClusterResponse__Output } from "../../gen/roost/v1/cluster.ts";
 import type { GetCallerResponse__Output } from "../../gen/roost/v1/user.ts";
@@ -150,7 +151,7 @@ async function initialLoad(): Promise<number | null> {
       if (error.status === 401) return null;
       problem.value = error;
     }
-    await new Promise((done) => setTimeout(done, RETRY_MS));
+    await sleep(RETRY_MS);
   }
 }
 
@@ -278,7 +279,7 @@ export function coalesce(load: () => Promise<unknown>): () => void {
       );
       isRequested ||= failed;
       const restMs = failed ? RETRY_MS : Math.max(COALESCE_MS, Math.min(MAX_PAUSE_MS, (performance.now() - startedMs) * rest));
-      await new Promise((done) => setTimeout(done, restMs));
+      await sleep(restMs);
     }
     busy = false;
   };

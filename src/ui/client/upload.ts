@@ -1,4 +1,5 @@
 /** Uploads an image with the tus protocol (docs/how-to/images.md). An interrupted upload resumes, even after a reload, if the same file is selected. */
+import { sleep } from "./sleep.ts";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import { ApiError, request } from "./api.ts";
 
@@ -44,7 +45,7 @@ export async function upload(file: File, about: Record<string, string>, sent: (p
       }
       if (!passes) throw thrown;
       offset = null;
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      await sleep(RETRY_MS);
     }
   }
 }

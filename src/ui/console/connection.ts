@@ -1,5 +1,6 @@
 /** Connects the console window to its VM, on whichever node it is running. */
 import { signal } from "@preact/signals";
+import { sleep } from "../client/sleep.ts";
 import type { CreateConsoleTicketResponse__Output } from "../../gen/roost/v1/console.ts";
 import { ApiError, send } from "../client/api.ts";
 
@@ -42,7 +43,7 @@ export async function keepConnected(
     if (signal.aborted) return;
     if (end.message !== "") statusMessage.value = end.message;
     if (end.isOver) return void (isClosed.value = true);
-    await new Promise((done) => setTimeout(done, RECONNECT_MS));
+    await sleep(RECONNECT_MS);
   }
 
   async function connectOnce(): Promise<{ message: string; isOver: boolean }> {

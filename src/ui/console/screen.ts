@@ -1,6 +1,7 @@
 /** The graphical console (VNC). */
 // @ts-expect-error: noVNC has no types. `Screen` declares the part that is used.
 import Rfb from "@novnc/novnc";
+import { sleep } from "../client/sleep.ts";
 import { type ConsoleView, keepConnected, statusMessage } from "./connection.ts";
 
 interface Screen {
@@ -55,7 +56,7 @@ export function open(place: HTMLElement, vm: string, signal: AbortSignal): Conso
       if (signal.aborted) return;
       const key = character === "\n" ? KEY.Enter : character === "\t" ? KEY.Tab : character.charCodeAt(0);
       press(...(SHIFTED.test(character) ? [KEY.Shift, key] : [key]));
-      await new Promise((done) => setTimeout(done, KEY_MS));
+      await sleep(KEY_MS);
     }
   };
   return {

@@ -1,13 +1,12 @@
 /** Forms for users and their credentials. Adding a user has its own dialog (ui/pages/access/add-user.tsx). */
+import { DAY_MS } from "../../base/units.ts";
 import type { ListVdcsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { CreateUserTokenResponse__Output, User__Output } from "../../gen/roost/v1/user.ts";
 import { read } from "../client/api.ts";
 import { caller } from "../client/store.ts";
 import { ROLE_LABELS } from "../format/roles.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { confirmForm, deleteForm, form, type Form, type FormField, formatPairs } from "./form.ts";
-
-const DAY_MS = 86_400_000;
+import { confirmForm, deleteForm, form, type Form, type FormField, listPairs } from "./form.ts";
 
 function roleField(label: string, role = ""): FormField {
   return { label, options: { none: "None", ...ROLE_LABELS }, value: role || "none" };
@@ -31,7 +30,7 @@ export async function changeRoles({ id, name, grants }: User__Output): Promise<F
       ...Object.fromEntries(vdcs.map((vdc) => [`vdc-${vdc}`, roleField(`Role in vdc ${vdc}`, before[vdc])])),
     },
     call: (values) => ({ method: "PATCH", path: `/users/${id}`, body: { grants: { role: values["role"], vdcs: listChanges(values) } } }),
-    command: (values) => formatCommand(["user", "set", name], { role: values["role"] ?? "", vdc: formatPairs(listChanges(values)) }),
+    command: (values) => formatCommand(["user", "set", name], { role: values["role"] ?? "", vdc: listPairs(listChanges(values)) }),
   };
 }
 

@@ -1,8 +1,7 @@
 /** The form that pauses a receiver. */
+import { HOUR_MS } from "../../base/units.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { form, type Form } from "./form.ts";
-
-const HOUR_MS = 3_600_000;
 
 export function pauseReceiver(name: string): Form {
   return form({

@@ -98,7 +98,7 @@ export function parsePairs(field: string, text: string): Record<string, string> 
   return Object.fromEntries(splitPairs(text).map((pair) => parseKeyValue(field, pair)));
 }
 
-export function formatPairs(pairs: Readonly<Record<string, string>>): string[] {
+export function listPairs(pairs: Readonly<Record<string, string>>): string[] {
   return Object.entries(pairs).map(([key, value]) => `${key}=${value}`);
 }
 
@@ -108,7 +108,7 @@ export function diffPairs(
   before: Readonly<Record<string, string>>,
   text: string,
 ): { set: Record<string, string>; removed: string[] } {
-  const now = text === formatPairs(before).join(", ") ? before : parsePairs(field, text);
+  const now = text === listPairs(before).join(", ") ? before : parsePairs(field, text);
   return {
     set: Object.fromEntries(Object.entries(now).filter(([key, value]) => before[key] !== value)),
     removed: Object.keys(before).filter((key) => !Object.hasOwn(now, key)),

@@ -10,7 +10,7 @@ import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
-import { diffPairs, form, type Form, formatPairs, confirmForm } from "./form.ts";
+import { diffPairs, form, type Form, listPairs, confirmForm } from "./form.ts";
 
 export function addNode(): Form {
   return form({
@@ -47,7 +47,7 @@ export function changeNode(node: Node): Form {
       zone: { label: "Zone", value: node.zone },
       labels: {
         label: "Labels",
-        value: formatPairs(node.labels).join(", "),
+        value: listPairs(node.labels).join(", "),
         list: { of: "pairs", noun: "label", options: listNodeLabels() },
         faults: /label/i,
       },
@@ -65,7 +65,7 @@ export function changeNode(node: Node): Form {
       const { set, removed } = diffPairs("labels", node.labels, labels);
       return formatCommand(["node", "set", node.name], {
         zone,
-        label: [...formatPairs(set), ...removed.map((key) => `${key}-`)],
+        label: [...listPairs(set), ...removed.map((key) => `${key}-`)],
         ...(voter === mayVote ? {} : { voter: voter === "yes", "no-voter": voter === "no" }),
       });
     },

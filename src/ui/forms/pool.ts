@@ -6,7 +6,7 @@ import { POOL } from "../../model/resources/pool.ts";
 import { read, send } from "../client/api.ts";
 import { nodes } from "../client/store.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
-import { choices, type Form, type FormField, formatPairs } from "./form.ts";
+import { choices, type Form, type FormField, listPairs } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -82,8 +82,8 @@ export async function createPool(): Promise<Form> {
       },
     }),
     command(texts) {
-      const secrets = formatPairs(collect(texts, true));
-      const flags = { ...getPlace(texts), set: formatPairs(collect(texts, false)), secretsFile: secrets.length > 0 && "-" };
+      const secrets = listPairs(collect(texts, true));
+      const flags = { ...getPlace(texts), set: listPairs(collect(texts, false)), secretsFile: secrets.length > 0 && "-" };
       const command = formatCommand(["pool", "create", texts["name"] ?? ""], flags);
       return secrets.length === 0 ? command : withInput(command, `${secrets.join("\n")}\n`);
     },

@@ -9,7 +9,7 @@ import { read, ApiError } from "../client/api.ts";
 import type { Node, Vm } from "../client/store.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
 import { addStorageDisk, initStorage, replaceStorageDisk } from "./cluster-storage.ts";
-import { type Form, formatPairs } from "./form.ts";
+import { type Form, listPairs } from "./form.ts";
 import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.ts";
 import { setPolicyEnabled } from "./policy.ts";
 import { createPool } from "./pool.ts";
@@ -52,7 +52,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   // If a key is repeated, the last value wins.
   "node set": nodeOpener((node, { options }) => ({
     ...changeNode(node),
-    typed: { labels: [...formatPairs(node.labels), options["label"]].join(", ") },
+    typed: { labels: [...listPairs(node.labels), options["label"]].join(", ") },
   })),
   "pool create": createPool,
   "pool delete": (name) => deleteResource("pool", { name }),

@@ -1,5 +1,5 @@
 /** The forms that create, change and delete services. */
-import { RoostError } from "../../base/errors.ts";
+import { throwIfInvalid } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/plural.ts";
 import { readYaml } from "../../base/text/yaml.ts";
 import type {
@@ -33,7 +33,7 @@ roles:
 
 function parseServiceFile(text: string): ServiceDefinition {
   const { input, violations } = readServiceFile(readYaml("line", text, ""));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return input;
 }
 

@@ -6,7 +6,7 @@ import type { Vm } from "../client/store.ts";
 import { isOwnDiskMessage } from "../../model/storage/written-disks.ts";
 import { listVmLabels } from "../view-models/labels.ts";
 import { getNextDefinition, isCd, RESTART_POLICIES } from "../view-models/vm-hardware.ts";
-import { choices, diffPairs, form, type Form, type FormField, formatPairs } from "./form.ts";
+import { choices, diffPairs, form, type Form, type FormField, listPairs } from "./form.ts";
 import { updateForm } from "./vm-update.ts";
 import { formatReplicaAge } from "../../model/storage/replica-status.ts";
 
@@ -57,7 +57,7 @@ export function changeVm(vm: Vm): Form {
     },
     labels: {
       label: "Labels",
-      value: formatPairs(labels).join(", "),
+      value: listPairs(labels).join(", "),
       list: { of: "pairs", noun: "label", options: listVmLabels() },
       faults: /label/,
     },
@@ -73,7 +73,7 @@ export function changeVm(vm: Vm): Form {
     if (plain["replicaNode"] === "") plain["replicaNode"] = "auto";
     if (text === undefined) return plain;
     const { set, removed } = diffPairs("labels", labels, text);
-    return { ...plain, label: formatPairs(set), removeLabel: removed };
+    return { ...plain, label: listPairs(set), removeLabel: removed };
   });
 }
 

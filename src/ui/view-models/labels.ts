@@ -1,10 +1,10 @@
 /** The labels in use, as `key=value`, for pickers. */
 import { nodes, vms } from "../client/store.ts";
 import { compareNames } from "../format/text.ts";
-import { formatPairs } from "../forms/form.ts";
+import { listPairs } from "../forms/form.ts";
 
 function listLabels(all: readonly Record<string, string>[]): string[] {
-  return [...new Set(all.flatMap(formatPairs))].toSorted(compareNames);
+  return [...new Set(all.flatMap(listPairs))].toSorted(compareNames);
 }
 
 export function listVmLabels(): string[] {

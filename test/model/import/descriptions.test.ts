@@ -93,7 +93,6 @@ t.test("a Proxmox VE VM is read without its snapshots, and a VLAN is not mistake
     { network: "lan", mac: "bc:24:11:00:00:01", model: "virtio", slot: 18 },
     { bridge: "vmbr1", mac: "bc:24:11:00:00:02", model: "e1000", slot: 19 },
   ]);
-  t.match(read(PROXMOX).disks[0], { isExcludedFromBackup: true });
   t.match(plan(PROXMOX, { networks: { "*": "none" } }).definition, { noNics: true });
   t.same(subjects(plan("scsi0: /dev/sda\n").blockers), ["Name", "Disk scsi0"]);
   t.throws(() => read("memory: 512\nrootfs: local:subvol-1"), /LXC container/);

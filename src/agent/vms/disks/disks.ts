@@ -3,7 +3,7 @@
  * deleted (unconfigure). All of this is idempotent and crash-safe. Nothing is touched once a higher generation of the VM has been here.
  */
 import type { Clock } from "../../../base/clock.ts";
-import { invalid, RoostError, type Violation, precondition } from "../../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid, type Violation, precondition } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/units.ts";
 import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
@@ -313,7 +313,7 @@ export async function planVolumes(
     const planned = await attempt(field, () => planNvram(definition, nameFile(disk), disk, field, pools, options?.nvramSource ?? null));
     if (planned !== null) plans.push(planned);
   }
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, hints.size === 0 ? undefined : [...hints].join("; "));
+  throwIfInvalid(violations, hints.size === 0 ? undefined : [...hints].join("; "));
   return { boot: boot === null || kernelPath === null ? null : { kernelPath, initrdPath, cmdline: getKernelCmdline(definition) }, plans };
 }
 

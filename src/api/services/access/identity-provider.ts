@@ -1,5 +1,5 @@
 /** Login through an identity provider, and its configuration. The CLI and the web UI call the same methods. */
-import { denied, invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import { denied, invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { sealSecret } from "../../../cluster/secrets/vault.ts";
 import type { Provider as ProviderMessage, Provider__Output } from "../../../gen/roost/v1/user.ts";
@@ -69,7 +69,7 @@ function parseProvider({ issuer, clientId, scope, nameClaim, rules }: Provider__
       violations.push({ field: `rules[${i}].role`, message: `expected one of ${ROLES.join(", ")}, not ${JSON.stringify(role)}` });
     if (vdc !== "" && !isValidName(vdc)) violations.push({ field: `rules[${i}].vdc`, message: `expected ${NAME_RULE}` });
   });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return {
     issuer,
     clientId,

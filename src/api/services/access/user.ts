@@ -1,8 +1,9 @@
 /** Users, their roles and their tokens. No one can grant more permissions than they have, or for longer. */
-import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
+import { hashSecret } from "../../../base/ids.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
-import { formatDuration } from "../../../base/units.ts";
+import { DAY_MS, formatDuration } from "../../../base/units.ts";
 import type { Grants as GrantsMessage, Grants__Output, User as UserMessage } from "../../../gen/roost/v1/user.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validator.ts";
 import {
@@ -30,7 +31,7 @@ import {
 import { requireRole, requireStrongAuth, rejectApiToken } from "../../auth/authorize.ts";
 import { findCachedResult, type CallContext, propose, readState } from "../../context.ts";
 import { listEndpoints } from "../../lookup.ts";
-import { actorName, hasUsers, hashTokenSecret, formatApiToken, type UserIdentity } from "../../auth/authenticate.ts";
+import { actorName, hasUsers, formatApiToken, type UserIdentity } from "../../auth/authenticate.ts";
 import { METHODS } from "../../methods.ts";
 import { loginLinkMethods } from "./login-link.ts";
 import { loginMethods, requireValidPassword, sealPassword } from "./login.ts";
@@ -40,7 +41,6 @@ import { checkFeatureLevel, LEVEL_5 } from "../../../state/feature-levels.ts";
 import { providerMethods } from "./identity-provider.ts";
 import { normalizeSerial } from "../../../base/rpc/peer-certificate.ts";
 
-const DAY_MS = 86_400_000;
 const DEFAULT_TOKEN_MS = 90 * DAY_MS;
 const MAX_TOKEN_MS = 366 * DAY_MS;
 const MIN_TOKEN_MS = 60_000;
@@ -66,7 +66,7 @@ function parseGrants(given: Grants__Output | null, withNone: boolean): GrantChan
   }
   if (Object.keys(vdcs).length > USER_LIMITS.vdcs)
     violations.push({ field: "grants.vdcs", message: `expected at most ${USER_LIMITS.vdcs}` });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
   return { ...(role === "" ? {} : { role }), ...(Object.keys(vdcs).length === 0 ? {} : { vdcs }) } as GrantChanges;
 }
 
@@ -278,7 +278,7 @@ export const userService: ServiceMethods<"UserService", CallContext> = {
     const secret = Buffer.from(context.newSecret(32)).toString("base64url");
     const token = {
       name,
-      secretHash: hashTokenSecret(secret),
+      secretHash: hashSecret(secret),
       // A token without roles inherits all of its user's roles, including future ones.
       grants: listAffectedScopes(requested).length === 0 ? { role: "admin" as const } : requested,
       ...(allowedMethods.length === 0 ? {} : { only: [...new Set(allowedMethods)].toSorted() }),

@@ -1,5 +1,5 @@
 /** A key-value store in the replicated state, for benchmarks and consistency tests. Disabled by default. */
-import { precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import { precondition, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { BENCH_LIMITS } from "../../../model/cluster/bench.ts";
 import type { View } from "../../../model/view.ts";
@@ -22,7 +22,7 @@ function validateEntry(key: string, value: Uint8Array): void {
   if (key.includes("\u{fffd}")) violations.push({ field: "key", message: "expected UTF-8 without U+FFFD" });
   if (value.length > BENCH_LIMITS.valueBytes)
     violations.push({ field: "value", message: `expected at most ${BENCH_LIMITS.valueBytes} bytes, not ${value.length}` });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
 }
 
 const EMPTY_BYTES = new Uint8Array(0);

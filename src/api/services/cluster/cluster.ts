@@ -1,5 +1,5 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
-import { denied, invalid, notFound, precondition, RoostError, unavailable, type Violation } from "../../../base/errors.ts";
+import { denied, invalid, notFound, precondition, RoostError, throwIfInvalid, unavailable, type Violation } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { expiresAtMs, fingerprint, fingerprints, issueCertificate, USER_TTL_MS } from "../../../cluster/certificates/ca.ts";
@@ -7,11 +7,11 @@ import { formatProblemTitle } from "../../../model/health/titles.ts";
 import { certificateFindings } from "../../../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../../../cluster/secrets/service.ts";
 import { subjectAltNames, nodeCertificateTtlMs, signNodeCertificate, handleSigningRequest } from "../../../cluster/certificates/signing.ts";
-import { formatToken, hashSecret, deriveNodeId, encodeSecret } from "../../../cluster/joining/tokens.ts";
+import { formatToken, deriveNodeId, encodeSecret } from "../../../cluster/joining/tokens.ts";
 import { type Cluster, type JoinToken, type TokenScope, trustedCas } from "../../../model/cluster/cluster.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
-import { MIN_DESTRUCTIVE_PREFIX } from "../../../base/ids.ts";
-import { formatDuration } from "../../../base/units.ts";
+import { hashSecret, MIN_DESTRUCTIVE_PREFIX } from "../../../base/ids.ts";
+import { formatDuration, HOUR_MS } from "../../../base/units.ts";
 import { latestStateBackup } from "../../../model/cluster/state-backup.ts";
 import { checkElectionTiming, checkWatchdogTiming, electionBudgetMs, maxWatchdogTimeoutMs } from "../../../model/ha/timing.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validator.ts";
@@ -57,7 +57,6 @@ import { secretsMethods, toCaChange } from "./secrets.ts";
 import { QUORUM_TIMEOUT_MS, listAlarms, listOutdatedNodes, stateMethods } from "./state.ts";
 import { nextUnackedRevision } from "./subscription.ts";
 
-const HOUR_MS = 3_600_000;
 const DEFAULT_TOKEN_MS = HOUR_MS;
 const MAX_TOKEN_MS = 7 * 24 * HOUR_MS;
 const MIN_TOKEN_MS = 1_000;
@@ -77,7 +76,7 @@ function validateJoin(request: JoinRequest__Output): void {
   if (parseAddress(request.peerAddress) === null) violations.push({ field: "peer_address", message: "expected host:port" });
   if (request.zone !== "" && !isValidName(request.zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
   violations.push(...validateLabels(request.labels, "labels"));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
 }
 
 /** A token from before the upgrade to level 5 would let its holder choose a zone and become a voter. */
@@ -295,7 +294,7 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     if (uses < 1 || uses > MAX_USES) violations.push({ field: "uses", message: `expected 1 to ${MAX_USES}, not ${uses}` });
     const { zone, voter } = request;
     if (zone !== "" && !isValidName(zone)) violations.push({ field: "zone", message: `expected ${NAME_RULE}` });
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(violations);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const cluster = requireCluster(view);
     const tooEarly = checkFeatureLevel(view, LEVEL_5, "a join token for a zone or a non-voter");

@@ -1,7 +1,7 @@
 /** Current and recent resource usage of nodes and VMs. Each node stores its own, so the others are queried. */
 import { invalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
-import { formatDuration } from "../../../base/units.ts";
+import { formatDuration, HOUR_MS } from "../../../base/units.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../../gen/roost/v1/usage.ts";
 import type { Node } from "../../../model/node/node.ts";
 import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../../model/health/usage.ts";
@@ -13,8 +13,6 @@ import { renderMetrics } from "../../metrics.ts";
 import { findNode, findVm } from "../../lookup.ts";
 import { callLimits, listClusterNodes, queryNodes } from "../../query-nodes.ts";
 import { visibleVdcs } from "../../auth/vdc-scope.ts";
-
-const HOUR_MS = 3_600_000;
 
 export const usageService: ServiceMethods<"UsageService", CallContext> = {
   async ListUsage(request, context) {

@@ -1,5 +1,5 @@
 /** Adds, removes, lists (without secrets) and tests fence devices. */
-import { asRoostError, precondition, RoostError } from "../../../base/errors.ts";
+import { asRoostError, precondition, RoostError, throwIfInvalid } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { withTimeout } from "../../../base/async/timeout.ts";
 import { sortKeys } from "../../../base/sort-keys.ts";
@@ -22,8 +22,7 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);
     const device = fromMessage(request.device);
-    for (const violations of [validateFenceDevice(device), validateFenceOptions(device)])
-      if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    for (const violations of [validateFenceDevice(device), validateFenceOptions(device)]) throwIfInvalid(violations);
     if (!request.skipValidation) await verifyDevice(context, node, device);
     await propose(context, { type: "fencing.set", nodeId: node.id, device: sealDevice(view, node.id, device) }, request.requestId);
     const after = context.store.view();
@@ -87,8 +86,7 @@ async function queryPower(context: CallContext, device: FenceDevice): Promise<"o
 
 /** Catches a misconfiguration now, rather than when the device is needed. */
 async function verifyDevice(context: CallContext, node: Node, device: FenceDevice): Promise<void> {
-  const violations = await context.hooks.fencing.validate(device, context.signal);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(await context.hooks.fencing.validate(device, context.signal));
   let power: "on" | "off";
   try {
     power = await queryPower(context, device);

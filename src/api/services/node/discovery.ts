@@ -1,4 +1,5 @@
 /** `roost node discover`: what a host has, and the command that puts each thing to use. */
+import { MIB } from "../../../base/units.ts";
 import type { HostInventory } from "../../../agent/node/discovery.ts";
 import { asRoostError } from "../../../base/errors.ts";
 import { splitHostPort, splitListen } from "../../../base/host-port.ts";
@@ -21,8 +22,6 @@ import { inspectHosts, toHostDisk } from "../storage/cluster-hosts.ts";
 
 /** `command` has the words after `roost`. */
 type Finding = Pick<HostResource, "kind" | "name" | "description"> & { sizeBytes?: number; note?: string; command?: string[] };
-
-const MIB = 2 ** 20;
 
 export const discoveryService: ServiceMethods<"DiscoveryService", CallContext> = {
   async DescribeHost(request, context) {

@@ -1,4 +1,5 @@
 /** Changes a node's address while its VMs keep running. */
+import { sleep } from "../../../base/async/sleep.ts";
 import { asRoostError, denied, invalid, precondition, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
@@ -55,7 +56,7 @@ async function retryUntilConnected(context: CallContext, run: (timeoutMs: number
       return;
     } catch (thrown) {
       if (asRoostError(thrown).fault.kind !== "unavailable" || timeLeftMs(context) < RETRY_MS || context.signal.aborted) throw thrown;
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      await sleep(RETRY_MS);
     }
   }
 }

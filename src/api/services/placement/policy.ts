@@ -1,5 +1,5 @@
 /** Lints placement policies, and manages the roles of zones. */
-import { invalid, notFound, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, notFound, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import type { PolicyFinding, Zone } from "../../../gen/roost/v1/policy.ts";
@@ -41,7 +41,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
       errors.push(...violations.map(({ field, message }) => ({ field: `drafts[${i}].${field}`, message })));
       return { ...policy, revision: 0 };
     });
-    if (errors.length > 0) throw new RoostError({ kind: "invalid", violations: errors });
+    throwIfInvalid(errors);
     const named = request.policies.map((text) => findPolicy(view, text));
     const focus = drafts.length + named.length > 0 ? [...drafts, ...named] : [...view.policies.values()].filter((policy) => policy.enabled);
     const { findings, complete } = lint(view, focus);

@@ -1,5 +1,5 @@
 /** Explains placements and runs what-if scenarios. Read-only, and uses only the serving node's state. */
-import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
 import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
@@ -73,7 +73,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       violations.push(...checked.violations.map(({ field, message }) => ({ field: `definitions[${i}].${field}`, message })));
       return [];
     });
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(violations);
     return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(asState(view), statements, models))), read: info };
   },
 
@@ -83,7 +83,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       if (value !== null && !(Number.isFinite(value) && value >= 0))
         violations.push({ field, message: `expected a non-negative number, not ${value}` });
     }
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(violations);
     const { view, info } = await readState(context, consistency);
     const options = { maxMib, maxSteps, withLocalDisks, ...(minGain === undefined ? {} : { minGain }) };
     return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };

@@ -1,6 +1,6 @@
 /** Validates a service's definition and turns it into a command. Violations are named by their keys in the service file. */
 import { createHash } from "node:crypto";
-import { RoostError, type Violation } from "../../../base/errors.ts";
+import { RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import { withDefaults } from "../../../base/rpc/rpc.ts";
 import { toYamlKey } from "../../../base/text/input-shape.ts";
 import { formatCount } from "../../../base/text/plural.ts";
@@ -62,7 +62,7 @@ export function buildApplyCommand(
     "roles",
     `expected at most ${SERVICE_LIMITS.members} members in all, not ${most}`,
   );
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was changed");
+  throwIfInvalid(violations, "nothing was changed");
   const candidates = command.spec.roles.map(({ definition }) => ({ id: "", definition }));
   const replacements = before === undefined ? [] : warnReplacements(before, command.spec.roles);
   const warnings = [...replacements, ...warnUnknownBridges(view, candidates), ...warnIgnoredPolicies(view, candidates)];

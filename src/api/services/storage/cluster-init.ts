@@ -3,7 +3,7 @@ import { MIN_DISK_BYTES } from "../../../agent/ceph/disks.ts";
 import { invalid, precondition, RoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatCount } from "../../../base/text/plural.ts";
-import { formatBytes } from "../../../base/units.ts";
+import { formatBytes, MIB } from "../../../base/units.ts";
 import { sealSecret } from "../../../cluster/secrets/vault.ts";
 import type { AddStorageDisksRequest__Output, InitStorageResponse, StoragePlan__Output } from "../../../gen/roost/v1/storage.ts";
 import { parseCidr } from "../../../model/network/ipv4.ts";
@@ -20,8 +20,6 @@ import { inspectHosts, listHosts } from "./cluster-hosts.ts";
 import { StoragePlanner } from "./cluster-plan.ts";
 
 type DiskRequest = Pick<AddStorageDisksRequest__Output, "disks" | "nodes" | "wipe" | "fileSizeBytes">;
-
-const MIB = 2 ** 20;
 
 export const initMethods: Pick<ServiceMethods<"StorageService", CallContext>, "InitStorage" | "AddStorageDisks"> = {
   async InitStorage(request, context) {

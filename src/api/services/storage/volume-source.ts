@@ -1,5 +1,5 @@
 /** Parses the source of a new volume: a file on a node, a URL or an upload. */
-import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import { isPrintable } from "../../../base/text/sanitize.ts";
 import { findPluginScheme, isUrlSource, parseUploadSource, type Volume } from "../../../model/storage/volume.ts";
 import type { View } from "../../../model/view.ts";
@@ -48,7 +48,7 @@ function validateSource(source: string, checksum: string): void {
     });
   if (isFile(source) && checksum !== "") violations.push({ field: "checksum", message: "is not supported for a file on a node" });
   violations.push(...validateChecksum(checksum));
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(violations);
 }
 
 export function validateChecksum(checksum: string): Violation[] {

@@ -1,5 +1,5 @@
 /** Imports existing VMs from a node's hypervisor into the cluster. */
-import { RoostError, type Violation } from "../../../base/errors.ts";
+import { RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import type { UnmanagedDefinition } from "../../../hypervisor/driver.ts";
 import { findHostDependencies } from "../../../hypervisor/libvirt/xml/host-specific.ts";
@@ -43,7 +43,7 @@ export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "Adopt
       ...createViewValidator(view, node)(definition),
       ...((await checkDisksOnNode(context, node, [definition]))[0] ?? []),
     ];
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
+    throwIfInvalid(violations, UNCHANGED_HINT);
     const notes = [...checkMacs(view, [{ id: found.id, definition }], UNCHANGED_HINT), ...listImportNotes(found, node)];
     const vm = { id: found.id, definition, hold: false, nodeId: node.id, power: "off" as const, hardware: found.hardware };
     await propose(context, { type: "vm.create", vms: [vm] }, requestId);
@@ -106,7 +106,7 @@ function buildDefinition(view: View, node: Node, found: UnmanagedDefinition, nam
     });
     return [];
   });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
+  throwIfInvalid(violations, UNCHANGED_HINT);
   const isBound = bound.length > 0;
   return {
     name,

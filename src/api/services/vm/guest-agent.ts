@@ -1,7 +1,7 @@
 /** Guest agent calls. The serving node checks permissions and forwards the call to the VM's node. */
 import { findDriver } from "../../../hypervisor/drivers.ts";
 import type { Guest } from "../../../agent/guest-agents/guest.ts";
-import { invalid, precondition, RoostError } from "../../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { QUIESCE_MS, quiescedUntilMs } from "../../../model/vm/guest-agent.ts";
@@ -26,7 +26,7 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     const place = await locateGuest(context, name);
     requireAccount(place.vm, user);
     const violations = validateGuestPassword(password);
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(violations);
     const done = callGuest(context, place, {
       local: (guest) => guest.setPassword(user, password),
       remote: (client, vm, limits) => client.call("GuestService", "SetGuestPassword", { vm, user, password }, limits),
@@ -39,8 +39,7 @@ export const guestService: ServiceMethods<"GuestService", CallContext> = {
     const place = await locateGuest(context, name);
     requireAccount(place.vm, user);
     const keys = sshKeys.map((key) => key.trim());
-    const violations = keys.length === 0 ? [{ field: "ssh-keys", message: "expected at least one key" }] : validateSshKeys(keys);
-    if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+    throwIfInvalid(keys.length === 0 ? [{ field: "ssh-keys", message: "expected at least one key" }] : validateSshKeys(keys));
     const done = callGuest(context, place, {
       local: (guest) => guest.changeKeys(user, { keys, remove }),
       remote: (client, vm, limits) => client.call("GuestService", "ChangeGuestKeys", { vm, user, sshKeys, remove }, limits),

@@ -1,7 +1,7 @@
 /** UpdateVm: replaces a VM's definition. */
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
 import { createDefaultNic } from "../../../model/vm/validate-nics.ts";
-import { invalid, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { UpdateVmRequest__Output, UpdateVmResponse } from "../../../gen/roost/v1/vm.ts";
 import { validateDefinition } from "../../../model/vm/validate.ts";
 import { isImageCopy } from "../../../model/vm/validate-disks.ts";
@@ -48,7 +48,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const violations = await validateNewDisks(context, view, vm, candidate.definition);
   // Callers who may not use a file must not learn whether it exists.
   if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, UNCHANGED_HINT);
+  throwIfInvalid(violations, UNCHANGED_HINT);
   const removed = vm.definition.disks
     .map(({ target }) => target)
     .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));

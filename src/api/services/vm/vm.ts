@@ -1,5 +1,5 @@
 /** Virtual machines. Definitions are checked completely before anything is proposed. */
-import { invalid, precondition, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { sha512Crypt } from "../../../base/crypto/sha512-crypt.ts";
 import { validateGuestPassword, withPasswordHash } from "../../../model/vm/cloud-init.ts";
@@ -51,8 +51,7 @@ import { expandUserData } from "../../../model/vm/stored-user-data.ts";
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
   if (password === "") return request;
-  const violations = validateGuestPassword(password);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateGuestPassword(password));
   // Hashing blocks the main thread for tens of milliseconds, and any tenant can request it.
   const hash = await runPacedOnce(context, () => sha512Crypt(password));
   return { ...request, definitions: definitions.map((definition) => withPasswordHash(definition, hash)) };
@@ -255,11 +254,11 @@ function toCreateResponse({ identity }: CallContext, view: View, { ids = [], tas
 }
 
 /** @param errors one list per definition in the request */
-function throwIfInvalid(errors: readonly Violation[][]): void {
+function rejectInvalidDefinitions(errors: readonly Violation[][]): void {
   const violations = errors.flatMap((own, i) =>
     own.map(({ field, message }) => ({ field: errors.length === 1 ? field : `definitions[${i}].${field}`, message })),
   );
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations }, "nothing was created");
+  throwIfInvalid(violations, "nothing was created");
 }
 
 /** Previews a create. Errors that only the nodes can detect are reported like any others. */
@@ -270,7 +269,7 @@ async function dryRunCreate(
   request: CreateVmRequest__Output,
 ): Promise<CreateVmResponse> {
   const { vms, state, faults, unknown } = await planCreate(context, asState(context.store.view()), command);
-  throwIfInvalid(faults);
+  rejectInvalidDefinitions(faults);
   const judge = createHaEvaluator(state);
   // The real request gets other ids for its new volumes.
   const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
@@ -347,7 +346,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
       const violations = await precheckDisks(context, view, definitions, only);
       // Callers who may not use a file must not learn whether it exists.
       if (violations.some((own) => own.length > 0)) requireInVdcs(context.identity, view, { command, what: "CreateVm" });
-      throwIfInvalid(violations);
+      rejectInvalidDefinitions(violations);
     }
     const result = await propose(context, command, request.requestId);
     return { ...toCreateResponse(context, context.store.view(), result), warnings };

@@ -1,4 +1,5 @@
 /** roost cluster rotate-ca. */
+import { sleep } from "../../../base/async/sleep.ts";
 import { RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/format-list.ts";
 import type { CaRotation__Output } from "../../../gen/roost/v1/cluster.ts";
@@ -93,7 +94,7 @@ async function follow(
     const text = `the CA is ${formatCaRotation(change)}`;
     if (text !== lastPrinted) io.err(`${text}\n`);
     lastPrinted = text;
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
     change = (await call("ClusterService", "GetCluster", {})).caRotation;
   }
 }

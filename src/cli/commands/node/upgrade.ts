@@ -1,4 +1,5 @@
 /** roost upgrade: upgrades this host, or all nodes one at a time. */
+import { sleep } from "../../../base/async/sleep.ts";
 import { CONFIG_RULES } from "../../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../../base/errors.ts";
 import { fetchAllPages } from "../../../base/pagination.ts";
@@ -224,7 +225,7 @@ async function waitForHealthy(session: Session, client: RpcClient, away: readonl
         missing === undefined ? "the cluster is not responding" : `lost contact with ${formatList(missing)}`,
         "the upgrade has stopped; when all nodes are ready, run the same command to resume it",
       );
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }
 
@@ -239,7 +240,7 @@ async function upgradeOne({ io }: Session, { client, release, planned: { sha256 
     if (upgrade?.phase === "failed") throw unavailable(upgrade.reason, upgrade.hint);
     if (io.nowMs() > endMs) throw new RoostError({ kind: "timeout", what: "the upgrade", afterMs: UPGRADE_TIMEOUT_MS });
     if (io.signal.aborted) throw unavailable("interrupted; this node's upgrade continues in the background");
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await sleep(POLL_MS);
   }
 }
 

@@ -2,7 +2,7 @@
 import { readFile, stat } from "node:fs/promises";
 import { Option } from "commander";
 import { type DefinitionInput, readDefinition } from "../../../model/vm/definition-format.ts";
-import { invalid, notFound, RoostError, type Violation } from "../../../base/errors.ts";
+import { invalid, notFound, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
 import { formatCount } from "../../../base/text/plural.ts";
 import { validateGuestPassword } from "../../../model/vm/cloud-init.ts";
@@ -252,8 +252,7 @@ async function readUserData(session: Session, path: string): Promise<string> {
 /** Hashed here rather than by the API, so that the password never leaves this machine. */
 async function hashPassword({ io }: Session, given: string | true): Promise<string> {
   const password = given === true ? await readNewPassword(io, "Password for the guest user: ") : given;
-  const violations = validateGuestPassword(password);
-  if (violations.length > 0) throw new RoostError({ kind: "invalid", violations });
+  throwIfInvalid(validateGuestPassword(password));
   const { sha512Crypt } = await import("../../../base/crypto/sha512-crypt.ts");
   return sha512Crypt(password);
 }

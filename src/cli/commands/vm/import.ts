@@ -149,9 +149,9 @@ async function runImport(io: Io, command: RoostCommand, handlers: Handlers, requ
   }
   await withSession(io, command, async (given) => {
     const session = options.timeout === undefined ? { ...given, waitMs: WAIT_TIMEOUT_MS } : given;
-    const isInPlace =
+    const needsNoUpload =
       !isLocal || (checksum === "" && (await resolveTarget(io, options)).tls === undefined && (await canNodeRead(session, request)));
-    if (isInPlace) return await startImport(session, request, options.wait === true);
+    if (needsNoUpload) return await startImport(session, request, options.wait === true);
     const local = await readLocal();
     // This reports a missing network or a name conflict before gigabytes are sent.
     const { plans } = await validate(session, request, local);

@@ -6,7 +6,7 @@ import { basename, dirname, join, resolve } from "node:path";
 import { forEachConcurrently, Semaphore } from "../../../base/async/concurrency.ts";
 import { SerialQueue } from "../../../base/async/serial-queue.ts";
 import { asRoostError, nullIfMissing, RoostError, unavailable } from "../../../base/errors.ts";
-import { syncDir } from "../../../base/files/atomic-write.ts";
+import { syncPath } from "../../../base/files/atomic-write.ts";
 import { errorCode } from "../../dir/errors.ts";
 import { type Backend, type Content, HEADER_KEY, type ObjectInfo, TEMPORARY_PREFIX } from "./backend.ts";
 
@@ -48,7 +48,7 @@ export class DirBackend implements Backend {
     return this.#run(async () => {
       await mkdir(this.#root, { recursive: true, mode: 0o700 });
       const isEmpty = (await readdir(this.#root)).every((name) => name.startsWith(".") || name === "lost+found");
-      if (isEmpty) await syncDir(dirname(this.#root)).catch(() => {}); // the parent may not be readable
+      if (isEmpty) await syncPath(dirname(this.#root)).catch(() => {}); // the parent may not be readable
       return isEmpty;
     });
   }
@@ -148,7 +148,7 @@ export class DirBackend implements Backend {
     return this.#syncs.run(() =>
       forEachConcurrently([...this.#unsyncedDirs], CALLS_PER_STORE, async (dir) => {
         this.#unsyncedDirs.delete(dir);
-        await this.#run(() => syncDir(join(this.#root, dir))).catch((error: unknown) => {
+        await this.#run(() => syncPath(join(this.#root, dir))).catch((error: unknown) => {
           this.#unsyncedDirs.add(dir);
           throw error;
         });

@@ -2,7 +2,7 @@
 import { useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { formatCount } from "../../../base/text/plural.ts";
-import { formatBytes, formatMib } from "../../../base/units.ts";
+import { DAY_MS, formatBytes, formatMib } from "../../../base/units.ts";
 import type { DrainNodeResponse__Output, DrainStep__Output, GetNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { singleNodeScenarios, type Forecast, useForecasts } from "../../view-models/forecasts.ts";
 import { describeDrain, formatLabels, formatRole, isNodeDown, isStuck, nodeBadge } from "../../view-models/node-state.ts";
@@ -17,8 +17,6 @@ import { hasQuorum, hasRole, type Node, nodes, PERIODIC, useQuery, type VmRow, v
 import { compareNames, formatSeconds, formatTime } from "../../format/text.ts";
 import { formatCopyEstimate } from "../../../model/storage/pool.ts";
 import { NodeStorageDisks } from "../storage/cluster.tsx";
-
-const DAY_MS = 86_400_000;
 
 export function NodePage({ name }: { name: string }): JSX.Element {
   const node = nodes.value.find((one) => one.name === name || one.id === name);
