@@ -115,9 +115,12 @@ export function formatTask(io: Io, task: Task__Output): string {
 
 export function formatWait(io: Io, task: Task__Output, wait: Task__Output["waits"][number]): string {
   const name = wait.kind === "members" ? undefined : task.jobs.find((job) => job.path === wait.path)?.name;
-  const left = wait.untilMs - io.nowMs();
-  const until = wait.untilMs > 0 && left > 0 ? ` (${formatElapsed(left)} left)` : "";
-  return `${name === undefined ? "" : `${name}: `}${wait.text}${until}`;
+  return `${name === undefined ? "" : `${name}: `}${formatWaitReason(io, wait)}`;
+}
+
+function formatWaitReason(io: Io, { text, untilMs }: Task__Output["waits"][number]): string {
+  const left = untilMs - io.nowMs();
+  return untilMs > 0 && left > 0 ? `${text} (${formatElapsed(left)} left)` : text;
 }
 
 /** The task's progress on one line, for lists and `--wait`. */
@@ -128,9 +131,11 @@ export function formatTaskLine(io: Io, task: Task__Output): string {
   const doing = open.map((job) => {
     const progress = formatProgress(job);
     const verb = job.state === "undo-sent" ? `rolling back ${job.name}` : job.name;
-    return `${verb}${job.node === "" ? "" : ` on ${job.node}`}${progress === "" ? "" : ` (${progress})`}`;
+    const line = `${verb}${job.node === "" ? "" : ` on ${job.node}`}${progress === "" ? "" : ` (${progress})`}`;
+    const wait = task.waits.find(({ kind, path, text }) => kind === "storage" && path === job.path && text !== "");
+    return wait === undefined ? line : `${line}: ${formatWaitReason(io, wait)}`;
   });
-  const waits = task.waits.filter((wait) => wait.kind !== "worker").map((wait) => formatWait(io, task, wait));
+  const waits = task.waits.filter(({ kind }) => kind !== "worker" && kind !== "storage").map((wait) => formatWait(io, task, wait));
   return `${task.state}${[...doing, ...waits].length === 0 ? "" : `: ${[...doing, ...waits].join("; ")}`}`;
 }
 
