@@ -56,7 +56,8 @@ t.test("an rbd pool", { skip: cephMissing || (await labSkipReason()) }, async (t
     await roost("vm migrate web --node n2 --wait");
     await cluster.waitForOutput(n2, "web");
     await roost("vm suspend web --wait");
-    t.equal(await n2.must(`ls ${n2.dataDir}/staging`), "", "the memory is in the pool only");
+    // The node deletes its copy only after the cluster has recorded the suspend.
+    await waitFor("the memory to be in the pool only", async () => (await n2.must(`ls ${n2.dataDir}/staging`)) === "", SOON_MS);
     await roost("vm resume web --node n1 --wait");
     await cluster.waitForOutput(n1, "web");
     t.notOk(((await readSerial(n1, "web"))?.foundN ?? 0) > 0, "the guest has not booted again");
