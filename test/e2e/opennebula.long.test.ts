@@ -84,11 +84,11 @@ t.test("the example files", { skip: await labSkipReason() }, async (t) => {
   });
 });
 
-t.test("onevm migrate moves a running guest to the host with that ID", { skip: await labSkipReason() }, async (t) => {
+t.test("onevm migrate moves a running guest without a reboot", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "onevm-migrate", 2);
   const [web] = await cluster.createGuests(["web"]);
   const target = (await cluster.nodes()).find(({ name }) => name !== web!.node)!;
-  await cluster.must(["onevm", "migrate", String(web!.number), String(target.number), "--wait"]);
+  await cluster.must(["onevm", "migrate", String(web!.number), target.name, "--wait"]);
   t.equal(cluster.qemu(web!.id).node.name, target.name);
-  t.equal((await cluster.waitForMarks(cluster.node(target.name), "web")).boots, 0, "the guest did not boot");
+  t.match(await cluster.waitForMarks(cluster.node(target.name), "web"), { boots: 1, foundN: 0 }, "it is still in its first boot");
 });

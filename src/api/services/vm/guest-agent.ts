@@ -1,7 +1,7 @@
 /** Guest agent calls. The serving node checks permissions and forwards the call to the VM's node. */
 import { findDriver } from "../../../hypervisor/drivers.ts";
 import type { Guest } from "../../../agent/guest-agents/guest.ts";
-import { invalid, precondition, RoostError, throwIfInvalid } from "../../../base/errors.ts";
+import { invalid, precondition, type RoostError, throwIfInvalid } from "../../../base/errors.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { QUIESCE_MS, quiescedUntilMs } from "../../../model/vm/guest-agent.ts";
