@@ -71,7 +71,7 @@ async function main(): Promise<void> {
     await node.must(`ip link delete dev "$(virsh -q domiflist ${id} | awk '{ print $1; exit }')"`);
     // With the old entry the node would send SYNs to a guest that still boots, and wait longer after each.
     await node.must(`ip neighbour flush to ${ip}`);
-    const copy = `qemu-img convert -f raw -O qcow2 ${diskPath} ${disk}; qemu-img resize ${disk} 20G`;
+    const copy = `qemu-img convert -f raw -O qcow2 ${diskPath} ${disk}; qemu-img resize ${disk} 20G; chown libvirt-qemu ${disk}`;
     const [beganMs = 0, ...after] = await timed(copy, `virsh create ${xml}`, greets(ip));
     const [made = 0, runs = 0, greeted = 0] = after.map((ms) => ms - beganMs);
     await node.must(`virsh destroy bare && rm ${disk}`);

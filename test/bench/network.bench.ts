@@ -34,6 +34,11 @@ function report(what: string, values: readonly number[]): void {
   process.stdout.write(`${what.padEnd(50)} ${sorted[sorted.length >> 1]}  (${sorted[0]} to ${sorted.at(-1)})\n`);
 }
 
+/** Stands in for DNS: node `n7` is 10.99.0.7. */
+function toAddress(host: string): string {
+  return `10.99.0.${host.slice(1)}`;
+}
+
 async function reconcile(site: Site): Promise<void> {
   const log = CommandLog.withNodes(NODES, { level: PROGRAM_LEVEL, bridges: ["roost1"], memoryMib: 2 ** 20 });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
@@ -44,7 +49,9 @@ async function reconcile(site: Site): Promise<void> {
   const underlay = { own: "10.99.0.1", others: Array.from({ length: NODES - 1 }, (_, i) => `10.99.0.${i + 2}`) };
   const pass = async (fullResync: boolean): Promise<number> => {
     const startMs = performance.now();
-    const problems = await site.fabrics[0]!.apply({ ...desiredNetworks(log.state, "n1"), underlay }, fullResync);
+    const wanted = desiredNetworks(log.state, "n1");
+    const restricted = (wanted.restricted ?? []).map((group) => ({ ...group, addresses: group.addresses.map(toAddress) }));
+    const problems = await site.fabrics[0]!.apply({ ...wanted, restricted, underlay }, fullResync);
     if (problems.size > 0) throw new Error([...problems.values()].join("; "));
     return performance.now() - startMs;
   };
@@ -62,7 +69,7 @@ async function reconcile(site: Site): Promise<void> {
   await rounds("a VM is created on another node", 2);
   process.stdout.write(`    rules, interfaces and VXLAN entries here: ${before === (await kernel()) ? "unchanged" : "CHANGED"}\n`);
   await rounds("a VM is created on this node", 1);
-  await rounds("the look at the host, every 30 s", null);
+  await rounds("the full resync, every 30 s", null);
   await site.clear();
 }
 
@@ -86,7 +93,7 @@ async function changeFirewalls(site: Site, nodes: number): Promise<void> {
   for (let i = 0; i < FIREWALLS; i++) log.ok({ type: "resource.create", kind: "firewall", spec: toSpec(i, 80) });
   const fabric = site.fabrics[0]!;
   const store = { view: () => log.state, subscribe: () => () => {} } as unknown as Store;
-  const resolve = (host: string): Promise<string[]> => Promise.resolve([`10.99.0.${host.slice(1)}`]);
+  const resolve = (host: string): Promise<string[]> => Promise.resolve([toAddress(host)]);
   const reconciler = new NetworkReconciler({ nodeId: "n1", store, fabric, resolve, clock: systemClock, log: silentLogger });
   await reconciler.applied();
   const times: number[] = [];

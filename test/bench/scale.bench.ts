@@ -4,6 +4,7 @@
  * `npm run bench -- scale`. 1,000 nodes, 10,000 VMs, 100,000 small rows as leases of addresses are, and all that the settings keep of finished tasks,
  * answers and decisions. The nodes are rows whose hosts answer nothing, so this says what the state costs, not what a thousand agents do.
  */
+import "../support/real/private-network.ts";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

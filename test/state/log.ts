@@ -40,12 +40,14 @@ export class CommandLog {
   /** Of the entries to come. */
   term = 1;
   nowMs = 1_000_000;
+  /** The voter that proposes users' commands. */
+  proposer = "n1";
   #requests = 0;
 
   apply(command: Command, said: Said = {}): ApplyResult {
     const envelope: Envelope = {
       requestId: said.requestId ?? nodeRequestId(this.state.index, `r${++this.#requests}`),
-      origin: said.origin ?? "n1",
+      origin: said.origin ?? this.proposer,
       atMs: this.nowMs,
       actor: said.actor ?? (said.origin === undefined ? "user:test" : `node:${said.origin}`),
       term: said.term ?? 0,

@@ -23,6 +23,7 @@ export async function enlarge(from: string, to: string, { nodes, vms, rows }: Si
   const log = new CommandLog();
   log.state = state;
   log.term = head.term;
+  log.proposer = [...state.nodes.values()].find(({ role }) => role === "voter")!.id;
   log.nowMs = Date.now() - 3_600_000;
   // Their names are wanted again by the agents that begin with this state.
   for (const node of state.nodes.values()) state.write({ table: "nodes", key: node.id, row: { ...node, name: `old-${node.name}` } });
