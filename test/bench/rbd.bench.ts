@@ -4,11 +4,11 @@
  * `npm run bench -- rbd [ROUNDS] [MIB]`, as root. The two alternate, and their medians are compared. Without KVM, emulation hides small differences.
  */
 import { randomUUID } from "node:crypto";
-import { existsSync } from "node:fs";
 import { copyFile, readFile, rm, writeFile } from "node:fs/promises";
 import { loadavg } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
+import { probeAcceleration } from "../../src/hypervisor/libvirt/kvm-probe.ts";
 import { ensureGuest, guestCmdline } from "../../scripts/guest.ts";
 import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
@@ -25,7 +25,9 @@ const sizeMib = Number(process.argv[3] ?? 256);
 /** The data is kept in the root file system, which may take half of it. */
 const MEMORY_MIB = 2 * sizeMib + 256;
 const RUN_TIMEOUT_MS = 600_000;
-const acceleration = existsSync("/dev/kvm") ? "kvm" : "tcg";
+// Inside a VM, /dev/kvm may exist and still not work.
+const { kvm } = await probeAcceleration({ emulatorPath: "qemu-system-x86_64", arch: "x86_64", timeoutMs: 30_000, log: silentLogger });
+const acceleration = kvm ? "kvm" : "tcg";
 
 /** Arguments of dd. */
 const WORKLOADS = {
