@@ -5,7 +5,7 @@
  * answers and decisions. The nodes are rows whose hosts answer nothing, so this says what the state costs, not what a thousand agents do.
  */
 import "../support/real/private-network.ts";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
@@ -13,7 +13,7 @@ import { waitFor } from "../../scripts/lab/wait.ts";
 import { daemonEnvironment } from "../../src/base/process/environment.ts";
 import { fetchAllPages } from "../../src/base/pagination.ts";
 import { createClient, type RpcClient } from "../../src/base/rpc/client.ts";
-import { BenchAgents } from "../support/real/bench-agents.ts";
+import { BenchAgents, type StateBackup } from "../support/real/bench-agents.ts";
 import { median, rssMb } from "./etcd/measure.ts";
 import { enlarge } from "./scale/state.ts";
 
@@ -31,11 +31,15 @@ type Results = Map<string, number>;
 const folder = await mkdtemp(join(tmpdir(), "roost-bench-scale-"));
 try {
   const backup = join(folder, "small");
-  const small = await measured(undefined, (agents) => agents.cli("n1", "state", "backup", backup));
+  const keyPath = join(folder, "recovery-key");
+  const small = await measured(undefined, async (agents) => {
+    await writeFile(keyPath, await agents.cli("n1", "cluster", "recovery-key", "create", "--yes"), { mode: 0o600 });
+    await agents.cli("n1", "state", "backup", backup);
+  });
   const large = join(folder, "large");
   const tables = Object.entries(await enlarge(backup, large, SIZE)).filter(([, rows]) => rows > 0);
   console.log(tables.map(([table, rows]) => `${rows} ${table}`).join(", "));
-  const results = await measured(large);
+  const results = await measured({ path: large, keyPath });
   console.log(`${"".padEnd(44)}${"new".padStart(10)}${"large".padStart(10)}`);
   const cell = (value: number | undefined): string => (value === undefined ? "" : value.toFixed(value < 100 ? 1 : 0)).padStart(10);
   for (const [what, value] of results) console.log(`${what.padEnd(44)}${cell(small.get(what))}${cell(value)}`);
@@ -43,7 +47,7 @@ try {
   await rm(folder, { recursive: true, force: true });
 }
 
-async function measured(backup?: string, first?: (agents: BenchAgents) => Promise<unknown>): Promise<Results> {
+async function measured(backup?: StateBackup, first?: (agents: BenchAgents) => Promise<unknown>): Promise<Results> {
   const results: Results = new Map();
   const timed = async (what: string, run: () => Promise<unknown>): Promise<void> => {
     const startMs = performance.now();

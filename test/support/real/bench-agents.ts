@@ -33,6 +33,12 @@ export interface Gaps {
   p99Ms: number;
 }
 
+export interface StateBackup {
+  path: string;
+  /** The file with the recovery key that decrypts its secrets. */
+  keyPath: string;
+}
+
 export class BenchAgents {
   readonly root: string;
   readonly #agents = new Map<string, ChildProcess>();
@@ -43,12 +49,13 @@ export class BenchAgents {
     this.#env = extra;
   }
 
-  /** Three voters, with the Bench service switched on. `extra`: environment of an agent. `backup`: a file whose state they begin with. */
-  static async create(extra: (name: string) => Record<string, string> = () => ({}), backup?: string): Promise<BenchAgents> {
+  /** Three voters, with the Bench service switched on. `extra`: environment of an agent. `backup`: the state that they begin with. */
+  static async create(extra: (name: string) => Record<string, string> = () => ({}), backup?: StateBackup): Promise<BenchAgents> {
     const agents = new BenchAgents(await mkdtemp(join(tmpdir(), "roost-bench-agents-")), extra);
     try {
       const place = ["--name", "n1", "--listen", `127.0.0.1:${await findFreePorts()}`];
-      if (backup !== undefined) await agents.cli("n1", "state", "restore", backup, ...place, "--yes");
+      if (backup !== undefined)
+        await agents.cli("n1", "state", "restore", backup.path, "--recovery-key-file", backup.keyPath, ...place, "--yes");
       agents.start("n1", "up", ...place);
       await waitFor("n1", async () => (await agents.cli("n1", "node", "list").catch(() => "")).includes("ready"), 90_000);
       await agents.cli("n1", "settings", "set", "bench.enabled", "true");
