@@ -53,3 +53,17 @@ t.test("XFS or btrfs is recommended for pools with VM disks and without reflinks
   t.match(recommend(false, "web"), [{ code: "no-reflink", do: /XFS or btrfs/ }]);
   t.same([...recommend(true, "web"), ...recommend(false, null)], []);
 });
+
+t.test("other work runs between the connections to the nodes", async (t) => {
+  const cluster = await testCluster(3);
+  const { hooks } = cluster.server;
+  const inspectRemote = hooks.inspectRemote.bind(hooks);
+  const events: string[] = [];
+  hooks.inspectRemote = (...args) => {
+    events.push("connect");
+    setImmediate(() => events.push("other work"));
+    return inspectRemote(...args);
+  };
+  await doctorService.Diagnose({}, cluster.as());
+  t.same(events.slice(0, 3), ["connect", "other work", "connect"]);
+});

@@ -33,6 +33,8 @@ export async function enlarge(from: string, to: string, { nodes, vms, rows }: Si
     const place = { apiAddress: `${address}:7710`, peerAddress: `${address}:7711` };
     log.join(id, { name: `host${i}`, zone: `zone${i % 10}`, level: PROGRAM_LEVEL, ...place });
     log.hello(id, { cpus: 32, memoryMib: 262_144, pools: [], level: PROGRAM_LEVEL });
+    // The hello reports made-up host names, which the agents would keep trying to resolve.
+    state.write({ table: "nodes", key: id, row: { ...state.nodes.get(id)!, ...place } });
   }
   for (let i = 0; i < vms; i++) {
     log.nowMs += 100;

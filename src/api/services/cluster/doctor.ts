@@ -1,4 +1,5 @@
 /** `roost doctor`: inspects every node and compares the result with the replicated state. */
+import { setImmediate } from "node:timers/promises";
 import { asRoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatList } from "../../../base/text/format-list.ts";
@@ -180,17 +181,22 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   const unasked: ClusterInspection["unasked"] = [];
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
   const clocks: NodeClock[] = [];
-  await Promise.all(
-    nodes.map(async (node) => {
-      const clock = readNodeClock(context, node);
-      try {
-        inspections.push(await inspect(context, node));
-      } catch (thrown) {
-        unasked.push({ node: node.name, why: asRoostError(thrown).message });
-      }
-      clocks.push(...(await clock));
-    }),
-  );
+  const ask = async (node: Node): Promise<void> => {
+    const clock = readNodeClock(context, node);
+    try {
+      inspections.push(await inspect(context, node));
+    } catch (thrown) {
+      unasked.push({ node: node.name, why: asRoostError(thrown).message });
+    }
+    clocks.push(...(await clock));
+  };
+  const asked: Promise<void>[] = [];
+  for (const node of nodes) {
+    asked.push(ask(node));
+    // Opening a node's TLS connections takes milliseconds of CPU time, so opening them all at once would stall the API.
+    await setImmediate();
+  }
+  await Promise.all(asked);
   const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
   clocks.sort((a, b) => (a.node < b.node ? -1 : 1));
   inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));
@@ -212,11 +218,11 @@ async function readNodeClock(context: CallContext, node: Node): Promise<NodeCloc
 
 /** VMs on unreachable nodes, which cannot be inspected. */
 export function downFindings(view: View): Finding[] {
+  const wanted = [...view.vms.values()].filter(({ desired }) => desired.power === "on");
+  const vmsByNode = Map.groupBy(wanted, ({ claim, homeNodeId }) => claim?.nodeId ?? homeNodeId);
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
-    const names = [...view.vms.values()]
-      .filter(({ claim, homeNodeId, desired }) => desired.power === "on" && (claim?.nodeId ?? homeNodeId) === node.id)
-      .map(({ definition }) => definition.name);
+    const names = (vmsByNode.get(node.id) ?? []).map(({ definition }) => definition.name);
     if (names.length === 0) return [];
     const subject = names.length === 1 ? "vm" : "VMs";
     const what = `node ${node.name} is ${node.state}`;
