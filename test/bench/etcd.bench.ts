@@ -12,6 +12,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { setTimeout as sleep } from "node:timers/promises";
 import { coreEntriesPerSecond } from "./etcd/core.ts";
 import { cpuMs, failover, load, type Load, median, prepare, rssMb } from "./etcd/measure.ts";
 import { type Members, type RoostMembers, startEtcd, startRoost, type Timing } from "./etcd/members.ts";
@@ -294,10 +295,6 @@ async function fill(binary: string, members: Members, rows: number, size: number
     });
     written += ops;
   }
-}
-
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 async function main(): Promise<void> {

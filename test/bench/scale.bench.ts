@@ -9,6 +9,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
+import { setTimeout as sleep } from "node:timers/promises";
 import { waitFor } from "../../scripts/lab/wait.ts";
 import { daemonEnvironment } from "../../src/base/process/environment.ts";
 import { fetchAllPages } from "../../src/base/pagination.ts";
@@ -129,8 +130,4 @@ async function writes(agents: BenchAgents, name: string): Promise<void> {
       () => false,
     );
   await waitFor(`${name} to write`, put, 60_000, { everyMs: 10 });
-}
-
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
