@@ -44,6 +44,7 @@ const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "inspectRemote",
   "inspectStorageHost",
   "nodeClient",
+  "readRemoteClock",
   "upgrades.plan",
   "checkHostPort",
   "checkPoolPath",

@@ -1,4 +1,5 @@
 import t from "tap";
+import { dryRun } from "../../../src/api/dry-run.ts";
 import { doctorService } from "../../../src/api/services/cluster/doctor.ts";
 import { reflinkHints } from "../../../src/model/health/repairs.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
@@ -66,4 +67,18 @@ t.test("other work runs between the connections to the nodes", async (t) => {
   };
   await doctorService.Diagnose({}, cluster.as());
   t.same(events.slice(0, 3), ["connect", "other work", "connect"]);
+});
+
+t.test("a dry run of a repair inspects the other nodes", async (t) => {
+  const cluster = await testCluster(3);
+  const result = await dryRun(cluster.as(), "Repair", (context) => doctorService.Repair({ repairs: [] }, context));
+  t.same([result.response, result.skipped], [{ repairs: [] }, []]);
+});
+
+t.test("an unexpected error while asking a node fails the request instead of the process", async (t) => {
+  const cluster = await testCluster(3);
+  cluster.server.hooks.readRemoteClock = () => {
+    throw new Error("unexpected");
+  };
+  await t.rejects(async () => await doctorService.Diagnose({}, cluster.as()), /unexpected/);
 });

@@ -3,6 +3,7 @@ import { setImmediate } from "node:timers/promises";
 import { asRoostError } from "../../../base/errors.ts";
 import type { ServiceMethods } from "../../../base/rpc/rpc.ts";
 import { formatList } from "../../../base/text/format-list.ts";
+import { SerialQueue } from "../../../base/async/serial-queue.ts";
 import { sleep } from "../../../base/async/sleep.ts";
 import { certificateFindings } from "../../../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../../../cluster/secrets/service.ts";
@@ -181,22 +182,20 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   const unasked: ClusterInspection["unasked"] = [];
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
   const clocks: NodeClock[] = [];
-  const ask = async (node: Node): Promise<void> => {
-    const clock = readNodeClock(context, node);
-    try {
-      inspections.push(await inspect(context, node));
-    } catch (thrown) {
-      unasked.push({ node: node.name, why: asRoostError(thrown).message });
-    }
-    clocks.push(...(await clock));
-  };
-  const asked: Promise<void>[] = [];
-  for (const node of nodes) {
-    asked.push(ask(node));
-    // Opening a node's TLS connections takes milliseconds of CPU time, so opening them all at once would stall the API.
-    await setImmediate();
-  }
-  await Promise.all(asked);
+  const pacer = new SerialQueue();
+  await Promise.all(
+    nodes.map(async (node) => {
+      // Opening a node's TLS connections takes milliseconds of CPU time, so opening them all at once would stall the API.
+      await pacer.run(() => setImmediate());
+      await Promise.all([
+        readNodeClock(context, node).then((clock) => clocks.push(...clock)),
+        inspect(context, node).then(
+          (inspection) => inspections.push(inspection),
+          (thrown: unknown) => unasked.push({ node: node.name, why: asRoostError(thrown).message }),
+        ),
+      ]);
+    }),
+  );
   const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
   clocks.sort((a, b) => (a.node < b.node ? -1 : 1));
   inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));
