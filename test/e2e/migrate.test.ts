@@ -53,7 +53,7 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
       await beats(after.node, "wander");
       const log = await lines(after.node, "wander");
       // What it had printed before comes with it.
-      if (to !== "") t.equal(boots(log), 1, "it went on, it did not boot again");
+      t.equal(boots(log), 1, "it went on, it did not boot again");
       t.notMatch(log, /!/, "all it wrote went through");
     }
     t.match(await cluster.json<object>(["vm", "show", "wander"]), {

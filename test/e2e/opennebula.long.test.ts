@@ -6,9 +6,10 @@ import t from "tap";
 import { ensureGuest } from "../../scripts/guest.ts";
 import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
-import { waitFor } from "../../scripts/lab/lab.ts";
+import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
+import { webAddress } from "../../src/daemon/parts/web.ts";
 import { findExample } from "../compat/opennebula/examples.ts";
-import { clusterForTest, SOON_MS } from "../support/real/e2e.ts";
+import { type Cluster, clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
 
 /** The template sets no console, so this writes to the serial port itself. It marks its disk when the power button is pressed. */
@@ -24,9 +25,28 @@ echo "PROBE $(cat /proc/cmdline) $(head -c 4 /dev/vda) swap=$(grep -c vdb /proc/
 sleep 9999
 `;
 
-const CLIENT = `import ssl, sys, xmlrpc.client
-one = xmlrpc.client.ServerProxy(sys.argv[1], context=ssl.create_default_context(cafile=sys.argv[2])).one
-print(one.vmpool.info(sys.argv[3], -2, -1, -1, -1))`;
+const CLIENT = `import json, ssl, sys, xmlrpc.client
+url, ca, method, params = sys.argv[1:]
+one = xmlrpc.client.ServerProxy(url, context=ssl.create_default_context(cafile=ca)).one
+ok, value, _ = getattr(one, method)(*json.loads(params))
+print(value) if ok else sys.exit(value)`;
+
+/** Creates an admin, and returns a function that calls the first node as that user with Python's XML-RPC client. */
+async function createXmlRpcClient(cluster: Cluster): Promise<(method: string, ...params: unknown[]) => Promise<string>> {
+  await cluster.must(["user", "create", "admin", "--role", "admin"]);
+  const session = `admin:${(await cluster.must(["user", "token", "create", "one", "--user", "admin"])).trim()}`;
+  const [first] = await cluster.json<{ apiAddress: string }[]>(["node", "list"]);
+  const [origin, ca] = [`https://${webAddress(first!.apiAddress)}`, join(cluster.lab.base, "web-ca.pem")];
+  await mustRun(cluster.node(1), ["curl", "-k", "--noproxy", "*", "-o", ca, `${origin}/ca.pem`]);
+  return (method, ...params) =>
+    mustRun(cluster.node(1), ["/usr/bin/python3", "-c", CLIENT, `${origin}/RPC2`, ca, method, JSON.stringify([session, ...params])]);
+}
+
+async function mustRun(node: LabNode, words: string[]): Promise<string> {
+  const { code, stdout, stderr } = await node.exec(words, { timeoutMs: 3 * SOON_MS });
+  if (code !== 0) throw new Error(`${words.join(" ")}: ${stderr}`);
+  return stdout;
+}
 
 t.setTimeout(900_000);
 t.test("the example files", { skip: await labSkipReason() }, async (t) => {
@@ -34,11 +54,7 @@ t.test("the example files", { skip: await labSkipReason() }, async (t) => {
   await cluster.sampler.stop();
   const node = cluster.node(1);
   const inBase = (file: string): string => join(cluster.lab.base, file);
-  const must = async (words: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await node.exec(words, { timeoutMs: 3 * SOON_MS });
-    if (code !== 0) throw new Error(`${words.join(" ")}: ${stderr}`);
-    return stdout;
-  };
+  const must = (words: string[]): Promise<string> => mustRun(node, words);
   const roost = (line: string): Promise<string> => must([...roostCommand(), ...line.split(" ")]);
   for (const bridge of ["br0", "br1"]) await must(["ip", "link", "add", bridge, "up", "type", "bridge"]);
 
@@ -59,12 +75,8 @@ t.test("the example files", { skip: await labSkipReason() }, async (t) => {
   t.match(report, `root=/dev/vda base swap=1 ${(await cluster.vm("build-1")).addresses[0]?.mac} END`);
 
   await t.test("XML-RPC is off by default", async (t) => {
-    await roost("user create ci --role admin");
-    const token = (await roost("user token create one --user ci")).trim();
-    const { apiAddress } = (JSON.parse(await roost("node list -o json")) as { apiAddress: string }[])[0]!;
-    const origin = `https://${apiAddress.replace(/\d+$/, (port) => String(Number(port) + 2))}`;
-    await must(["curl", "-k", "--noproxy", "*", "-o", inBase("web-ca.pem"), `${origin}/ca.pem`]);
-    const list = (): Promise<string> => must(["/usr/bin/python3", "-c", CLIENT, `${origin}/RPC2`, inBase("web-ca.pem"), `ci:${token}`]);
+    const call = await createXmlRpcClient(cluster);
+    const list = (): Promise<string> => call("vmpool.info", -2, -1, -1, -1);
     await t.rejects(list(), /404/);
     await roost("settings set opennebula.xmlrpc on");
     t.match(await list(), "<NAME>build-1</NAME><STATE>3</STATE><LCM_STATE>3</LCM_STATE>");
@@ -84,11 +96,21 @@ t.test("the example files", { skip: await labSkipReason() }, async (t) => {
   });
 });
 
-t.test("onevm migrate moves a running guest without a reboot", { skip: await labSkipReason() }, async (t) => {
+t.test("onevm and XML-RPC migrate a running guest without a reboot", { skip: await labSkipReason() }, async (t) => {
   const cluster = await clusterForTest(t, "onevm-migrate", 2);
   const [web] = await cluster.createGuests(["web"]);
   const target = (await cluster.nodes()).find(({ name }) => name !== web!.node)!;
   await cluster.must(["onevm", "migrate", String(web!.number), target.name, "--wait"]);
   t.equal(cluster.qemu(web!.id).node.name, target.name);
   t.match(await cluster.waitForMarks(cluster.node(target.name), "web"), { boots: 1, foundN: 0 }, "it is still in its first boot");
+
+  await cluster.must(["settings", "set", "opennebula.xmlrpc", "on"]);
+  const call = await createXmlRpcClient(cluster);
+  const host = new RegExp(`<ID>(\\d+)</ID><NAME>${web!.node}<`).exec(await call("hostpool.info"))?.[1];
+  const returnedMs = Date.now();
+  await call("vm.migrate", web!.number, Number(host), true, false, -1, 0);
+  await cluster.until("the migration back", ["web"], ({ node, state }) => node === web!.node && state === "running");
+  t.equal(cluster.qemu(web!.id).node.name, web!.node);
+  const marks = await cluster.waitForMarks(cluster.node(web!.node), "web", returnedMs);
+  t.match(marks, { boots: 1, foundN: 0 }, "it is still in its first boot");
 });

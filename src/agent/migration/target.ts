@@ -1,6 +1,5 @@
 /** The target side of a live migration. The source agent starts it, and it lasts while the cluster state lists the migration. */
 import { once } from "node:events";
-import { appendFile } from "node:fs/promises";
 import type { Duplex } from "node:stream";
 import { RoostError, asRoostError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -11,6 +10,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { NicUpHook } from "../networks/nic-scripts.ts";
 import type { Tunnels } from "../transfer/transport.ts";
+import { appendMigratedOutput } from "../vms/console/serial-output.ts";
 import { relayFromSource } from "./legacy-relay.ts";
 import { chooseStreams, MigrationWire } from "./protocol.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
@@ -32,9 +32,6 @@ export interface TargetDeps {
 }
 
 const OFFER_TIMEOUT_MS = 10_000;
-
-/** An invisible OSC sequence that follows output copied from another node, so that log readers can tell copies from local output. */
-const MIGRATED_BANNER = Buffer.from("\x1b]7701;arrived\x07");
 
 /** @param caller the node whose certificate was used for the call */
 export async function receiveMigration(deps: TargetDeps, caller: string, stream: Duplex): Promise<void> {
@@ -78,8 +75,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           const { receipt, printed = "" } = await abortable(wire.receive("receipt", timeoutMs), ended);
           // Written before the guest prints here, so that an open console continues where it left off.
           if (spec.serialLogPath !== null) {
-            const before = Buffer.concat([Buffer.from(printed, "base64"), MIGRATED_BANNER]);
-            await appendFile(spec.serialLogPath, before).catch((thrown: unknown) =>
+            await appendMigratedOutput(spec.serialLogPath, Buffer.from(printed, "base64")).catch((thrown: unknown) =>
               log.warn("failed to carry over the serial console log", { reason: asRoostError(thrown).message }),
             );
           }

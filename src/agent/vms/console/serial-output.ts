@@ -1,6 +1,6 @@
 /** Serves serial output from the log file, so all readers see the same bytes, need no buffer, and cannot block the guest. */
 import { watch } from "node:fs";
-import { type FileHandle, open, stat } from "node:fs/promises";
+import { appendFile, type FileHandle, open, stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { Notifier } from "../../../base/async/notifier.ts";
 import { RoostError, nullIfMissing } from "../../../base/errors.ts";
@@ -10,6 +10,8 @@ export const BACKLOG_BYTES = 256 * 1024;
 /** A reader whose position is lost gets one screen of earlier output, rather than everything that it has already seen. */
 const SCREEN_BYTES = 4 * 1024;
 const CHUNK_BYTES = 64 * 1024;
+/** An invisible OSC sequence that follows output copied from another node, so that log readers can tell copies from local output. */
+const MIGRATED_BANNER = Buffer.from("\x1b]7701;arrived\x07");
 
 export interface OutputOptions {
   /** Keep streaming new output until the signal aborts. */
@@ -87,6 +89,14 @@ async function* readToEnd(file: FileHandle | null, from: number): AsyncGenerator
 export async function readBacklog(path: string): Promise<Buffer> {
   await using file = await nullIfMissing(open(path, "r"));
   return await readTail((await file?.stat())?.size ?? 0, file, path);
+}
+
+/** Appends the backlog that a live migration brings from the source node, except for what this log has from the VM's last stay. */
+export async function appendMigratedOutput(path: string, backlog: Buffer): Promise<void> {
+  const tail = (await readBacklog(path)).subarray(-SCREEN_BYTES);
+  // When the VM left this node, the next one logged this tail and the banner.
+  const at = tail.length === 0 ? -1 : backlog.indexOf(Buffer.concat([tail, MIGRATED_BANNER]));
+  await appendFile(path, Buffer.concat([backlog.subarray(at < 0 ? 0 : at + tail.length), MIGRATED_BANNER]));
 }
 
 /** The last lines before this place in the file, with those of the older file if they are needed. */

@@ -2,8 +2,9 @@
 import { appendFile, mkdtemp, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { stripVTControlCharacters } from "node:util";
 import t from "tap";
-import { BACKLOG_BYTES, readBacklog, streamSerialOutput } from "../../../../src/agent/vms/console/serial-output.ts";
+import { appendMigratedOutput, BACKLOG_BYTES, readBacklog, streamSerialOutput } from "../../../../src/agent/vms/console/serial-output.ts";
 import { rotateFile } from "../../../../src/base/files/truncate.ts";
 
 type Test = Pick<typeof t, "teardown">;
@@ -88,4 +89,23 @@ t.test("a reader that lost its connection goes on behind the last bytes that it 
   t.equal(await reader(t, path, "e\ntwo\n").until("three\n"), "three\n");
   const elsewhere = await reader(t, path, "what another node's guest has printed").until("three\n");
   t.equal(elsewhere, "one\ntwo\nthree\n", "without its place it gets the last lines");
+});
+
+t.test("a VM that migrates back to a node has its output there once", async (t) => {
+  const [a, b, c] = [await logPath(t), await logPath(t), await logPath(t)];
+  const read = async (path: string): Promise<string> => stripVTControlCharacters((await readBacklog(path)).toString());
+  let [current, expected] = [a, "boot\n"];
+  await writeFile(a, expected);
+  for (const [hop, target] of [b, a, b, c, a, c, b].entries()) {
+    await appendMigratedOutput(target, await readBacklog(current));
+    t.equal(await read(target), expected, `after migration ${hop + 1}`);
+    // The guest prints nothing during one stay, and the same line during all others.
+    const line = hop === 2 ? "" : "tick\n";
+    await appendFile(target, line);
+    [current, expected] = [target, expected + line];
+  }
+  const stale = await logPath(t);
+  await writeFile(stale, "an earlier boot\n");
+  await appendMigratedOutput(stale, await readBacklog(current));
+  t.equal(await read(stale), `an earlier boot\n${expected}`);
 });
