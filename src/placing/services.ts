@@ -27,6 +27,7 @@ import type { View } from "../model/view.ts";
 import { allowedActions } from "../model/vm/lifecycle.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import type { MemberStep, ServiceStep } from "../state/service/commands.ts";
+import { isStopRefused } from "../model/storage/data-loss.ts";
 
 /** A member that has failed or stopped is left alone for this long, in addition to the backoff of its own start attempts. */
 const RESTART_DELAY_MS = 30_000;
@@ -183,7 +184,7 @@ function planShutdown(now: Situation, { role, staying }: RoleStatus): ServiceSte
 
 function planStops(now: Situation, vms: readonly MemberVm[]): ServiceStep[] {
   const isForced = ({ desired }: Vm): boolean => desired.power === "off" && desired.how === "force";
-  const running = vms.filter((vm) => !isOff(vm) && !isForced(vm) && vm.state !== "migrating");
+  const running = vms.filter((vm) => !isOff(vm) && !isForced(vm) && vm.state !== "migrating" && !isStopRefused(vm, now.nowMs));
   const isAsked = ({ member }: MemberVm): boolean => member.stoppingSinceMs !== undefined;
   const canAsk = ({ state, desired }: Vm): boolean => desired.power === "off" || allowedActions(state).includes("shutdown");
   const mustForce = (vm: MemberVm): boolean => (isAsked(vm) ? isStopOverdue(now, vm) : !canAsk(vm));

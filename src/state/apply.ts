@@ -81,6 +81,7 @@ import * as metering from "./pricing/metering.ts";
 import * as schedule from "./schedule/runs.ts";
 import { settleUserData, storeUserData } from "./vm/user-data.ts";
 import { settleSaves } from "./storage/save.ts";
+import { type Destruction, enforceConsent, findDestruction } from "./destruction.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -297,8 +298,16 @@ export function apply(state: State, envelope: Envelope, position: { index: numbe
   return applied;
 }
 
+/** What the command would destroy if it were applied now. Nothing if it would be rejected for another reason. */
+export function previewDestruction(state: State, envelope: Envelope): Destruction {
+  let found: Destruction = { losses: [], closings: [] };
+  const tx = new Transaction(state, envelope, { index: state.index + 1, term: state.term });
+  evaluateCommand(state, tx, envelope.command.type, (_tx, destruction) => void (found = destruction));
+  return found;
+}
+
 /** Computes the command's effects without committing them. A rejected command changes nothing. */
-function evaluateCommand(state: State, tx: Transaction, type: CommandType): ApplyResult {
+function evaluateCommand(state: State, tx: Transaction, type: CommandType, onDestruction = enforceConsent): ApplyResult {
   const { command } = tx.envelope;
   try {
     const notYet = checkCommandLevel(state, type);
@@ -330,6 +339,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     requireGrants(tx);
     limitFirewallRules(tx);
     requireQuotas(tx);
+    onDestruction(tx, findDestruction(tx, result));
     metering.settleMeters(tx);
     const changes = tx.changes();
     changes.push(...pruneTasks(state, changes));

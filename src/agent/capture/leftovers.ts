@@ -1,5 +1,6 @@
 /** Finds and removes what interrupted captures and crashed guests have left on this node, for `roost doctor`. */
-import type { Leftover } from "../../model/health/doctor.ts";
+import { asRoostError } from "../../base/errors.ts";
+import type { FailedCheck, Leftover } from "../../model/health/doctor.ts";
 import { listBrokenBitmaps } from "../../model/storage/bitmaps.ts";
 import { findAttachedVolume, listNodesWithPool, volumeNodeId } from "../../model/storage/volume.ts";
 import type { Vm } from "../../model/vm/vm.ts";
@@ -21,33 +22,46 @@ export class Leftovers {
     this.#deps = deps;
   }
 
-  /** Leaves out what cannot be checked now. */
-  async list(): Promise<Leftover[]> {
-    return (await this.#find()).map(({ kind, id, bytes }) => ({ kind, id, bytes }));
+  /** @param unchecked gets the searches that have failed */
+  async list(unchecked: FailedCheck[]): Promise<Leftover[]> {
+    return (await this.#find((what, error) => unchecked.push({ what, problem: asRoostError(error).message }))).map(
+      ({ kind, id, bytes }) => ({ kind, id, bytes }),
+    );
   }
 
-  /** Does nothing unless this node still finds it. */
+  /** Does nothing unless this node still finds it. Throws if it cannot tell. */
   async remove({ kind, id }: Pick<Leftover, "kind" | "id">): Promise<void> {
-    for (const found of await this.#find(id)) if (found.kind === kind) await found.remove();
+    const errors: unknown[] = [];
+    const found = (await this.#find((_what, error) => errors.push(error), id)).filter((one) => one.kind === kind);
+    if (found.length === 0 && errors.length > 0) throw errors[0];
+    for (const leftover of found) await leftover.remove();
   }
 
-  async #find(onlyId?: string): Promise<Removable[]> {
+  async #find(onError: (what: string, error: unknown) => void, onlyId?: string): Promise<Removable[]> {
     const pools = await this.#deps.pools();
     const isWanted = ({ id }: { id: string }): boolean => onlyId === undefined || id === onlyId;
     const vms = [...this.#deps.store.view().vms.values()].filter(isWanted);
-    const searches = [
-      ...[...pools.values()].filter(({ pool }) => isWanted(pool)).map((pool) => () => this.#findScratch(pool)),
-      ...vms.flatMap((vm) => [() => this.#findQuiesced(vm), () => this.#findBitmaps(vm, pools)]),
-    ];
     const found: Removable[] = [];
-    for (const search of searches) found.push(...(await search().catch(() => [])));
+    const search = (what: string, results: Promise<Removable[]>): Promise<unknown> =>
+      results.then(
+        (some) => found.push(...some),
+        (error: unknown) => onError(what, error),
+      );
+    for (const pool of pools.values())
+      if (isWanted(pool.pool)) await search(`the scratch files in pool ${pool.pool.name}`, this.#findScratch(pool));
+    for (const vm of vms) {
+      await search(`whether VM ${vm.definition.name} is quiesced`, this.#findQuiesced(vm));
+      await search(`the bitmaps of VM ${vm.definition.name}`, this.#findBitmaps(vm, pools));
+    }
     return found;
   }
 
   /** Other members may be using their files. They report them themselves. */
-  async #findScratch({ files, pool }: StoragePool): Promise<Removable[]> {
+  async #findScratch(storage: StoragePool): Promise<Removable[]> {
     const { nodeId, store } = this.#deps;
-    if (files === undefined) return [];
+    const { files, pool } = storage;
+    // A pool that is unavailable has a finding of its own.
+    if (files === undefined || !(await storage.status()).available) return [];
     const isAbandoned = (owner: string): boolean => store.view().nodes.get(owner)?.state === "removed" && this.#isResponsibleFor(pool);
     const unused = (await files.listScratch()).filter((file) => (file.nodeId === nodeId ? !file.isInUse : isAbandoned(file.nodeId)));
     if (unused.length === 0) return [];
@@ -72,7 +86,7 @@ export class Leftovers {
       if (volume === undefined || pool === undefined) continue;
       const nodeId = vm.claim?.nodeId ?? volumeNodeId(view, volume);
       const isHere = nodeId === null ? pool.pool.shared && this.#isResponsibleFor(pool.pool) : nodeId === this.#deps.nodeId;
-      if (!isHere || (await pool.stat(volume.file))?.hasBitmaps !== true) continue;
+      if (!isHere || !(await pool.status()).available || (await pool.stat(volume.file))?.hasBitmaps !== true) continue;
       const removal =
         vm.claim === null ? await checkFile(pool, volume.file) : await this.#checkOpenDisk(vm, disk.target, pool, volume.file);
       if (removal !== null) removals.push(removal);

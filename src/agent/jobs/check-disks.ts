@@ -31,8 +31,7 @@ export const checkDisksJob: JobHandler<"check-disks"> = {
 async function findReplacedDisks({ hypervisor, job }: JobContext, vm: Vm): Promise<string[]> {
   if (vm.claim === null) return [];
   const ref = { vmId: vm.id, generation: job.generation };
-  const disks = await hypervisor.withSession((call) => call("checking open disks", async (session) => await session.detachedDisks?.(ref)));
-  return (disks ?? []).map(({ target }) => target);
+  return (await hypervisor.detachedDisks(ref)).filter(({ isUnreadable }) => !isUnreadable).map(({ target }) => target);
 }
 
 async function checkDisk({ pools, view }: JobContext, vm: Vm, disk: DiskDefinition, isReplaced: boolean): Promise<DiskReport> {

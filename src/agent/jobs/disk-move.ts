@@ -6,13 +6,12 @@ import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
 import { parsePoolName } from "../../model/placement/constraints.ts";
 import { listDisksToMove } from "../../model/storage/disk-move.ts";
-import { isNvram } from "../../model/storage/nvram.ts";
 import { chooseFormat, formatVolumeLocation } from "../../model/storage/pool.ts";
-import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
+import { diskFileName, mustExist } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { View } from "../../model/view.ts";
-import { listDefinitions, type DiskDefinition, type Vm } from "../../model/vm/vm.ts";
+import { listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { diskLostError, vmOwner, requirePool, type Pools, type VolumeCall } from "../vms/disks/disks.ts";
 import { type JobHandler, requireVm } from "./handler.ts";
@@ -81,11 +80,6 @@ export async function copyDisks(
     copied.push(target);
   }
   return copied;
-}
-
-/** Other files are created at the VM's next start, in whichever pool it has then. */
-export function mustExist(view: Pick<View, "volumes">, vm: Vm, disk: DiskDefinition): boolean {
-  return !isNvram(disk) && mayHoldData(view, vm, disk) && vm.givenUp?.includes(disk.target) !== true;
 }
 
 function fileExistsError({ pool }: StoragePool, name: string): RoostError {

@@ -23,7 +23,7 @@ import type { BackupExports } from "../restore/exports.ts";
 
 /** What the node offers to every job. */
 export interface NodeServices {
-  hypervisor: Pick<Hypervisor, "withSession">;
+  hypervisor: Pick<Hypervisor, "withSession" | "detachedDisks">;
   /** Brings the node's packet filter up to date with the state. False if the node has none. Rejects if the rules cannot be loaded. */
   applyRules: (signal: AbortSignal) => Promise<boolean>;
   /** Locates an image file that is stored on this node, outside its pools. */

@@ -19,7 +19,7 @@ import { computeCpuPlacement } from "./cpu-affinity.ts";
 import { sharedDiskPaths } from "./disks/pending-writes.ts";
 import { type ReconcileCache, unreportedSteps } from "./reconcile-cache.ts";
 import { type DeviceChanges, diffDevices, filterAttached, planUnplugs } from "./hotplug.ts";
-import { requireNoDetached } from "../../model/storage/detached-disks.ts";
+import { requireSafeToClose } from "./disks/only-copy.ts";
 import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 import { formatDiscardHint, mayHaveImage, requireCurrentImage } from "../../model/vm/memory-image.ts";
@@ -71,7 +71,7 @@ interface VolumeCall {
 export interface OperationDeps {
   clusterId: string;
   nodeId: string;
-  hypervisor: Pick<Hypervisor, "login" | "reportStartFailure">;
+  hypervisor: Pick<Hypervisor, "login" | "reportStartFailure" | "detachedDisks">;
   killRecipe: NonNullable<Driver["killRecipe"]>;
   keeper: Keeper;
   volumes: VmVolumes;
@@ -250,14 +250,11 @@ export class Operations {
           await reporter.report(ref.vmId, ref.generation, isComplete ? { kind: "saved" } : action.otherwise);
           await volumes.unstageMemoryImage?.(ref.vmId);
         });
+      case "check-only-copy":
+        return await this.#requireSafeToClose(() => true);
       case "shutdown":
         cache.entry(ref).shutdownAskedMs = this.#deps.clock.monotonicMs();
-        await hypervisor("asking the guest to shut down", async (session) => {
-          // Drains and cluster shutdowns do not pass the API's check.
-          if (job?.name === "shutdown")
-            requireNoDetached(this.#requireVm().definition.name, (await session.detachedDisks?.(ref).catch(() => [])) ?? []);
-          await session.shutdown(ref);
-        });
+        await hypervisor("asking the guest to shut down", (session) => session.shutdown(ref));
         return this.#step(STEPS.askedToPowerOff, "");
       case "reboot":
         await hypervisor("asking the guest to reboot", (session) => {
@@ -361,7 +358,7 @@ export class Operations {
       });
     for (const target of left) await this.#tryOrSkip(target, () => Promise.reject(new RoostError(NOT_WHILE_RUNNING)));
     await this.#recordUnplugs(pending);
-    for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => session.unplug(ref, { disk }));
+    for (const disk of removedDisks) await change(disk, STEPS.unplugged, () => this.#unplugDisk(session, disk));
     for (const nic of removedNics) await change(nic, STEPS.unplugged, () => session.unplug(ref, { nic }));
     if (pending.length > 0) await this.#recordUnplugs(filterAttached(pending, await session.devices(ref)));
     for (const disk of grownDisks)
@@ -376,6 +373,15 @@ export class Operations {
     const { cpus, memoryMib } = this.#requireVm().plugging ?? {};
     if (cpus !== undefined) await change("cpus", STEPS.plugged, () => session.hotAdd(ref, { cpus }));
     if (memoryMib !== undefined) await change("memory", STEPS.plugged, () => session.hotAdd(ref, { memoryMib }));
+  }
+
+  async #unplugDisk(session: Session, disk: string): Promise<void> {
+    await this.#requireSafeToClose((target) => target === disk);
+    await session.unplug(this.ref, { disk });
+  }
+
+  #requireSafeToClose(closes: (target: string) => boolean): Promise<void> {
+    return requireSafeToClose({ vm: this.#requireVm(), closes }, () => this.#deps.hypervisor.detachedDisks(this.ref));
   }
 
   async #recordUnplugs(devices: readonly string[]): Promise<void> {

@@ -16,7 +16,7 @@ import { listOpenGrants } from "./tenancy.ts";
 import type { Network } from "../network/network.ts";
 import type { View } from "../view.ts";
 import { isStoppedBySignal } from "../vm/lifecycle.ts";
-import { describeDetached, describeRescue, type DetachedDisk } from "../storage/detached-disks.ts";
+import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk } from "../storage/detached-disks.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, listIscsiFindings } from "../storage/iscsi.ts";
 import { isStorageServing, type StorageFindingCode } from "./storage.ts";
@@ -35,8 +35,16 @@ export interface Inspection {
   missingPools: PoolStatus[];
   detachedDisks?: (DetachedDisk & { vmId: string })[];
   leftovers?: Leftover[];
+  unchecked?: FailedCheck[];
   /** Open hypervisor sessions, excluding this inspection's own. */
   sessions: number;
+}
+
+/** A check whose result is unknown. */
+export interface FailedCheck {
+  /** Such as `the bitmaps of VM web1`. */
+  what: string;
+  problem: string;
 }
 
 /** Something that a node can clean up by itself (./repairs.ts). */
@@ -60,6 +68,8 @@ export type FindingCode =
   | "guest-quiesced"
   | "cloud-tunnel"
   | "detached-disk"
+  | "unreadable-disk"
+  | "unchecked"
   | "vm-sigstop"
   | "role-at-maximum"
   | "role-unmeasured"
@@ -168,7 +178,11 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
       const where = view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "cluster";
       found.push({ code, severity: "error", where, ...findingSubject("vm", name), what, do: todo });
     };
-    const disks = detached.filter(({ vmId }) => vmId === vm.id);
+    const { held: disks = [], unreadable } = Object.groupBy(
+      detached.filter(({ vmId }) => vmId === vm.id),
+      ({ isUnreadable }) => (isUnreadable ? "unreadable" : "held"),
+    );
+    if (unreadable !== undefined) add("unreadable-disk", describeUnreadable(unreadable), "check the storage and the node's kernel log");
     if (disks.length > 0) add("detached-disk", describeDetached(disks), describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {
       const powerOff = disks.length > 0 ? "" : `; or force stop it with \`roost vm stop ${name} --force\``;
@@ -290,6 +304,14 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       "keeper",
       inspection.keeperProblem,
       `the agent restarts the keeper automatically; if this persists, check \`roost log\` on ${where}`,
+    );
+  for (const { what, problem } of inspection.unchecked ?? [])
+    add(
+      "unchecked",
+      "warning",
+      what,
+      `could not be checked: ${problem}`,
+      `run \`roost doctor\` again; if this persists, check \`roost log\` on ${where}`,
     );
   for (const pool of inspection.missingPools) {
     const row = view.pools.get(pool.poolId);
@@ -459,7 +481,7 @@ export interface OrphanedFile {
 
 export function findOrphanedFiles(view: View, inspections: readonly Inspection[]): OrphanedFile[] {
   // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
-  if (inspections.some(({ detachedDisks = [] }) => detachedDisks.length > 0)) return [];
+  if (inspections.some(({ detachedDisks = [], unchecked = [] }) => detachedDisks.length + unchecked.length > 0)) return [];
   const known = locateKnownFiles(view);
   const found = new Map<string, OrphanedFile>();
   for (const { nodeId, volumes } of inspections)

@@ -48,10 +48,9 @@ export function listLocalDisks(
   return [...created, ...(created.length === 0 ? [] : listNvramDisks(definition))].filter(({ pool }) => isLocalPool(view, pool));
 }
 
-/** Leaves out the disks that a live migration copies from QEMU, and so rescues. */
-export function withoutCopied<T extends { target: string }>(view: View, vm: Vm, disks: readonly T[]): T[] {
-  const copied = listLocalDisks(view, vm).filter((disk) => !isNvram(disk));
-  return disks.filter(({ target }) => copied.every((disk) => disk.target !== target));
+/** True if a live migration copies the disk out of QEMU, and so rescues it. */
+export function isCopiedByMigration(view: View, vm: Vm, target: string): boolean {
+  return listLocalDisks(view, vm).some((disk) => disk.target === target && !isNvram(disk));
 }
 
 /** An upper bound for what a migration of the VM copies. Only the VM's node knows how much of each disk is allocated. */

@@ -18,9 +18,13 @@ export interface TrashedVm {
 export const MAX_TRASHED_VMS = 10_000;
 
 /** When the volume's time in the trash began. Null if it is not in the trash, or if that time has not begun. */
-export function getTrashTime({ nodes }: Pick<View, "nodes">, { removed, nodeId }: Volume): number | null {
+export function getTrashTime(
+  { nodes, poolIdByName }: Pick<View, "nodes" | "poolIdByName">,
+  { removed, nodeId, pool }: Volume,
+): number | null {
   const node = removed?.byFailover === true ? nodes.get(nodeId ?? "") : undefined;
-  return node === undefined || isResponsive(node) ? (removed?.atMs ?? null) : null;
+  const isPoolLost = node?.info?.pools.some(({ poolId, available }) => poolId === poolIdByName.get(pool) && !available) === true;
+  return node === undefined || (isResponsive(node) && !isPoolLost) ? (removed?.atMs ?? null) : null;
 }
 
 /** True if the VM has its own disks and they have been created in a pool. */

@@ -280,8 +280,6 @@ export interface Migration {
   claim: Claim;
   /** Why the migration was aborted; null while it is in progress. */
   why: string | null;
-  /** Migrate even if QEMU holds the only current copy of a disk. Since level 5. */
-  force?: true;
   /** The local disks that are copied to the target. Since level 5. */
   copies?: DiskTransfer[];
   /** The command that began the migration, and its purpose. After the hand-over this is the VM's last decision. */
@@ -404,6 +402,10 @@ export interface Vm {
   written?: Record<string, number>;
   /** Targets of disks whose data an operator wrote off, so that the next start may recreate them. */
   givenUp?: string[];
+  /** The IDs of the disks that only QEMU holds, and that a user has agreed to lose (storage/data-loss.ts). Ends with the claim. */
+  acceptedLosses?: string[];
+  /** When its node last refused to stop it, because that would have destroyed an only copy. Ends with the claim. */
+  stopRefusedAtMs?: number;
   /** The I/O error that paused the VM. Cleared when the state changes. */
   diskTrouble?: DiskIoError;
   /** The most recent freeze, so that it is reported only once. `endedMs` is by its node's boot clock. */

@@ -99,6 +99,8 @@ export const DISK_REPLICA_COMMANDS = {
       failure: optional(text),
       /** A file of the replica is missing. */
       isLost: optional(flag),
+      /** The VM's own disks are missing or unreadable, as found in this generation. If it is running, it is stopped. */
+      lostGeneration: optional(wholeNumber),
     },
     { level: 5 },
   ),
@@ -127,8 +129,8 @@ export const CEPH_COMMANDS = {
     { level: 5 },
   ),
   "ceph.add-disks": command({ disks: list(newCephDiskSchema) }, { level: 5 }),
-  /** Working disks are drained first. `force` removes failed ones even if they hold the last copy of some data. */
-  "ceph.remove-disks": command({ diskIds: list(text), replacement: nullable(newCephDiskSchema), force: flag }, { level: 5 }),
+  /** Working disks are drained first. Removing failed ones needs consent if they may hold the last copy of some data. */
+  "ceph.remove-disks": command({ diskIds: list(text), replacement: nullable(newCephDiskSchema) }, { level: 5 }),
   /** What the coordinator saw. Refused unless the `ceph` row still has the `revision` that it had before the coordinator looked. */
   "ceph.report": command(
     {

@@ -16,6 +16,7 @@ import {
 } from "../../model/task/task.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import { isStopTask, isStartTask, findJob, canStartJob, canUndoJob, findMigrationJob, findPlaceJob } from "../../model/task/flow.ts";
+import { DATA_LOSS } from "../../model/storage/data-loss.ts";
 
 export type JobOutcome = { ok: true; result?: object } | { ok: false; error: TaskError };
 
@@ -177,7 +178,9 @@ function onResult(task: Task, { path, attempt, outcome, steps }: TaskEvent & { k
   const failed: Task = { ...task, error: task.error ?? error };
   if (error.code === "unknown" && !rule.repeatable)
     return finishIfDone(startRollback(replaceJob(failed, { ...ended, state: "unknown", error }), at), at);
-  if (rule.onFailure === "retry") return finishIfDone(replaceJob(failed, { ...ended, state: "waiting", error, retryAtMs }), at);
+  // A job that was refused has done nothing, and the VM must stay usable so that its data can be saved.
+  if (rule.onFailure === "retry" && error.code !== DATA_LOSS)
+    return finishIfDone(replaceJob(failed, { ...ended, state: "waiting", error, retryAtMs }), at);
   // A failed job may be half done, so its own undo comes first.
   const row: Job = { ...ended, state: rule.undo === null ? "failed" : "undo-waiting", error };
   return finishIfDone(startRollback(replaceJob(failed, row), at), at);

@@ -14,7 +14,6 @@ import { verifyPlacement } from "../../model/placement/constraints.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import type { Claim, Migration, Vm } from "../../model/vm/vm.ts";
 import type { VmObservation } from "./commands.ts";
-import { LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { recordMigrationDecision } from "./decisions.ts";
 import { JOBS } from "../../model/task/definitions.ts";
@@ -52,7 +51,6 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
   if (vm.state === "paused" && tx.listOpenTasks(vm.id).some(({ action }) => action === "pause" || action === "unpause"))
     throw new RoostError({ kind: "precondition", reason: `VM ${vm.definition.name} is being paused or unpaused` }, "try again in a moment");
   const { cpus } = command;
-  const force = command.force === true && tx.hasLevel(LEVEL_5) ? { force: true as const } : {};
   const free: Vm = { ...withoutHomeNode(tx.state, vm), desired: { ...vm.desired, nodeId: null } };
   const refusal = verifyPlacement(tx.state, free, target, { cpus }, { usage: tx.state.usage }) ?? findTargetBlocker(tx.state, vm, target);
   if (refusal !== null) throw new RoostError({ kind: "precondition", reason: refusal.detail });
@@ -84,7 +82,6 @@ export function migrate(tx: Transaction, command: Command<"vm.migrate">): Comman
           phase: "incoming",
           claim,
           why: null,
-          ...force,
           ...(copies.length > 0 && { copies }),
           decided: { index: tx.index, atMs: tx.atMs, for: why },
         },

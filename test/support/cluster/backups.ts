@@ -68,10 +68,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  const newLeader = () => [
-    scheduleService(store, { clock, newId: server.newId, requireStoppable: async () => {} }),
-    backupStoreService(store, { clock }),
-  ];
+  const newLeader = () => [scheduleService(store, { clock, newId: server.newId }), backupStoreService(store, { clock })];
   const leader = newLeader();
   /** Runs the leader's services until they have nothing left to do. */
   const lead = async (services = leader): Promise<void> => {

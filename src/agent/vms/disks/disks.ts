@@ -34,6 +34,7 @@ import { getKernelCmdline } from "../../../model/vm/root-device.ts";
 import { isHostDisk } from "../../../model/storage/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { createSwap } from "./swap.ts";
+import { describeDisk } from "../../../model/storage/data-loss.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -386,14 +387,12 @@ function nvramAttachment({ firmware }: Vm["definition"], disk: DiskDefinition, a
 
 export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk" | "pool" | "name">): DiskLostError {
   const vmName = vm.definition.name;
+  const reason = `${describeDisk(vm, disk.target)} is missing: volume ${formatVolumeLocation(pool.pool, name)} no longer exists`;
+  const replica = vm.definition.ha.maxLoss === undefined ? "" : `start the VM from its replica with \`roost vm failover ${vmName}\`, or `;
+  const cost = isTpmState(disk) ? " (the guest will ask for its recovery keys)" : "";
   return new DiskLostError(
-    {
-      kind: "precondition",
-      reason: `disk ${disk.target} of VM ${vmName} is missing: volume ${formatVolumeLocation(pool.pool, name)} no longer exists`,
-    },
-    isTpmState(disk)
-      ? `restore the file, then run \`roost vm start ${vmName}\`; if the file is permanently lost, start the VM once without a TPM, then add the TPM back (the guest will ask for its recovery keys)`
-      : `restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\``,
+    { kind: "precondition", reason },
+    `${replica}restore the file, then run \`roost vm start ${vmName}\`; if the data is permanently lost, run \`roost vm replace-disk ${vmName} ${disk.target}\`${cost}`,
   );
 }
 

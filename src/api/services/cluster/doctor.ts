@@ -36,7 +36,7 @@ import { cloudFindings } from "../../../model/health/clouds.ts";
 const RECHECK_MS = 1_500;
 const MAX_ROUNDS = 3;
 const NODE_TIMEOUT_MS = 7_000;
-const CLOCK_TIMEOUT_MS = 2_000;
+const CLOCK_TIMEOUT_MS = 5_000;
 
 interface ClusterInspection {
   view: View;
@@ -187,13 +187,11 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
     nodes.map(async (node) => {
       // Opening a node's TLS connections takes milliseconds of CPU time, so opening them all at once would stall the API.
       await pacer.run(() => setImmediate());
-      await Promise.all([
-        readNodeClock(context, node).then((clock) => clocks.push(...clock)),
-        inspect(context, node).then(
-          (inspection) => inspections.push(inspection),
-          (thrown: unknown) => unasked.push({ node: node.name, why: asRoostError(thrown).message }),
-        ),
-      ]);
+      const [clock, found] = await Promise.allSettled([readNodeClock(context, node), inspect(context, node)]);
+      if (clock.status === "fulfilled") clocks.push(clock.value);
+      if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
+      const noClock = clock.status === "rejected" ? [{ what: "the clock", problem: asRoostError(clock.reason).message }] : [];
+      inspections.push({ ...found.value, unchecked: [...(found.value.unchecked ?? []), ...noClock] });
     }),
   );
   const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
@@ -204,15 +202,12 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   return { view: context.store.view(), inspections, unasked, clocks };
 }
 
-/** Empty if the node does not respond. */
-async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock[]> {
-  if (node.id === context.nodeId) return [{ node: node.name, aheadMs: 0, boundMs: 0 }];
+async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock> {
+  if (node.id === context.nodeId) return { node: node.name, aheadMs: 0, boundMs: 0 };
   const startedMs = context.nowMs();
-  const reportedMs = await context.hooks
-    .readRemoteClock(node.apiAddress, { timeoutMs: CLOCK_TIMEOUT_MS, signal: context.signal })
-    .catch(() => null);
+  const reportedMs = await context.hooks.readRemoteClock(node.apiAddress, { timeoutMs: CLOCK_TIMEOUT_MS, signal: context.signal });
   const tookMs = context.nowMs() - startedMs;
-  return reportedMs === null ? [] : [{ node: node.name, aheadMs: reportedMs - startedMs - tookMs / 2, boundMs: tookMs / 2 + 500 }];
+  return { node: node.name, aheadMs: reportedMs - startedMs - tookMs / 2, boundMs: tookMs / 2 + 500 };
 }
 
 /** VMs on unreachable nodes, which cannot be inspected. */
@@ -336,6 +331,7 @@ function fromMessage(answer: InspectNodeResponse__Output): Inspection {
     })),
     detachedDisks: answer.detachedDisks,
     leftovers: answer.leftovers,
+    unchecked: answer.unchecked,
     sessions: answer.sessions,
   };
 }

@@ -16,7 +16,6 @@ import { checkVolumeName, parseVolumeReference } from "../../../storage/names.ts
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { nodeName } from "../../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey } from "../../lookup.ts";
-import { requireDisksInPlace } from "../../vm/admission.ts";
 import { chooseSourceNode, parseVolumeSource } from "./volume-source.ts";
 import { getTrashTime } from "../../../model/storage/trash.ts";
 
@@ -154,13 +153,8 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
       return { type: "volume.attach", volumeId, vmId, bus: parseChoice("bus", bus, ["virtio", "scsi", "sata"]), readonly };
     }),
 
-  DetachVolume: ({ volume: text, force, requestId }, context) =>
-    changeVolume(context, requestId, async (view) => {
-      const volume = findVolume(view, text, "destroy");
-      const vm = view.vms.get(volume.vmId ?? "");
-      if (vm !== undefined && !force) await requireDisksInPlace(context, view, vm, [describeAttachment(view, volume).target ?? ""]);
-      return { type: "volume.detach", volumeId: volume.id };
-    }),
+  DetachVolume: ({ volume: text, requestId }, context) =>
+    changeVolume(context, requestId, (view) => ({ type: "volume.detach", volumeId: findVolume(view, text, "destroy").id })),
 
   async DeleteVolume({ volume, now, requestId }, context) {
     const { taskId } = await changeVolume(context, requestId, (view) => {

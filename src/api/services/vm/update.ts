@@ -17,7 +17,7 @@ import type { View } from "../../../model/view.ts";
 import { listDefinitions, type DiskDefinition, type Vm, type VmDefinition } from "../../../model/vm/vm.ts";
 import { definitionObstacle } from "../../../placing/forecast.ts";
 import type { Command } from "../../../state/commands.ts";
-import { checkMacs, requireDisksInPlace, requireLevels, warnUnknownBridges } from "../../vm/admission.ts";
+import { checkMacs, requireLevels, warnUnknownBridges } from "../../vm/admission.ts";
 import { validateCloudConfig } from "../../vm/cloud-config.ts";
 import { findCachedResult, type CallContext, propose, readState } from "../../context.ts";
 import { toVm } from "../../messages/convert.ts";
@@ -49,10 +49,6 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   // Callers who may not use a file must not learn whether it exists.
   if (violations.length > 0) requireInVdcs(context.identity, view, { command, what: "UpdateVm" });
   throwIfInvalid(violations, UNCHANGED_HINT);
-  const removed = vm.definition.disks
-    .map(({ target }) => target)
-    .filter((target) => !candidate.definition.disks.some((disk) => disk.target === target));
-  if (!request.force) await requireDisksInPlace(context, view, vm, removed);
   const obstacleBefore = definitionObstacle(view, vm);
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();

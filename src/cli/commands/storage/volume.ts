@@ -210,9 +210,8 @@ function addChanges(volume: RoostCommand, io: Io): void {
     .command("detach <volume>")
     .summary("Detach a volume from its VM")
     .description("Detach a volume from its VM, and keep its data. Unmount it in the guest first.")
-    .option("--force", "Detach even if its file was deleted or replaced while in use (its data is lost)")
-    .sessionAction(async (session, text: string, { force = false }: { force?: boolean }) => {
-      const answer = await session.call("VolumeService", "DetachVolume", { volume: text, force, requestId: io.newId() });
+    .sessionAction(async (session, text: string) => {
+      const answer = await session.call("VolumeService", "DetachVolume", { volume: text, requestId: io.newId() });
       await report(session, answer, true, describeAttachment);
     });
 

@@ -550,8 +550,18 @@ export interface DetachedDisk__Output {
   path: string;
   /** Where the open file can be read on the node. */
   openAs: string;
+  /** Reading it fails with an I/O error, also for QEMU. */
+  isUnreadable: boolean;
 }
 export type DetachedDisk = Sent<DetachedDisk__Output>;
+
+/** A check that has failed, so that its result is unknown. */
+export interface FailedCheck__Output {
+  /** Such as "the disk files of VM web1". */
+  what: string;
+  problem: string;
+}
+export type FailedCheck = Sent<FailedCheck__Output>;
 
 export interface InspectNodeResponse__Output {
   nodeId: string;
@@ -571,6 +581,7 @@ export interface InspectNodeResponse__Output {
   sessions: number;
   detachedDisks: DetachedDisk__Output[];
   leftovers: Leftover__Output[];
+  unchecked: FailedCheck__Output[];
 }
 export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
 

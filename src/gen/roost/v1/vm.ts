@@ -484,8 +484,6 @@ export interface UpdateVmRequest__Output {
   /** Change nothing, and return the VM as it would be. */
   dryRun: boolean;
   requestId: string;
-  /** Proceed even if QEMU holds the only current copy of a disk. */
-  force: boolean;
 }
 export type UpdateVmRequest = Sent<UpdateVmRequest__Output>;
 
@@ -608,7 +606,7 @@ export interface MigrateVmRequest__Output {
   vm: string;
   /** The target node. For a live migration, the scheduler chooses one if this is empty. */
   node: string;
-  /** Use the node even if a policy or zone preference favors others, and migrate even if QEMU holds the only current copy of a disk. */
+  /** Use the node even if a policy or zone preference favors others. */
   force: boolean;
   requestId: string;
   /** One of: live, cold, or empty. The default is live for a running VM and cold for a stopped one. */
@@ -656,8 +654,6 @@ export interface DeleteVmRequest__Output {
   revision: number;
   /** Delete the disks immediately instead of moving them to the trash. */
   now: boolean;
-  /** Proceed even if QEMU holds the only current copy of a disk. */
-  force: boolean;
   /** Detach the VM's volumes and keep them. The VM itself does not go into the trash, and its UEFI and TPM state is deleted. */
   keepVolumes: boolean;
 }

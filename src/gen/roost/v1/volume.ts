@@ -203,8 +203,6 @@ export type AttachVolumeResponse = Sent<AttachVolumeResponse__Output>;
 
 export interface DetachVolumeRequest__Output {
   volume: string;
-  /** Detach it even if its file was deleted or replaced while in use, which loses its data. */
-  force: boolean;
   requestId: string;
 }
 export type DetachVolumeRequest = Sent<DetachVolumeRequest__Output>;

@@ -24,10 +24,10 @@ function mapFields({ fields }: Form, valueOf: (field: FormField, key: string) =>
 }
 
 /** Returns the response or the error. Client-side validation errors are converted to API errors. */
-async function attempt(form: Form, values: Values, plan: boolean, pinned?: object): Promise<unknown> {
+async function attempt(form: Form, values: Values, plan: boolean, acceptLoss: string, pinned?: object): Promise<unknown> {
   try {
     const { method, path, body } = form.call(values);
-    return await send(method, plan ? `/dry-run${path}` : path, pinned === undefined ? body : { ...body, ...pinned });
+    return await send(method, plan ? `/dry-run${path}` : path, pinned === undefined ? body : { ...body, ...pinned }, null, acceptLoss);
   } catch (error) {
     if (error instanceof RoostError && error.fault.kind === "invalid") return new ApiError(400, error.message, error.fault);
     if (error instanceof ApiError) return error;
@@ -84,21 +84,25 @@ interface DryRunReport {
 }
 
 /** Falls back to the raw events if neither the form nor the effects describe the change. */
-function describeDryRun(form: Form, { response, effects, events, cost }: DryRunResult): DryRunReport {
+function describeDryRun(form: Form, { response, effects, losses, events, cost }: DryRunResult): DryRunReport {
   const truncate = (lines: string[]): string[] =>
     lines.length > MAX_LINES ? [...lines.slice(0, MAX_LINES - 1), `And ${lines.length - MAX_LINES + 1} more.`] : lines;
   const summary = [
     ...(form.plan?.(response as never) ?? []),
     ...truncate(effects.map(({ vms, action }) => `${formatNames(vms, 6)} would ${action}${action.endsWith(".") ? "" : "."}`)),
+    ...truncate(losses.flatMap(({ action, permanent }) => (permanent ? [] : `This would ${action}.`))),
   ];
   const notes = {
-    warnings: form.warnings?.(response as never) ?? [],
+    warnings: [
+      ...losses.flatMap(({ action, permanent }) => (permanent ? `This would ${action}.` : [])),
+      ...(form.warnings?.(response as never) ?? []),
+    ],
     blockers: form.blockers?.(response as never) ?? [],
     pinned: form.pin?.(response as never),
   };
   const costLines = cost ? [`${formatEstimate(cost)}.`] : [];
   if (summary.length > 0) return { lines: [...summary, ...costLines], ...notes };
-  if (events.length === 0) return { lines: ["Nothing would change."], ...notes };
+  if (events.length + losses.length === 0) return { lines: ["Nothing would change."], ...notes };
   const eventLines = truncate(
     events.filter(({ kind }) => !kind.startsWith("job.")).map(({ subjectName, message }) => `${subjectName}: ${message}`),
   );
@@ -130,6 +134,8 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const initial = mapFields(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
   const typed = useSignal({ ...initial, ...form.typed });
   const confirmation = useSignal("");
+  /** The code of the data loss that the user has accepted. The server ignores it once the request would lose anything else. */
+  const acceptLoss = useSignal("");
   /** The latest dry run or error, and the values that produced it. */
   const outcome = useSignal<{ of: Values; is: ApiError | DryRunReport } | null>(null);
   const isSent = useSignal(false);
@@ -144,7 +150,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
     if (!hasPlan) return;
     const [own, of] = [turn.current, typed.value];
     const plan = async (): Promise<void> => {
-      const answer = await attempt(form, values, true);
+      const answer = await attempt(form, values, true, acceptLoss.value);
       if (turn.current === own)
         outcome.value = { of, is: answer instanceof ApiError ? answer : describeDryRun(form, answer as DryRunResult) };
     };
@@ -154,6 +160,12 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const setValue = (key: string, value: string): void => {
     turn.current++;
     typed.value = { ...typed.value, [key]: value };
+  };
+  const accept = (code: string): void => {
+    turn.current++;
+    acceptLoss.value = code;
+    // Repeats the dry run.
+    typed.value = { ...typed.value };
   };
   const isFresh = outcome.value?.of === typed.value;
   const report = isFresh && !(outcome.value?.is instanceof ApiError) ? outcome.value?.is : undefined;
@@ -170,7 +182,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   const submit = async (): Promise<void> => {
     turn.current++;
     isSent.value = true;
-    const answer = await attempt(form, values, false, report?.pinned);
+    const answer = await attempt(form, values, false, acceptLoss.value, report?.pinned);
     isSent.value = false;
     if (answer instanceof ApiError) outcome.value = { of: typed.value, is: answer };
     else done(answer, values);
@@ -178,6 +190,7 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
   // The previous dry run stays until the next one arrives, to avoid flicker.
   const shown = hasPlan || isFresh ? (outcome.value?.is ?? null) : null;
   const refusal = shown instanceof ApiError ? shown : null;
+  const offeredLoss = refusal?.acceptLoss || acceptLoss.value;
   const isTaken = refusal?.reason === "EXISTS" && Object.hasOwn(form.fields, "name");
   const errors = Map.groupBy(
     isTaken ? [{ field: "name", message: refusal.message }] : (refusal?.fields ?? []),
@@ -238,7 +251,17 @@ function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, v
           )}
         </div>
       )}
-      {hasFormError && <ErrorMessage what="This change is not possible." error={refusal} />}
+      {hasFormError && (
+        <ErrorMessage what={refusal.acceptLoss === "" ? "This change is not possible." : "This change loses data."} error={refusal} />
+      )}
+      {offeredLoss !== "" && (
+        <FormInput
+          id="form-accept-loss"
+          field={{ label: "Accept this data loss. It cannot be undone.", isCheckbox: true }}
+          value={String(offeredLoss === acceptLoss.value)}
+          onChange={(value) => accept(value === "true" ? offeredLoss : "")}
+        />
+      )}
       <div class="acts">
         <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
           {form.verb}
