@@ -41,7 +41,11 @@ const SHUTDOWN_PARALLEL = 4;
 export function planDrain(view: View, node: Node, wish: { allowRestart: boolean; keepsDisks?: boolean }): DrainStep[] {
   const vms = listClaimedVms(view, node.id).filter((vm) => vm.claim?.nodeId === node.id);
   const settled = vms.filter(
-    (vm) => isLiveMigratable(view, vm) && (vm.migration ?? vm.diskMove) === undefined && vm.desired.power === "on" && !vm.desired.deleted,
+    (vm) =>
+      isLiveMigratable(view, vm) &&
+      (vm.migration ?? vm.diskMove ?? vm.reservedDefinition) === undefined &&
+      vm.desired.power === "on" &&
+      !vm.desired.deleted,
   );
   // No VM is planned onto the drained node, because a migration never ends on the node that it leaves.
   const { moves, blocked } = planMigrations(
@@ -60,7 +64,10 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean;
       return { vm, action: "blocked", move: null, reasons: [`${notReady.why}, so ${how}`] };
     }
     const reasons = reason.get(vm.id);
-    const busy = vm.diskMove === undefined ? `it is ${formatVmState(vm.state)}` : "its disks are being moved";
+    const busy =
+      (vm.diskMove && "its disks are being moved") ??
+      (vm.reservedDefinition && "its disks are being replaced") ??
+      `it is ${formatVmState(vm.state)}`;
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [busy] };
     const local = findLocalPool(view, vm.definition);
     if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };

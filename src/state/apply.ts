@@ -221,6 +221,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm-backup.delete": vmBackup.remove,
   "vm-backup.verify": backupStore.verify,
   "vm-backup.index": backupStore.updateIndex,
+  "vm-backup.report-damage": backupStore.reportDamage,
   "backup-store.maintain": backupStore.maintain,
   "backup-store.reassign": backupStore.reassign,
   "backup-schedule.run": backupSchedule.run,

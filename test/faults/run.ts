@@ -143,7 +143,8 @@ async function check(world: World, one: Case, task: Task, resets: number): Promi
   const isLast = [...world.state.tasks.values()].every(({ number }) => number <= task.number);
   if (task.state === "done" && isLast && is !== one.after) throw wrong(`done, and it is ${is}, not ${one.after}`);
   if (task.state === "failed" || task.state === "cancelled") {
-    const open = task.jobs.filter((job) => job.state === "done" && job.name !== "shutdown" && job.name !== "mirror-disks");
+    if (one.action === "rollback" && one.before === "running" && world.vm(VM)?.desired.power !== "on") throw wrong("it is left off");
+    const open = task.jobs.filter((job) => job.state === "done" && !["shutdown", "mirror-disks", "copy-volumes"].includes(job.name));
     if (open.length > 0 && one.action !== "shutdown" && one.action !== "delete")
       throw wrong(`${task.state}, and ${open.map(({ name }) => name).join(", ")} is not undone`);
   }

@@ -98,7 +98,7 @@ export function findSourceName({ vms, volumes }: Pick<View, "vms" | "volumes">, 
   return volume === undefined || volume.state === "deleting" ? null : volumeName(volume);
 }
 
-/** Why the source cannot be rolled back to this snapshot even while it is stopped, or null. */
+/** Why the source cannot be rolled back to this snapshot, or null. */
 export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "snapshots">, snapshot: Snapshot): RoostError | null {
   const { id, name, kind, state, source } = snapshot;
   if (kind === "template") return precondition(`${name} is a template, which has no rollback`);

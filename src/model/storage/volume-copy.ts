@@ -19,10 +19,7 @@ export type CopyDestination =
   | { kind: "snapshot"; snapshotId: string }
   /** One new standalone volume, or the new content of the volume that the disk `replaces`. */
   | { kind: "volume" }
-  /**
-   * A stopped VM, which cannot be started or changed until the copy ends.
-   * Its other settings wait in its `nextDefinition`.
-   */
+  /** A VM, which cannot be changed or migrated until the copy ends. The other settings of an existing one wait in its `reservedDefinition`. */
   | {
       kind: "vm";
       vmId: string;
@@ -32,7 +29,10 @@ export type CopyDestination =
       machine?: Machine;
       /** It was created for this copy, and is deleted if the copy fails. */
       isNew: boolean;
+      /** A VM that is running starts again in any case. */
       start: boolean;
+      /** For the switch, it is force stopped instead of shut down. */
+      force?: true;
     };
 
 export interface DiskCopy {

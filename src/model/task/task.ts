@@ -55,7 +55,8 @@ export type TaskAction =
   | ServiceAction
   | VmJob;
 
-export type JobName = HypervisorJob | WorkerJob | StorageJob | ServiceJob;
+/** `switch-volumes` puts the copies of a rollback or restore to use. No worker runs it (src/state/storage/volume-switch.ts). */
+export type JobName = "switch-volumes" | HypervisorJob | WorkerJob | StorageJob | ServiceJob;
 
 /** Jobs on a VM, which the agent's reconciler carries out. */
 export type HypervisorJob =
@@ -201,7 +202,7 @@ export interface Task {
   actor: string;
   /** Why it was created: `asked` for a plain user request, or a description such as `n1 stopped responding`. */
   cause: string;
-  /** The task of a service that this task of a member is part of. */
+  /** The task that this one is part of: that of a service, or the rollback or restore that stops the VM. */
   parentId?: string;
   /** It stops a VM that a separate task then starts again. */
   restarts?: true;

@@ -348,6 +348,8 @@ export interface Vm {
   definedOn?: string;
   /** The definition that takes effect when the claim ends. Absent if no change is pending a restart. */
   nextDefinition?: VmDefinition;
+  /** The configuration that a rollback or restore in progress will give it. It only holds addresses and quota until then. */
+  reservedDefinition?: VmDefinition;
   /** Disks, NICs, vCPUs and memory that its node was asked to hot-plug, and may already have. */
   plugging?: Devices & HotAdd;
   /**
@@ -378,7 +380,7 @@ export interface Vm {
   singleSocket?: true;
   /** Raft index of the last user change to the definition. Absent if it is unchanged since creation. */
   definitionRevision?: number;
-  /** The VM is restarting to apply `nextDefinition`, so it starts again when its claim ends. */
+  /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when its claim ends. */
   renews?: true;
   createdAtMs: number;
   /** Raft index of the last change of this row. Updates use it as their etag. */
@@ -438,20 +440,26 @@ export interface Vm {
 export type Devices = Pick<VmDefinition, "disks" | "nics">;
 
 /** The user-controlled parts of a VM's row. */
-export type VmSpec = Pick<Vm, "definition" | "nextDefinition" | "plugging">;
+export type VmSpec = Pick<Vm, "definition" | "nextDefinition" | "plugging" | "reservedDefinition">;
 
-/** The VM's current, hot-plugging and next definitions. Anything that one of them refers to is in use. */
-export function listDefinitions({ definition, nextDefinition, plugging }: VmSpec): VmDefinition[] {
+/** The VM's current, hot-plugging, next and reserved definitions. Anything that one of them refers to is in use. */
+export function listDefinitions({ definition, nextDefinition, plugging, reservedDefinition }: VmSpec): VmDefinition[] {
   return [
     definition,
     ...(plugging === undefined ? [] : [{ ...definition, ...plugging }]),
     ...(nextDefinition === undefined ? [] : [nextDefinition]),
+    ...(reservedDefinition === undefined ? [] : [reservedDefinition]),
   ];
 }
 
 /** Rows are immutable, so comparing references is enough. */
 export function isSameSpec(a: VmSpec | null, b: VmSpec | null): boolean {
-  return a?.definition === b?.definition && a?.nextDefinition === b?.nextDefinition && a?.plugging === b?.plugging;
+  return (
+    a?.definition === b?.definition &&
+    a?.nextDefinition === b?.nextDefinition &&
+    a?.plugging === b?.plugging &&
+    a?.reservedDefinition === b?.reservedDefinition
+  );
 }
 
 /** The capacity that the VM uses; `cpus` may be a fraction. While a change is pending a restart, the larger amount counts, so that the VM can restart in place. */

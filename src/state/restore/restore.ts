@@ -61,7 +61,7 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
     // It would only delay the restore, by fetching blocks for disks that are about to be replaced.
     const pull = findPullTask(tx, vmId);
     if (pull !== undefined) tryUpdateTask(tx, pull, { kind: "cancel", by: tx.envelope.actor });
-    return copyIntoVm(tx, { ...request, targets: into.targets });
+    return copyIntoVm(tx, { ...request, targets: into.targets, force: into.force });
   }
   const result = copyIntoVm(tx, { ...request, create: config.definition });
   const vm = { ...tx.requireVm(vmId), ...(config.instanceId !== undefined && { instanceId: config.instanceId }) };

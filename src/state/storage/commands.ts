@@ -52,7 +52,7 @@ export const SNAPSHOT_COMMANDS = {
     { id: text, name: text, kind: oneOf("vm", "volume", "template"), description: text, sourceId: text },
     { level: 5 },
   ),
-  "snapshot.rollback": command({ snapshotId: text, start: flag }, { level: 5 }),
+  "snapshot.rollback": command({ snapshotId: text, start: flag, force: optional(flag) }, { level: 5 }),
   /** Creates a standalone volume from one disk of a snapshot. */
   "snapshot.copy": command({ snapshotId: text, target: optional(text), name: text }, { level: 5 }),
   /** Also deletes templates. */

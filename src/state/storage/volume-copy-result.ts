@@ -18,7 +18,7 @@ import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId 
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
-import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
+import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { removeVm } from "../tasks/effects.ts";
 import { enqueue, updateTask } from "../tasks/queue.ts";
 import { addVolumes, newVolumeId } from "../tasks/vm-volumes.ts";
@@ -27,6 +27,8 @@ import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
 import { templateImageName } from "../../model/storage/template.ts";
 import { getDiskVolume } from "./copy-rows.ts";
+import { releaseLeases } from "../network/release.ts";
+import { advanceSwitches, cancelRestart } from "./volume-switch.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -40,6 +42,7 @@ export function settleVolumeCopies(tx: Transaction): void {
     for (const task of tx.rows("tasks", (one) => one.copy !== undefined && one.targetNodeId === id && !FINISHED_STATES.has(one.state)))
       updateTask(tx, task, { kind: "abandoned", error });
   }
+  advanceSwitches(tx);
   for (const task of tx.writtenRows("tasks")) {
     const { copy, jobs, state } = task;
     const [job] = jobs;
@@ -91,8 +94,11 @@ function discardCopies(tx: Transaction, task: Task, { destination, disks }: Volu
   if (destination.kind === "snapshot") tx.put("snapshots", destination.snapshotId, null);
   const vm = destination.kind === "vm" ? tx.get("vms", destination.vmId) : undefined;
   if (vm === undefined || destination.kind !== "vm") return;
-  if (destination.isNew) removeVm(tx, vm, task);
-  else tx.putVm(redefineVm(tx, vm, { definition: vm.definition }));
+  if (destination.isNew) return removeVm(tx, vm, task);
+  const { reservedDefinition: _, ...row } = vm;
+  releaseLeases(tx, vm, listDefinitions(row));
+  tx.putVm(row);
+  cancelRestart(tx, task, vm.id);
 }
 
 function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
@@ -153,12 +159,16 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     // The node of a VM's own volume follows from the VM.
     swapFile(tx, { ...old, vmId: vm.id }, { ...volume, nodeId: old.standalone === true ? volume.nodeId : null });
   }
-  const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, ...bare } = vm;
+  const { reservedDefinition: _reserved, ...current } = vm;
+  const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, ...bare } = current;
   const { layout, ...rest } = machine ?? {};
   const rebuilt: Vm =
-    machine === undefined ? vm : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
-  const definition = { ...(vm.nextDefinition ?? vm.definition), disks };
-  const redefined = redefineVm(tx, { ...initWritten(rebuilt), homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
+    machine === undefined ? current : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
+  const { protected: _protected, ...wanted } = vm.reservedDefinition ?? vm.definition;
+  const definition = { ...wanted, ...(vm.definition.protected === true && { protected: true as const }), disks };
+  // The node that an earlier start named may not have the new disks.
+  const desired = vm.desired.power === "on" ? { ...vm.desired, nodeId: vm.definedOn ?? null } : vm.desired;
+  const redefined = redefineVm(tx, { ...initWritten(rebuilt), desired, homeNodeId: nodeId, definitionRevision: tx.index }, { definition });
   // A missing copy must never be replaced with an empty disk.
   const targets = copied.flatMap(({ target }) => target ?? []);
   const written = { ...redefined.written, ...Object.fromEntries(targets.map((target) => [target, 0])) };

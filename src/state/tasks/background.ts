@@ -19,7 +19,7 @@ function followVm(tx: Transaction, task: Task, vm: Vm | undefined): void {
     return;
   }
   let current = vm.desired.deleted ? tryUpdateTask(tx, task, { kind: "cancel", by: tx.envelope.actor }) : task;
-  for (const job of current.jobs.filter(isDispatched)) {
+  for (const job of current.jobs.filter((one) => isDispatched(one) && one.nodeId !== null)) {
     const target = getJobTarget(vm, current, job);
     // The orchestrator sends it again as a new attempt, so a late answer from the old node is refused.
     if (target?.nodeId !== job.nodeId || target.generation !== job.generation)

@@ -30,13 +30,13 @@ export function onJobResult(tx: Transaction, after: Task, path: string): void {
   if (job.state === "done") onJobDone(tx, after, job, vm);
   else if (job.state === "undone") onJobUndone(tx, job, vm);
   else if (job.state === "failed" && (job.name === "shutdown" || job.name === "wait-for-power-off"))
-    revertToRunning(tx, wasShutdownRequested(job) ? { ...vm, mayStillObey: true } : vm, job.error?.message ?? "");
+    revertToRunning(tx, wasShutdownRequested(vm, job) ? { ...vm, mayStillObey: true } : vm, job.error?.message ?? "");
   releaseIfDue(tx, after);
 }
 
-/** Whether the guest may still act on a shutdown request. After a timeout, the request may have been delivered anyway. */
-function wasShutdownRequested(job: Job): boolean {
-  return job.name === "wait-for-power-off" || job.error?.code === "timeout";
+/** Whether the guest may still act on a shutdown request. After a timeout, the request may have been delivered anyway. A rollback takes no such risk. */
+function wasShutdownRequested(vm: Vm, job: Job): boolean {
+  return vm.reservedDefinition !== undefined || job.name === "wait-for-power-off" || job.error?.code === "timeout";
 }
 
 function onJobDone(tx: Transaction, task: Task, job: Job, vm: Vm): void {

@@ -202,6 +202,9 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
   const task = requireTask(tx, taskId);
   if (FINISHED_STATES.has(task.state))
     throw new RoostError({ kind: "precondition", reason: `task ${task.id} has already finished (${task.state})` });
+  const parent = tx.get("tasks", task.parentId ?? "");
+  // The rollback or restore withdraws its own stop, and sees to it that the VM stays on.
+  if (parent?.copy !== undefined && !FINISHED_STATES.has(parent.state)) return cancel(tx, { type: "task.cancel", taskId: parent.id });
   const vm = tx.get("vms", task.object.id);
   if (vm !== undefined && task.action === "migrate") {
     if (vm.migration?.phase !== "incoming")

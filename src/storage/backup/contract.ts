@@ -93,6 +93,11 @@ export interface BackupStore {
   delete(backupId: string): Promise<void>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
+  /**
+   * Every backup that is affected by the damage that other calls have come across since this was last called. It reads only manifests and
+   * indexes, and nothing at all if there was no damage.
+   */
+  traceDamage(): Promise<VerifyResult["damaged"]>;
   collectGarbage(call: StoreCall): Promise<CollectResult>;
   /** Stops the exports and the worker thread. */
   close(): Promise<void>;

@@ -210,7 +210,6 @@ t.test("a VM whose node has failed is restored on another one", async (t) => {
   const { ann, vm, state, nodeIds } = await setUp(t);
   const request = { backup: "app", replace: true };
   t.match(await catchError(ann("RestoreBackup", { backup: "app" })), { reason: "VM app exists" });
-  t.match(await catchError(ann("RestoreBackup", request)), { reason: /while it is stopped/ });
   t.equal(await catchError(ann("RestoreBackup", { ...request, validateOnly: true })), null);
   const running = vm("app");
   state.write({ table: "vms", key: running.id, row: { ...running, state: "unknown" } });

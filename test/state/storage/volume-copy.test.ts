@@ -8,6 +8,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
 import { listJobCandidates } from "../../../src/tasks/candidates.ts";
 import { CommandLog, diskIn, fencing, INFO, pool, tables } from "../log.ts";
+import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
 
 const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
 
@@ -23,7 +24,7 @@ function cluster(poolName: string, changes: Partial<VmDefinition> = {}): Command
 
 const snapshot = (id: string): Command => ({ type: "snapshot.create", id, name: id, kind: "vm", description: "", sourceId: "v" });
 const rollback = (snapshotId: string, start = false): Command => ({ type: "snapshot.rollback", snapshotId, start });
-const desire = (action: "start" | "delete" | "force-shutdown"): Command => ({ type: "vm.desire", vmId: "v", action, nodeId: null });
+const desire = (action: VmAction): Command => ({ type: "vm.desire", vmId: "v", action, nodeId: null });
 const clone = (log: CommandLog, name: string): Command => ({
   type: "vm.clone",
   from: { kind: "vm", id: "v" },
@@ -81,7 +82,6 @@ const filesIn = (log: CommandLog, state: string): string[] =>
 t.test("a rollback replaces disks, UEFI state and configuration at once, and can be undone", async (t) => {
   const log = cluster("local", { firmware: "uefi" });
   run(log, snapshot("s1"));
-  t.match(log.refused(rollback("s1")), { reason: /only be replaced while it is stopped/ });
   stop(log);
   change(log, { name: "renamed", cpus: 2, disks: [...log.vm("v").definition.disks, { ...diskIn("local"), target: "vdb" }] });
   log.ok(desire("start"));
@@ -132,6 +132,84 @@ t.test("a failed or cancelled rollback leaves the VM as it was, and deletes the 
   }
 });
 
+/** `v` is running with 1 CPU, has a change to 3 pending, and the copy of its rollback to 2 has been sent. */
+function rollBackRunning(force = false) {
+  const log = cluster("shared", { cpus: 2, ha: { enabled: true, priority: 0, onQuorumLoss: "stop" } });
+  run(log, snapshot("s1"));
+  change(log, { cpus: 1 });
+  log.ok(desire("force-restart"));
+  log.done("v", "power-off");
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  change(log, { cpus: 3 });
+  const before = vmFiles(log);
+  const id = request(log, { type: "snapshot.rollback", snapshotId: "s1", start: false, force });
+  dispatch(log, id);
+  const describe = () => {
+    const { state, desired, definition, nextDefinition } = log.vm("v");
+    const disks = vmFiles(log).join() === before.join() ? "old" : "new";
+    return `${task(log, id).state}: ${state}, ${desired.power}, ${disks} disks, ${(nextDefinition ?? definition).cpus} CPUs`;
+  };
+  return { log, id, describe };
+}
+
+t.test("a rollback copies first, stops the VM only for the switch, and starts it again", async (t) => {
+  for (const force of [false, true]) {
+    const { log, id, describe } = rollBackRunning(force);
+    t.same([describe(), log.state.tasksByObject.get("v")], ["running: running, on, old disks, 3 CPUs", undefined]);
+    t.match(log.refused({ type: "vm.migrate", vmId: "v", nodeId: "n3", generation: log.vm("v").generation, why: "" }), {
+      reason: /rolled back/,
+    });
+    log.ok({ type: "vm.protect", vmId: "v", protected: true });
+    answer(log, id);
+    t.match(log.head("v"), { action: force ? "force-shutdown" : "shutdown", parentId: id, actor: task(log, id).actor });
+    log.sent("v");
+    log.ok(desire("start"));
+    log.done("v", force ? "power-off" : "wait-for-power-off");
+    t.same([describe(), log.head("v").action], ["done: pending, on, new disks, 2 CPUs", "deploy"]);
+    t.match(log.vm("v"), { reservedDefinition: undefined, definition: { protected: true } });
+    t.equal(tables(log.replayed(3)), tables(log.state));
+  }
+});
+
+t.test("whatever interrupts the rollback of a running VM, the VM stays on unless someone stops it", async (t) => {
+  const cancel = (log: CommandLog, taskId: string) => log.ok({ type: "task.cancel", taskId });
+  const askGuest = (log: CommandLog, id: string): void => {
+    answer(log, id);
+    log.done("v", "shutdown");
+  };
+  const cases: [string, ...((log: CommandLog, id: string) => unknown)[]][] = [
+    ["failed: running, on, old disks, 3 CPUs", (log, id) => answer(log, id, "damaged")],
+    ["cancelled: running, on, old disks, 3 CPUs", cancel],
+    ["cancelled: running, on, old disks, 3 CPUs", askGuest, cancel],
+    [
+      "cancelled: pending, on, old disks, 3 CPUs",
+      askGuest,
+      cancel,
+      (log) => log.report("v", { kind: "gone", cause: "shutdown", detail: "" }),
+    ],
+    ["failed: running, on, old disks, 3 CPUs", askGuest, (log) => log.sent("v"), (log) => log.fails("v", "timeout")],
+    ["cancelled: running, on, old disks, 3 CPUs", askGuest, (log) => cancel(log, log.head("v").id)],
+    [
+      "failed: running, on, old disks, 3 CPUs",
+      (log) => log.ok(desire("pause")),
+      (log) => log.done("v", "pause"),
+      answer,
+      (log) => log.ok(desire("unpause")),
+      (log) => log.done("v", "unpause"),
+    ],
+    ["failed: recovering, on, old disks, 3 CPUs", (log) => log.suspect("n2"), (log) => log.ok(fencing("n2"))],
+    ["running: stopped, off, old disks, 3 CPUs", stop],
+    ["done: stopped, off, new disks, 2 CPUs", stop, answer],
+    ["done: stopped, off, new disks, 2 CPUs", askGuest, stop],
+  ];
+  for (const [expected, ...steps] of cases) {
+    const { log, id, describe } = rollBackRunning();
+    for (const step of steps) step(log, id);
+    t.equal(describe(), expected);
+  }
+});
+
 t.test("each attempt writes files of its own, and those of the previous one are deleted", async (t) => {
   const log = cluster("local");
   const id = request(log, snapshot("s1"));
@@ -172,7 +250,7 @@ t.test("deleting the VM cancels its unfinished snapshot, and keeps the finished 
   t.same(filesIn(log, "ready"), [`-:${snapshotFiles(log, "done")[0]}`]);
 });
 
-t.test("a rollback cannot exceed the quota, by its disks or by its configuration", async (t) => {
+t.test("the quota limits the configuration of a rollback, but leaves space for its disks and for undoing it", async (t) => {
   const log = cluster("shared", { cpus: 2 });
   run(log, snapshot("s1"));
   stop(log);
@@ -180,7 +258,17 @@ t.test("a rollback cannot exceed the quota, by its disks or by its configuration
   log.ok({ type: "vdc.change", name: "shop", quota: { cpus: 1 } });
   t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(CPUs/ });
   log.ok({ type: "vdc.change", name: "shop", quota: { cpus: null, diskBytes: 2 } });
-  t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(disk/ });
+  t.match(log.refused(snapshot("s2")), { reason: /quota exceeded in vdc shop \(disk/ });
+  run(log, rollback("s1"));
+  const undo = [...log.state.snapshots.values()].find(({ inTrash }) => inTrash === true)!.id;
+  run(log, rollback(undo));
+  t.match(log.refused(rollback("s1")), { reason: /quota exceeded in vdc shop \(disk/ }, "the trash cannot grow without a limit");
+  log.ok({ type: "snapshot.delete", snapshotId: undo });
+  for (const { id } of [...log.state.tasks.values()].filter(({ action }) => action === "delete-volume")) {
+    dispatch(log, id);
+    log.answer(task(log, id).object.id);
+  }
+  run(log, rollback("s1"));
 });
 
 t.test("a node cannot lower a vdc's usage by reporting a negative size", async (t) => {

@@ -13,18 +13,17 @@ import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validator.ts";
 import type { Vm, VmDefinition } from "../../../model/vm/vm.ts";
-import { simulateCommand } from "../../../placing/what-if.ts";
 import type { Command } from "../../../state/commands.ts";
 import type { RestoreTarget } from "../../../state/restore/commands.ts";
 import type { BackupManifest } from "../../../storage/backup/contract.ts";
-import { actorName } from "../../auth/authenticate.ts";
-import { requireInVdcs, unfiltered } from "../../auth/vdc-scope.ts";
+import { unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
-import { asState, findNode, findVm } from "../../lookup.ts";
+import { findNode, findVm } from "../../lookup.ts";
 import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
 import type { VmConfig } from "../../../model/storage/snapshot.ts";
 import { findPoolByName, isNetworkPool } from "../../../model/storage/pool.ts";
+import { requireAcceptable } from "../../validate-only.ts";
 
 type Methods = "RestoreBackup" | "ResumeRestore" | "TestBackup" | "AttachBackup" | "DetachBackup";
 
@@ -35,7 +34,7 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
     if (first !== null) return { id: first.ids?.[0] ?? "", task: first.taskIds?.[0] ?? "" };
     const { command, warnings } = await planRestore(context, view, request);
     if (request.validateOnly) {
-      requireAcceptable(context, view, command);
+      requireAcceptable(context, view, command, "RestoreBackup");
       return { warnings };
     }
     const { ids, taskIds } = await propose(context, command, request.requestId);
@@ -75,20 +74,6 @@ export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, 
   },
 };
 
-/** Applies the command to a copy of the state in which the VM to be replaced has stopped. */
-function requireAcceptable({ identity, nowMs }: CallContext, view: View, command: Command<"restore.start">): void {
-  requireInVdcs(identity, view, { command, what: "RestoreBackup" });
-  const caller = { actor: actorName(identity), atMs: nowMs() };
-  let state = asState(unfiltered(view));
-  if (command.into.kind === "vm") {
-    const { vmId } = command.into;
-    ({ state } = simulateCommand(state, { type: "vm.desire", vmId, action: "force-shutdown", nodeId: null }, caller));
-    const { migration: _, ...vm } = findVm(state, vmId);
-    state.write({ table: "vms", key: vmId, row: { ...vm, state: "stopped", claim: null } });
-  }
-  simulateCommand(state, command, caller);
-}
-
 function listDataDisks({ disks }: BackupManifest): string[] {
   return disks.filter((disk) => !isNvram(disk)).map(({ target }) => target);
 }
@@ -120,7 +105,8 @@ function chooseTarget(context: CallContext, view: View, backup: VmBackup, reques
       `VM ${own} may still be running, because its node is unreachable`,
       `if the node is powered off, confirm that with \`roost node fence ${view.nodes.get(vm.claim?.nodeId ?? "")?.name ?? "NODE"}\`; or ${asNew}`,
     );
-  return { kind: "vm", vmId: vm.id, ...(disks.length > 0 && { targets: disks }) };
+  // Disks that stay in use deserve a clean shutdown. A VM that is replaced completely may well be unable to do one.
+  return { kind: "vm", vmId: vm.id, force: request.force || disks.length === 0, ...(disks.length > 0 && { targets: disks }) };
 }
 
 async function planRestore(
@@ -153,6 +139,8 @@ async function planRestore(
   // The guest keeps its host keys and does not run its first-boot setup again, unless it will be a second machine.
   const isSuccessor = into.kind === "new-vm" && findOriginal(unfiltered(view), backup) === undefined;
   const { live } = request;
+  const skipped = named.includes(backup) ? named.find((one) => one.damaged !== undefined && one.atMs > backup.atMs) : undefined;
+  if (skipped !== undefined) warnings.push(`the newer backup ${skipped.id} is damaged, so an older one is used`);
   if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));
   const command: Command<"restore.start"> = {
     type: "restore.start",

@@ -5,15 +5,14 @@ import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Snapshot as SnapshotMessage, SnapshotDisk as DiskMessage } from "../../../gen/roost/v1/snapshot.ts";
 import { hasRole } from "../../../model/access/rbac.ts";
 import { getSettings } from "../../../model/placement/constraints.ts";
-import { checkRollback, findSourceName, type Snapshot } from "../../../model/storage/snapshot.ts";
+import { findSourceName, type Snapshot } from "../../../model/storage/snapshot.ts";
 import { type Volume, volumeNodeId } from "../../../model/storage/volume.ts";
 import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
-import { requireDiskQuota } from "../../../state/access/quotas.ts";
-import { unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
-import { asState, findVm, findVolume, paginateByKey, tryFindVolume } from "../../lookup.ts";
+import { findVm, findVolume, paginateByKey, tryFindVolume } from "../../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../../messages/convert.ts";
+import { requireAcceptable } from "../../validate-only.ts";
 
 /** The snapshots of the VM or volume with this id or name. A name also matches deleted ones. */
 function listSourceSnapshots(view: View, kind: "vm" | "volume", text: string): Snapshot[] {
@@ -149,20 +148,18 @@ export const snapshotService: ServiceMethods<"SnapshotService", CallContext> = {
     return row === undefined ? { taskId } : { snapshot: toSnapshot(context, now, row), taskId, warnings: listCreationWarnings(now, row) };
   },
 
-  async RollbackSnapshot({ snapshot, volume, start, validateOnly, requestId }, context) {
+  async RollbackSnapshot({ snapshot, volume, start, force, validateOnly, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, requestId);
     if (first !== null) return { taskId: first.taskIds?.[0] ?? "" };
     const row = findSnapshot(view, snapshot, volume);
-    const volumes = listSnapshotVolumes(view, row);
-    const warnings = warnFullCopy(view, volumes);
+    const warnings = warnFullCopy(view, listSnapshotVolumes(view, row));
+    const command = { type: "snapshot.rollback", snapshotId: row.id, start, force } as const;
     if (validateOnly) {
-      const refusal = checkRollback(view, row);
-      if (refusal !== null) throw refusal;
-      requireDiskQuota(asState(unfiltered(view)), row.vdc, sumSizes(volumes));
+      requireAcceptable(context, view, command, "RollbackSnapshot");
       return { warnings };
     }
-    const { taskIds = [] } = await propose(context, { type: "snapshot.rollback", snapshotId: row.id, start }, requestId);
+    const { taskIds = [] } = await propose(context, command, requestId);
     return { taskId: taskIds[0] ?? "", warnings };
   },
 

@@ -122,35 +122,28 @@ async function findAffectedVm({ call }: Session, { kind, sourceId }: Snapshot__O
   return name === undefined ? null : (await call("VmService", "GetVm", { vm: name })).vm;
 }
 
+/** What a rollback or restore does to a VM that is not stopped. */
+export function describeRestart({ name, state, desired }: Vm__Output, force: boolean): string[] {
+  if (state === "stopped" || state === "failed") return [];
+  return [
+    `Once the data is copied, VM ${name} will be ${force ? "force stopped" : "shut down"}${desired === "on" ? " and started again" : ""}.`,
+  ];
+}
+
 async function rollBack(session: Session, reference: string, { volume = "", force = false, yes = false, wait = false }: Options) {
   const { io, call } = session;
   const snapshot = await getSnapshot(session, reference, volume);
   const { id, kind, name, source } = snapshot;
-  // Nobody should have to confirm, or lose a running VM, for a rollback that is going to be refused.
-  await call("SnapshotService", "RollbackSnapshot", { snapshot: id, validateOnly: true });
+  // Nobody should have to confirm a rollback that is going to be refused.
+  await call("SnapshotService", "RollbackSnapshot", { snapshot: id, force, validateOnly: true });
   const vm = await findAffectedVm(session, snapshot);
-  const running = vm?.state === "stopped" || vm?.state === "failed" ? null : vm;
-  const start = running?.desired === "on";
   const what = kind === "vm" ? `The disks and configuration of VM ${source}` : `The contents of volume ${source}`;
   const losses = [
     `${what} will be replaced with snapshot ${name} (created ${formatTime(snapshot.createdAtMs)}). What is replaced goes to the trash.`,
-    ...(running === null
-      ? []
-      : [`VM ${running.name} will be ${force ? "force stopped" : "shut down"}${start ? " and started again" : ""}.`]),
+    ...(vm === null ? [] : describeRestart(vm, force)),
   ];
   await confirm(io, losses, "Roll back?", yes);
-  if (running !== null) {
-    const { task } = await call("VmService", "ShutdownVm", { vm: running.id, force, requestId: io.newId() });
-    // In a dry run the VM keeps running, so the rollback would be refused.
-    if (isDryRun(io)) return;
-    if (task !== "") await followTask(session, { id: task, name: running.name }, { onward: false });
-  }
-  const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, start, requestId: io.newId() }).catch(
-    (error: unknown) => {
-      if (start) io.err(`VM ${running.name} is stopped. Start it with \`roost vm start ${running.name}\`.\n`);
-      throw error;
-    },
-  );
+  const response = await call("SnapshotService", "RollbackSnapshot", { snapshot: id, force, requestId: io.newId() });
   const { taskId, warnings } = response;
   printWarnings(io, warnings);
   if (wait) await followTask(session, { id: taskId, name: source }, { onward: true });
@@ -229,7 +222,7 @@ Examples:
     .command("rollback <vm> [name]")
     .summary("Roll a VM or volume back to a snapshot")
     .description(
-      "Roll a VM or volume back to a snapshot. A running VM is shut down and started again. What is replaced goes to the trash, so you can undo the rollback.",
+      "Roll a VM or volume back to a snapshot. A running VM is shut down once the data is copied, and started again. What is replaced goes to the trash, so you can undo the rollback.",
     )
     .option(...VOLUME)
     .option("--force", "Force stop a running VM instead of shutting it down")

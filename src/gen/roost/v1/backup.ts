@@ -267,7 +267,7 @@ export interface RestoreBackupRequest__Output {
   backup: string;
   /** Restores it as a new VM with this name. If empty, the backup's own VM is replaced, or created again if it no longer exists. */
   name: string;
-  /** Confirms that an existing VM is to be replaced. It must be stopped. */
+  /** Confirms that an existing VM is to be replaced. It keeps running until its new disks are complete, and is then restarted. */
   replace: boolean;
   /** Restores only these disks of an existing VM, which keeps its configuration. */
   disks: string[];
@@ -287,8 +287,10 @@ export interface RestoreBackupRequest__Output {
   /** Leaves out the writable disks that the backup does not contain. Otherwise they are an error. */
   skipMissing: boolean;
   requestId: string;
-  /** Change nothing, and check whether the restore would be accepted once the VM is stopped. */
+  /** Change nothing, and check whether the restore would be accepted. */
   validateOnly: boolean;
+  /** With `disks`, force stops a running VM instead of shutting it down. A VM that is replaced completely is always force stopped. */
+  force: boolean;
 }
 export type RestoreBackupRequest = Sent<RestoreBackupRequest__Output>;
 

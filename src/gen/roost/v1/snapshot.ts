@@ -130,11 +130,13 @@ export interface RollbackSnapshotRequest__Output {
   /** As in GetSnapshotRequest. */
   snapshot: string;
   volume: string;
-  /** Start the VM afterward. */
+  /** Start the VM afterward. A VM that is running is started again anyway. */
   start: boolean;
   requestId: string;
-  /** Change nothing, and check whether the rollback would be accepted once the VM is stopped. */
+  /** Change nothing, and check whether the rollback would be accepted. */
   validateOnly: boolean;
+  /** A running VM is stopped once its new disks are complete. This force stops it instead of shutting it down. */
+  force: boolean;
 }
 export type RollbackSnapshotRequest = Sent<RollbackSnapshotRequest__Output>;
 

@@ -4,7 +4,7 @@ import { formatCount } from "../../../base/text/plural.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { ListSnapshotsResponse__Output, Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import type { ApiError } from "../../client/api.ts";
-import { caller, getVdcName, hasRole, readAll, useLoader, type Vm, vms } from "../../client/store.ts";
+import { caller, getVdcName, hasRole, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton } from "../../components/form/button.tsx";
 import { Menu } from "../../components/menu.tsx";
@@ -106,13 +106,12 @@ function renderState({ state, expiresAtMs }: Snapshot__Output): JSX.Element {
 }
 
 function SnapshotActions({ row }: { row: Snapshot__Output }): JSX.Element {
-  const { name, vdc, kind, state, sourceId, sourceDeleted } = row;
+  const { name, vdc, kind, state, sourceDeleted } = row;
   const notReady = state === "making" ? "the snapshot is still being created" : null;
-  const isRunning = !["stopped", "failed"].includes(vms.value.get(sourceId)?.state ?? "stopped");
   return (
     <>
       {!sourceDeleted && (
-        <FormButton vdc={vdc} blocked={notReady ?? (isRunning ? "stop the VM first" : null)} form={(forms) => forms.rollBack(row)}>
+        <FormButton vdc={vdc} blocked={notReady} form={(forms) => forms.rollBack(row)}>
           Roll back<span class="hear"> to {name}</span>
         </FormButton>
       )}
