@@ -81,6 +81,7 @@ import * as metering from "./pricing/metering.ts";
 import * as schedule from "./schedule/runs.ts";
 import { settleUserData, storeUserData } from "./vm/user-data.ts";
 import { settleSaves } from "./storage/save.ts";
+import { settleCaptures } from "./storage/captures.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -313,6 +314,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType): Appl
     settleDiskTransfers(tx);
     settleSaves(tx);
     trash.collectDeletedVms(tx);
+    settleCaptures(tx);
     moveBackgroundJobs(tx);
     // Again, because that cancels the live move of a deleted VM.
     settleDiskTransfers(tx);

@@ -43,12 +43,16 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
   const incomplete = checkRestored(view(), vm);
   if (incomplete !== null) throw incomplete;
   const base = await findBase(context, store, storeId);
-  const atMs = Math.round(clock.wallMs());
-  const checkpoint = { series: store.id, name: getCheckpointName({ id, atMs }), since: base === null ? null : getCheckpointName(base) };
+  const startedAtMs = Math.round(clock.wallMs());
+  const checkpoint = {
+    series: store.id,
+    name: getCheckpointName({ id, atMs: startedAtMs }),
+    since: base === null ? null : getCheckpointName(base),
+  };
   const targets = selectDisks(vm, undefined).flatMap(({ type, target }) => (type === "swap" ? [] : target));
   let pending: PendingBackup | undefined;
   try {
-    const { config, consistency } = await context.captureVm({ vmId: vm.id, targets, checkpoint, signal, step }, async (capture) => {
+    const { config, consistency, atMs } = await context.captureVm({ vmId: vm.id, targets, checkpoint, signal, step }, async (capture) => {
       const disks = capture.disks.map((disk) => toDiskToStore(vm.id, disk, base));
       // A backup depends on nothing in the cluster.
       const standalone = expandUserData(view(), capture.config);
@@ -64,7 +68,8 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       clusterId: view().cluster?.id ?? "",
       vmId: vm.id,
       config,
-      atMs,
+      atMs: Math.round(atMs),
+      startedAtMs,
       consistency,
       schedule,
       description,
@@ -75,8 +80,8 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
 }
 
 /** Includes the time, so that a backup is never paired with the checkpoint of another attempt, which would miss the writes between the two. */
-function getCheckpointName({ id, atMs }: Pick<BackupManifest, "id" | "atMs">): string {
-  return `${id}-${atMs}`;
+function getCheckpointName({ id, atMs, startedAtMs = atMs }: Pick<BackupManifest, "id" | "atMs" | "startedAtMs">): string {
+  return `${id}-${startedAtMs}`;
 }
 
 /** The VM's previous backup in this store. It only saves time, so if there is any doubt about it, the whole disks are read. */

@@ -2,7 +2,6 @@
 import { RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
 import { isNvram } from "../../model/storage/nvram.ts";
-import type { CopyConsistency } from "../../model/storage/snapshot.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import type { Volume } from "../../model/storage/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
@@ -12,6 +11,7 @@ import { requirePool } from "../vms/disks/disks.ts";
 import { InterruptedError, type JobContext, type JobHandler, requireVm } from "./handler.ts";
 import { exportAddress } from "../restore/exports.ts";
 import { fillVolume } from "./finish-restore.ts";
+import type { JobResult } from "../../model/task/worker-jobs.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -33,10 +33,10 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
     for (const { pool, volume } of targets)
       if ((await pool.stat(volume.file)) !== null) throw new InterruptedError("the agent restarted during the copy");
     try {
-      const consistency = await fillTargets(context, copy, targets);
+      const instant = await fillTargets(context, copy, targets);
       // If the task has ended, its cleanup may have run before the last file appeared.
       await context.confirmAttempt();
-      return { consistency, sizes: targets.map(({ sizeBytes }) => sizeBytes) };
+      return { ...instant, sizes: targets.map(({ sizeBytes }) => sizeBytes) };
     } catch (error) {
       await Promise.allSettled(targets.map(({ pool, volume }) => pool.delete(volume.file)));
       throw error;
@@ -45,17 +45,24 @@ export const copyVolumesJob: JobHandler<"copy-volumes"> = {
   undo: null,
 };
 
-async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets: readonly Target[]): Promise<CopyConsistency> {
+async function fillTargets(
+  context: JobContext,
+  { origin }: VolumeCopy,
+  targets: readonly Target[],
+): Promise<Omit<JobResult<"copy-volumes">, "sizes">> {
   const { signal, step } = context;
   switch (origin.kind) {
     case "vm":
+      await beginCapture(context);
       return await context.captureVm({ vmId: origin.vmId, targets: targets.map(({ from }) => from), signal, step }, async (capture) => {
+        const capturedAtMs = Math.round(capture.atMs);
+        step(STEPS.captured, `at ${new Date(capturedAtMs).toISOString()}`);
         for (const target of targets) {
           const source = capture.disks.find(({ disk }) => disk.target === target.from);
           if (source !== undefined) await fill({ ...context, signal: capture.signal }, target, source);
           else if (!isNvram({ target: target.from })) throw new RoostError({ kind: "not-found", what: "disk", name: target.from });
         }
-        return capture.consistency;
+        return { consistency: capture.consistency, capturedAtMs };
       });
     case "volumes":
       for (const target of targets) {
@@ -68,13 +75,13 @@ async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets:
           await source.close();
         }
       }
-      return "stopped";
+      return { consistency: "stopped" };
     case "import": {
       const { importDisks } = await import("../import/copy-disks.ts");
       const disks = targets.map(({ from, pool, volume }) => ({ address: from, pool, volume }));
       const sizes = await importDisks(context, origin.source, disks);
       for (const [i, target] of targets.entries()) target.sizeBytes = sizes[i] ?? null;
-      return "stopped";
+      return { consistency: "stopped" };
     }
     case "backup":
       for (const target of targets) {
@@ -88,8 +95,20 @@ async function fillTargets(context: JobContext, { origin }: VolumeCopy, targets:
           await source.close();
         }
       }
-      return "stopped";
+      return { consistency: "stopped" };
   }
+}
+
+/** An agent that was killed may have left no file, so only the cluster can know that the disks were captured before. */
+async function beginCapture({ task, view, step, confirmAttempt }: JobContext): Promise<void> {
+  if (
+    view()
+      .tasks.get(task.id)
+      ?.jobs[0]?.steps.some(({ name }) => name === STEPS.capturing) === true
+  )
+    throw new InterruptedError("the agent restarted during the copy");
+  step(STEPS.capturing, "");
+  await confirmAttempt();
 }
 
 async function fill({ signal, step, progress }: JobContext, target: Target, source: ReadableDisk): Promise<void> {

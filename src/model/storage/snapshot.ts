@@ -56,6 +56,8 @@ export interface Snapshot {
   state: "making" | "ready";
   /** Null until it is ready. */
   consistency: CopyConsistency | null;
+  /** The instant that its disks show. Absent until it is ready, and for a template that was not copied from a VM. */
+  capturedAtMs?: number;
   /** It holds what a rollback or restore replaced, and is deleted `trash.keepMs` after `createdAtMs`. */
   inTrash?: true;
   /** A template without disks of its own. New VMs get its definition as it is. */

@@ -82,6 +82,8 @@ export interface Volume {
    * received, to verify the copies on other nodes.
    */
   checksum?: string;
+  /** For a copy: the instant that its data was from. */
+  capturedAtMs?: number;
   createdAtMs: number;
   revision: number;
 }

@@ -186,6 +186,8 @@ export function isHypervisorJob(name: JobName): name is HypervisorJob {
 /** Driver-independent names of job steps. `handedOver` is stored by an applier and matched by the API, so do not reword it. */
 export const STEPS = {
   downloaded: "download finished",
+  capturing: "capture started",
+  captured: "disks captured",
   copyStarted: "disk copy started",
   copyFinished: "disk copy finished",
   diskMade: "disk created",

@@ -115,8 +115,12 @@ export const WORKER_JOBS = {
     ...BACKGROUND,
     ...CONVERTS,
     limit: "volume.importTimeoutMs",
-    /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. */
-    result: object({ consistency: oneOf("stopped", "quiesced", "crash"), sizes: list(nullable(wholeNumber)) }),
+    /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. `capturedAtMs`: if the origin is a VM. */
+    result: object({
+      consistency: oneOf("stopped", "quiesced", "crash"),
+      capturedAtMs: optional(wholeNumber),
+      sizes: list(nullable(wholeNumber)),
+    }),
   },
   "finish-restore": {
     ...BACKGROUND,

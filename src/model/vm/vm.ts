@@ -382,6 +382,8 @@ export interface Vm {
   definitionRevision?: number;
   /** The VM is restarting to apply `nextDefinition` or to get other disks, so it starts again when its claim ends. */
   renews?: true;
+  /** It is not placed until this task has ended: a snapshot, clone or template that was requested before its start. */
+  startsAfter?: string;
   createdAtMs: number;
   /** Raft index of the last change of this row. Updates use it as their etag. */
   revision: number;

@@ -53,7 +53,8 @@ function requireStranded(tx: Transaction, vm: Vm): void {
     );
   if (vm.claim !== null || vm.migration !== undefined || listExcludedNodes(tx.state).length > 0)
     throw precondition(`VM ${name} may still be running`, `make sure that ${home} is powered off, then run \`roost node fence ${home}\``);
-  requireNoDiskMove(tx, vm);
+  // A rollback or restore does not hold up a failover. It fails if the disks that it keeps are then on another node.
+  if (vm.reservedDefinition === undefined) requireNoDiskMove(tx, vm);
 }
 
 /** The replica's node has merged the last sync into its files. */

@@ -103,6 +103,7 @@ function discardCopies(tx: Transaction, task: Task, { destination, disks }: Volu
 
 function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
   const { consistency = "crash", sizes = [] } = (job.result ?? {}) as Partial<JobResult<"copy-volumes">>;
+  const capturedAtMs = findCaptureTime(tx, task, job);
   const copied = disks.flatMap((disk, i): CopiedDisk | [] => {
     const row = tx.get("volumes", disk.volumeId);
     // The VM has not run since it got its firmware or TPM.
@@ -112,16 +113,28 @@ function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCo
     }
     // A negative size from a hostile node would lower the usage of the vdc.
     const sizeBytes = (sizes[i] ?? 0) > 0 ? sizes[i]! : row.sizeBytes;
-    const volume: Volume = { ...row, sizeBytes, state: "ready", revision: tx.index };
+    const volume: Volume = { ...row, sizeBytes, ...(capturedAtMs !== undefined && { capturedAtMs }), state: "ready", revision: tx.index };
     tx.put("volumes", volume.id, volume);
     return { ...disk, volume };
   });
-  if (destination.kind === "snapshot") completeSnapshot(tx, destination.snapshotId, consistency);
+  if (destination.kind === "snapshot") completeSnapshot(tx, destination.snapshotId, consistency, capturedAtMs ?? tx.atMs);
   if (destination.kind === "volume") for (const disk of copied) completeVolume(tx, task, disk);
   if (destination.kind === "vm") completeVm(tx, task, destination, copied, job.nodeId);
 }
 
-function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsistency): void {
+/** A copy of a snapshot or backup shows the same instant as its source. That of an import is unknown. */
+function findCaptureTime(tx: Transaction, { copy, createdAtMs }: Task, { result, sentAtMs }: Job): number | undefined {
+  const { origin, disks } = copy!;
+  if (origin.kind === "import") return undefined;
+  if (origin.kind === "backup") return tx.get("vmBackups", origin.backupId)?.atMs;
+  const source = origin.kind === "volumes" ? tx.get("volumes", disks[0]?.from ?? "") : undefined;
+  if (source?.snapshotId !== undefined) return source.capturedAtMs;
+  const { capturedAtMs = sentAtMs ?? tx.atMs } = (result ?? {}) as Partial<JobResult<"copy-volumes">>;
+  // The node's clock may be wrong.
+  return Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs));
+}
+
+function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsistency, capturedAtMs: number): void {
   const snapshot = tx.get("snapshots", id);
   if (snapshot === undefined) return;
   const disks = snapshot.disks.filter(({ target, volumeId }) => !isNvram({ target }) || tx.get("volumes", volumeId) !== undefined);
@@ -129,7 +142,7 @@ function completeSnapshot(tx: Transaction, id: string, consistency: CopyConsiste
     const volume = tx.get("volumes", volumeId);
     if (volume !== undefined) tx.put("volumes", volumeId, { ...volume, image: templateImageName(id, target) });
   }
-  tx.put("snapshots", id, { ...snapshot, disks, state: "ready", consistency, revision: tx.index });
+  tx.put("snapshots", id, { ...snapshot, disks, state: "ready", consistency, capturedAtMs, revision: tx.index });
   tx.emit(snapshot.kind === "template" ? "template.created" : "snapshot.created", id, snapshot.name, `copied from ${snapshot.source.name}`);
 }
 
@@ -209,15 +222,15 @@ function moveToSnapshot(tx: Transaction, old: Volume, target: string, snapshotId
   if (nodeId !== null && (tx.get("nodes", nodeId)?.state ?? "removed") === "removed") return [];
   const id = newVolumeId(tx, `${old.id}/replaced`);
   const kept = { ...(old.vmId !== null && { lastVmId: old.vmId }), ...(old.backing !== undefined && { backing: old.backing }) };
-  tx.put("volumes", id, { ...toFile(old), ...kept, id, nodeId, snapshotId, state: "ready", revision: tx.index });
+  tx.put("volumes", id, { ...toFile(old), ...kept, id, nodeId, snapshotId, capturedAtMs: tx.atMs, state: "ready", revision: tx.index });
   return [{ target, volumeId: id, sourceVolumeId: old.id }];
 }
 
 /** The volume keeps its id, name and owner. */
 function swapFile(
   tx: Transaction,
-  { backing: _backing, policy: _policy, ...old }: Volume,
-  { id, pool, file, nodeId, format, sizeBytes, backing, policy }: Volume,
+  { backing: _backing, policy: _policy, capturedAtMs: _capturedAtMs, ...old }: Volume,
+  { id, pool, file, nodeId, format, sizeBytes, backing, policy, capturedAtMs }: Volume,
 ): void {
   tx.put("volumes", id, null);
   const state = old.state === "planned" ? "ready" : old.state;
@@ -230,6 +243,7 @@ function swapFile(
     sizeBytes,
     ...(backing !== undefined && { backing }),
     ...(policy !== undefined && { policy }),
+    ...(capturedAtMs !== undefined && { capturedAtMs }),
     state,
     revision: tx.index,
   });
@@ -244,6 +258,7 @@ function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "i
     description: `Replaced by the ${task.action} ${task.cause}`,
     state: "ready",
     consistency: "stopped",
+    capturedAtMs: tx.atMs,
     inTrash: true,
     createdAtMs: tx.atMs,
     createdBy: task.actor,

@@ -5,7 +5,7 @@ import { formatList } from "../../base/text/format-list.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import { isStopTask, isStartTask, findJob, canRunGuest, WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { admitJob, getJobTarget } from "../../model/task/target.ts";
-import { queueKey, findBlockingTask } from "../../model/task/conflicts.ts";
+import { queueKey, findBlockingTask, isCaptureTask } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, INTERRUPTED, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
 import { isVmJob, isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../feature-levels.ts";
@@ -31,6 +31,7 @@ import { requireResumeCancellable } from "../vm/suspend.ts";
 import { onDisksFetched, onDisksMirrored } from "../storage/disk-transfer.ts";
 import { findExecutor } from "../../model/task/limits.ts";
 import { requireLeader } from "../cloud/clouds.ts";
+import { NOT_REPEATED_HINT } from "../storage/captures.ts";
 
 /** Longest text of a step or an error that is kept. */
 const MAX_TEXT_LENGTH = 512;
@@ -143,9 +144,11 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   const job = findJob(task, path);
   if (job?.generation !== command.generation)
     throw new RoostError({ kind: "precondition", reason: `job ${path} of task ${task.id} belongs to a different generation of the VM` });
-  const outcome = checkOutcome(tx, job, command);
-  if (!outcome.ok && outcome.error.code === INTERRUPTED && isRetryDue(task, job, attempt))
-    return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
+  let outcome = checkOutcome(tx, job, command);
+  if (!outcome.ok && outcome.error.code === INTERRUPTED) {
+    if (isCaptureTask(task)) outcome = { ok: false, error: { ...outcome.error, hint: NOT_REPEATED_HINT } };
+    else if (isRetryDue(task, job, attempt)) return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
+  }
   if (outcome.ok && job.name === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
   if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
@@ -206,7 +209,7 @@ export function cancel(tx: Transaction, { taskId }: Command<"task.cancel">): Com
   // The rollback or restore withdraws its own stop, and sees to it that the VM stays on.
   if (parent?.copy !== undefined && !FINISHED_STATES.has(parent.state)) return cancel(tx, { type: "task.cancel", taskId: parent.id });
   const vm = tx.get("vms", task.object.id);
-  if (vm !== undefined && task.action === "migrate") {
+  if (vm !== undefined && task.action === "migrate" && task.state !== "waiting") {
     if (vm.migration?.phase !== "incoming")
       throw new RoostError(
         {

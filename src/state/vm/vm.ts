@@ -255,6 +255,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
       (vm.state === "pending" || vm.state === "recovering") &&
       vm.claim === null &&
       vm.migration === undefined &&
+      vm.startsAfter === undefined &&
       vm.desired.power === "on";
     if (!waits || vm.generation !== generation || !isUnclaimed(vm)) {
       refused.push({ vmId, code: "not-waiting", detail: "the VM changed after the placement was planned" });
@@ -307,6 +308,7 @@ export function place(tx: Transaction, command: Command<"vm.place">): CommandRes
   for (const { vmId, generation, reasons } of command.rejections) {
     const vm = tx.get("vms", vmId);
     if (vm === undefined || vm.generation !== generation || (vm.state !== "pending" && vm.state !== "recovering")) continue;
+    if (vm.startsAfter !== undefined) continue;
     const row = { ...vm, ...decided(vm) };
     const verdict = clouds.choose(vm, reasons);
     if (verdict.choice !== null && isUnclaimed(row) && unknown.length === 0) {

@@ -30,7 +30,10 @@ export interface BackupManifest {
   clusterId: string;
   vmId: string;
   config: VmConfig;
+  /** When the disks were captured. */
   atMs: number;
+  /** When its job began, which may have had to wait for the VM. Older backups have that in `atMs`. */
+  startedAtMs?: number;
   consistency: CopyConsistency;
   /** The schedule that created it, whose retention applies. Null for a manual backup. */
   schedule: string | null;

@@ -14,7 +14,7 @@ const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p
 
 /** The VM `v` is running on n2. */
 function cluster(poolName: string, changes: Partial<VmDefinition> = {}): CommandLog {
-  const log = CommandLog.withNodes(3, { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS });
+  const log = CommandLog.withNodes(3, { level: PROGRAM_LEVEL, firmwares: ["uefi"], pools: POOLS, actions: ["migrate"] });
   log.ok({ type: "level.raise", level: PROGRAM_LEVEL });
   for (const name of ["shared", "local"]) log.ok(pool(name, name === "shared"));
   log.ok({ type: "vdc.create", name: "shop", quota: {} });
@@ -60,7 +60,7 @@ function run(log: CommandLog, command: Command): string {
 }
 
 function stop(log: CommandLog): void {
-  log.ok(desire("force-shutdown"));
+  dispatch(log, request(log, desire("force-shutdown")));
   log.done("v", "power-off");
 }
 
@@ -212,7 +212,8 @@ t.test("whatever interrupts the rollback of a running VM, the VM stays on unless
 
 t.test("each attempt writes files of its own, and those of the previous one are deleted", async (t) => {
   const log = cluster("local");
-  const id = request(log, snapshot("s1"));
+  run(log, snapshot("s1"));
+  const id = request(log, rollback("s1"));
   const seen: string[] = [];
   for (let attempt = 1; attempt <= TASK_LIMITS.attempts; attempt++) {
     dispatch(log, id);
@@ -221,7 +222,78 @@ t.test("each attempt writes files of its own, and those of the previous one are 
     answer(log, id, INTERRUPTED);
   }
   t.equal(new Set(seen).size, TASK_LIMITS.attempts);
-  t.same([task(log, id).state, log.state.snapshots.size, filesIn(log, "deleting")], ["failed", 0, seen]);
+  t.same([task(log, id).state, log.state.snapshots.size, filesIn(log, "deleting")], ["failed", 1, seen]);
+});
+
+const migrate = (log: CommandLog): Command => ({
+  type: "vm.migrate",
+  vmId: "v",
+  nodeId: "n3",
+  generation: log.vm("v").generation,
+  why: "",
+});
+
+t.test("a snapshot or clone is never taken again, and nothing urgent waits for it", async (t) => {
+  const interruptions: Record<string, (log: CommandLog, id: string) => unknown> = {
+    "forced stop": stop,
+    keeper: (log) => log.report("v", { kind: "gone", cause: "fenced", detail: "" }),
+    crash: (log) => log.report("v", { kind: "gone", cause: "crashed", detail: "" }),
+    failover: (log) => [log.suspect("n2"), log.ok(fencing("n2"))],
+    "agent restart": (log, id) => [task(log, id).state === "waiting" && dispatch(log, id), answer(log, id, INTERRUPTED)],
+  };
+  for (const [name, interrupt] of Object.entries(interruptions))
+    for (const isSent of [false, true]) {
+      const log = cluster("shared", { restart: "always", ha: { enabled: true, priority: 0, onQuorumLoss: "stop" } });
+      const id = request(log, isSent ? snapshot("s1") : clone(log, "copy"));
+      if (isSent) dispatch(log, id);
+      interrupt(log, id);
+      t.match(task(log, id), { state: "failed", error: { hint: /not repeated/ } }, name);
+      t.same([log.state.snapshots.size, log.state.vms.size, log.vm("v").startsAfter], [0, 1, undefined]);
+    }
+});
+
+t.test("a start waits for an earlier snapshot, which records when it was captured", async (t) => {
+  for (const ending of ["done", "cancelled", "failed"]) {
+    const log = cluster("shared");
+    stop(log);
+    const id = request(log, snapshot("s1"));
+    log.ok(desire("start"));
+    t.match([log.place("v", "n3").refused, log.vm("v")], [[{ code: "not-waiting" }], { state: "pending", reason: /its snapshot/ }]);
+    log.nowMs += 5_000;
+    dispatch(log, id);
+    if (ending === "done") answer(log, id);
+    if (ending === "cancelled") log.ok({ type: "task.cancel", taskId: id });
+    if (ending === "failed") for (const step of [() => log.suspect("n2"), () => log.ok(fencing("n2"))]) step();
+    t.same([task(log, id).state, log.place("v", "n3").ids], [ending, ["v"]]);
+    if (ending !== "done") continue;
+    const capturedAtMs = task(log, id).jobs[0]?.sentAtMs;
+    t.equal(log.state.snapshots.get("s1")?.capturedAtMs, capturedAtMs);
+    const copy = run(log, { type: "snapshot.copy", snapshotId: "s1", name: "copy" });
+    t.equal(log.state.volumes.get(task(log, copy).object.id)?.capturedAtMs, capturedAtMs, "so does a copy of it");
+  }
+});
+
+t.test("a migration or shutdown and a snapshot happen in the order of their requests", async (t) => {
+  const listDue = (log: CommandLog): string[] => [...listJobCandidates(log.state, log.nowMs)].map((one) => one.task.id);
+  const log = cluster("shared");
+  const first = request(log, snapshot("s1"));
+  const aborted = request(log, migrate(log));
+  log.ok({ type: "vm.migrate-abort", vmId: "v", why: "" });
+  const [migration, second] = [request(log, migrate(log)), request(log, snapshot("s2"))];
+  t.same([task(log, aborted).state, request(log, migrate(log)), log.vm("v").state], ["cancelled", migration, "running"]);
+  dispatch(log, first);
+  answer(log, first);
+  t.same([task(log, migration).state, log.vm("v").state, task(log, second).state, listDue(log)], ["running", "migrating", "waiting", []]);
+  t.equal(tables(log.replayed(3)), tables(log.state));
+
+  const other = cluster("shared");
+  const [before, shutdown, after] = [snapshot("s1"), desire("shutdown"), snapshot("s2")].map((command) => request(other, command));
+  t.same(listDue(other), [before]);
+  dispatch(other, before!);
+  answer(other, before!);
+  t.same(listDue(other), [shutdown]);
+  other.done("v", "wait-for-power-off");
+  t.same(listDue(other), [after]);
 });
 
 t.test("a clone holds its name while it is copied, and disappears if the copy fails", async (t) => {

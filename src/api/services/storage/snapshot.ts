@@ -50,7 +50,7 @@ function sumSizes(volumes: readonly Volume[]): number {
  * @param images the copies of each image, for a template
  */
 export function toSharedFields({ identity }: CallContext, view: View, row: Snapshot, images?: ReadonlyMap<string, readonly Volume[]>) {
-  const { id, name, vdc, description, config, createdAtMs } = row;
+  const { id, name, vdc, description, config, createdAtMs, capturedAtMs = 0 } = row;
   const disks = row.disks.flatMap(({ target, volumeId }): DiskMessage | [] => {
     const volume = view.volumes.get(volumeId);
     if (volume === undefined) return [];
@@ -67,6 +67,7 @@ export function toSharedFields({ identity }: CallContext, view: View, row: Snaps
     description,
     disks,
     createdAtMs,
+    capturedAtMs,
     sizeBytes: sumSizes(listSnapshotVolumes(view, row)),
     definition: config === null ? null : toDefinition(config.definition, isOperator),
     createdBy: resolveNodeNames(view, row.createdBy),

@@ -37,6 +37,7 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     usedBy,
     source: formatSource(source),
     createdAtMs,
+    capturedAtMs: volume.capturedAtMs ?? 0,
     vm: vmId === null ? (removed?.vm ?? "") : ((view.vms.get(vmId) ?? view.trash.get(vmId)?.vm)?.definition.name ?? vmId),
     inPlace,
     standalone: volume.standalone === true,

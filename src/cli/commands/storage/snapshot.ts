@@ -34,7 +34,7 @@ const CONSISTENCIES: Readonly<Record<string, string>> = {
 const COLUMNS: Column<Snapshot__Output>[] = [
   { header: "SOURCE", cell: formatSnapshotSource },
   { header: "NAME", cell: (row) => row.name },
-  { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
+  { header: "CAPTURED", cell: (row) => (row.capturedAtMs === 0 ? "" : formatTime(row.capturedAtMs)) },
   { header: "STATE", cell: (row) => row.state },
   { header: "CONSISTENCY", cell: (row) => row.consistency },
   { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
@@ -78,6 +78,7 @@ function formatSnapshot(row: Snapshot__Output): string {
     ["Description", row.description],
     ["VDC", row.vdc === "default" ? "" : row.vdc],
     ["Created", `${formatTime(row.createdAtMs)} by ${row.createdBy}`],
+    ["Captured", row.capturedAtMs === 0 ? "" : formatTime(row.capturedAtMs)],
     ["Expires", row.expiresAtMs === 0 ? "" : formatTime(row.expiresAtMs)],
     ...listContentFields(row.definition, row.disks),
   ]);
@@ -139,7 +140,7 @@ async function rollBack(session: Session, reference: string, { volume = "", forc
   const vm = await findAffectedVm(session, snapshot);
   const what = kind === "vm" ? `The disks and configuration of VM ${source}` : `The contents of volume ${source}`;
   const losses = [
-    `${what} will be replaced with snapshot ${name} (created ${formatTime(snapshot.createdAtMs)}). What is replaced goes to the trash.`,
+    `${what} will be replaced with snapshot ${name} (captured ${formatTime(snapshot.capturedAtMs)}). What is replaced goes to the trash.`,
     ...(vm === null ? [] : describeRestart(vm, force)),
   ];
   await confirm(io, losses, "Roll back?", yes);

@@ -64,6 +64,7 @@ function formatVolume(volume: Volume__Output): string {
     ["VDC", volume.vdc],
     ["Source", volume.source],
     ["Created", formatTime(volume.createdAtMs)],
+    ["Captured", volume.capturedAtMs === 0 ? "" : formatTime(volume.capturedAtMs)],
   ]);
 }
 

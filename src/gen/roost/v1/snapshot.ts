@@ -56,6 +56,8 @@ export interface Snapshot__Output {
   createdBy: string;
   /** For a snapshot in the trash: when it is deleted permanently. */
   expiresAtMs: number;
+  /** The instant that its disks show. It is after `created_at_ms` if it had to wait for another task. 0 until it is ready. */
+  capturedAtMs: number;
 }
 export type Snapshot = Sent<Snapshot__Output>;
 
@@ -195,6 +197,8 @@ export interface Template__Output {
   definition: VmDefinition__Output | null;
   createdAtMs: number;
   createdBy: string;
+  /** As in Snapshot. 0 for an uploaded or defined template. */
+  capturedAtMs: number;
 }
 export type Template = Sent<Template__Output>;
 

@@ -60,6 +60,8 @@ export interface Volume__Output {
   attachment: "attaching" | "attached" | "resizing" | "detaching" | "";
   /** For a volume in the trash, when it is deleted permanently. */
   expiresAtMs: number;
+  /** For a volume that was cloned, rolled back or restored: the instant that its data was from. */
+  capturedAtMs: number;
   /** Set only in the cluster storage. */
   policy: StoragePolicy__Output | null;
 }

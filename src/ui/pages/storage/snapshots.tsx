@@ -77,7 +77,7 @@ export function SnapshotTable({ rows, error, hasSource = false }: Listing & { ha
         ["Name", renderName, "text"],
         ...(hasSource ? [["Source", renderSource, "text"] as const] : []),
         ["State", renderState, "lo"],
-        ["Created", ({ createdAtMs }) => <Timestamp ms={createdAtMs} />, "lo"],
+        ["Captured", ({ capturedAtMs }) => (capturedAtMs === 0 ? "–" : <Timestamp ms={capturedAtMs} />), "lo"],
         ["Consistency", ({ consistency }) => CONSISTENCIES[consistency] ?? "–", "lo"],
         ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
       ]}
