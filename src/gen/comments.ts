@@ -2088,6 +2088,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Vm.restartPendingFields": "The fields in which `next_definition` differs, by their YAML names.",
   "Vm.startedAtMs": "When the VM last started; 0 if it is not running. Pauses, live migrations and guest reboots do not reset it.",
   "Vm.state": "One of: pending, prolog, boot, running, paused, suspended, shutdown, epilog, stopped, migrating, recovering, failed, unknown, deleted.",
+  "Vm.systemUuid": "The SMBIOS UUID that the guest sees: that of its definition, or the id of the VM that it was restored in place of, or its own id.",
   "Vm.tasks": "Its unfinished tasks, in execution order.",
   "Vm.unpinnedReason": "Why the VM is running without the requested CPU pinning, if it is.",
   "Vm.waitingFor": "What the VM is waiting for, if anything.",

@@ -10,7 +10,7 @@ import type { JobProgress } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
 import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
-import type { Claim, NicDefinition, Vm } from "../../model/vm/vm.ts";
+import { getSystemUuid, type Claim, type NicDefinition, type Vm } from "../../model/vm/vm.ts";
 import { checkCommandLevel } from "../../state/feature-levels.ts";
 import type { Hypervisor } from "../hypervisor.ts";
 import type { Keeper, KeeperReply } from "../keeper/client.ts";
@@ -534,7 +534,8 @@ export function buildDomainSpec(
   attachments: Attachments,
   { clusterId, nodeId, view, serialLogPath }: Pick<OperationDeps, "clusterId" | "nodeId" | "view" | "serialLogPath">,
 ): DomainSpec {
-  const { name, cpus, threads, maxCpus, memoryMib, maxMemoryMib, smbiosUuid, nics } = vm.definition;
+  const { name, cpus, threads, maxCpus, memoryMib, maxMemoryMib, nics } = vm.definition;
+  const smbiosUuid = getSystemUuid(vm);
   const [sockets, machineType] = [countSockets(vm), chooseMachineType(view(), vm)];
   return {
     vmId,
@@ -547,7 +548,7 @@ export function buildDomainSpec(
     ...(threads !== undefined && { threads }),
     ...(maxCpus !== undefined && { maxCpus }),
     ...(maxMemoryMib !== undefined && { maxMemoryMib }),
-    ...(smbiosUuid !== undefined && { smbiosUuid }),
+    ...(smbiosUuid !== vm.id && { smbiosUuid }),
     ...(machineType === null ? {} : { machineType }),
     ...(vm.layout === undefined ? {} : { layout: vm.layout }),
     cpu: vm.definition.cpu ?? null,

@@ -19,7 +19,15 @@ import { resolveSettings, SETTING_RULES } from "../../model/settings.ts";
 import type { SettingKey, Settings } from "../../model/settings.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC, type HaDefinition, type HistoryEntry, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import {
+  getSystemUuid,
+  DEFAULT_VDC,
+  type HaDefinition,
+  type HistoryEntry,
+  type NicDefinition,
+  type Vm,
+  type VmDefinition,
+} from "../../model/vm/vm.ts";
 import type { Identity } from "../auth/authenticate.ts";
 import type { Failover as FailoverMessage, Setting as SettingMessage, Token as TokenMessage } from "../../gen/roost/v1/cluster.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
@@ -132,6 +140,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
     lastRestoreTestAtMs: provenAtMs ?? 0,
     replica: toDiskReplica(view, vm),
     haEnabled: vm.underHa,
+    systemUuid: getSystemUuid(vm),
     machineType: vm.layout?.machineType ?? "",
     warnings: [...describeBackupUse(view, vm), ...deviceWarnings(vm), ...vm.warnings],
     pendingReasons: vm.pendingReasons.map((reason) => ({ ...reason })),

@@ -1,6 +1,6 @@
 /** The one operation behind snapshots, clones, rollbacks and restores: fill new volumes, then put them to use (docs/design/031-copies.md). Pure. */
 import type { ImportSource } from "../import/source.ts";
-import type { DiskDefinition } from "../vm/vm.ts";
+import type { DiskDefinition, Vm } from "../vm/vm.ts";
 import type { Machine } from "./snapshot.ts";
 
 export type CopyAction = "snapshot" | "clone" | "rollback" | "restore" | "import";
@@ -26,7 +26,7 @@ export type CopyDestination =
       /** All of its disks after the copy. */
       disks: DiskDefinition[];
       /** Absent: it keeps its own. */
-      machine?: Machine;
+      machine?: Machine & Pick<Vm, "instanceId">;
       /** It was created for this copy, and is deleted if the copy fails. */
       isNew: boolean;
       /** A VM that is running starts again in any case. */

@@ -359,7 +359,7 @@ export interface Vm {
   pendingUnplugs?: string[];
   /** Disks and NICs of the definition that the running guest has released. Ends with the claim. */
   detachedDevices?: string[];
-  /** For a VM that was restored in place of another: the cloud-init instance id that its guest knows. Absent: its own id. */
+  /** For a VM that was restored in place of another: the id that its guest knows, as its system UUID and its cloud-init instance id. Absent: its own. */
   instanceId?: string;
   /**
    * Disks of backups that are attached read-only, until its claim ends. They are not part of the definition, so no snapshot, clone or backup
@@ -452,6 +452,12 @@ export function listDefinitions({ definition, nextDefinition, plugging, reserved
     ...(nextDefinition === undefined ? [] : [nextDefinition]),
     ...(reservedDefinition === undefined ? [] : [reservedDefinition]),
   ];
+}
+
+/** The system UUID that the guest sees in SMBIOS. Licenses are bound to it. */
+export function getSystemUuid({ id, instanceId, definition }: Pick<Vm, "id" | "instanceId" | "definition">): string {
+  const isUuid = instanceId !== undefined && /^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(instanceId);
+  return definition.smbiosUuid ?? (isUuid ? instanceId : id);
 }
 
 /** Rows are immutable, so comparing references is enough. */

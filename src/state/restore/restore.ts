@@ -64,6 +64,7 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
     return copyIntoVm(tx, { ...request, targets: into.targets, force: into.force });
   }
   const result = copyIntoVm(tx, { ...request, create: config.definition });
+  // At once, so that no second restore takes the same identity.
   const vm = { ...tx.requireVm(vmId), ...(config.instanceId !== undefined && { instanceId: config.instanceId }) };
   if (into.kind === "new-vm") {
     tx.putVm(vm);

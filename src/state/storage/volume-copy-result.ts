@@ -173,7 +173,7 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     swapFile(tx, { ...old, vmId: vm.id }, { ...volume, nodeId: old.standalone === true ? volume.nodeId : null });
   }
   const { reservedDefinition: _reserved, ...current } = vm;
-  const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, ...bare } = current;
+  const { hardware: _hardware, singleSocket: _singleSocket, layout: _layout, instanceId: _instanceId, ...bare } = current;
   const { layout, ...rest } = machine ?? {};
   const rebuilt: Vm =
     machine === undefined ? current : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };

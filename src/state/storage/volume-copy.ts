@@ -171,11 +171,14 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   requireSanLunsFree(tx, vmId, disks);
 
   const vm = before === null ? createEmptyVm(tx, vmId, definition, request.nodeId ?? null) : reserveConfig(tx, before, definition);
+  // A clone is another machine.
+  const { instanceId = vmId } = action === "clone" ? {} : (config ?? {});
+  const identity = instanceId === vmId ? {} : { instanceId };
   const destination: CopyDestination = {
     kind: "vm",
     vmId,
     disks,
-    ...(config !== null && { machine: toMachine(config) }),
+    ...(config !== null && { machine: { ...toMachine(config), ...identity } }),
     isNew: before === null,
     start,
     ...(force && { force }),

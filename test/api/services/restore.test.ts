@@ -193,6 +193,17 @@ t.test("a second VM gets a new identity, and a successor keeps the old one", asy
   await ann("DeleteVm", { vm: "app" }, "VmService");
   await ann("RestoreBackup", { backup: "app" });
   t.match(vm("app"), { state: "stopped", instanceId: original.id, definition: { nics: [old] } });
+  const readUuid = async (name: string) => ((await ann("GetVm", { vm: name }, "VmService"))["vm"] as { systemUuid: string }).systemUuid;
+  t.same([await readUuid("app"), await readUuid("twin"), vm("app").id === original.id], [original.id, vm("twin").id, false]);
+  await ann("RestoreBackup", { backup: "b1", name: "third" });
+  t.equal(await readUuid("third"), vm("third").id, "only one VM succeeds it");
+
+  await ann("DeleteVm", { vm: "app" }, "VmService");
+  await ann("CreateVm", { definitions: [{ name: "app", vdc: "web", cpus: 1, memoryMib: 64, disks: [{ sizeBytes: GIB }] }] }, "VmService");
+  const { task } = await ann("RestoreBackup", { backup: "b1", replace: true });
+  t.equal(await readUuid("app"), original.id, "a VM that was created again gets it from the restore");
+  await ann("RollbackSnapshot", { snapshot: `app/before-${String(task)}` }, "SnapshotService");
+  t.equal(await readUuid("app"), vm("app").id, "the undo returns its own");
 });
 
 t.test("a name alone never selects the backup of another VM with that name", async (t) => {

@@ -16,7 +16,6 @@ import type { Vm, VmDefinition } from "../../../model/vm/vm.ts";
 import type { Command } from "../../../state/commands.ts";
 import type { RestoreTarget } from "../../../state/restore/commands.ts";
 import type { BackupManifest } from "../../../storage/backup/contract.ts";
-import { unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { findNode, findVm } from "../../lookup.ts";
 import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
@@ -134,10 +133,8 @@ async function planRestore(
     pool: placement.pool,
     isAdmin: isAdmin(context),
     // Nothing else in the configuration is used, so it must not get in the way.
-    ...(targets.length > 0 && { edit: (definition) => withOnlyDisks(definition, manifest) }),
+    ...(targets.length > 0 && { isIsolated: true, edit: (definition) => withOnlyDisks(definition, manifest) }),
   });
-  // The guest keeps its host keys and does not run its first-boot setup again, unless it will be a second machine.
-  const isSuccessor = into.kind === "new-vm" && findOriginal(unfiltered(view), backup) === undefined;
   const { live } = request;
   const skipped = named.includes(backup) ? named.find((one) => one.damaged !== undefined && one.atMs > backup.atMs) : undefined;
   if (skipped !== undefined) warnings.push(`the newer backup ${skipped.id} is damaged, so an older one is used`);
@@ -145,7 +142,7 @@ async function planRestore(
   const command: Command<"restore.start"> = {
     type: "restore.start",
     backupId: backup.id,
-    config: isSuccessor ? { ...config, instanceId: getInstanceId(manifest) } : config,
+    config,
     disks: toDisks(manifest),
     into,
     ...placement,
@@ -202,6 +199,7 @@ export async function planTest(
     poolMap: {},
     networkMap: {},
     skipMissing: false,
+    isIsolated: true,
     isAdmin: !isScheduled && isAdmin(context),
     edit: ({ protected: _protected, ...definition }) => ({
       ...definition,
@@ -217,7 +215,7 @@ export async function planTest(
   return {
     type: "restore.start",
     backupId: backup.id,
-    config: { ...config, instanceId: getInstanceId(manifest) },
+    config,
     disks: toDisks(manifest),
     into: { kind: "test", vmId, timeoutMs, ...(pattern !== undefined && { pattern }) },
     ...placement,
@@ -237,11 +235,6 @@ function requirePoolExists(view: View, field: string, pool: string): void {
 
 function isAdmin({ identity }: CallContext): boolean {
   return identity.kind === "user" && hasRole(identity.grants, "admin", null);
-}
-
-/** It is written into the cloud-init seed, so it is limited to the characters of an id. */
-function getInstanceId({ config, vmId }: BackupManifest): string {
-  return (config.instanceId ?? vmId).replaceAll(/[^\w-]/g, "").slice(0, 64);
 }
 
 function toDisks({ disks }: BackupManifest): Command<"restore.start">["disks"] {

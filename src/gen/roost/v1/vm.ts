@@ -363,6 +363,8 @@ export interface Vm__Output {
   replica: DiskReplica__Output | null;
   /** Set while the VM exists in a cloud, even if it is stopped. */
   instance: CloudInstance__Output | null;
+  /** The SMBIOS UUID that the guest sees: that of its definition, or the id of the VM that it was restored in place of, or its own id. */
+  systemUuid: string;
 }
 export type Vm = Sent<Vm__Output>;
 
