@@ -10,12 +10,14 @@ import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { selectDisks } from "../capture/sources.ts";
+import { describeOmittedDisks } from "../../model/storage/snapshot.ts";
 
 export const performBackupJob: JobHandler<"perform-backup"> = {
   run: (context, params) =>
     context.backupStores.use(params.storeId, async (store) => {
       const manifest = (await store.read(params.backupId)) ?? (await writeBackup(context, store, params));
       if (manifest.vmId !== context.task.object.id) throw precondition(`the store already has a backup ${params.backupId} of another VM`);
+      for (const warning of describeOmittedDisks(manifest.config.definition)) context.step("disk left out", warning);
       context.step("backup stored", `read ${formatBytes(manifest.readBytes)}, added ${formatBytes(manifest.addedBytes)}`);
       return summarizeManifest(manifest);
     }),

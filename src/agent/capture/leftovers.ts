@@ -7,6 +7,7 @@ import { readBitmaps } from "../../storage/images/bitmaps.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { CaptureDeps } from "./context.ts";
+import { findStaleCheckpoints } from "./stale-checkpoints.ts";
 
 interface Removable extends Leftover {
   remove(): Promise<unknown>;
@@ -36,7 +37,9 @@ export class Leftovers {
     const isWanted = ({ id }: { id: string }): boolean => onlyId === undefined || id === onlyId;
     const vms = [...this.#deps.store.view().vms.values()].filter(isWanted);
     const searches = [
-      ...[...pools.values()].filter(({ pool }) => isWanted(pool)).map((pool) => () => this.#findScratch(pool)),
+      ...[...pools.values()]
+        .filter(({ pool }) => isWanted(pool))
+        .flatMap((pool) => [() => this.#findScratch(pool), () => this.#findCheckpoints(pool)]),
       ...vms.flatMap((vm) => [() => this.#findQuiesced(vm), () => this.#findBitmaps(vm, pools)]),
     ];
     const found: Removable[] = [];
@@ -54,6 +57,13 @@ export class Leftovers {
     const bytes = unused.reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
     const owners = [...new Set(unused.map((file) => file.nodeId))];
     return [{ kind: "scratch", id: pool.id, bytes, remove: () => Promise.all(owners.map((owner) => files.sweepScratch(owner))) }];
+  }
+
+  async #findCheckpoints(storage: StoragePool): Promise<Removable[]> {
+    const removals = await findStaleCheckpoints(this.#deps, storage);
+    return removals.length === 0
+      ? []
+      : [{ kind: "checkpoints", id: storage.pool.id, bytes: 0, remove: () => Promise.all(removals.map((run) => run())) }];
   }
 
   async #findQuiesced(vm: Vm): Promise<Removable[]> {

@@ -41,7 +41,7 @@ export interface Inspection {
 
 /** Something that a node can clean up by itself (./repairs.ts). */
 export interface Leftover {
-  /** `scratch` (of a pool), `bitmaps` or `quiesced` (of a VM). */
+  /** `scratch` or `checkpoints` (of a pool), `bitmaps` or `quiesced` (of a VM). */
   kind: string;
   /** The pool or VM. */
   id: string;
@@ -55,6 +55,7 @@ export type FindingCode =
   | "orphan-volume"
   | "lost-volume"
   | "scratch-files"
+  | "stale-snapshots"
   | "no-reflink"
   | "broken-bitmap"
   | "guest-quiesced"

@@ -45,9 +45,10 @@ function listNodeRepairs(view: View, inspections: readonly Inspection[]): Repair
 
 /** Null if its object no longer exists, or if a newer node reported an unknown kind. */
 function describeLeftover(view: View, where: string, { kind, id, bytes }: Leftover): Pick<Repair, "finding" | "description"> | null {
-  const name = kind === "scratch" ? view.pools.get(id)?.name : view.vms.get(id)?.definition.name;
+  const isOfPool = kind === "scratch" || kind === "checkpoints";
+  const name = isOfPool ? view.pools.get(id)?.name : view.vms.get(id)?.definition.name;
   if (name === undefined) return null;
-  const common = { where, ...findingSubject(kind === "scratch" ? "pool" : "vm", name), do: FIX };
+  const common = { where, ...findingSubject(isOfPool ? "pool" : "vm", name), do: FIX };
   switch (kind) {
     case "scratch":
       return {
@@ -59,6 +60,19 @@ function describeLeftover(view: View, where: string, { kind, id, bytes }: Leftov
         },
         description: `Delete the unused scratch files in pool ${name} on ${where}`,
       };
+    case "checkpoints": {
+      const what = "its volumes have RBD snapshots that only deleted backups needed, and that keep overwritten data allocated";
+      return {
+        finding: {
+          code: "stale-snapshots",
+          severity: "warning",
+          ...common,
+          what,
+          do: `wait ten minutes for roost to delete them, or ${FIX}`,
+        },
+        description: `Delete the snapshots of deleted backups in pool ${name}`,
+      };
+    }
     case "bitmaps": {
       const what = "its QEMU process was killed, so the record of changed blocks is incomplete; its next backup will read whole disks";
       return {

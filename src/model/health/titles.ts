@@ -23,6 +23,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "backup-overdue": ({ subject }) => `Backups of ${subject.replace("backup ", "")} are overdue`,
   "backup-store": ({ subject }) => `${capitalize(subject)} needs attention`,
   "broken-bitmap": ({ name }) => `Change tracking of VM ${name} is broken`,
+  "stale-snapshots": ({ name }) => `Pool ${name} has snapshots of deleted backups`,
   "backup-unscheduled": () => "VMs are no longer being backed up",
   "schedule-failed": ({ subject }) => `The last run of ${subject} did not succeed`,
   "backup-test": () => "Restore tests have failed",

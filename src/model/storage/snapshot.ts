@@ -72,6 +72,12 @@ export function toVmConfig(vm: Vm): VmConfig {
   return { definition: vm.definition, ...toMachine(vm), ...(vm.instanceId !== undefined && { instanceId: vm.instanceId }) };
 }
 
+/** Warnings for the writable disks that no snapshot, template or backup of the VM contains. */
+export function describeOmittedDisks({ disks }: VmDefinition): string[] {
+  const omitted = disks.filter((disk) => !isOwnDisk(disk) && !disk.readonly);
+  return omitted.map(({ target, source }) => `disk ${target} is not included, because the VM uses ${source ?? ""} in place`);
+}
+
 export function toMachine({ hardware, singleSocket, layout }: Machine): Machine {
   return {
     ...(hardware !== undefined && { hardware }),

@@ -1,9 +1,9 @@
 /** The life of RBD images: temporary ones, the snapshots that they are cloned from, and the trash. */
-import { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { SerialQueue } from "../../base/async/serial-queue.ts";
 import { sleep } from "../../base/async/sleep.ts";
 import { unavailable } from "../../base/errors.ts";
-import type { ByteRange, CallOptions, Checkpoint, VolumeSnapshot } from "../pool.ts";
+import type { ByteRange, CallOptions, Checkpoint, StoredCheckpoint, VolumeSnapshot } from "../pool.ts";
 import type { RbdClients } from "./clients.ts";
 import { hasCode, type RbdConnection } from "./connection.ts";
 
@@ -23,6 +23,7 @@ export interface Parent {
 /** `.tmp.NODE.TOKEN.VOLUME` becomes VOLUME, and `.view.NODE.TOKEN.VOLUME` is a clone of its snapshot. No volume's name starts with a dot. */
 const TEMPORARY = /^\.(tmp|view)\.([^.]+)\.([^.]+)\.(.+)$/;
 const SNAPSHOT_PREFIX = "roost.";
+const CHECKPOINT = /^roost\.backup\.([^.]+)\.(.+)$/;
 const DATA_POOL_WAIT_MS = 30_000;
 const DATA_POOL_POLL_MS = 250;
 const SWEEP_INTERVAL_MS = 600_000;
@@ -137,6 +138,18 @@ export class RbdImages {
     };
   }
 
+  async listCheckpoints(volume: string): Promise<StoredCheckpoint[]> {
+    return ((await this.describe(volume))?.snapshots ?? []).flatMap((snapshot) => {
+      const [, series, name] = CHECKPOINT.exec(snapshot) ?? [];
+      return series === undefined || name === undefined ? [] : { series, name };
+    });
+  }
+
+  async removeCheckpoint(volume: string, checkpoint: StoredCheckpoint): Promise<void> {
+    const args = { name: this.#ceph.toImage(volume), snapshot: toCheckpointSnapshot(checkpoint) };
+    await this.#snapshots.run(() => this.#ceph.call("remove_snapshot", args));
+  }
+
   /** Frees the name at once, and the space in the background. An image with clones stays in the trash until they are gone. */
   async trash(name: string): Promise<void> {
     void this.#purge(await this.#ceph.call<string>("trash_image", { name: this.#ceph.toImage(name) }));
@@ -186,16 +199,19 @@ function toSnapshotName(temporary: string): string {
   return SNAPSHOT_PREFIX + TEMPORARY.exec(temporary)?.[3];
 }
 
+function toCheckpointSnapshot({ series, name }: StoredCheckpoint): string {
+  return `${SNAPSHOT_PREFIX}backup.${series}.${name}`;
+}
+
 /** `next` is null if no snapshot needs to be kept, and `since` if there is none to compare with. */
 function planCheckpoints(
   checkpoint: Checkpoint | undefined,
   has: string[],
 ): { next: string | null; since: string | null; obsolete: string[] } {
   if (checkpoint === undefined) return { next: null, since: null, obsolete: [] };
-  const digest = (text: string): string => createHash("sha256").update(text).digest("hex").slice(0, 24);
-  const prefix = `${SNAPSHOT_PREFIX}backup.${digest(checkpoint.series)}.`;
-  const next = prefix + digest(checkpoint.name);
-  const since = has.find((name) => checkpoint.since !== null && name === prefix + digest(checkpoint.since)) ?? null;
+  const prefix = toCheckpointSnapshot({ ...checkpoint, name: "" });
+  const next = prefix + checkpoint.name;
+  const since = has.find((name) => checkpoint.since !== null && name === prefix + checkpoint.since) ?? null;
   const obsolete = has.filter((name) => name.startsWith(prefix) && name !== next && name !== since);
   return { next: has.includes(next) ? null : next, since, obsolete };
 }

@@ -9,6 +9,8 @@ import { backupFindings, backupHints } from "../../../src/tasks/backup-findings.
 import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
+import { findStaleCheckpoints } from "../../../src/agent/capture/stale-checkpoints.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
 
 const DAY_MS = 86_400_000;
 const NEVER = new Promise<never>(() => {});
@@ -55,6 +57,34 @@ t.test("a backup builds on the previous one only if that is intact and of the sa
     contents.writes.map(([disk]) => disk?.base?.backupId ?? null),
     [null, "one", null, null],
   );
+});
+
+t.test("the checkpoints of deleted backups and stores are freed, and no others", async (t) => {
+  const { backUp, run, ask, captures, faults, cluster, store, state, storeId } = await setUp(t);
+  const removed: string[] = [];
+  const [pool] = state.pools.values();
+  const checkpoints: StoragePool["checkpoints"] = {
+    list: async () => captures.map(({ checkpoint }) => checkpoint!),
+    remove: async (_file, { name }) => void removed.push(name.split("-")[0]!),
+  };
+  const sweep = async (): Promise<string[]> => {
+    const [node] = state.nodes.values();
+    const pools = [{ poolId: pool!.id, available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
+    state.write({ table: "nodes", key: node!.id, row: { ...node!, info: { ...node!.info!, pools } } });
+    const storage = { pool, checkpoints } as StoragePool;
+    for (const remove of await findStaleCheckpoints({ nodeId: cluster.nodeIds[0]!, store }, storage)) await remove();
+    return removed.splice(0);
+  };
+  await backUp("one");
+  await backUp("two");
+  t.same(await sweep(), []);
+  await run({ type: "vm-backup.delete", backupIds: ["two"] });
+  faults.gate = async (operation, change) => (operation === "write" ? await NEVER : change());
+  const running = await backUp("three");
+  t.same(await sweep(), ["two"], "not that of a backup in progress");
+  await ask({ type: "task.cancel", taskId: running().id });
+  for (const id of state.vmBackupsByStore.get(storeId) ?? []) state.write({ table: "vmBackups", key: id, row: null });
+  t.match(await sweep(), ["one", "two"]);
 });
 
 t.test("an agent that is killed after the commit neither loses nor repeats the backup", async (t) => {

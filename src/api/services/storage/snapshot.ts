@@ -5,9 +5,8 @@ import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Snapshot as SnapshotMessage, SnapshotDisk as DiskMessage } from "../../../gen/roost/v1/snapshot.ts";
 import { hasRole } from "../../../model/access/rbac.ts";
 import { getSettings } from "../../../model/placement/constraints.ts";
-import { findSourceName, type Snapshot } from "../../../model/storage/snapshot.ts";
+import { describeOmittedDisks, findSourceName, type Snapshot } from "../../../model/storage/snapshot.ts";
 import { type Volume, volumeNodeId } from "../../../model/storage/volume.ts";
-import { isOwnDisk } from "../../../model/storage/written-disks.ts";
 import type { View } from "../../../model/view.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { findVm, findVolume, paginateByKey, tryFindVolume } from "../../lookup.ts";
@@ -111,9 +110,8 @@ export function warnFullCopy(view: View, volumes: readonly Volume[]): string[] {
 
 /** What a user should know about a snapshot or template that is being created. */
 export function listCreationWarnings(view: View, row: Snapshot): string[] {
-  const omitted = (row.config?.definition.disks ?? []).filter((disk) => !isOwnDisk(disk) && !disk.readonly);
   return [
-    ...omitted.map(({ target, source }) => `disk ${target} is not included, because the VM uses ${source ?? ""} in place`),
+    ...(row.config === null ? [] : describeOmittedDisks(row.config.definition)),
     ...warnFullCopy(view, listSnapshotVolumes(view, row)),
   ];
 }

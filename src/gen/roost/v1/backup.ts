@@ -190,6 +190,8 @@ export interface CreateBackupResponse__Output {
   /** The backup exists once the task is done. */
   backupId: string;
   taskId: string;
+  /** The disks that it leaves out. */
+  warnings: string[];
 }
 export type CreateBackupResponse = Sent<CreateBackupResponse__Output>;
 

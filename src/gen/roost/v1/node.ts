@@ -576,7 +576,7 @@ export type InspectNodeResponse = Sent<InspectNodeResponse__Output>;
 
 /** Something that the node can clean up by itself. */
 export interface Leftover__Output {
-  /** `scratch` for a pool's unused scratch files, `bitmaps` for a VM's broken bitmaps, or `quiesced` for a VM that was not thawed. */
+  /** `scratch` for a pool's unused scratch files, `checkpoints` for its snapshots of deleted backups, `bitmaps` for a VM's broken bitmaps, or `quiesced` for a VM that was not thawed. */
   kind: string;
   /** The id of the pool or VM. */
   id: string;
