@@ -82,6 +82,7 @@ import * as schedule from "./schedule/runs.ts";
 import { settleUserData, storeUserData } from "./vm/user-data.ts";
 import { settleSaves } from "./storage/save.ts";
 import { type Destruction, enforceConsent, findDestruction } from "./destruction.ts";
+import { settleCaptures } from "./storage/captures.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -222,6 +223,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm-backup.delete": vmBackup.remove,
   "vm-backup.verify": backupStore.verify,
   "vm-backup.index": backupStore.updateIndex,
+  "vm-backup.report-damage": backupStore.reportDamage,
   "backup-store.maintain": backupStore.maintain,
   "backup-store.reassign": backupStore.reassign,
   "backup-schedule.run": backupSchedule.run,
@@ -321,6 +323,7 @@ function evaluateCommand(state: State, tx: Transaction, type: CommandType, onDes
     settleDiskTransfers(tx);
     settleSaves(tx);
     trash.collectDeletedVms(tx);
+    settleCaptures(tx);
     moveBackgroundJobs(tx);
     // Again, because that cancels the live move of a deleted VM.
     settleDiskTransfers(tx);

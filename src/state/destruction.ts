@@ -147,7 +147,7 @@ function listVmLosses(tx: Transaction, before: Vm, after: Vm | null): Loss[] {
   const memory = before.memoryImage?.isComplete === true && after?.memoryImage === undefined;
   return [
     ...(after === null || after.desired.deleted ? listDeletionLosses(tx, before, after) : listChangeLosses(tx, before, after)),
-    ...(memory ? [deleted(`${before.id}/memory`, `the saved memory of VM ${before.definition.name}`)] : []),
+    ...(memory ? [discardMemory(before)] : []),
   ];
 }
 
@@ -215,10 +215,11 @@ function listCopyLosses(tx: Transaction, { copy }: Task): Loss[] {
     return what === undefined ? [] : trashed(tx, replaces, `the current content of ${what}`);
   });
   if (vm === undefined || destination.kind !== "vm") return replaced;
-  // The VM's pending definition says whether it keeps its TPM.
-  const remaining = listDataDisks({ ...getWanted(tx.requireVm(vm.id)), disks: destination.disks });
+  const { reservedDefinition = getWanted(vm) } = tx.requireVm(vm.id);
+  const remaining = listDataDisks({ ...reservedDefinition, disks: destination.disks });
+  // Without a trash, they are lost as a side effect.
   const removed = listRemovals(tx, vm, remaining).map((loss): Loss => (loss.kind === "requested" ? { ...loss, kind: "only-copy" } : loss));
-  return [...replaced, ...removed];
+  return [...replaced, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
 }
 
 function listVolumeLosses(tx: Transaction, before: Volume, after: Volume | null): Loss[] {
@@ -276,6 +277,10 @@ function dropDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, isKept: boolean
 
 function detached(vm: Vm, disk: DiskDefinition): Loss {
   return { id: diskVolumeId(vm.id, disk), kind: "recoverable", action: `detach ${describeDisk(vm, disk.target)}` };
+}
+
+function discardMemory({ id, definition }: Vm): Loss {
+  return deleted(`${id}/memory`, `the saved memory of VM ${definition.name}`);
 }
 
 function trashed(tx: Transaction, id: string, what: string): Loss {

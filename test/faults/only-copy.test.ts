@@ -123,7 +123,7 @@ t.test("a disk that is missing", async (t) => {
 
   await t.test("is brought back by the suggested failover", async (t) => {
     const { request, finish, until, vm, listFiles, replica, read } = await loseDisks();
-    await t.rejects(request(replace), { fault: { acceptLoss: /^\w{8}$/ }, hint: /roost vm failover vm/ });
+    t.match(await request(replace).catch((error: unknown) => error), { fault: { acceptLoss: /^\w{8}$/ }, hint: /roost vm failover vm/ });
     const { nodeId } = replica()!.point!;
     await request({ type: "replica.fail-over", vmId: VM, acceptLoss: false });
     await until("switched", () => vm().homeNodeId === nodeId);

@@ -8,6 +8,7 @@ import { readBitmaps } from "../../storage/images/bitmaps.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Pools } from "../vms/disks/disks.ts";
 import type { CaptureDeps } from "./context.ts";
+import { findStaleCheckpoints } from "./stale-checkpoints.ts";
 
 interface Removable extends Leftover {
   remove(): Promise<unknown>;
@@ -47,8 +48,12 @@ export class Leftovers {
         (some) => found.push(...some),
         (error: unknown) => onError(what, error),
       );
-    for (const pool of pools.values())
-      if (isWanted(pool.pool)) await search(`the scratch files in pool ${pool.pool.name}`, this.#findScratch(pool));
+    for (const pool of pools.values()) {
+      // A pool that is unavailable has a finding of its own.
+      if (!isWanted(pool.pool) || !(await pool.status()).available) continue;
+      await search(`the scratch files in pool ${pool.pool.name}`, this.#findScratch(pool));
+      await search(`the snapshots in pool ${pool.pool.name}`, this.#findCheckpoints(pool));
+    }
     for (const vm of vms) {
       await search(`whether VM ${vm.definition.name} is quiesced`, this.#findQuiesced(vm));
       await search(`the bitmaps of VM ${vm.definition.name}`, this.#findBitmaps(vm, pools));
@@ -57,17 +62,22 @@ export class Leftovers {
   }
 
   /** Other members may be using their files. They report them themselves. */
-  async #findScratch(storage: StoragePool): Promise<Removable[]> {
+  async #findScratch({ files, pool }: StoragePool): Promise<Removable[]> {
     const { nodeId, store } = this.#deps;
-    const { files, pool } = storage;
-    // A pool that is unavailable has a finding of its own.
-    if (files === undefined || !(await storage.status()).available) return [];
+    if (files === undefined) return [];
     const isAbandoned = (owner: string): boolean => store.view().nodes.get(owner)?.state === "removed" && this.#isResponsibleFor(pool);
     const unused = (await files.listScratch()).filter((file) => (file.nodeId === nodeId ? !file.isInUse : isAbandoned(file.nodeId)));
     if (unused.length === 0) return [];
     const bytes = unused.reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
     const owners = [...new Set(unused.map((file) => file.nodeId))];
     return [{ kind: "scratch", id: pool.id, bytes, remove: () => Promise.all(owners.map((owner) => files.sweepScratch(owner))) }];
+  }
+
+  async #findCheckpoints(storage: StoragePool): Promise<Removable[]> {
+    const removals = await findStaleCheckpoints(this.#deps, storage);
+    return removals.length === 0
+      ? []
+      : [{ kind: "checkpoints", id: storage.pool.id, bytes: 0, remove: () => Promise.all(removals.map((run) => run())) }];
   }
 
   async #findQuiesced(vm: Vm): Promise<Removable[]> {

@@ -6,6 +6,7 @@ import { SerialQueue } from "../../base/async/serial-queue.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { confirm } from "../input/confirm.ts";
 import { type Io, isDryRun } from "../io.ts";
+import type { Session } from "./session.ts";
 
 /**
  * Sends the codes of `--accept-loss` with each call. In a terminal, a call that is refused for lack of consent names its losses, asks, and is repeated.
@@ -21,7 +22,14 @@ export function consentingClient(io: Io, client: RpcClient, codes: readonly stri
         return await client.call(service, method, request, codes.length === 0 ? limits : { ...limits, acceptLoss: codes });
       } catch (error) {
         const { fault, hint } = asRoostError(error);
-        if (fault.kind !== "precondition" || fault.acceptLoss === undefined || io.ask === null || isDryRun(io)) throw error;
+        if (
+          fault.kind !== "precondition" ||
+          fault.acceptLoss === undefined ||
+          io.ask === null ||
+          isDryRun(io) ||
+          service === "DryRunService"
+        )
+          throw error;
         const consenting = { ...limits, acceptLoss: [fault.acceptLoss] };
         const losses = await previewLosses(client, service, method, request, consenting);
         const advice = hint === undefined ? [] : [`To keep the data: ${sanitize(hint)}.`];
@@ -33,8 +41,27 @@ export function consentingClient(io: Io, client: RpcClient, codes: readonly stri
   };
 }
 
-/** One sentence for each thing that the call would destroy, for a prompt. It throws what the call would. */
-export async function previewLosses<S extends ServiceName, M extends UnaryMethod<S>>(
+/**
+ * Asks for confirmation of a call, and names everything that it would destroy. Nobody has to confirm a call that is going to be refused.
+ * @param intro what the call does, in the command's own words
+ */
+export async function confirmCall<S extends ServiceName, M extends UnaryMethod<S>>(
+  { io, client, limits }: Pick<Session, "io" | "client" | "limits">,
+  [service, method, request]: [S, M, Request<S, M>],
+  { intro, question, yes }: { intro: string[]; question: string; yes: boolean },
+): Promise<void> {
+  if (yes || isDryRun(io)) return;
+  const losses = await previewLosses(client, service, method, request, limits).catch((error: unknown) => {
+    const { fault } = asRoostError(error);
+    // The call itself asks for this consent, with the whole list.
+    if (fault.kind === "precondition" && fault.acceptLoss !== undefined && io.ask !== null) return [];
+    throw error;
+  });
+  await confirm(io, [...intro, ...losses], question, false);
+}
+
+/** One sentence for each thing that the call would destroy. It throws what the call would. */
+async function previewLosses<S extends ServiceName, M extends UnaryMethod<S>>(
   client: RpcClient,
   service: S,
   method: M,

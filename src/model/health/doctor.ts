@@ -49,7 +49,7 @@ export interface FailedCheck {
 
 /** Something that a node can clean up by itself (./repairs.ts). */
 export interface Leftover {
-  /** `scratch` (of a pool), `bitmaps` or `quiesced` (of a VM). */
+  /** `scratch` or `checkpoints` (of a pool), `bitmaps` or `quiesced` (of a VM). */
   kind: string;
   /** The pool or VM. */
   id: string;
@@ -63,6 +63,7 @@ export type FindingCode =
   | "orphan-volume"
   | "lost-volume"
   | "scratch-files"
+  | "stale-snapshots"
   | "no-reflink"
   | "broken-bitmap"
   | "guest-quiesced"
