@@ -6,7 +6,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import { chooseMachineType, countSockets } from "../../model/vm/machine-layout.ts";
 import { findNetworkByName, nicPortName } from "../../model/network/network.ts";
 import { STEPS } from "../../model/task/definitions.ts";
-import type { JobProgress } from "../../model/task/task.ts";
+import { type JobProgress, mayBeStall, type TaskError, toStallError } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { checkSignalFreeze } from "../../model/ha/quorum-loss.ts";
 import { findClaim, hasDeadline } from "../../model/ha/claim.ts";
@@ -292,10 +292,19 @@ export class Operations {
       }
       case "report":
         return await awaitReport(reporter.report(ref.vmId, ref.generation, action.observed));
-      case "answer":
+      case "answer": {
         if (job === null) throw new RoostError({ kind: "internal", reason: "no job to report on" });
-        return await awaitReport(reporter.finish(job, action.error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
+        const error = job.name === "configure" || job.name === "power-on" ? await this.#blameStalledPool(action.error) : action.error;
+        return await awaitReport(reporter.finish(job, error, unreportedSteps(cache.trackJob(ref, job)), [...this.#skippedDevices]));
+      }
     }
+  }
+
+  /** QEMU and its tools hang without saying why, so the pools are asked. */
+  async #blameStalledPool(error: TaskError | null): Promise<TaskError | null> {
+    const vm = this.#deps.view().vms.get(this.ref.vmId);
+    if (error === null || vm === undefined || !mayBeStall(error) || (await this.#deps.volumes.poolsHealthy(vm))) return error;
+    return toStallError(error);
   }
 
   async #startPaused(session: Session): Promise<void> {

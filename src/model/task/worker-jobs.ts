@@ -65,6 +65,7 @@ export const WORKER_JOBS = {
   ...mapDeviceJobs((device, operation) => ({ ...DEFAULTS, ...declareDeviceJob(device, operation) })),
   "perform-backup": {
     ...BACKGROUND,
+    waitsForPools: true,
     limit: "backup.timeoutMs",
     undo: "delete the unfinished backup",
     pool: "backup",

@@ -1,6 +1,6 @@
 /** How the progress of a job changes its VM (the table in docs/design/015-tasks.md). */
 import { isStopTask, isStartTask, findJob, canUndoJob, findPlaceJob } from "../../model/task/flow.ts";
-import type { Job, Task } from "../../model/task/task.ts";
+import { type Job, POOL_STALLED, type Task } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
 import { forgetVm } from "../vm/policies.ts";
 import { onHotplugDispatched } from "../vm/hotplug.ts";
@@ -105,7 +105,7 @@ export function releaseIfDue(tx: Transaction, task: Task): void {
     const isFull = error?.code === "exhausted";
     const released = isFull ? releaseVm(tx, vm, { to: "wait", why: what, retryAtMs: 0 }) : retry();
     release(tx, claim, onCloudStartUndone(tx, released, ended));
-  } else if (error?.code === "disk-held") release(tx, claim, markDiskLocked(tx, vm, what));
+  } else if (error?.code === "disk-held" || error?.code === POOL_STALLED) release(tx, claim, markDiskLocked(tx, vm, what));
   else if (isPermanentError(error)) release(tx, claim, releaseVm(tx, vm, { to: "fail", why: `${what}; ${error.hint}` }));
   else release(tx, claim, retry());
 }

@@ -31,6 +31,8 @@ export type TaskEvent =
   | { kind: "cancel"; by: string }
   /** Reassigns the job, because its node may never respond. */
   | { kind: "recalled"; path: string }
+  /** Its pool does not respond, so it is sent again after a delay. */
+  | { kind: "stalled"; path: string; error: TaskError }
   /** The claim of a migrating VM belongs to the target from now on. */
   | { kind: "handed-over"; nodeId: string; generation: number; step: Step }
   /** The claim of the object ended, but not because of this task. `again`: the VM shall run, so a start continues on another node. */
@@ -72,6 +74,8 @@ export function reduce(task: Task, event: TaskEvent, at: EventTime): ReduceResul
       return onCancelled(task, event.by, at);
     case "recalled":
       return onRecalled(task, event.path, at);
+    case "stalled":
+      return onStalled(task, event, at);
     case "handed-over":
       return onHandover(task, event);
     case "claim-ended":
@@ -215,6 +219,14 @@ function onRecalled(task: Task, path: string, at: EventTime): ReduceResult {
   const back: JobState = JOBS[job.name].undo === null ? "failed" : "undo-waiting";
   const state = task.state === "rolling-back" ? back : "waiting";
   return finishIfDone(replaceJob(task, { ...job, state, slot: null, progress: null }), at);
+}
+
+function onStalled(task: Task, { path, error }: TaskEvent & { kind: "stalled" }, { atMs }: EventTime): ReduceResult {
+  const job = findJob(task, path);
+  if (job?.state !== "sent" || task.state !== "running") return reject(`task ${task.id} has no job ${path} that could wait for its pool`);
+  const { stalls = 0 } = job;
+  const delay = { endedAtMs: atMs, retryAtMs: atMs + backoffMs(stalls, RETRY_MIN_MS, RETRY_MAX_MS), stalls: stalls + 1 };
+  return { ok: true, task: replaceJob(task, { ...job, ...delay, state: "waiting", slot: null, progress: null, error }) };
 }
 
 function onHandover(task: Task, { nodeId, generation, step }: TaskEvent & { kind: "handed-over" }): ReduceResult {

@@ -6,7 +6,16 @@ import { listExcludedNodes } from "../../model/node/node.ts";
 import { isStopTask, isStartTask, findJob, canRunGuest, WORKERLESS_JOBS } from "../../model/task/flow.ts";
 import { admitJob, getJobTarget } from "../../model/task/target.ts";
 import { queueKey, findBlockingTask } from "../../model/task/conflicts.ts";
-import { FINISHED_STATES, INTERRUPTED, TASK_LIMITS, type Job, type JobKey, type Step, type Task } from "../../model/task/task.ts";
+import {
+  FINISHED_STATES,
+  INTERRUPTED,
+  POOL_STALLED,
+  TASK_LIMITS,
+  type Job,
+  type JobKey,
+  type Step,
+  type Task,
+} from "../../model/task/task.ts";
 import { isVmJob, isWorkerJob, type JobResult, validateJobData, type WorkerJob } from "../../model/task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -146,6 +155,8 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   const outcome = checkOutcome(tx, job, command);
   if (!outcome.ok && outcome.error.code === INTERRUPTED && isRetryDue(task, job, attempt))
     return { taskIds: [updateTask(tx, task, { kind: "recalled", path }).id] };
+  if (!outcome.ok && outcome.error.code === POOL_STALLED && canWaitForPools(tx, task, job, attempt))
+    return { taskIds: [updateTask(tx, task, { kind: "stalled", path, error: outcome.error }).id] };
   if (outcome.ok && job.name === "reconfigure") onHotplugDone(tx, task.object.id, command.left ?? []);
   const after = updateTask(tx, task, { kind: "answered", path, attempt, outcome, steps: truncateSteps(command.steps) });
   if (outcome.ok && job.state === "sent" && isWorkerJob(job.name))
@@ -155,9 +166,18 @@ export function recordResult(tx: Transaction, command: Command<"task.answer">): 
   return { taskIds: [task.id] };
 }
 
-function isRetryDue({ state }: Task, job: Job, attempt: number): boolean {
-  const isCurrent = state === "running" && job.state === "sent" && job.attempt === attempt;
-  return isCurrent && JOBS[job.name].background === true && attempt < TASK_LIMITS.attempts;
+function isCurrentAttempt({ state }: Task, job: Job, attempt: number): boolean {
+  return state === "running" && job.state === "sent" && job.attempt === attempt;
+}
+
+function isRetryDue(task: Task, job: Job, attempt: number): boolean {
+  return isCurrentAttempt(task, job, attempt) && JOBS[job.name].background === true && attempt - (job.stalls ?? 0) < TASK_LIMITS.attempts;
+}
+
+function canWaitForPools(tx: Transaction, task: Task, job: Job, attempt: number): boolean {
+  const { waitsForPools, limit } = JOBS[job.name];
+  if (waitsForPools !== true || limit === null || !isCurrentAttempt(task, job, attempt)) return false;
+  return tx.atMs - (task.startedAtMs ?? tx.atMs) < Number(tx.settings[limit]);
 }
 
 /** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */

@@ -1,6 +1,9 @@
 /** The jobs of backups and their stores, from the command to the index. */
 import t, { type Test } from "tap";
-import { unavailable } from "../../../src/base/errors.ts";
+import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
+import { RoostError, unavailable } from "../../../src/base/errors.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
+import { PoolStalledError } from "../../../src/storage/stalled-error.ts";
 import { getBackupTimes, MAX_INDEXED_BACKUPS } from "../../../src/model/backup/backup.ts";
 import { recordBackupTest } from "../../../src/state/backup/backups.ts";
 import { PROGRAM_LEVEL } from "../../../src/state/feature-levels.ts";
@@ -190,3 +193,33 @@ t.test("a VM without a backup is a hint at first, and one warning for all of the
   t.match(findings, [{ code: "no-backup", what: "there is no backup of VM db" }]);
   t.same(backupHints(state, findings), []);
 });
+
+t.test("a timeout inside a job keeps its cause", async (t) => {
+  const { backUp, faults } = await setUp(t);
+  faults.capture = new RoostError({ kind: "timeout", what: "a request to QEMU", afterMs: 14_000 }, "check QEMU");
+  t.same((await backUp("one"))().error, { code: "timeout", message: "a request to QEMU timed out after 14s", hint: "check QEMU" });
+});
+
+const STALLS = {
+  "says so": [new PoolStalledError({ kind: "timeout", what: "listing pool default", afterMs: 10_000 }), true],
+  "interrupts the read": [new InterruptedError("the NBD server is not responding"), false],
+} as const;
+
+for (const [how, [error, available]] of Object.entries(STALLS))
+  t.test(`a backup waits for a stalled pool that ${how}, until its own timeout`, async (t) => {
+    const { backUp, faults, pools, rows, run, store } = await setUp(t);
+    const pass = (delayMs: number) => ((store.nowMs += delayMs), run({ type: "setting.update", key: "ha.maxFailures", value: 3 }));
+    pools.set("default", { status: () => Promise.resolve({ available }) } as StoragePool);
+    faults.capture = error;
+    const task = await backUp("one");
+    for (let i = 0; i < 7; i++) await pass(60_000);
+    t.match(task(), { state: "running", jobs: [{ state: "waiting", stalls: 8, error: { code: "pool-stalled" } }] });
+    faults.capture = undefined;
+    await pass(60_000);
+    t.same([task().state, rows()], ["done", ["one"]]);
+
+    faults.capture = error;
+    const late = await backUp("two");
+    await pass(DAY_MS);
+    t.match(late(), { state: "failed", error: { message: error.message } });
+  });

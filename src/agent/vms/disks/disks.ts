@@ -263,9 +263,14 @@ export function volumeMarkOwner({ id }: Volume): string {
   return `volume-${id}`;
 }
 
+/** Undefined stands for the pools that this node has not opened. */
+export function listDiskPools(vm: Pick<Vm, "definition">, pools: Pools): (StoragePool | undefined)[] {
+  return [...new Set(vm.definition.disks.filter((disk) => !isHostDisk(disk)).map((disk) => pools.get(diskPoolName(disk))))];
+}
+
 /** True if the pools of the VM's disks are available and have free space for its writes. */
 export async function poolsHealthy(vm: Pick<Vm, "definition">, pools: Pools): Promise<boolean> {
-  for (const pool of new Set(vm.definition.disks.filter((disk) => !isHostDisk(disk)).map((disk) => pools.get(diskPoolName(disk))))) {
+  for (const pool of listDiskPools(vm, pools)) {
     const status = await pool?.status();
     if (status?.available !== true || getSpaceLevel(status) === "full") return false;
   }
