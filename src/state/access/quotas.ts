@@ -4,7 +4,7 @@
  */
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import { USAGE_KEYS, USAGE_LABELS, UsageByVdc, type Vdc, getVdcName, type VdcUsage } from "../../model/access/vdc.ts";
+import { listExceededQuotas, UsageByVdc, type Vdc, getVdcName, type VdcUsage } from "../../model/access/vdc.ts";
 import { DEFAULT_VDC, VM_LIMITS } from "../../model/vm/vm.ts";
 import { COMMANDS } from "../commands.ts";
 import { isNodeReport } from "../authorization.ts";
@@ -64,12 +64,7 @@ export function requireVdc(tx: Transaction, name: string): void {
 
 function requireQuota(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): void {
   if (vdc === undefined) return;
-  const over = USAGE_KEYS.flatMap((key) => {
-    const limit = vdc.quota[key];
-    if (limit === undefined || more[key] <= 0 || used[key] + more[key] <= limit) return [];
-    const { name, text } = USAGE_LABELS[key];
-    return [`${name}: ${text(more[key])} requested, ${text(used[key])} of ${text(limit)} used`];
-  });
+  const over = listExceededQuotas(vdc.quota, more, used);
   if (over.length === 0) return;
   throw new RoostError(
     { kind: "exhausted", reason: `quota exceeded in vdc ${vdc.name} (${over.join("; ")})` },
