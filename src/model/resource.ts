@@ -128,6 +128,11 @@ export interface ResourceKind<
   isAppliedLast?: (document: Partial<Message>) => boolean;
   /** Runs it as an edge, which holds those addresses on one node. Null while it has nothing to do. */
   edge?: (spec: Spec, view: View) => EdgeRequest | null;
+  /**
+   * By input field: chooses a free value if a create leaves that field empty. `toSpec` can only make a provisional choice, because concurrent
+   * requests see the same view. The applier calls these to make the final one.
+   */
+  allocators?: Readonly<Record<string, (spec: Spec, view: View) => Spec>>;
   /** The status fields of a new row. */
   init?: (view: View, atMs: number) => Partial<Row>;
   /** The message of the event for a create or an update. */

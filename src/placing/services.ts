@@ -170,10 +170,14 @@ function sortForRemoval({ service, nowMs }: Situation, status: RoleStatus): Memb
   const { role, staying, outdated } = status;
   const hasFault = (vm: MemberVm): boolean => findFault(service, role, vm, nowMs) !== null;
   const rank = (vm: MemberVm): number =>
-    [!isLastReady(status, vm), vm.claim === null, hasFault(vm), vm.instance !== undefined, !isReady(vm, role), outdated.includes(vm)].reduce(
-      (sum, is) => sum * 2 + Number(is),
-      0,
-    );
+    [
+      !isLastReady(status, vm),
+      vm.claim === null,
+      hasFault(vm),
+      vm.instance !== undefined,
+      !isReady(vm, role),
+      outdated.includes(vm),
+    ].reduce((sum, is) => sum * 2 + Number(is), 0);
   return staying.toSorted((a, b) => rank(b) - rank(a) || b.number - a.number);
 }
 

@@ -51,7 +51,7 @@ t.test("a stalled pool delays a start, and uses up none of its attempts", async 
   await bring(world, VM, "stopped");
   const stall = new PoolStalledError({ kind: "timeout", what: "reading pool images", afterMs: 10_000 });
   world.onCall = ({ operation }) => (operation === "pool.mark" ? stall : null);
-  await world.request({ type: "vm.desire", vmId: VM, action: "start", nodeId: null });
+  void world.request({ type: "vm.desire", vmId: VM, action: "start", nodeId: null });
   t.ok(await world.clock.until(() => world.vm(VM)?.heldTries === 10, 600_000));
   t.match(world.vm(VM), { failures: 0, reason: "reading pool images timed out after 10s" });
   world.onCall = () => null;

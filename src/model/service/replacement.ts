@@ -22,7 +22,9 @@ export function checkReplacement(view: View, service: Service, role: Role, old: 
 
 /** Why no node would take a member of the role even if it were empty and ready, or null. */
 export function checkRoleMatches(view: View, role: Role): string | null {
-  const nodes = new Map([...view.nodes].map(([id, node]): [string, Node] => [id, node.state === "removed" ? node : { ...node, state: "ready" }]));
+  const nodes = new Map(
+    [...view.nodes].map(([id, node]): [string, Node] => [id, node.state === "removed" ? node : { ...node, state: "ready" }]),
+  );
   return checkNodes({ ...view, nodes, vms: new Map(), claimsByNode: new Map() }, role, "");
 }
 

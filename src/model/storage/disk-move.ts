@@ -44,6 +44,11 @@ export function getMoveTargets({ jobs }: Task): readonly string[] | undefined {
   return (jobs[0]?.params as JobParams<"copy-disks"> | undefined)?.disks;
 }
 
+/** The name of a disk's file in the target pool, if the move gives it a new one. */
+export function findNewFileName({ renamed }: Pick<JobParams<"copy-disks">, "renamed">, { target }: DiskDefinition): string | undefined {
+  return renamed?.find((one) => one.target === target)?.file;
+}
+
 /** The move among the unfinished tasks of a VM. */
 export function findDiskMoveTask(tasks: readonly (Task | undefined)[]): Task | undefined {
   return tasks.find((task) => task?.action === "move-disks");

@@ -107,7 +107,8 @@ export const WORKER_JOBS = {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
     undo: "delete the copies",
-    params: object({ pool: text, disks: optional(list(text)) }),
+    /** `renamed`: the copies that cannot have the file name of their original. */
+    params: object({ pool: text, disks: optional(list(text)), renamed: optional(list(object({ target: text, file: text }))) }),
     /** The targets of the disks, NVRAM and TPM state that existed and were copied. */
     result: object({ copied: optional(list(text)) }),
   },

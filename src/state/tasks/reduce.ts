@@ -51,7 +51,7 @@ export interface EventTime {
 export type ReduceResult = { ok: true; task: Task } | { ok: false; why: string };
 
 const RETRY_MIN_MS = 1_000;
-const RETRY_MAX_MS = 60_000;
+export const RETRY_MAX_MS = 60_000;
 /** If a start takes longer than this until its guest is reported to run, the guest may have run and written for most of this time. */
 const UNREPORTED_RUN_MS = 30_000;
 

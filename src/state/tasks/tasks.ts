@@ -21,7 +21,7 @@ import { clusterLevel, LEVEL_5 } from "../feature-levels.ts";
 import type { CommandResult } from "../outcome.ts";
 import { onJobResult, onJobDispatched, releaseIfDue, revertToRunning } from "./effects.ts";
 import { updateTask, enqueue, requireTask } from "./queue.ts";
-import { type JobOutcome, reduce } from "./reduce.ts";
+import { type JobOutcome, reduce, RETRY_MAX_MS } from "./reduce.ts";
 import { onVolumeCreated } from "./volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelServiceTask } from "../service/services.ts";
@@ -177,7 +177,8 @@ function isRetryDue(task: Task, job: Job, attempt: number): boolean {
 function canWaitForPools(tx: Transaction, task: Task, job: Job, attempt: number): boolean {
   const { waitsForPools, limit } = JOBS[job.name];
   if (waitsForPools !== true || limit === null || !isCurrentAttempt(task, job, attempt)) return false;
-  return tx.atMs - (task.startedAtMs ?? tx.atMs) < Number(tx.settings[limit]);
+  // The delays are added up, because the clocks of the nodes that answer may be hours apart.
+  return (job.stalls ?? 0) * RETRY_MAX_MS < Number(tx.settings[limit]);
 }
 
 /** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */

@@ -208,7 +208,7 @@ const STALLS = {
 for (const [how, [error, available]] of Object.entries(STALLS))
   t.test(`a backup waits for a stalled pool that ${how}, until its own timeout`, async (t) => {
     const { backUp, faults, pools, rows, run, store } = await setUp(t);
-    const pass = (delayMs: number) => ((store.nowMs += delayMs), run({ type: "setting.update", key: "ha.maxFailures", value: 3 }));
+    const pass = (delayMs: number) => ((store.nowMs += delayMs), run({ type: "setting.update", key: "backup.timeoutMs", value: 600_000 }));
     pools.set("default", { status: () => Promise.resolve({ available }) } as StoragePool);
     faults.capture = error;
     const task = await backUp("one");
@@ -220,6 +220,6 @@ for (const [how, [error, available]] of Object.entries(STALLS))
 
     faults.capture = error;
     const late = await backUp("two");
-    await pass(DAY_MS);
+    for (let i = 0; i < 10; i++) await pass(60_000);
     t.match(late(), { state: "failed", error: { message: error.message } });
   });

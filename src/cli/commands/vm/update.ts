@@ -24,7 +24,7 @@ import { REPLICA_OPTIONS, START_OPTIONS } from "./failover.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 
 /** How often `vm set` tries when it loses a race with another update. */
-const MAX_ATTEMPTS = 5;
+const MAX_ATTEMPTS = 50;
 const UNCHANGED_HINT = "nothing was changed; see `roost help vm-file` for a complete example";
 
 export const REMOVE_DISKS_QUESTION = "Continue? Removed disks stay in the trash for one day by default (see `roost volume list`).";
