@@ -332,6 +332,8 @@ export interface PoolStatus {
   scratchBytes?: number;
   /** Copies within the pool share blocks, and so take no time. Absent: not known. */
   reflink?: boolean;
+  /** The identifiers of a SAN's LUN, as in `Pool.lunId`. */
+  lunId?: string;
   /** The file system of a shared pool, if detected. */
   mount?: PoolMount;
   /** Set if this node's options forbid the directory of a pool that predates the rule: the reason, and the command that fixes it. */
@@ -415,6 +417,7 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
       snapshotBytes: optional(number),
       scratchBytes: optional(number),
       reflink: optional(flag),
+      lunId: optional(text),
       mount: optional(objectSchema<PoolMount>({ type: text, source: text, at: text, options: text, leaseMs: optional(number) })),
       outside: optional(object({ why: text, todo: text })),
     }),

@@ -178,7 +178,7 @@ function canWaitForPools(tx: Transaction, task: Task, job: Job, attempt: number)
   const { waitsForPools, limit } = JOBS[job.name];
   if (waitsForPools !== true || limit === null || !isCurrentAttempt(task, job, attempt)) return false;
   // The delays are added up, because the clocks of the nodes that answer may be hours apart.
-  return (job.stalls ?? 0) * RETRY_MAX_MS < Number(tx.settings[limit]);
+  return (job.stalls ?? 0) * RETRY_MAX_MS < Number(getSettings(tx.state)[limit]);
 }
 
 /** Bounds what a node has sent. An invalid result fails the job, because a refused answer would leave it running for ever. */

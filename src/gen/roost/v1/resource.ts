@@ -271,6 +271,8 @@ export interface CreatePoolRequest__Output {
   settings: { [key: string]: string };
   /** The driver's secret settings. Stored encrypted, and always empty in responses. An update replaces only the keys that it contains. */
   secrets: { [key: string]: string };
+  /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
+  lunId: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -299,6 +301,8 @@ export interface UpdatePoolRequest__Output {
   settings: { [key: string]: string };
   /** The driver's secret settings. Stored encrypted, and always empty in responses. An update replaces only the keys that it contains. */
   secrets: { [key: string]: string };
+  /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
+  lunId: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
