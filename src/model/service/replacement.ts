@@ -4,6 +4,7 @@ import { fitsAnyCloud } from "../cloud/offer.ts";
 import { findNetworkByName, networkBridgeName } from "../network/network.ts";
 import type { Node } from "../node/node.ts";
 import { checkPlacement, getSettings, type Rejection, type RejectionCode } from "../placement/constraints.ts";
+import { volumeReference } from "../storage/volume.ts";
 import { isOwnDisk } from "../storage/written-disks.ts";
 import type { View } from "../view.ts";
 import { countCpus } from "../vm/cpu-share.ts";
@@ -69,6 +70,7 @@ function countAddresses({ nics }: VmDefinition): number {
 }
 
 function sumDiskBytes({ volumes }: View, { disks }: VmDefinition): number {
-  const findSourceBytes = (source: string | null): number => (source === null ? 0 : (volumes.findByReference(source)[0]?.sizeBytes ?? 0));
+  const findSourceBytes = (source: string | null): number =>
+    source === null ? 0 : ([...volumes.values()].find((volume) => volumeReference(volume) === source)?.sizeBytes ?? 0);
   return disks.filter(isOwnDisk).reduce((sum, { sizeBytes, source }) => sum + (sizeBytes ?? findSourceBytes(source)), 0);
 }

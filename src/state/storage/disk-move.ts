@@ -122,10 +122,10 @@ function renameTakenFiles(
   node: Node,
 ): { target: string; file: string }[] {
   return disks.flatMap((disk) => {
-    const { id, file, format } = getDiskVolume(tx, vm, disk);
+    const { id, file } = getDiskVolume(tx, vm, disk);
     const others = tx.state.volumes.findByReference(volumeReference({ pool: pool.name, file }));
     if (!others.some((other) => other.id !== id && (other.nodeId ?? node.id) === node.id)) return [];
-    return { target: disk.target, file: newVolumeFileName(newVolumeId(tx, `${id}-file`), chooseFormat(pool, format)) };
+    return { target: disk.target, file: newVolumeFileName(newVolumeId(tx, `${id}-file`), chooseFormat(pool, disk.format)) };
   });
 }
 

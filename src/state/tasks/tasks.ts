@@ -1,4 +1,5 @@
 /** Appliers for tasks: dispatch by the orchestrator, results from workers, and cancellation by users. */
+import { getSettings } from "../../model/placement/constraints.ts";
 import { JOBS } from "../../model/task/definitions.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
