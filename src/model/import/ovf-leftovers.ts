@@ -41,12 +41,17 @@ const RULES: readonly LeftoverRule[] = [
   ],
 ];
 
-export interface OvfSystem {
+export interface ImportedItem {
+  name: string;
+  /** An element that says more about it. */
+  more?: XmlNode | undefined;
+}
+
+interface OvfSystem {
   system: XmlNode;
   /** The hardware of the chosen configuration. */
   items: readonly XmlNode[];
-  /** The items that were imported, with their names and the elements that say more about them. */
-  imported: ReadonlyMap<XmlNode, { name: string; more?: XmlNode | undefined }>;
+  imported: ReadonlyMap<XmlNode, ImportedItem>;
   /** The envelope and the collections that contain the VM. */
   ancestors: readonly XmlNode[];
 }

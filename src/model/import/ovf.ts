@@ -2,7 +2,7 @@
 import { invalid } from "../../base/errors.ts";
 import { formatList } from "../../base/text/format-list.ts";
 import type { ForeignController, ForeignDisk, ForeignNic, ForeignVm } from "./foreign-vm.ts";
-import { listOvfLeftovers } from "./ovf-leftovers.ts";
+import { type ImportedItem, listOvfLeftovers } from "./ovf-leftovers.ts";
 import { classifyOs, decodePercent, parseCount, parseMac, parseStartup, parseUuid } from "./values.ts";
 import { convertVmwareUuid, normalizeNicModel } from "./vmware.ts";
 import { findAll, getText, parseXmlTree, type XmlNode } from "./xml-tree.ts";
@@ -123,11 +123,11 @@ function readSystem(system: XmlNode, envelope: Envelope, ancestors: readonly Xml
     "Adapter",
   ).filter(({ attributes }) => isTrue(attributes.get("enabled")));
   const nics = ofType(RESOURCE.nic);
-  const imported = new Map([
+  const imported = new Map<XmlNode, ImportedItem>([
     ...ofType(RESOURCE.cpu).map((item) => [item, { name: "cpu" }] as const),
     ...ofType(RESOURCE.memory).map((item) => [item, { name: "memory" }] as const),
     ...nics.map((item, i) => [item, { name: `ethernet${i}` }] as const),
-  ]) as Map<XmlNode, { name: string; more?: XmlNode | undefined }>;
+  ]);
   for (const { item, disk, described } of disks) imported.set(item, { name: disk.address, more: described });
   const clock = findAll(virtualBox, "RTC")[0]?.attributes.get("localOrUTC")?.toLowerCase();
   return {
