@@ -13,7 +13,6 @@ import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
 import { findStaleCheckpoints } from "../../../src/agent/capture/stale-checkpoints.ts";
-import type { StoragePool } from "../../../src/storage/pool.ts";
 
 const DAY_MS = 86_400_000;
 const NEVER = new Promise<never>(() => {});
