@@ -454,7 +454,7 @@ t.test("claims stay long enough for the elections and the watchdogs of the nodes
   await tell(1, 2_000);
   t.match(await alarms(), [/on n2, .*; restart/], "one that comes back with slow ticks");
   await tell(1, 1_000, 3_000);
-  t.match(await alarms(), [/on n2, .*wdctl --settimeout 1/], "or with a slow watchdog");
+  t.match(await alarms(), [/on n2, .*soft_margin=1/], "or with a slow watchdog");
   await profile("default");
   t.same(await alarms(), []);
 });
