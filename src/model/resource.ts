@@ -115,7 +115,8 @@ export interface ResourceKind<
   toMessage: (row: Row, view: View) => Message;
   /** Things that the caller should know after a create or an update. */
   warnings?: (message: Message) => string[];
-  /** A generated secret that only the response to a create contains. `isFile`: the CLI prints nothing else to standard output. */
+  /** A generated secret that only the response to a create contains. `isFile`: the CLI prints nothing else to standard output.
+   * Such a kind needs a finding in ./health/keys.ts for as long as nobody has proved that they have the secret. */
   shownOnce?: (message: Message) => { label: string; value: string; warning: string; isFile?: true } | null;
 
   // Every replica calls the rest while it applies the log, so a change in their results needs a new feature level.

@@ -103,6 +103,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "secrets.share": secrets.share,
   "secrets.tunnel-seed": secrets.setTunnelSeed,
   "secrets.recovery": secrets.setRecovery,
+  "secrets.confirm-recovery": secrets.confirmRecovery,
   "ca.rotate": ca.rotate,
   "ca.issue": ca.issue,
   "ca.end": ca.end,

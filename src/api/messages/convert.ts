@@ -36,6 +36,7 @@ import { fromMicros } from "../../model/pricing/money.ts";
 import type { CloudInstance } from "../../gen/roost/v1/vm.ts";
 import { describeDeviceGroups } from "../../model/resources/host-device.ts";
 import { roundCpus } from "../../model/vm/cpu-share.ts";
+import { getShownReport } from "../../model/node/report.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -171,7 +172,7 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
  */
 export function toNode(view: View, node: Node, usage: Usage, leaderId: string | null, whole = false): NodeMessage {
   const used = nodeUsage(usage, node.id);
-  const info = node.info;
+  const info = getShownReport(node);
   const foreign = unmanagedUsage(info);
   return {
     id: node.id,

@@ -19,7 +19,8 @@ import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, type DetachedDisk } from "../storage/detached-disks.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, listIscsiFindings } from "../storage/iscsi.ts";
-import { isStorageServing, type StorageFindingCode } from "./storage.ts";
+import { missingPoolFindings } from "./pools.ts";
+import type { StorageFindingCode } from "./storage.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -98,6 +99,8 @@ export type FindingCode =
   | "restore-failed"
   | "replica"
   | "edge"
+  | "not-serving"
+  | "degraded"
   | "cloud"
   | "cloud-devices"
   | "cloud-missing"
@@ -106,6 +109,8 @@ export type FindingCode =
   | "same-mac"
   | "certificate"
   | "secrets"
+  | "key-unconfirmed"
+  | "no-recovery-key"
   | "command"
   | StorageFindingCode;
 
@@ -193,7 +198,7 @@ function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string):
 }
 
 /** Pools that are filling up, and VMs paused by an I/O error. */
-function poolSpaceFindings(view: View): Finding[] {
+export function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
     // ./storage.ts judges it by its fullest disk.
@@ -251,7 +256,7 @@ function macFindings(view: View): Finding[] {
 }
 
 /** Identifies a finding across inspections. */
-export function findingKey({ code, where, subject }: Finding): string {
+export function findingKey({ code, where, subject }: Record<"code" | "where" | "subject", string>): string {
   return `${code} ${where} ${subject}`;
 }
 
@@ -291,20 +296,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       inspection.keeperProblem,
       `the agent restarts the keeper automatically; if this persists, check \`roost log\` on ${where}`,
     );
-  for (const pool of inspection.missingPools) {
-    const row = view.pools.get(pool.poolId);
-    const { name = pool.poolId, managed = false } = row ?? {};
-    if (row !== undefined && getBackingPool(view, row).managed === true && !isStorageServing(view, nodeId)) continue;
-    add(
-      "pool",
-      "error",
-      findingSubject("pool", name),
-      pool.problem,
-      managed
-        ? `check the storage network on ${where}; run \`roost doctor --host\` there to see what it lacks`
-        : `restore access to the pool on ${where}; or, if it is no longer needed, run \`roost pool delete ${name}\``,
-    );
-  }
+  found.push(...missingPoolFindings(view, nodeId, inspection.missingPools));
   const here = new Set<string>();
   for (const { vmId, generation, name, state } of inspection.domains) {
     here.add(vmId);
@@ -423,7 +415,7 @@ function webFindings(view: View): Finding[] {
 }
 
 /** Networks that a node failed to set up. */
-function networkFindings(view: View): Finding[] {
+export function networkFindings(view: View): Finding[] {
   const hasBridge = (info: Node["info"], bridge: string): boolean => info?.bridges.includes(bridge) === true;
   // A LAN need not reach all nodes.
   const isElsewhere = ({ lan }: Network, info: Node["info"]): boolean =>

@@ -15,6 +15,8 @@ export type RemedyCommand =
   | `node ${"fence" | "enable" | "undrain" | "set"}`
   | `pool ${"create" | "delete"}`
   | `storage ${"init" | "disk add" | "disk replace"}`
+  | `backup store ${"show-key" | "confirm-key"}`
+  | "cluster recovery-key confirm"
   | "task cancel"
   | "trash empty"
   | "policy disable"
@@ -76,11 +78,21 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
       return [remedy("storage disk add", []), ...trashRemedies(view, name, undefined)];
     case "not-protected":
       return unprotectedRemedies(view);
+    case "key-unconfirmed":
+      return keyRemedies(view, subject);
     case "room":
       return [remedy("token create", [])];
     default:
       return [];
   }
+}
+
+function keyRemedies(view: View, subject: string): Remedy[] {
+  if (subject === "recovery key") return [remedy("cluster recovery-key confirm", [])];
+  const store = [...view.backupStores.values()].find(({ name }) => subject === `key of backup store ${name}`);
+  return store?.keyUnconfirmed === true
+    ? [remedy("backup store confirm-key", [store.name]), remedy("backup store show-key", [store.name])]
+    : [];
 }
 
 function hasVms(view: View, node: Node): boolean {

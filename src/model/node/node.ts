@@ -345,6 +345,8 @@ export interface NetworkStatus {
   mode: "bridged" | "outgoing";
   /** Why the network is not working on this node; empty if it is. */
   problem: string;
+  /** The host's bridge is cut off from the network's LAN. */
+  isLinkDown?: true;
 }
 
 export const nodeInfoSchema = objectSchema<NodeInfo>({
@@ -425,5 +427,14 @@ export const nodeInfoSchema = objectSchema<NodeInfo>({
   edgeKinds: optional(list(text)),
   wireguardKey: optional(text),
   addresses: optional(list(text)),
-  networks: optional(list(objectSchema<NetworkStatus>({ networkId: text, mode: oneOf("bridged", "outgoing"), problem: text }))),
+  networks: optional(
+    list(
+      objectSchema<NetworkStatus>({
+        networkId: text,
+        mode: oneOf("bridged", "outgoing"),
+        problem: text,
+        isLinkDown: optional(oneOf(true)),
+      }),
+    ),
+  ),
 });

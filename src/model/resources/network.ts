@@ -38,6 +38,7 @@ import { listResources, type ResourceKind, type SpecContext, spellKind } from ".
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC, listDefinitions } from "../vm/vm.ts";
+import { getShownReport } from "../node/report.ts";
 
 const NOT_CREATED = "not created yet";
 
@@ -345,7 +346,7 @@ function listNetworkNodes(view: View, network: Network): NetworkNode__Output[] {
   return nodes
     .toSorted((a, b) => a.peerId - b.peerId)
     .map((node) => {
-      const status = node.info?.networks?.find(({ networkId }) => networkId === network.id);
+      const status = getShownReport(node)?.networks?.find(({ networkId }) => networkId === network.id);
       const address = status?.mode === "bridged" ? (addresses.get(node.id) ?? "") : "";
       return { node: node.name, mode: status?.mode ?? "", problem: status?.problem ?? NOT_CREATED, address };
     });

@@ -12,6 +12,7 @@ import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
 import { describeSnapshot } from "../storage/snapshot.ts";
 import { getBackingName, listIscsiFindings, requireValidBacking } from "../storage/iscsi.ts";
+import { getShownReport } from "../node/report.ts";
 
 export type PoolSpec = Omit<Pool, "proven" | "takeOver" | "managed" | "createdAtMs" | "revision">;
 
@@ -167,7 +168,7 @@ function isInside(path: string | undefined, directory: string | undefined): bool
 function listPoolNodes(view: View, pool: Pool): PoolOnNode__Output[] {
   const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed").toSorted((a, b) => a.peerId - b.peerId);
   return nodes.flatMap((node) => {
-    const status = node.info?.pools.find(({ poolId }) => poolId === pool.id);
+    const status = getShownReport(node)?.pools.find(({ poolId }) => poolId === pool.id);
     if (status === undefined) return [];
     const {
       available,

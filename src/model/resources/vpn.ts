@@ -25,7 +25,7 @@ import type { ResourceKind, SpecContext } from "../resource.ts";
 import type { View } from "../view.ts";
 
 type VpnSpec = Omit<Vpn, "revision">;
-type PeerSpec = Omit<VpnPeer, "revision">;
+type PeerSpec = Omit<VpnPeer, "revision" | "provenKey">;
 
 const DEFAULT_PORT = 51_820;
 const ENDPOINT = /^(?:[A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:]{2,39}\]):(\d{1,5})$/;
@@ -63,7 +63,10 @@ export const VPN: ResourceKind<Vpn, Vpn__Output, VpnSpec> = {
   columns: [
     { label: "Endpoint", cell: ({ endpoint, address, port }) => endpoint || `${address}:${port}` },
     { label: "Routes", cell: ({ routes }) => routes.join(" ") },
-    { label: "Peers", cell: ({ peerCount, connectedCount }) => `${connectedCount} of ${peerCount} connected` },
+    {
+      label: "Peers",
+      cell: ({ peerCount, connectedCount, edge }) => `${edge?.state === "unknown" ? "?" : connectedCount} of ${peerCount} connected`,
+    },
     ...EDGE_COLUMNS,
     { label: "VDC", cell: ({ vdc }) => vdc, wide: true },
   ],
@@ -189,7 +192,7 @@ export const VPN_PEER: ResourceKind<VpnPeer, VpnPeer__Output, PeerSpec> = {
   },
   advancedFields: ["vdc"],
   columns: [
-    { label: "State", cell: ({ connected }) => (connected ? "connected" : "disconnected") },
+    { label: "State", cell: ({ connected }) => (connected === undefined ? "unknown" : connected ? "connected" : "disconnected") },
     { label: "VPN", cell: ({ vpn }) => vpn },
     { label: "Address", cell: ({ address }) => address },
     { label: "Site subnets", cell: ({ subnets }) => subnets.join(" ") },
@@ -211,9 +214,10 @@ export const VPN_PEER: ResourceKind<VpnPeer, VpnPeer__Output, PeerSpec> = {
   toMessage(peer, view) {
     const { id, name, vdc, vpnId, publicKey, subnets, ip, revision = 0 } = peer;
     const vpn = view.vpns.get(vpnId);
-    const connected = describeEdge(view, vpnId)?.members[name] === "connected";
+    const edge = describeEdge(view, vpnId);
+    const status = edge?.state !== "unknown" && { connected: edge?.members[name] === "connected" };
     const config = vpn === undefined ? "" : formatPeerConfig(view, vpn, peer);
-    return { id, name, vdc, publicKey, subnets, revision, connected, config, address: ip, vpn: vpn?.name ?? "" };
+    return { id, name, vdc, publicKey, subnets, revision, ...status, config, address: ip, vpn: vpn?.name ?? "" };
   },
   shownOnce: ({ config }) => ({
     label: "Configuration",

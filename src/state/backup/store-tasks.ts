@@ -167,7 +167,12 @@ export function onStoreTaskEnded(tx: Transaction, { id, action, object, state, e
 }
 
 /** Deletes no data. Adding the store again brings its backups back. */
-export function forgetStore(tx: Transaction, { id }: BackupStoreRow): void {
+export function forgetStore(tx: Transaction, { id, name, keyUnconfirmed }: BackupStoreRow): void {
+  if (keyUnconfirmed === true && (tx.state.vmBackupsByStore.get(id)?.size ?? 0) > 0)
+    throw precondition(
+      `the cluster may have the only copy of the key of backup store ${name}, without which its backups cannot be restored`,
+      `save the output of \`roost backup store show-key ${name}\`, and enter it with \`roost backup store confirm-key ${name}\``,
+    );
   const error = { code: "lost", message: "the backup store was deleted", hint: "" };
   for (const task of tx.listOpenTasks(id)) updateTask(tx, task, { kind: "abandoned", error });
   for (const backupId of [...(tx.state.vmBackupsByStore.get(id) ?? [])].toSorted()) tx.put("vmBackups", backupId, null);

@@ -62,7 +62,17 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   }
   // The attempt belongs to the old generation, and no node is working on it.
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, `interrupted by the ${why}`);
+  forgetReports(tx, why);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
   tx.emit("cluster.recovered", cluster.id, cluster.name, `${why} (generation ${cluster.generation} → ${generation})`, keepNodeId);
   return { ids: [keepNodeId], peerId: tx.requireNode(keepNodeId).peerId };
+}
+
+/** These reports describe the time before the failure, and would pass for current until they are replaced. */
+function forgetReports(tx: Transaction, why: string): void {
+  for (const { status, ...edge } of tx.rows("edges")) if (status !== undefined) tx.put("edges", edge.id, edge);
+  const ceph = tx.get("ceph", "self");
+  if (!ceph?.status) return;
+  const status = { ...ceph.status, spareNodes: [], problem: `they have not responded since the ${why}` };
+  tx.put("ceph", "self", { ...ceph, status, revision: tx.index });
 }

@@ -14,6 +14,7 @@ import { type CallContext, findCachedResult, propose, readState } from "../../co
 import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
+import { revealKeyAgain } from "./stores.ts";
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
   const { id, vmId, vdc, consistency, sizeBytes, addedBytes, damaged, schedule = "", description = "", verifiedAtMs = 0 } = backup;
@@ -124,6 +125,7 @@ export const backupService: ServiceMethods<"BackupService", CallContext> = {
     return { taskId: taskIds?.[0] ?? "" };
   },
 
+  RevealBackupStoreKey: revealKeyAgain,
   ScanBackupStore: (request, context) => maintainStore("scan-backups", request, context),
   CollectBackupGarbage: (request, context) => maintainStore("collect-garbage", request, context),
   ...restoreMethods,

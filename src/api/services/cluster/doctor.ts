@@ -15,28 +15,28 @@ import { diagnose, type Finding, findingKey, findingSubject, type Inspection, ty
 import type { Node } from "../../../model/node/node.ts";
 import { listRemedies } from "../../../model/health/remedy.ts";
 import { leftoverFindings, listRepairs, reflinkHints, type Repair } from "../../../model/health/repairs.ts";
-import { storageFindings } from "../../../model/health/storage.ts";
 import { formatProblemTitle } from "../../../model/health/titles.ts";
 import { countHosts, suggestSharedStorage } from "../../../model/storage/ceph-capacity.ts";
 import type { View } from "../../../model/view.ts";
 import type { Event } from "../../../state/outcome.ts";
 import { ignoredLimitFindings } from "../../../model/task/ignored-limits.ts";
-import { backupFindings, backupHints } from "../../../tasks/backup-findings.ts";
+import { backupHints } from "../../../tasks/backup-findings.ts";
 import type { InspectNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
 import { auditOutcome } from "../../auth/audit-notes.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../../context.ts";
 import { findNode } from "../../lookup.ts";
 import { replicaFindings } from "../../../model/health/disk-replicas.ts";
-import { edgeFindings, tunnelFindings } from "../../../model/health/edges.ts";
-import { scalingFindings } from "../../../model/health/scaling.ts";
-import { scheduleFindings } from "../../../model/schedule/schedule.ts";
-import { cloudFindings } from "../../../model/health/clouds.ts";
+import { listResourceFindings } from "../../resource-health.ts";
+import { storageFindings } from "../../../model/health/storage.ts";
+import { keyHints, recoveryKeyFindings } from "../../../model/health/keys.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
 const MAX_ROUNDS = 3;
 const NODE_TIMEOUT_MS = 7_000;
 const CLOCK_TIMEOUT_MS = 2_000;
+/** Findings about resources that the rounds of inspections cover. */
+const CONFIRMED_CODES = /^(?:pool|pool-room|disk-trouble|network|storage-.*)$/;
 
 interface ClusterInspection {
   view: View;
@@ -79,11 +79,9 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
       findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
     }
     // These come from the state alone and need no confirmation.
-    findings.push(...edgeFindings(look.view), ...scalingFindings(look.view, context.nowMs()));
-    findings.push(...tunnelFindings(look.view, context.nowMs()));
-    findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...backupFindings(look.view, context.nowMs()));
-    findings.push(...scheduleFindings(look.view, context.nowMs()));
-    findings.push(...cloudFindings(look.view), ...ignoredLimitFindings(look.view));
+    findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...ignoredLimitFindings(look.view));
+    findings.push(...listResourceFindings(look.view, context.nowMs()).filter(({ code }) => !CONFIRMED_CODES.test(code)));
+    findings.push(...recoveryKeyFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;
@@ -97,7 +95,7 @@ export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
     const checkedNodes = look.inspections.map(({ nodeId }) => name(nodeId));
     return {
       findings: findings.map((finding) => toFinding(look.view, finding)),
-      hints: [...backupHints(look.view, findings), ...reflinkHints(look.view)].map((hint) => ({
+      hints: [...backupHints(look.view, findings), ...reflinkHints(look.view), ...keyHints(look.view)].map((hint) => ({
         ...toFinding(look.view, hint),
         severity: "info",
       })),

@@ -16,6 +16,7 @@ import { formatFields } from "../../output/table.ts";
 import { formatTime } from "../../output/time.ts";
 import { addBatchCommand, isBySelector, type Selection, selectVms } from "../vm/select.ts";
 import { addTestAndAttach } from "./test-attach.ts";
+import { addStoreKeyVerbs } from "./store-key.ts";
 
 const STORE = ["--store <name>", "Backup store, if there are several"] as const;
 
@@ -93,6 +94,7 @@ export function addBackupStoreVerbs(group: RoostCommand): void {
         if (session.isStructured) await session.print(session.json(`${method}Response`)(response));
         else session.io.out(`${store}: ${outcome}\n`);
       });
+  addStoreKeyVerbs(group);
   add("scan", "ScanBackupStore", "Update the list of backups from a store's contents");
   add("gc", "CollectBackupGarbage", "Free the space that no backup needs");
 }

@@ -14,6 +14,8 @@ export interface BackupService {
   VerifyBackups: Rpc<VerifyBackupsRequest__Output, VerifyBackupsResponse__Output>;
   /** Starts a task that updates the list of backups from a store's contents. */
   ScanBackupStore: Rpc<ScanBackupStoreRequest__Output, ScanBackupStoreResponse__Output>;
+  /** Returns a store's encryption key again. Once the key has been confirmed, this needs root on a voter. */
+  RevealBackupStoreKey: Rpc<RevealBackupStoreKeyRequest__Output, RevealBackupStoreKeyResponse__Output>;
   /** Starts a task that deletes the data in a store that no backup needs. */
   CollectBackupGarbage: Rpc<CollectBackupGarbageRequest__Output, CollectBackupGarbageResponse__Output>;
   /** Returns a store's decrypted secrets to the agent of a node that is using the store. No user can call it. */
@@ -91,7 +93,7 @@ export interface BackupStore__Output {
   secretAccessKey: string;
   /** Whether the backups are encrypted. If it is set without `key` when the store is created, a key is generated. */
   encrypt: boolean;
-  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. */
+  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. An update with the same key confirms it. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
   vdcs: string[];
@@ -104,6 +106,8 @@ export interface BackupStore__Output {
   problems: string[];
   createdAtMs: number;
   revision: number;
+  /** The key was generated, and nobody has proved that they saved it. */
+  keyUnconfirmed: boolean;
 }
 export type BackupStore = Sent<BackupStore__Output>;
 
@@ -219,6 +223,18 @@ export interface VerifyBackupsResponse__Output {
   taskId: string;
 }
 export type VerifyBackupsResponse = Sent<VerifyBackupsResponse__Output>;
+
+export interface RevealBackupStoreKeyRequest__Output {
+  /** Required. */
+  store: string;
+}
+export type RevealBackupStoreKeyRequest = Sent<RevealBackupStoreKeyRequest__Output>;
+
+export interface RevealBackupStoreKeyResponse__Output {
+  /** Empty in a dry run. */
+  key: string;
+}
+export type RevealBackupStoreKeyResponse = Sent<RevealBackupStoreKeyResponse__Output>;
 
 export interface ScanBackupStoreRequest__Output {
   store: string;

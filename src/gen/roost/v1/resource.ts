@@ -1982,7 +1982,7 @@ export interface CreateBackupStoreRequest__Output {
   secretAccessKey: string;
   /** Whether the backups are encrypted. If it is set without `key` when the store is created, a key is generated. */
   encrypt: boolean;
-  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. */
+  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. An update with the same key confirms it. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
   vdcs: string[];
@@ -2013,7 +2013,7 @@ export interface UpdateBackupStoreRequest__Output {
   secretAccessKey: string;
   /** Whether the backups are encrypted. If it is set without `key` when the store is created, a key is generated. */
   encrypt: boolean;
-  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. */
+  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. An update with the same key confirms it. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
   vdcs: string[];

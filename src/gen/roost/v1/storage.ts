@@ -123,7 +123,8 @@ export type StorageRecovery = Sent<StorageRecovery__Output>;
 export interface StorageMonitor__Output {
   node: string;
   address: string;
-  inQuorum: boolean;
+  /** `up`: it is in quorum. `unknown`: there is no current report. One of: up, down, unknown. */
+  state: "up" | "down" | "unknown";
 }
 export type StorageMonitor = Sent<StorageMonitor__Output>;
 

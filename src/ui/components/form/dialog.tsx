@@ -1,5 +1,5 @@
 /** Renders a form from ../forms: its fields and their errors, the dry run, and the equivalent CLI command and API call. */
-import { useSignal } from "@preact/signals";
+import { type Signal, useSignal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { RoostError } from "../../../base/errors.ts";
@@ -12,6 +12,7 @@ import { formatNames } from "../../format/text.ts";
 import { Action, Code, Skeleton, ErrorMessage, EquivalentCommand, Prose } from "../basics.tsx";
 import { FormInput } from "./input.tsx";
 import { formatEstimate } from "../../../model/pricing/format.ts";
+import { holdOpen } from "./hold-open.ts";
 
 const DEBOUNCE_MS = 200;
 /** Longer lists of effects or events are truncated. */
@@ -38,6 +39,8 @@ async function attempt(form: Form, values: Values, plan: boolean, pinned?: objec
 export function FormDialog({ form, closed }: { form: Form; closed: () => void }): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
   const shown = useSignal<{ about: string; text: string } | null>(null);
+  const isSent = useSignal(false);
+  const isHeld = (): boolean => isSent.value && form.oneTimeSecret !== undefined;
   useLayoutEffect(() => {
     dialog.current?.showModal();
     // Typing replaces the first value, as it would after tabbing into the field.
@@ -51,7 +54,7 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
     if (form.redirectTo !== undefined) navigate(form.redirectTo(values));
   };
   return (
-    <dialog ref={dialog} aria-labelledby="form-title" onClose={closed}>
+    <dialog ref={dialog} aria-labelledby="form-title" {...holdOpen(isHeld, closed)}>
       <div class="stack">
         <div>
           <h2 id="form-title">{form.title}</h2>
@@ -60,7 +63,7 @@ export function FormDialog({ form, closed }: { form: Form; closed: () => void })
           </p>
         </div>
         {shown.value === null ? (
-          <FormBody form={form} done={done} close={close} />
+          <FormBody form={form} isSent={isSent} done={done} close={close} />
         ) : (
           <>
             <Code text={shown.value.text} />
@@ -126,13 +129,20 @@ function DryRunLines({ lines, warnings, blockers }: DryRunReport): JSX.Element {
   );
 }
 
-function FormBody({ form, done, close }: { form: Form; done: (answer: unknown, values: Values) => void; close: () => void }): JSX.Element {
+interface FormBodyProps {
+  form: Form;
+  /** The request is in flight. */
+  isSent: Signal<boolean>;
+  done: (answer: unknown, values: Values) => void;
+  close: () => void;
+}
+
+function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
   const initial = mapFields(form, ({ value, options = {} }) => value ?? Object.keys(options)[0] ?? "");
   const typed = useSignal({ ...initial, ...form.typed });
   const confirmation = useSignal("");
   /** The latest dry run or error, and the values that produced it. */
   const outcome = useSignal<{ of: Values; is: ApiError | DryRunReport } | null>(null);
-  const isSent = useSignal(false);
   /** Incremented on every edit and submit, so that outdated dry runs are discarded. */
   const turn = useRef(0);
   const fields = Object.entries(form.fields).filter(([, { isShown }]) => isShown?.(typed.value) !== false);
