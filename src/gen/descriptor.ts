@@ -36,7 +36,7 @@ const json: unknown = { "nested": {
    "ApplyServiceResponse": {"fields":{"service":{"type":"Service","id":1},"change":{"type":"string","id":2},"task":{"type":"string","id":3},"warnings":{"rule":"repeated","type":"string","id":4},"losses":{"rule":"repeated","type":"string","id":5}}},
    "AttachBackupRequest": {"fields":{"backup":{"type":"string","id":1},"disk":{"type":"string","id":2},"vm":{"type":"string","id":3},"requestId":{"type":"string","id":4}}},
    "AttachBackupResponse": {"fields":{"target":{"type":"string","id":1},"guestPath":{"type":"string","id":2},"task":{"type":"string","id":3}}},
-   "AttachVolumeRequest": {"fields":{"volume":{"type":"string","id":1},"vm":{"type":"string","id":2},"bus":{"type":"string","id":3},"readonly":{"type":"bool","id":4},"requestId":{"type":"string","id":5}}},
+   "AttachVolumeRequest": {"fields":{"volume":{"type":"string","id":1},"vm":{"type":"string","id":2},"bus":{"type":"string","id":3},"readonly":{"type":"bool","id":4},"requestId":{"type":"string","id":5},"insteadOf":{"type":"string","id":6}}},
    "AttachVolumeResponse": {"fields":{"volume":{"type":"Volume","id":1},"taskId":{"type":"string","id":2}}},
    "AuditEntry": {"fields":{"atMs":{"type":"int64","id":1},"actor":{"type":"string","id":2},"from":{"type":"string","id":3},"node":{"type":"string","id":4},"action":{"type":"string","id":5},"subject":{"type":"string","id":6},"result":{"type":"string","id":7},"error":{"type":"string","id":8},"revision":{"type":"int64","id":9}}},
    "AuditRunsRequest": {"fields":{"vms":{"rule":"repeated","type":"string","id":1},"fromMs":{"type":"int64","id":2},"toMs":{"type":"int64","id":3}}},

@@ -41,6 +41,8 @@ export interface Cluster {
   outage?: Outage;
   /** Present while VMs with a start order are starting after a boot. Sorted by order. */
   startQueue?: StartGroup[];
+  /** The time of the last recovery or restore, or a later time if the state had one (src/model/storage/newer-data.ts). */
+  recoveredAtMs?: number;
   nextPeerId: number;
   nextVmNumber: number;
   nextTaskNumber: number;

@@ -21,6 +21,7 @@ import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, listIscsiFindings } from "../storage/iscsi.ts";
 import { missingPoolFindings } from "./pools.ts";
 import type { StorageFindingCode } from "./storage.ts";
+import { describeNewerFile, heldTrashFindings } from "./recovery.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -54,6 +55,8 @@ export type FindingCode =
   | "lost-domain"
   | "orphan-registration"
   | "orphan-volume"
+  | "newer-data"
+  | "held-trash"
   | "lost-volume"
   | "scratch-files"
   | "no-reflink"
@@ -159,6 +162,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...listOpenGrants(view),
     ...macFindings(view),
     ...volumeFindings(view, inspections),
+    ...heldTrashFindings(view),
     ...taskFindings(view),
   ];
 }
@@ -468,6 +472,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         about: { kind: "pool", name: pool },
         what: `the file is in ${where}, but does not belong to any VM`,
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
+        ...(view.cluster?.recoveredAtMs !== undefined && describeNewerFile(view, name, where)),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
     }
@@ -520,7 +525,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
 }
 
 /** Returns the nodes that should have each `POOL/FILE`; null: any node. */
-function locateKnownFiles(view: View): Map<string, (string | null)[]> {
+export function locateKnownFiles(view: View): Map<string, (string | null)[]> {
   const known = new Map<string, (string | null)[]>();
   const add = (pool: string, file: string, nodeId: string | null): void =>
     void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);

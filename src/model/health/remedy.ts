@@ -8,6 +8,7 @@ import { findCeph } from "../storage/ceph.ts";
 import { DEFAULT_REPLICAS } from "../storage/storage-policy.ts";
 import type { View } from "../view.ts";
 import { listDefinitions } from "../vm/vm.ts";
+import { predatesRecovery } from "../storage/newer-data.ts";
 
 /** The web UI has a form for each (src/ui/forms/remedy.ts). */
 export type RemedyCommand =
@@ -112,6 +113,7 @@ function isPoolInUse(view: View, pool: string): boolean {
 /** Empties only the VMs that use space in this pool. @param node undefined for a shared pool */
 function trashRemedies(view: View, pool: string, node: Node | undefined): Remedy[] {
   const ids = [...view.trash.values()]
+    .filter(({ atMs }) => !predatesRecovery(view.cluster, atMs))
     .filter(({ vm }) => vm.definition.disks.some((disk) => disk.pool === pool) && (node === undefined || vm.homeNodeId === node.id))
     .map(({ vm }) => vm.id);
   return ids.length === 0 ? [] : [remedy("trash empty", ids.toSorted())];

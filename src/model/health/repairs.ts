@@ -4,6 +4,7 @@ import { getSettings } from "../placement/constraints.ts";
 import { legacyVmId } from "../storage/volume-names.ts";
 import type { View } from "../view.ts";
 import { type Finding, findingSubject, findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
+import { recoveredVolumeName } from "../storage/newer-data.ts";
 
 export type Repair = { finding: Finding; description: string } & (
   | { kind: "on-node"; nodeId: string; leftover: Leftover }
@@ -20,9 +21,12 @@ export function leftoverFindings(view: View, inspections: readonly Inspection[])
 export function listRepairs(view: View, inspections: readonly Inspection[]): Repair[] {
   const keep = formatDuration(getSettings(view)["trash.keepMs"]);
   const adoptions = findOrphanedFiles(view, inspections)
-    .filter((file) => isAdoptable(view, file.pool, file.name))
+    .filter((file) => view.cluster?.recoveredAtMs !== undefined || isAdoptable(view, file.pool, file.name))
     .map((file): Repair => {
-      const description = `Move volume ${file.name} in ${file.finding.where} to the trash, which deletes it after ${keep}`;
+      const description =
+        file.finding.code === "newer-data"
+          ? `Register ${file.name} in ${file.finding.where} as volume ${recoveredVolumeName(file.name)}`
+          : `Move volume ${file.name} in ${file.finding.where} to the trash, which deletes it after ${keep}`;
       return { kind: "adopt", file, finding: file.finding, description };
     });
   return [...listNodeRepairs(view, inspections), ...adoptions];

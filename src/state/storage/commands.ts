@@ -31,11 +31,15 @@ export const VOLUME_COMMANDS = {
   ),
   "volume.rename": command({ volumeId: text, name: text }, { level: 5 }),
   "volume.resize": command({ volumeId: text, sizeBytes: wholeNumber }, { level: 5 }),
-  "volume.attach": command({ volumeId: text, vmId: text, bus: oneOf("virtio", "scsi", "sata"), readonly: flag }, { level: 5 }),
+  /** With `insteadOf`, the volume exchanges its file with that disk, and stays unattached. */
+  "volume.attach": command(
+    { volumeId: text, vmId: text, bus: oneOf("virtio", "scsi", "sata"), readonly: flag, insteadOf: optional(text) },
+    { level: 5 },
+  ),
   "volume.detach": command({ volumeId: text }, { level: 5 }),
   "volume.trash": command({ volumeId: text }, { level: 5 }),
   "volume.undelete": command({ volumeId: text, name: optional(text) }, { level: 5 }),
-  /** Puts a disk file that nothing refers to in the trash. `nodeId` found it. `sizeBytes` is 0 if unknown. */
+  /** Puts a disk file that nothing refers to in the trash, or after a recovery, makes it a volume. `nodeId` found it. `sizeBytes` is 0 if unknown. */
   "volume.adopt-orphan": command({ pool: text, file: text, nodeId: text, sizeBytes: wholeNumber }, { level: 5 }),
   /** Copies an image to another node's local pool. */
   "image.copy": command({ volumeId: text, name: text, nodeId: text }, { byLeader: true }),

@@ -6,7 +6,7 @@ import { isResponsive } from "../../model/node/node.ts";
 import { type DiskReplica, isSameSource, type ReplicaDisk } from "../../model/storage/disk-replica.ts";
 import { isLocalPool } from "../../model/storage/disk-transfer.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
-import { newVolumeFileName } from "../../model/storage/volume-names.ts";
+import { successorFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, type Volume, volumeReference } from "../../model/storage/volume.ts";
 import { isOwnDisk } from "../../model/storage/written-disks.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -191,7 +191,7 @@ function planDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, { nodeId, disks
   const id = newVolumeId(tx, `${source.id}/replica`);
   const { pool, format } = disk;
   // Like the copies in the cluster storage, it does not count toward quotas, so it has no size.
-  const file = { id, pool, file: newVolumeFileName(id, format), nodeId, format, sizeBytes: null, source: "" };
+  const file = { id, pool, file: successorFileName(source.id, id, format), nodeId, format, sizeBytes: null, source: "" };
   const owner = { vdc: getVdcName(vm.definition), vmId: null, replicaOf: vm.id };
   tx.put("volumes", id, { ...file, ...owner, state: "making", createdAtMs: tx.atMs, revision: tx.index });
   return { ...wanted, volumeId: id };

@@ -12,7 +12,7 @@ import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.
 import { enqueue, requireTask, updateTask } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
-import { addCopy, addMigrationCopies, deleteFile, getDiskVolume, toCopyUses } from "./copy-rows.ts";
+import { addCopy, addMigrationCopies, deleteFile, getDiskVolume, toCopyUses, mayBeInUse } from "./copy-rows.ts";
 import { checkRestored } from "../../model/storage/backup-dependencies.ts";
 import { withPoolFormats } from "../../model/storage/disk-move.ts";
 
@@ -160,7 +160,7 @@ function settleMove(tx: Transaction, vm: Vm | undefined, move: DiskMove): void {
   if (!FINISHED_STATES.has(task.state)) return;
   for (const copy of listUnusedCopies(tx, move.copies)) {
     // The copy is complete. If the old file had been deleted while it was open, there is no other.
-    const removed = { vm: task.object.name, atMs: tx.atMs };
+    const removed = { vm: task.object.name, atMs: mayBeInUse(tx, copy) ? copy.createdAtMs : tx.atMs };
     if (move.phase === "switching") tx.put("volumes", copy.id, { ...copy, state: "ready", removed, revision: tx.index });
     else if (task.jobs.every(({ attempt }) => attempt === 0)) tx.put("volumes", copy.id, null);
     else deleteFile(tx, copy, `cleanup after ${task.id}`, task.targetNodeId);

@@ -176,7 +176,7 @@ function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Vol
   return { ...vm, ...givenUp, homeNodeId: volume.nodeId ?? vm.homeNodeId };
 }
 
-function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; hint: string } | null {
+export function findObstacle(tx: Transaction, vm: Vm, volume: Volume): { why: string; hint: string } | null {
   const trashed = tx.get("trash", volume.vmId ?? "")?.vm.definition.name;
   if (trashed !== undefined)
     return {

@@ -13,7 +13,7 @@ import {
   trashSnapshotName,
 } from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
-import { newVolumeFileName } from "../../model/storage/volume-names.ts";
+import { newVolumeFileName, successorFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
@@ -26,7 +26,7 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
 import { templateImageName } from "../../model/storage/template.ts";
-import { getDiskVolume } from "./copy-rows.ts";
+import { getDiskVolume, mayBeInUse } from "./copy-rows.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -53,11 +53,14 @@ export function settleVolumeCopies(tx: Transaction): void {
 
 /** Each attempt writes files of its own, so disks from two instants are never mixed, and a stale node cannot touch the current files. */
 function assignFiles(tx: Transaction, task: Task, { disks }: VolumeCopy, { attempt, nodeId }: Job): void {
-  for (const volume of disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId) ?? [])) {
+  for (const { volumeId, replaces } of disks) {
+    const volume = tx.get("volumes", volumeId);
+    if (volume === undefined) continue;
     const id = attempt === 1 ? volume.id : newVolumeId(tx, volume.id);
     if (attempt > 1) discardVolume(tx, { ...toFile(volume), id }, `cleanup after an attempt of ${task.id}`);
     const isShared = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "")?.shared === true;
-    const file = newVolumeFileName(id, volume.format ?? "raw");
+    const format = volume.format ?? "raw";
+    const file = replaces === undefined ? newVolumeFileName(id, format) : successorFileName(replaces, id, format);
     tx.put("volumes", volume.id, { ...volume, file, nodeId: isShared ? null : nodeId, revision: tx.index });
   }
 }
@@ -73,7 +76,7 @@ export function discardVolume(tx: Transaction, volume: Volume, cause: string): T
   const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
   const targetNodeId = pool?.shared === true ? (listNodesWithPool(nodes, pool)[0] ?? nodes[0]?.id) : volume.nodeId;
   const node = nodes.find(({ id }) => id === targetNodeId);
-  if (pool === undefined || node === undefined) {
+  if (pool === undefined || node === undefined || mayBeInUse(tx, volume)) {
     tx.put("volumes", volume.id, null);
     return undefined;
   }

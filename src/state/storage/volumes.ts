@@ -121,7 +121,7 @@ export function requireVolumeNameFree(tx: Transaction, vdc: string, name: string
   if (isNameTaken(tx, vdc, name)) throw new RoostError({ kind: "exists", what: "volume", name }, hint);
 }
 
-function isNameTaken(tx: Transaction, vdc: string, name: string): boolean {
+export function isNameTaken(tx: Transaction, vdc: string, name: string): boolean {
   return tx.rows("volumes", (volume) => volume.name === name && volume.vdc === vdc && holdsName(volume)).length > 0;
 }
 

@@ -34,6 +34,7 @@ import { getKernelCmdline } from "../../../model/vm/root-device.ts";
 import { isHostDisk } from "../../../model/storage/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
 import { createSwap } from "./swap.ts";
+import { checkNewerFiles } from "./newer-files.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -103,6 +104,8 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
   const { firmware: _firmware, tpm: _tpm, ...others } = definition;
   const requested =
     only === undefined ? definition : { ...others, boot: null, disks: definition.disks.filter(({ target }) => target === only) };
+  const newer = only === undefined && options?.arriving !== true ? await checkNewerFiles(view, vm, pools.values()) : null;
+  if (newer !== null) throw new DiskLostError({ kind: "precondition", reason: newer.reason }, newer.hint);
   const nameFile: NameFile = (disk) => diskFileName(view, vm.id, disk);
   const volumes = findVolumes(view, vm.id, requested.disks, pools);
   const nvramSource =

@@ -14,6 +14,7 @@ import { unfiltered } from "../../auth/vdc-scope.ts";
 import { type CallContext, findCachedResult, propose, readState } from "../../context.ts";
 import { asState, findVm, findVolume, paginateByKey, tryFindVolume } from "../../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../../messages/convert.ts";
+import { predatesRecovery } from "../../../model/storage/newer-data.ts";
 
 /** The snapshots of the VM or volume with this id or name. A name also matches deleted ones. */
 function listSourceSnapshots(view: View, kind: "vm" | "volume", text: string): Snapshot[] {
@@ -84,7 +85,8 @@ function toSnapshot(context: CallContext, view: View, row: Snapshot): SnapshotMe
     sourceDeleted: source === null,
     state: row.inTrash === true ? "trash" : row.state,
     consistency: row.consistency ?? "",
-    expiresAtMs: row.inTrash === true ? row.createdAtMs + getSettings(view)["trash.keepMs"] : 0,
+    expiresAtMs:
+      row.inTrash === true && !predatesRecovery(view.cluster, row.createdAtMs) ? row.createdAtMs + getSettings(view)["trash.keepMs"] : 0,
   };
 }
 

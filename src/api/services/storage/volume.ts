@@ -19,6 +19,7 @@ import { findNode, findVm, findVolume, listVolumes, paginateByKey } from "../../
 import { requireDisksInPlace } from "../../vm/admission.ts";
 import { chooseSourceNode, parseVolumeSource } from "./volume-source.ts";
 import { getTrashTime } from "../../../model/storage/trash.ts";
+import { predatesRecovery } from "../../../model/storage/newer-data.ts";
 
 function toVolume(view: View, volume: Volume): VolumeMessage {
   const { id, pool, file, sizeBytes, format, vdc, vmId, inPlace = false, removed, state, source, createdAtMs } = volume;
@@ -44,7 +45,9 @@ function toVolume(view: View, volume: Volume): VolumeMessage {
     ...(hasPolicies(view, pool) && { policy: { replicas: DEFAULT_REPLICAS, ...volume.policy } }),
     ...describeAttachment(view, volume),
     expiresAtMs:
-      deletedAtMs === undefined || (removed !== undefined && getTrashTime(view, volume) === null)
+      deletedAtMs === undefined ||
+      predatesRecovery(view.cluster, deletedAtMs) ||
+      (removed !== undefined && getTrashTime(view, volume) === null)
         ? 0
         : deletedAtMs + getSettings(view)["trash.keepMs"],
   };
@@ -147,11 +150,18 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
       sizeBytes: Math.max(0, sizeBytes),
     })),
 
-  AttachVolume: ({ volume, vm, bus, readonly, requestId }, context) =>
+  AttachVolume: ({ volume, vm, bus, readonly, insteadOf, requestId }, context) =>
     changeVolume(context, requestId, (view) => {
       const { id: vmId, definition } = findVm(view, vm);
       const volumeId = findVolume(view, volume, "use", getVdcName(definition)).id;
-      return { type: "volume.attach", volumeId, vmId, bus: parseChoice("bus", bus, ["virtio", "scsi", "sata"]), readonly };
+      return {
+        type: "volume.attach",
+        volumeId,
+        vmId,
+        bus: parseChoice("bus", bus, ["virtio", "scsi", "sata"]),
+        readonly,
+        ...(insteadOf !== "" && { insteadOf }),
+      };
     }),
 
   DetachVolume: ({ volume: text, force, requestId }, context) =>

@@ -201,9 +201,24 @@ function addChanges(volume: RoostCommand, io: Io): void {
     .description("Attach a volume to a VM, even while it is running. The volume is not deleted with the VM.")
     .option("--bus <bus>", "virtio (default), scsi or sata")
     .option("--readonly", "Do not let the guest write to the volume")
-    .sessionAction(async (session, text: string, vm: string, { bus = "", readonly = false }: { bus?: string; readonly?: boolean }) => {
-      const answer = await session.call("VolumeService", "AttachVolume", { volume: text, vm, bus, readonly, requestId: io.newId() });
-      await report(session, answer, true, describeAttachment);
+    .option("--instead-of <disk>", "Give this disk of the stopped VM the volume's data, and keep the disk's data as a volume")
+    .sessionAction(async (session, text: string, vm: string, options: Flags<"bus" | "insteadOf"> & { readonly?: boolean }) => {
+      const { bus = "", readonly = false, insteadOf = "" } = options;
+      const answer = await session.call("VolumeService", "AttachVolume", {
+        volume: text,
+        vm,
+        bus,
+        readonly,
+        insteadOf,
+        requestId: io.newId(),
+      });
+      if (insteadOf === "") return await report(session, answer, true, describeAttachment);
+      await report(
+        session,
+        answer,
+        true,
+        () => `has the previous data of disk ${insteadOf} of VM ${vm}, which now has the data of ${text}`,
+      );
     });
 
   volume

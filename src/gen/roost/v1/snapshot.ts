@@ -54,7 +54,7 @@ export interface Snapshot__Output {
   definition: VmDefinition__Output | null;
   createdAtMs: number;
   createdBy: string;
-  /** For a snapshot in the trash: when it is deleted permanently. */
+  /** For a snapshot in the trash: when it is deleted permanently; 0 if it does not expire. */
   expiresAtMs: number;
 }
 export type Snapshot = Sent<Snapshot__Output>;

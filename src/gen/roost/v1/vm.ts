@@ -699,7 +699,7 @@ export interface TrashedVm__Output {
   name: string;
   deletedAtMs: number;
   deletedBy: string;
-  /** When its disks are deleted permanently. */
+  /** When its disks are deleted permanently. 0 if it does not expire, because it may have been used after the time of a restored state. */
   expiresAtMs: number;
   /** Its disks, as POOL/FILE, and their total known size. */
   volumes: string[];
@@ -709,7 +709,7 @@ export interface TrashedVm__Output {
 export type TrashedVm = Sent<TrashedVm__Output>;
 
 export interface EmptyTrashRequest__Output {
-  /** Names or ids. If both lists are empty, everything in the trash is deleted. */
+  /** Names or ids. If both lists are empty, everything in the trash that would expire is deleted. */
   vms: string[];
   requestId: string;
   /** Snapshots in the trash, each as an id or VM/NAME. */

@@ -58,7 +58,7 @@ export interface Volume__Output {
   target: string;
   /** One of: attaching, attached, resizing, detaching, or empty. A change that cannot be hot-plugged lasts until the VM restarts. */
   attachment: "attaching" | "attached" | "resizing" | "detaching" | "";
-  /** For a volume in the trash, when it is deleted permanently. */
+  /** For a volume in the trash, when it is deleted permanently; 0 if it does not expire. */
   expiresAtMs: number;
   /** Set only in the cluster storage. */
   policy: StoragePolicy__Output | null;
@@ -191,6 +191,8 @@ export interface AttachVolumeRequest__Output {
   bus: string;
   readonly: boolean;
   requestId: string;
+  /** A disk of the stopped VM, such as `vda`. It gets the volume's data. The volume stays unattached, gets the disk's data, and is renamed. */
+  insteadOf: string;
 }
 export type AttachVolumeRequest = Sent<AttachVolumeRequest__Output>;
 

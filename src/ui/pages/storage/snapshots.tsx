@@ -101,7 +101,8 @@ function renderSource({ kind, source, sourceDeleted }: Snapshot__Output): JSX.El
 }
 
 function renderState({ state, expiresAtMs }: Snapshot__Output): JSX.Element {
-  if (state === "trash") return <StatusBadge shape="off">in trash, expires in {formatAge(expiresAtMs - Date.now())}</StatusBadge>;
+  if (state === "trash")
+    return <StatusBadge shape="off">in trash{expiresAtMs !== 0 && `, expires in ${formatAge(expiresAtMs - Date.now())}`}</StatusBadge>;
   return state === "ready" ? <StatusBadge shape="run">ready</StatusBadge> : <StatusBadge shape="go">creating</StatusBadge>;
 }
 
