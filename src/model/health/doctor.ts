@@ -19,7 +19,9 @@ import { isStoppedBySignal } from "../vm/lifecycle.ts";
 import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk } from "../storage/detached-disks.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, listIscsiFindings } from "../storage/iscsi.ts";
-import { isStorageServing, type StorageFindingCode } from "./storage.ts";
+import { missingPoolFindings } from "./pools.ts";
+import type { StorageFindingCode } from "./storage.ts";
+import { describeNewerFile, heldTrashFindings } from "./recovery.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -61,6 +63,8 @@ export type FindingCode =
   | "lost-domain"
   | "orphan-registration"
   | "orphan-volume"
+  | "newer-data"
+  | "held-trash"
   | "lost-volume"
   | "scratch-files"
   | "stale-snapshots"
@@ -109,6 +113,8 @@ export type FindingCode =
   | "restore-failed"
   | "replica"
   | "edge"
+  | "not-serving"
+  | "degraded"
   | "cloud"
   | "cloud-devices"
   | "cloud-missing"
@@ -117,6 +123,8 @@ export type FindingCode =
   | "same-mac"
   | "certificate"
   | "secrets"
+  | "key-unconfirmed"
+  | "no-recovery-key"
   | "command"
   | StorageFindingCode;
 
@@ -165,6 +173,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...listOpenGrants(view),
     ...macFindings(view),
     ...volumeFindings(view, inspections),
+    ...heldTrashFindings(view),
     ...taskFindings(view),
   ];
 }
@@ -208,7 +217,7 @@ function describeTrashUsage(view: View, { name, shared }: Pool, nodeId: string):
 }
 
 /** Pools that are filling up, and VMs paused by an I/O error. */
-function poolSpaceFindings(view: View): Finding[] {
+export function poolSpaceFindings(view: View): Finding[] {
   const found: Finding[] = [];
   for (const pool of view.pools.values()) {
     // ./storage.ts judges it by its fullest disk.
@@ -266,7 +275,7 @@ function macFindings(view: View): Finding[] {
 }
 
 /** Identifies a finding across inspections. */
-export function findingKey({ code, where, subject }: Finding): string {
+export function findingKey({ code, where, subject }: Record<"code" | "where" | "subject", string>): string {
   return `${code} ${where} ${subject}`;
 }
 
@@ -314,20 +323,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
       `could not be checked: ${problem}`,
       `run \`roost doctor\` again; if this persists, check \`roost log\` on ${where}`,
     );
-  for (const pool of inspection.missingPools) {
-    const row = view.pools.get(pool.poolId);
-    const { name = pool.poolId, managed = false } = row ?? {};
-    if (row !== undefined && getBackingPool(view, row).managed === true && !isStorageServing(view, nodeId)) continue;
-    add(
-      "pool",
-      "error",
-      findingSubject("pool", name),
-      pool.problem,
-      managed
-        ? `check the storage network on ${where}; run \`roost doctor --host\` there to see what it lacks`
-        : `restore access to the pool on ${where}; or, if it is no longer needed, run \`roost pool delete ${name}\``,
-    );
-  }
+  found.push(...missingPoolFindings(view, nodeId, inspection.missingPools));
   const here = new Set<string>();
   for (const { vmId, generation, name, state } of inspection.domains) {
     here.add(vmId);
@@ -446,7 +442,7 @@ function webFindings(view: View): Finding[] {
 }
 
 /** Networks that a node failed to set up. */
-function networkFindings(view: View): Finding[] {
+export function networkFindings(view: View): Finding[] {
   const hasBridge = (info: Node["info"], bridge: string): boolean => info?.bridges.includes(bridge) === true;
   // A LAN need not reach all nodes.
   const isElsewhere = ({ lan }: Network, info: Node["info"]): boolean =>
@@ -499,6 +495,7 @@ export function findOrphanedFiles(view: View, inspections: readonly Inspection[]
         about: { kind: "pool", name: pool },
         what: `the file is in ${where}, but does not belong to any VM`,
         do: "move it to the trash with `roost doctor --fix`; or make sure that its data is no longer needed, then delete the file",
+        ...(view.cluster?.recoveredAtMs !== undefined && describeNewerFile(view, name, where)),
       };
       found.set(findingKey(finding), { pool, nodeId, name, sizeBytes, finding });
     }
@@ -551,7 +548,7 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
 }
 
 /** Returns the nodes that should have each `POOL/FILE`; null: any node. */
-function locateKnownFiles(view: View): Map<string, (string | null)[]> {
+export function locateKnownFiles(view: View): Map<string, (string | null)[]> {
   const known = new Map<string, (string | null)[]>();
   const add = (pool: string, file: string, nodeId: string | null): void =>
     void known.set(`${pool}/${file}`, [...(known.get(`${pool}/${file}`) ?? []), nodeId]);

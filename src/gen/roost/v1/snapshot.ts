@@ -54,7 +54,7 @@ export interface Snapshot__Output {
   definition: VmDefinition__Output | null;
   createdAtMs: number;
   createdBy: string;
-  /** For a snapshot in the trash: when it is deleted permanently. */
+  /** For a snapshot in the trash: when it is deleted permanently; 0 if it does not expire. */
   expiresAtMs: number;
   /** The instant that its disks show. It is after `created_at_ms` if it had to wait for another task. 0 until it is ready. */
   capturedAtMs: number;
