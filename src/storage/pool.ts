@@ -85,8 +85,8 @@ export interface StoragePool {
   recordClients?(holder: VolumeHolder): Promise<void>;
   /** Absent if the storage has no snapshots. Unless the volume `isInUse`, throws `conflict` while it is being written. */
   prepareSnapshot?(name: string, want: { isInUse: boolean; checkpoint?: Checkpoint | undefined }): Promise<VolumeSnapshot>;
-  /** The snapshots that `prepareSnapshot` keeps for checkpoints. A volume that does not exist has none. */
-  checkpoints?: { list(name: string): Promise<StoredCheckpoint[]>; remove(name: string, checkpoint: StoredCheckpoint): Promise<void> };
+  /** The checkpoints for which `prepareSnapshot` has kept a snapshot, by name. A volume that does not exist has none. */
+  checkpoints?: { list(name: string): Promise<string[]>; remove(name: string, checkpoint: string): Promise<void> };
   /** The pool was deleted. Undoes what opening it did to this host, but deletes no data. */
   forget?(): Promise<void>;
   /** The path on this node of a file that is not a disk (kernel, initrd). Throws `not-found`, `denied`. */
@@ -106,9 +106,7 @@ export interface VolumeSnapshot {
   remove(): Promise<void>;
 }
 
-export type StoredCheckpoint = Pick<Checkpoint, "series" | "name">;
-
-/** `name` marks an instant for a later capture in the same series, and `since` is the `name` of an earlier one. A series has no dot. */
+/** `name` marks an instant for a later capture in the same series, and `since` is the `name` of an earlier one. */
 export interface Checkpoint {
   series: string;
   name: string;

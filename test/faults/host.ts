@@ -237,7 +237,11 @@ class AgentProcess {
       applyRules: () => this.#gate("network.apply", [...host.replica.view().vms.keys()].join(), () => Promise.resolve(true)),
       pools: () => Promise.resolve(this.pools()),
       // Pools in memory copy from their like only.
-      captureVm: (request, use) => this.#captures.capture(request, use),
+      captureVm: (request, use) =>
+        this.#captures.capture(request, (capture) => {
+          world.captures++;
+          return use(capture);
+        }),
       backupStores: { use: (storeId, work) => work(this.#openBackupStore(storeId)) },
       openBackupDisk,
       readVolume: async () => ({ sizeBytes: 0, read: async () => {}, [Symbol.asyncDispose]: async () => {} }),

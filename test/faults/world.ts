@@ -54,6 +54,8 @@ export interface WorldOptions {
 }
 
 export class World {
+  /** How often a job has captured a VM. */
+  captures = 0;
   /** Set it before `found`: the drivers then have no kill recipe. */
   keeperCannotKill = false;
   /** Set it before `found`: leaders then run the service controller. */

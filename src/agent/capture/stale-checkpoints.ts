@@ -5,7 +5,7 @@ import { listNodesWithPool, type Volume } from "../../model/storage/volume.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
-import type { StoragePool, StoredCheckpoint } from "../../storage/pool.ts";
+import type { StoragePool } from "../../storage/pool.ts";
 import type { CaptureDeps } from "./context.ts";
 
 const POLL_MS = 30_000;
@@ -19,7 +19,7 @@ export async function findStaleCheckpoints(
   { pool, checkpoints }: StoragePool,
 ): Promise<(() => Promise<void>)[]> {
   if (checkpoints === undefined || listNodesWithPool(store.view().nodes.values(), pool)[0] !== nodeId) return [];
-  const found: { id: string; file: string; checkpoint: StoredCheckpoint }[] = [];
+  const found: { id: string; file: string; checkpoint: string }[] = [];
   for (const { id, file } of [...store.view().volumes.values()].filter((row) => row.pool === pool.name && row.state === "ready"))
     for (const checkpoint of await checkpoints.list(file)) found.push({ id, file, checkpoint });
   if (found.length === 0) return [];
@@ -31,13 +31,12 @@ export async function findStaleCheckpoints(
   });
 }
 
-/** The name of a backup's checkpoint starts with the backup's id. */
-function isNeeded(view: View, { vmId }: Volume, { series, name }: StoredCheckpoint): boolean {
+/** The name of a backup's checkpoint starts with the backup's id. Replicas have none here, because they are only of local disks. */
+function isNeeded(view: View, { vmId }: Volume, name: string): boolean {
   if (vmId === null) return false;
-  if (series === "replica") return view.diskReplicas.has(vmId);
   const backupId = name.slice(0, name.lastIndexOf("-"));
   const backup = view.vmBackups.get(backupId);
-  if (backup !== undefined) return backup.vmId === vmId && backup.storeId === series && backup.deleting !== true;
+  if (backup !== undefined) return backup.vmId === vmId && backup.deleting !== true;
   const tasks = (view.tasksByObject.get(backgroundQueue(vmId)) ?? []).flatMap((id) => view.tasks.get(id) ?? []);
   return tasks.some((task) => getBackupParams(task)?.backupId === backupId);
 }

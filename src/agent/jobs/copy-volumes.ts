@@ -68,14 +68,12 @@ async function fillTargets(
     case "vm":
       await beginCapture(context);
       return await context.captureVm({ vmId: origin.vmId, targets: targets.map(({ from }) => from), signal, step }, async (capture) => {
-        const capturedAtMs = Math.round(capture.atMs);
-        step(STEPS.captured, `at ${new Date(capturedAtMs).toISOString()}`);
         for (const target of targets) {
           const source = capture.disks.find(({ disk }) => disk.target === target.from);
           if (source !== undefined) await fill({ ...context, signal: capture.signal }, target, source);
           else if (!isNvram({ target: target.from })) throw new RoostError({ kind: "not-found", what: "disk", name: target.from });
         }
-        return { consistency: capture.consistency, capturedAtMs };
+        return { consistency: capture.consistency, capturedAtMs: Math.round(capture.atMs) };
       });
     case "volumes":
       for (const target of targets) {

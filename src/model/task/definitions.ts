@@ -187,7 +187,6 @@ export function isHypervisorJob(name: JobName): name is HypervisorJob {
 export const STEPS = {
   downloaded: "download finished",
   capturing: "capture started",
-  captured: "disks captured",
   copyStarted: "disk copy started",
   copyFinished: "disk copy finished",
   diskMade: "disk created",

@@ -41,7 +41,7 @@ export function start(tx: Transaction, command: Command<"restore.start">): Comma
   if (damaged !== undefined && !live)
     throw precondition(
       `disk ${damaged.target} of ${source.label} is damaged`,
-      "choose another backup with `--backup`, or rescue the rest of its data with `--live`",
+      `choose another backup with \`--backup\`, or rescue the rest of its data with \`--live\`; if you have repaired the store, run \`roost backup verify ${backupId}\``,
     );
   const nodes = listRestoreNodes(tx, backup, command.nodeId);
   if (into.kind === "volume") {

@@ -1,9 +1,9 @@
 /** The life of RBD images: temporary ones, the snapshots that they are cloned from, and the trash. */
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { SerialQueue } from "../../base/async/serial-queue.ts";
 import { sleep } from "../../base/async/sleep.ts";
 import { unavailable } from "../../base/errors.ts";
-import type { ByteRange, CallOptions, Checkpoint, StoredCheckpoint, VolumeSnapshot } from "../pool.ts";
+import type { ByteRange, CallOptions, Checkpoint, VolumeSnapshot } from "../pool.ts";
 import type { RbdClients } from "./clients.ts";
 import { hasCode, type RbdConnection } from "./connection.ts";
 
@@ -23,7 +23,7 @@ export interface Parent {
 /** `.tmp.NODE.TOKEN.VOLUME` becomes VOLUME, and `.view.NODE.TOKEN.VOLUME` is a clone of its snapshot. No volume's name starts with a dot. */
 const TEMPORARY = /^\.(tmp|view)\.([^.]+)\.([^.]+)\.(.+)$/;
 const SNAPSHOT_PREFIX = "roost.";
-const CHECKPOINT = /^roost\.backup\.([^.]+)\.(.+)$/;
+const CHECKPOINT = /^roost\.backup\.[^.]+\.(.+)$/;
 const DATA_POOL_WAIT_MS = 30_000;
 const DATA_POOL_POLL_MS = 250;
 const SWEEP_INTERVAL_MS = 600_000;
@@ -138,16 +138,14 @@ export class RbdImages {
     };
   }
 
-  async listCheckpoints(volume: string): Promise<StoredCheckpoint[]> {
-    return ((await this.describe(volume))?.snapshots ?? []).flatMap((snapshot) => {
-      const [, series, name] = CHECKPOINT.exec(snapshot) ?? [];
-      return series === undefined || name === undefined ? [] : { series, name };
-    });
+  async listCheckpoints(volume: string): Promise<string[]> {
+    return ((await this.describe(volume))?.snapshots ?? []).flatMap((snapshot) => CHECKPOINT.exec(snapshot)?.[1] ?? []);
   }
 
-  async removeCheckpoint(volume: string, checkpoint: StoredCheckpoint): Promise<void> {
-    const args = { name: this.#ceph.toImage(volume), snapshot: toCheckpointSnapshot(checkpoint) };
-    await this.#snapshots.run(() => this.#ceph.call("remove_snapshot", args));
+  async removeCheckpoint(volume: string, checkpoint: string): Promise<void> {
+    const snapshot = (await this.describe(volume))?.snapshots.find((name) => CHECKPOINT.exec(name)?.[1] === checkpoint);
+    if (snapshot !== undefined)
+      await this.#snapshots.run(() => this.#ceph.call("remove_snapshot", { name: this.#ceph.toImage(volume), snapshot }));
   }
 
   /** Frees the name at once, and the space in the background. An image with clones stays in the trash until they are gone. */
@@ -199,17 +197,13 @@ function toSnapshotName(temporary: string): string {
   return SNAPSHOT_PREFIX + TEMPORARY.exec(temporary)?.[3];
 }
 
-function toCheckpointSnapshot({ series, name }: StoredCheckpoint): string {
-  return `${SNAPSHOT_PREFIX}backup.${series}.${name}`;
-}
-
 /** `next` is null if no snapshot needs to be kept, and `since` if there is none to compare with. */
 function planCheckpoints(
   checkpoint: Checkpoint | undefined,
   has: string[],
 ): { next: string | null; since: string | null; obsolete: string[] } {
   if (checkpoint === undefined) return { next: null, since: null, obsolete: [] };
-  const prefix = toCheckpointSnapshot({ ...checkpoint, name: "" });
+  const prefix = `${SNAPSHOT_PREFIX}backup.${createHash("sha256").update(checkpoint.series).digest("hex").slice(0, 24)}.`;
   const next = prefix + checkpoint.name;
   const since = has.find((name) => checkpoint.since !== null && name === prefix + checkpoint.since) ?? null;
   const obsolete = has.filter((name) => name.startsWith(prefix) && name !== next && name !== since);

@@ -13,6 +13,7 @@ import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
 import { findStaleCheckpoints } from "../../../src/agent/capture/stale-checkpoints.ts";
+import { diskFileName } from "../../../src/model/storage/volume.ts";
 
 const DAY_MS = 86_400_000;
 const NEVER = new Promise<never>(() => {});
@@ -62,12 +63,15 @@ t.test("a backup builds on the previous one only if that is intact and of the sa
 });
 
 t.test("the checkpoints of deleted backups and stores are freed, and no others", async (t) => {
-  const { backUp, run, ask, captures, faults, cluster, store, state, storeId } = await setUp(t);
+  const { backUp, run, ask, captures, faults, cluster, store, state, storeId, vmId } = await setUp(t);
   const removed: string[] = [];
   const [pool] = state.pools.values();
   const checkpoints: StoragePool["checkpoints"] = {
-    list: async () => captures.map(({ checkpoint }) => checkpoint!),
-    remove: async (_file, { name }) => void removed.push(name.split("-")[0]!),
+    list: async (file) =>
+      file === diskFileName(state, vmId, state.vms.get(vmId)!.definition.disks[0]!)
+        ? captures.map(({ checkpoint }) => checkpoint!.name)
+        : [],
+    remove: async (_file, name) => void removed.push(name.split("-")[0]!),
   };
   const sweep = async (): Promise<string[]> => {
     const [node] = state.nodes.values();
