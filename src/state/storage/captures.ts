@@ -12,13 +12,9 @@ import { findStartTask } from "../tasks/effects.ts";
 import { updateTask } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { startWaitingMigration } from "../vm/migration.ts";
+import { listCaptures } from "../tasks/volumes.ts";
 
 export const NOT_REPEATED_HINT = "it is not repeated, because the disks may have changed since; request it again if a later copy will do";
-
-/** Oldest first. */
-export function listCaptures(tx: Transaction, vmId: string): Task[] {
-  return tx.listOpenTasks(backgroundQueue(vmId)).filter(isCaptureTask);
-}
 
 /** Runs after every command, so that no way of stopping, moving or starting a VM has to know about captures. It must not throw. */
 export function settleCaptures(tx: Transaction): void {

@@ -17,7 +17,7 @@ import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getSnapshotSource, getVmSource, requireSnapshot } from "./copy-sources.ts";
 import { rejectInternalSources } from "./volume-attachments.ts";
-import { discardVolume } from "./volume-copy-result.ts";
+import { discardVolume } from "./discard-volume.ts";
 import { copyIntoVm, copyIntoVolume, startSnapshot } from "./volume-copy.ts";
 import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "./volumes.ts";
 import { findCopyTask } from "../tasks/volumes.ts";

@@ -14,21 +14,22 @@ import {
 } from "../../model/storage/snapshot.ts";
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/storage/volume-names.ts";
-import { diskVolumeId, listNodesWithPool, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
+import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
 import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { removeVm } from "../tasks/effects.ts";
-import { enqueue, updateTask } from "../tasks/queue.ts";
+import { updateTask } from "../tasks/queue.ts";
 import { addVolumes, newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
 import { templateImageName } from "../../model/storage/template.ts";
-import { getDiskVolume, mayBeInUse } from "./copy-rows.ts";
+import { getDiskVolume } from "./copy-rows.ts";
 import { releaseLeases } from "../network/release.ts";
 import { advanceSwitches, cancelRestart } from "./volume-switch.ts";
+import { discardVolume } from "./discard-volume.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;
 
@@ -71,21 +72,6 @@ function assignFiles(tx: Transaction, task: Task, { disks }: VolumeCopy, { attem
 /** The row of the volume's file alone, without its identity or its owner. */
 function toFile({ id, pool, file, nodeId, sizeBytes, format, vdc, state, source, createdAtMs, revision, policy }: Volume): Volume {
   return { id, pool, file, nodeId, sizeBytes, format, ...(policy && { policy }), vdc, vmId: null, state, source, createdAtMs, revision };
-}
-
-/** Deletes the file by a task of its own, so that nothing waits for an absent node. Returns nothing if the file is gone with its node. */
-export function discardVolume(tx: Transaction, volume: Volume, cause: string): Task | undefined {
-  const pool = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "");
-  const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
-  const targetNodeId = pool?.shared === true ? (listNodesWithPool(nodes, pool)[0] ?? nodes[0]?.id) : volume.nodeId;
-  const node = nodes.find(({ id }) => id === targetNodeId);
-  if (pool === undefined || node === undefined || mayBeInUse(tx, volume)) {
-    tx.put("volumes", volume.id, null);
-    return undefined;
-  }
-  const row: Volume = { ...volume, state: "deleting", revision: tx.index };
-  tx.put("volumes", row.id, row);
-  return enqueue(tx, { action: "delete-volume", volume: row, cause, targetNodeId: node.id });
 }
 
 function discardCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, { attempt }: Job): void {

@@ -36,7 +36,7 @@ import { requireNoDiskMove } from "./disk-move.ts";
 import { requireSanLunsFree } from "./san-luns.ts";
 import { checkDisksDeletable, getVolumePool } from "./volumes.ts";
 import { requirePlaceable } from "../vm/update.ts";
-import { requireStoppable } from "./volume-switch.ts";
+import { findKeptLocalDisk, requireStoppable } from "./volume-switch.ts";
 
 export type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -234,20 +234,6 @@ function createEmptyVm(tx: Transaction, id: string, definition: VmDefinition, no
 function reserveConfig(tx: Transaction, { id, definition: { name, disks } }: Vm, wanted: VmDefinition): Vm {
   tx.putVm({ ...tx.requireVm(id), reservedDefinition: { ...relinkLeases(tx, id, wanted), name, disks } });
   return tx.requireVm(id);
-}
-
-/** A disk that ties the VM to its node, because it is local and the copy does not replace it. */
-export function findKeptLocalDisk(
-  tx: Transaction,
-  vm: Vm,
-  disks: readonly DiskDefinition[],
-  copies: readonly DiskCopy[],
-): DiskDefinition | undefined {
-  const isKept = (disk: DiskDefinition): boolean =>
-    isOwnDisk(disk) && disk.type !== "swap" && !copies.some(({ target }) => target === disk.target);
-  const isLocal = (disk: DiskDefinition): boolean =>
-    !getVolumePool(tx, disk).shared && (isKept(disk) || findAttachedVolume(tx.state, vm.id, disk)?.standalone === true);
-  return vm.homeNodeId === null ? undefined : [...disks, ...listNvramDisks({ ...vm.definition, disks: [...disks] })].find(isLocal);
 }
 
 /** A VM's local disks must all be on one node. Returns the node that must copy, if there is no choice. */

@@ -7,14 +7,18 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, isStopTask } from "../../model/task/flow.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import type { Vm, VmState } from "../../model/vm/vm.ts";
+import type { DiskDefinition, Vm, VmState } from "../../model/vm/vm.ts";
 import { cancelVmTasks, revertToRunning } from "../tasks/effects.ts";
 import { enqueue, tryUpdateTask, updateTask } from "../tasks/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardImage } from "../vm/suspend.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
-import { findKeptLocalDisk } from "./volume-copy.ts";
 import { DATA_LOSS } from "../../model/storage/data-loss.ts";
+import { listNvramDisks } from "../../model/storage/nvram.ts";
+import type { DiskCopy } from "../../model/storage/volume-copy.ts";
+import { findAttachedVolume } from "../../model/storage/volume.ts";
+import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { getVolumePool } from "./volumes.ts";
 
 /** In these, the switch waits for the VM's next state. */
 const UNSETTLED_STATES: ReadonlySet<VmState> = new Set<VmState>(["prolog", "boot", "migrating", "unknown"]);
@@ -34,6 +38,20 @@ export function requireStoppable(tx: Transaction, vm: Vm, force: boolean): void 
       `VM ${name} is ${formatVmState(vm.state)}, so its guest cannot shut down`,
       "resume it first, or pass `--force` to discard its memory",
     );
+}
+
+/** A disk that ties the VM to its node, because it is local and the copy does not replace it. */
+export function findKeptLocalDisk(
+  tx: Transaction,
+  vm: Vm,
+  disks: readonly DiskDefinition[],
+  copies: readonly DiskCopy[],
+): DiskDefinition | undefined {
+  const isKept = (disk: DiskDefinition): boolean =>
+    isOwnDisk(disk) && disk.type !== "swap" && !copies.some(({ target }) => target === disk.target);
+  const isLocal = (disk: DiskDefinition): boolean =>
+    !getVolumePool(tx, disk).shared && (isKept(disk) || findAttachedVolume(tx.state, vm.id, disk)?.standalone === true);
+  return vm.homeNodeId === null ? undefined : [...disks, ...listNvramDisks({ ...vm.definition, disks: [...disks] })].find(isLocal);
 }
 
 export function advanceSwitches(tx: Transaction): void {

@@ -26,7 +26,7 @@ import type { Command } from "../commands.ts";
 import { withoutHomeNode } from "../../model/storage/disk-transfer.ts";
 import { addMigrationCopies, toCopyUses } from "../storage/copy-rows.ts";
 import { swapFiles } from "../storage/disk-transfer.ts";
-import { listCaptures } from "../storage/captures.ts";
+import { listCaptures } from "../tasks/volumes.ts";
 
 export function migrate(tx: Transaction, command: Command<"vm.migrate">): CommandResult {
   const waiting = findWaitingMigration(tx, command.vmId);
