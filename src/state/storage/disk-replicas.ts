@@ -251,7 +251,7 @@ function planDisk(tx: Transaction, vm: Vm, disk: DiskDefinition, { nodeId, disks
   const id = newVolumeId(tx, `${wanted.sourceId}/replica`);
   const { pool, format } = disk;
   // Like the copies in the cluster storage, it does not count toward quotas, so it has no size.
-  const file = { id, pool, file: successorFileName(source.id, id, format), nodeId, format, sizeBytes: null, source: "" };
+  const file = { id, pool, file: successorFileName(wanted.sourceId, id, format), nodeId, format, sizeBytes: null, source: "" };
   const owner = { vdc: getVdcName(vm.definition), vmId: null, replicaOf: vm.id };
   tx.put("volumes", id, { ...file, ...owner, state: "making", createdAtMs: tx.atMs, revision: tx.index });
   return { ...wanted, volumeId: id };
