@@ -11,7 +11,11 @@ t.setTimeout(300_000);
 const cluster = await autoCluster(1, 8 * 1024);
 const { store, server } = cluster;
 const { state } = store;
-const holders = new Map([[cluster.nodeIds[0]!, server.vault.own.publicKey]]);
+const node = state.nodes.get(cluster.nodeIds[0]!)!;
+const { publicKey } = server.vault.own;
+// Otherwise findings about the secrets would crowd out those about the keys.
+await store.propose({ type: "node.info", nodeId: node.id, info: { ...node.info!, publicKey } }, { actor: `node:${node.id}` });
+const holders = new Map([[node.id, publicKey]]);
 await store.propose(
   buildResealCommand(state, ({ text }) => text, holders, "test"),
   { actor: "leader", term: store.term },
