@@ -21,13 +21,16 @@ import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
 import { onAttachmentTaskEnded } from "./attach.ts";
 import { chooseRestoreNode, listRestoreNodes } from "./choose-node.ts";
+import { dropTakenIdentity } from "./identity.ts";
 import { findCopyTask } from "../tasks/volumes.ts";
 
 /** How much longer than its boot timeout a test may take, for its copy to be placed and started. */
 const TEST_START_MS = 5 * 60_000;
 const MAX_RESULT_LENGTH = 512;
 
-export function start(tx: Transaction, command: Command<"restore.start">): CommandResult {
+export function start(tx: Transaction, planned: Command<"restore.start">): CommandResult {
+  const command =
+    planned.into.kind === "new-vm" ? { ...planned, config: dropTakenIdentity(tx, planned.into.vmId, planned.config) } : planned;
   const { backupId, config, into, pool, live } = command;
   const backup = requireBackup(tx, backupId);
   const source = toCopySource(command, backup.foreign === true ? getVdcName(config.definition) : backup.vdc);

@@ -207,6 +207,19 @@ t.test("a second VM gets a new identity, and a successor keeps the old one", asy
   t.equal(await readUuid("app"), vm("app").id, "the undo returns its own");
 });
 
+t.test("of concurrent restores of a deleted VM, one gets its identity", async (t) => {
+  const { root, vm, original, backUp } = await setUp(t);
+  backUp("b2", { nics: [...original.definition.nics, { bridge: "br0", mac: "02:00:00:00:00:07", model: "virtio" }] });
+  await root("DeleteVm", { vm: "app" }, "VmService");
+  const names = ["a", "b", "c"];
+  await Promise.all(names.map((name) => root("RestoreBackup", { backup: "b2", name })));
+  const identities = names
+    .map(vm)
+    .map(({ id, instanceId = id, definition: { nics } }) => [instanceId, nics[0]!.ip, nics[0]!.mac, nics[1]!.mac]);
+  t.equal(new Set(identities.flat()).size, 12);
+  t.equal(identities.filter(([id]) => id === original.id).length, 1);
+});
+
 t.test("a name alone never selects the backup of another VM with that name", async (t) => {
   const { root, store, backUp } = await setUp(t);
   await root("DeleteVm", { vm: "app" }, "VmService");
