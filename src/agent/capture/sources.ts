@@ -2,7 +2,7 @@
 import { RoostError } from "../../base/errors.ts";
 import { isNvram, isTpmState, listNvramDisks } from "../../model/storage/nvram.ts";
 import { diskFileName, mustExist } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import type { View } from "../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";

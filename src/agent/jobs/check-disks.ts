@@ -1,7 +1,7 @@
 /** Compares a VM's disks with what its pools and its hypervisor have. It changes nothing. */
 import { invalid } from "../../base/errors.ts";
 import { diskFileName, mayHoldData } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { parseVolumeReference } from "../../storage/names.ts";

@@ -8,7 +8,7 @@ import { parsePoolName } from "../../model/placement/constraints.ts";
 import { findNewFileName, listDisksToMove } from "../../model/storage/disk-move.ts";
 import { chooseFormat, formatVolumeLocation } from "../../model/storage/pool.ts";
 import { diskFileName, mustExist } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { JobParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";

@@ -5,7 +5,7 @@ import { findNetworkByName, networkBridgeName } from "../network/network.ts";
 import type { Node } from "../node/node.ts";
 import { checkPlacement, getSettings, type Rejection, type RejectionCode } from "../placement/constraints.ts";
 import { volumeReference } from "../storage/volume.ts";
-import { isOwnDisk } from "../storage/written-disks.ts";
+import { isOwnDisk } from "../storage/own-disk.ts";
 import type { View } from "../view.ts";
 import { countCpus } from "../vm/cpu-share.ts";
 import { newVm } from "../vm/new-vm.ts";

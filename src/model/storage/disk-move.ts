@@ -3,7 +3,7 @@ import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
 import { listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
-import { isOwnDisk } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import type { JobParams } from "../task/worker-jobs.ts";
 import { clusterLevel, LEVEL_5 } from "../cluster/feature-level.ts";
 import { countHosts, suggestSharedStorage } from "./ceph-capacity.ts";

@@ -6,7 +6,7 @@ import { checkPlacement, findLocalPool, getSettings, nodeName, type PlacementOpt
 import type { View } from "../view.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
 import { isLocalPool } from "./disk-transfer.ts";
-import { isOwnDisk } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import { getMaxLossMs } from "../vm/max-loss.ts";
 import { listHostDisks } from "./host-disk.ts";
 

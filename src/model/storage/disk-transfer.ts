@@ -10,7 +10,7 @@ import type { DiskDefinition, Vm, VmDefinition } from "../vm/vm.ts";
 import { isNvram, listNvramDisks } from "./nvram.ts";
 import { getSpaceLevel } from "./pool.ts";
 import { findAttachedVolume, listAttachedVolumes, listSharedDisks, type Volume, volumeReference } from "./volume.ts";
-import { isOwnDisk } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "./host-disk.ts";
 
 /** A disk, or UEFI or TPM state, that is being copied. */

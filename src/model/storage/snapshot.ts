@@ -2,7 +2,7 @@
 import { precondition, RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { volumeName } from "./volume.ts";
-import { isOwnDisk } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
 import { type MachineLayout, machineLayoutSchema } from "../vm/machine-layout.ts";
 import { type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";

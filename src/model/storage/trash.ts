@@ -1,6 +1,6 @@
 /** Deleted VMs whose disks are kept for a while. Pure. */
 import type { Vm } from "../vm/vm.ts";
-import { isOwnDisk } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import { isResponsive } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Volume } from "./volume.ts";

@@ -8,7 +8,8 @@ import { isNvram, isTpmState, NVRAM_TARGETS } from "./nvram.ts";
 import type { Pool } from "./pool.ts";
 import type { StoragePolicy } from "./storage-policy.ts";
 import { legacyVmId, legacyVolumeId, newVolumeFileName, vmFileName } from "./volume-names.ts";
-import { isOwnDisk, isWritten } from "./written-disks.ts";
+import { isWritten } from "./written-disks.ts";
+import { isOwnDisk } from "./own-disk.ts";
 import { isHostDisk } from "./host-disk.ts";
 
 export interface BackupDiskRef {

@@ -4,16 +4,7 @@
  */
 import type { DiskDefinition, Vm, VmDefinition } from "../vm/vm.ts";
 import { isTpmState, listNvramDisks } from "./nvram.ts";
-
-/** True if the disk has its own volume, cloned or blank. Other disks use their source in place. */
-export function isOwnDisk(disk: Pick<DiskDefinition, "source" | "clone">): boolean {
-  return disk.clone || disk.source === null;
-}
-
-/** `isOwnDisk` for a disk in an API message, where no source is an empty string and `clone` defaults to true. */
-export function isOwnDiskMessage({ source, clone }: { source: string; clone?: boolean | undefined }): boolean {
-  return clone !== false || source === "";
-}
+import { isOwnDisk } from "./own-disk.ts";
 
 /** Everything of a VM that cannot be recreated: its own disks and its TPM state. Without UEFI variables, OVMF still boots from the default path. */
 export function listDataDisks(definition: Pick<VmDefinition, "firmware" | "tpm" | "disks">): DiskDefinition[] {

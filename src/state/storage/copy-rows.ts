@@ -4,7 +4,7 @@ import { type DiskTransfer, isLocalPool, listLocalDisks } from "../../model/stor
 import { isNvram } from "../../model/storage/nvram.ts";
 import { successorFileName, vmFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeReference } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import type { ResourceUse, Task } from "../../model/task/task.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import { LEVEL_5 } from "../feature-levels.ts";

@@ -19,7 +19,7 @@ import { isNvram, listNvramDisks } from "../../model/storage/nvram.ts";
 import { chooseFormat, formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/storage/pool.ts";
 import { diskFileName, diskVolumeId, listAttachedVolumes, volumeReference, type Volume } from "../../model/storage/volume.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { JobParams } from "../../model/task/worker-jobs.ts";
 import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";

@@ -3,12 +3,12 @@ import { denied, RoostError } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isRecoveredSince } from "../../model/ha/heartbeat.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { type DiskReplica, findLostPool, isSameSource, type ReplicaDisk } from "../../model/storage/disk-replica.ts";
+import { type DiskReplica, isSameSource, type ReplicaDisk } from "../../model/storage/disk-replica.ts";
 import { isLocalPool } from "../../model/storage/disk-transfer.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { successorFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, type Volume, volumeReference } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -17,6 +17,7 @@ import type { CommandResult } from "../outcome.ts";
 import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getDiskVolume } from "./copy-rows.ts";
+import { isNodeUp, isStranded, markSourceLost } from "./lost-source.ts";
 import { discardVolume } from "./discard-volume.ts";
 import { getMaxLossMs } from "../../model/vm/max-loss.ts";
 import { isStopRefused } from "../../model/storage/data-loss.ts";
@@ -64,15 +65,6 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
   return { ids: [vmId] };
 }
 
-/** From now on the VM's replica, if it has one, is the only copy of its disks. */
-export function markSourceLost(tx: Transaction, { id, generation, definition, homeNodeId }: Vm): void {
-  const replica = tx.get("diskReplicas", id);
-  if (replica === undefined || replica.point === null || replica.sourceLost?.generation === generation) return;
-  tx.put("diskReplicas", id, { ...replica, sourceLost: { generation, atMs: tx.atMs }, revision: tx.index });
-  const [home, holder] = [homeNodeId ?? "", replica.point.nodeId].map((nodeId) => tx.requireNode(nodeId).name);
-  tx.emit("vm.replica", id, definition.name, `its disks on ${home} are lost; its replica on ${holder} is kept`, homeNodeId ?? "");
-}
-
 /** QEMU can no longer read the disks. The VM's node ends it and releases the claim, which is the proof for the failover. */
 function stopForFailover(tx: Transaction, vm: Vm): void {
   const isActive = (vm.state === "running" || vm.state === "paused") && vm.desired.power === "on" && vm.renews !== true;
@@ -80,11 +72,6 @@ function stopForFailover(tx: Transaction, vm: Vm): void {
   tx.putVm({ ...vm, renews: true });
   const task = enqueue(tx, { action: "force-shutdown", vm, cause: "its disks can no longer be read", restarts: true });
   cancelVmTasks(tx, vm.id, `${task.id} (${task.cause})`, task);
-}
-
-/** True if the VM cannot use its own disks: their node is down, their pool is unavailable, or they were found to be lost. */
-export function isStranded(tx: Transaction, vm: Vm, replica: DiskReplica | null): boolean {
-  return !isNodeUp(tx, vm.homeNodeId) || findLostPool(tx.state, vm) !== null || replica?.sourceLost !== undefined;
 }
 
 function recordSync(tx: Transaction, vm: Vm, replica: DiskReplica, synced: NonNullable<Command<"replica.report">["synced"]>): DiskReplica {
@@ -125,11 +112,6 @@ export function listReplicatedDisks(tx: Transaction, { id, definition, homeNodeI
   const created = definition.disks.filter((disk) => isOwnDisk(disk) && tx.get("volumes", diskVolumeId(id, disk))?.state === "ready");
   if (homeNodeId === null || created.length === 0) return [];
   return [...created, ...listNvramDisks(definition)].filter(({ pool }) => isLocalPool(tx.state, pool));
-}
-
-function isNodeUp(tx: Transaction, nodeId: string | null | undefined): boolean {
-  const node = tx.get("nodes", nodeId ?? "");
-  return node !== undefined && isResponsive(node);
 }
 
 /** Keeps each replica in step with its VM. It runs after every command, so no applier that changes a VM, a disk or a node has to know about them. */

@@ -16,7 +16,8 @@ import { newVolumeId } from "../tasks/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { getDiskVolume } from "./copy-rows.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
-import { isStranded, listReplicatedDisks, MAX_NAME_PREFIX, requireReplica } from "./disk-replicas.ts";
+import { listReplicatedDisks, MAX_NAME_PREFIX, requireReplica } from "./disk-replicas.ts";
+import { isStranded } from "./lost-source.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 
 /** Nothing is lost yet. If the VM's node returns before the promotion, the request is dropped. */

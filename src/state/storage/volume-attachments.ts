@@ -22,7 +22,7 @@ import {
   type Volume,
   buildVmVolumes,
 } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { listDefinitions, type Devices, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { LEVEL_5, checkFeatureLevel } from "../feature-levels.ts";

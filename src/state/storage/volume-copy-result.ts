@@ -15,7 +15,8 @@ import {
 import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/storage/volume.ts";
-import { initWritten, isOwnDisk } from "../../model/storage/written-disks.ts";
+import { initWritten } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../../model/vm/vm.ts";

@@ -13,7 +13,7 @@ import { describeSnapshot, type Snapshot, toMachine } from "../../model/storage/
 import type { CopyAction, CopyDestination, DiskCopy } from "../../model/storage/volume-copy.ts";
 import { newVolumeFileName } from "../../model/storage/volume-names.ts";
 import { diskVolumeId, findAttachedVolume, listVolumeUsers, type Volume, volumeName } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import type { ResourceUse } from "../../model/task/task.ts";
 import { DEFAULT_VDC, type DiskDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";

@@ -17,7 +17,7 @@ import { DATA_LOSS } from "../../model/storage/data-loss.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import type { DiskCopy } from "../../model/storage/volume-copy.ts";
 import { findAttachedVolume } from "../../model/storage/volume.ts";
-import { isOwnDisk } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { getVolumePool } from "./volumes.ts";
 
 /** In these, the switch waits for the VM's next state. */

@@ -31,7 +31,7 @@ import { useKey } from "../../model/task/conflicts.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask } from "../tasks/volumes.ts";
 import { getTrashTime } from "../../model/storage/trash.ts";
-import { isStranded } from "./disk-replicas.ts";
+import { isStranded } from "./lost-source.ts";
 import { isResponsive } from "../../model/node/node.ts";
 
 export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.import">): CommandResult {

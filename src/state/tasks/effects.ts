@@ -14,7 +14,7 @@ import { removeVolumes, setVolumesPrepared } from "./vm-volumes.ts";
 import { onCloudStartUndone } from "../cloud/instances.ts";
 import { DATA_LOSS } from "../../model/storage/data-loss.ts";
 import { releaseProof } from "../../model/ha/claim.ts";
-import { markSourceLost } from "../storage/disk-replicas.ts";
+import { markSourceLost } from "../storage/lost-source.ts";
 
 export function onJobDispatched(tx: Transaction, task: Task, job: Job, undo: boolean): void {
   const vm = tx.get("vms", task.object.id);

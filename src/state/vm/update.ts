@@ -9,7 +9,8 @@ import { checkCapacity, checkPlacement, listRequiredPools } from "../../model/pl
 import { formatDiskMoveCommand } from "../../model/storage/disk-move.ts";
 import { listNvramDisks } from "../../model/storage/nvram.ts";
 import { diskVolumeId, inheritVolumeIds, volumeReference, listVolumeUsers, type Volume } from "../../model/storage/volume.ts";
-import { isOwnDisk, initWritten } from "../../model/storage/written-disks.ts";
+import { initWritten } from "../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../model/storage/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { DiskDefinition, VmSpec, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";

@@ -9,7 +9,7 @@ import { checkLeasable, findNetworkByName, withBridges } from "../../../model/ne
 import { preferredPool } from "../../../model/storage/pool.ts";
 import { type VmConfig, vmConfigSchema } from "../../../model/storage/snapshot.ts";
 import { volumeReference } from "../../../model/storage/volume.ts";
-import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../../model/storage/own-disk.ts";
 import { findDefaultNetwork } from "../../../model/network/tenancy.ts";
 import type { View } from "../../../model/view.ts";
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";

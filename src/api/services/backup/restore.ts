@@ -9,7 +9,7 @@ import { checkChosenByName, type VmBackup } from "../../../model/backup/backup.t
 import { BOOT_TIMEOUT_MS, MAX_PATTERN_LENGTH, TEST_PATTERN_LABEL } from "../../../model/storage/backup-test.ts";
 import { guestDiskPath } from "../../../model/storage/disk.ts";
 import { isNvram } from "../../../model/storage/nvram.ts";
-import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../../model/storage/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validator.ts";
 import type { Vm, VmDefinition } from "../../../model/vm/vm.ts";

@@ -15,7 +15,7 @@ import { SERVICE_ENV_PATH } from "../../../model/service/context.ts";
 import { checkRoleMatches } from "../../../model/service/replacement.ts";
 import { type Autoscale, findRole, type ReadinessCheck, type Role, type Service, SERVICE_LIMITS } from "../../../model/service/service.ts";
 import { hasBeenReady, isDisposable, listRoleStatus, mayHaveData, sortRoles } from "../../../model/service/status.ts";
-import { isOwnDisk } from "../../../model/storage/written-disks.ts";
+import { isOwnDisk } from "../../../model/storage/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import type { ReceivedDefinition } from "../../../model/vm/definition-format.ts";
 import { isValidName, NAME_RULE } from "../../../model/vm/validator.ts";

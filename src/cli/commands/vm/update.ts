@@ -1,5 +1,5 @@
 /** `roost vm set`, `edit` and `apply`: three ways to change a VM's definition (docs/how-to/updating-vms.md). */
-import { isOwnDiskMessage } from "../../../model/storage/written-disks.ts";
+import { isOwnDiskMessage } from "../../../model/storage/own-disk.ts";
 import { HARDWARE_OPTIONS } from "../../../model/vm/hardware-options.ts";
 import { type DefinitionInput, writeDefinition } from "../../../model/vm/definition-format.ts";
 import { asRoostError, invalid, precondition, type Violation } from "../../../base/errors.ts";
