@@ -131,9 +131,8 @@ export class LinuxFabric implements Fabric {
   }
 
   async #checkFirewalls(): Promise<void> {
-    // A table may disappear while it is being read. The last result stands until the next pass.
-    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => null);
-    if (closed === null) return;
+    // A table may disappear while it is being read. The next pass retries.
+    const closed = await findBlockingFirewalls((...words) => this.#run(["nft", ...words])).catch(() => []);
     this.#firewallWarnings = closed.map((one) => `${one.what}; to fix this, run: ${one.do}`).join("; ");
   }
 

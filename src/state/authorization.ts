@@ -29,7 +29,6 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "task.progress",
   "task.answer",
   "vm-backup.index",
-  "vm-backup.report-damage",
   "replica.report",
   "replica.promote",
   "edge.report",

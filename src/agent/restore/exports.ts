@@ -125,11 +125,7 @@ export class BackupExports {
       if (vm?.claim?.nodeId !== this.#nodeId) continue;
       for (const dependency of listBackupDependencies(view, vm)) {
         wanted.add(exportKey(vm, dependency));
-        // Only the guest would otherwise learn of the damage that it reads.
-        void this.open(vm, dependency).then(
-          (opened) => opened.lastError(),
-          () => {}, // `open` has logged it
-        );
+        void this.open(vm, dependency);
       }
     }
     for (const key of this.#entries.keys()) if (!wanted.has(key)) this.#close(key);

@@ -17,16 +17,9 @@ export interface LocalAuditLog {
 }
 
 /** Changes are not listed here, because the replicated audit log records them. */
-const AUDITED_METHODS: ReadonlySet<string> = new Set([
-  "Login",
-  "IssueCertificate",
-  "DownloadStateBackup",
-  "RevealBackupStoreKey",
-  "StopAgent",
-  "UpgradeNode",
-]);
+const AUDITED_METHODS: ReadonlySet<string> = new Set(["Login", "IssueCertificate", "DownloadStateBackup", "StopAgent", "UpgradeNode"]);
 
-type Method = (request: { user?: string; store?: string }, context: CallContext) => unknown;
+type Method = (request: { user?: string }, context: CallContext) => unknown;
 
 /** Errors that are already audited. */
 const auditedErrors = new WeakSet<Error>();
@@ -44,7 +37,7 @@ export function withAudit(methods: object): object {
 function auditMethod(action: string, method: Method): Method {
   return (request, context) => {
     const isLogin = action === "Login";
-    const subject = isLogin ? existingUserName(request, context) : (request.user ?? request.store ?? "");
+    const subject = isLogin ? existingUserName(request, context) : (request.user ?? "");
     const note = (refused: string, done?: string): void =>
       addEntry(context, { actor: actorName(context.identity), from: context.from, action, subject, refused }, done);
     const answer = method(request, context);

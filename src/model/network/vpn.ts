@@ -37,8 +37,6 @@ export interface VpnPeer {
   ip: string;
   /** The subnets of the site behind it. */
   subnets: string[];
-  /** The last public key with which it has connected. */
-  provenKey?: string;
   revision?: number;
 }
 

@@ -65,7 +65,6 @@ export const WORKER_JOBS = {
   ...mapDeviceJobs((device, operation) => ({ ...DEFAULTS, ...declareDeviceJob(device, operation) })),
   "perform-backup": {
     ...BACKGROUND,
-    waitsForPools: true,
     limit: "backup.timeoutMs",
     undo: "delete the unfinished backup",
     pool: "backup",
@@ -107,8 +106,7 @@ export const WORKER_JOBS = {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
     undo: "delete the copies",
-    /** `renamed`: the copies that cannot have the file name of their original. */
-    params: object({ pool: text, disks: optional(list(text)), renamed: optional(list(object({ target: text, file: text }))) }),
+    params: object({ pool: text, disks: optional(list(text)) }),
     /** The targets of the disks, NVRAM and TPM state that existed and were copied. */
     result: object({ copied: optional(list(text)) }),
   },
@@ -117,14 +115,8 @@ export const WORKER_JOBS = {
     ...BACKGROUND,
     ...CONVERTS,
     limit: "volume.importTimeoutMs",
-    /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. `capturedAtMs`: if the origin is a VM. */
-    result: object({
-      consistency: oneOf("stopped", "quiesced", "crash"),
-      capturedAtMs: optional(wholeNumber),
-      sizes: list(nullable(wholeNumber)),
-      /** The ids of the volumes that are replaced or removed, and whose files no longer exist. */
-      missing: optional(list(text)),
-    }),
+    /** `sizes`: in bytes, in the order of the task's `copy.disks`. Null for UEFI or TPM state that does not exist. */
+    result: object({ consistency: oneOf("stopped", "quiesced", "crash"), sizes: list(nullable(wholeNumber)) }),
   },
   "finish-restore": {
     ...BACKGROUND,

@@ -2,8 +2,7 @@
  * Runs a pool's file operations with a timeout. With a dead NFS server, file calls hang forever, and each occupies one of the few threads
  * that the whole process shares.
  */
-import type { RoostError } from "../../base/errors.ts";
-import { PoolStalledError } from "../stalled-error.ts";
+import { RoostError, unavailable } from "../../base/errors.ts";
 
 /** If this many calls hang in a directory, further ones are refused at once. */
 const MAX_STUCK_PER_DIR = 1;
@@ -18,11 +17,8 @@ export class FileGuard {
   readonly #timeoutMs: number;
   readonly #where: string;
   readonly #path: string;
-  readonly #Error: typeof RoostError;
 
-  /** @param options.error the class of its errors, if the directory is not in a pool */
-  constructor(options: { limitMs: number; where: string; path: string; error?: typeof RoostError }) {
-    this.#Error = options.error ?? PoolStalledError;
+  constructor(options: { limitMs: number; where: string; path: string }) {
     this.#timeoutMs = options.limitMs;
     this.#where = options.where;
     this.#path = options.path;
@@ -31,17 +27,14 @@ export class FileGuard {
   /** `work` must release what it has opened. After a time-out nobody else receives its result. */
   async run<T>(what: string, work: () => Promise<T>, limitMs = this.#timeoutMs): Promise<T> {
     if ((stuckCalls.get(this.#path) ?? 0) >= MAX_STUCK_PER_DIR) {
-      throw new this.#Error(
-        { kind: "unavailable", reason: `${this.#where} is not responding: an earlier file operation is still hung` },
+      throw unavailable(
+        `${this.#where} is not responding: an earlier file operation is still hung`,
         "check the storage server and the mount",
       );
     }
     if ([...stuckCalls.values()].reduce((sum, count) => sum + count, 0) >= maxStuckCalls()) {
-      throw new this.#Error(
-        {
-          kind: "unavailable",
-          reason: `${this.#where} was skipped because file operations are hung in ${[...stuckCalls.keys()].join(", ")}`,
-        },
+      throw unavailable(
+        `${this.#where} was skipped because file operations are hung in ${[...stuckCalls.keys()].join(", ")}`,
         "check those storage servers and mounts",
       );
     }
@@ -57,7 +50,7 @@ export class FileGuard {
         };
         done.then(release, release);
         reject(
-          new this.#Error(
+          new RoostError(
             { kind: "timeout", what: `${what} in ${this.#where}`, afterMs: limitMs },
             "check the storage server and the mount",
           ),

@@ -45,13 +45,7 @@ const unhealthyVms = computed(() => {
 });
 
 export function Overview(): JSX.Element {
-  if (isEmpty.value)
-    return (
-      <>
-        <GettingStarted />
-        {canViewCluster() && <NeedsAttention hidesIfEmpty />}
-      </>
-    );
+  if (isEmpty.value) return <GettingStarted />;
   return (
     <>
       <Headline />
@@ -140,7 +134,7 @@ function describeState([vm, ...others]: readonly [VmRow, ...VmRow[]]): string {
   return vm.state === "unknown" ? `${be} in an unknown state` : `${be} ${vmBadge(vm).word}`;
 }
 
-function NeedsAttention({ hidesIfEmpty = false }: { hidesIfEmpty?: boolean }): JSX.Element | null {
+function NeedsAttention(): JSX.Element {
   const doctor = useDoctor(canViewCluster());
   const alerts = useQuery<ListAlertsResponse__Output>(canViewCluster() ? "/alerts" : "", ["alert"]).value.value?.alerts;
   const alarms = cluster.value?.alarms ?? [];
@@ -166,7 +160,6 @@ function NeedsAttention({ hidesIfEmpty = false }: { hidesIfEmpty?: boolean }): J
     ...alike.map((group) => <UnhealthyVms key={group[0]?.id} group={group} />),
     ...problems.filter((one) => !errors.includes(one)).map(line),
   ];
-  if (hidesIfEmpty && findings.length === 0) return null;
   const more = findings.length - MAX_FINDINGS;
   return (
     <section>

@@ -154,8 +154,7 @@ export async function testCluster(nodes = 1, id: () => string = newId, nowMs = D
           leftovers: found.leftovers ?? [],
           missingPools: found.missingPools.map(({ poolId, ...pool }) => ({ name: poolId, ...pool })),
           volumes: found.volumes.map((file) => ({ sizeBytes: 0, ...file, vmId: "" })),
-          detachedDisks: found.detachedDisks ?? [],
-          unchecked: found.unchecked ?? [],
+          detachedDisks: [],
           revision: 0,
         };
       },

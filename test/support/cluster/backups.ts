@@ -7,7 +7,6 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { toVmConfig } from "../../../src/model/storage/snapshot.ts";
 import { isHypervisorJob } from "../../../src/model/task/definitions.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import type { StoragePool } from "../../../src/storage/pool.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { scheduleService } from "../../../src/tasks/schedules.ts";
 import { backupStoreService } from "../../../src/tasks/backup-stores.ts";
@@ -21,8 +20,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
   const [nodeId = ""] = cluster.nodeIds;
   const contents = new MemoryBackupStore();
   const captures: CaptureRequest[] = [];
-  const faults: { gate: StoreGate | undefined; capture?: Error | undefined } = { gate: undefined };
-  const pools = new Map<string, StoragePool>();
+  const faults: { gate: StoreGate | undefined } = { gate: undefined };
   // No timer ever fires, so a job that hangs neither times out nor keeps the process alive.
   const clock: Clock = { after: () => () => {}, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
   const ask = (command: Command) => store.propose(command, { actor: "user:test" });
@@ -32,7 +30,6 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
 
   const captureVm: CaptureVm = (request, use) => {
     captures.push(request);
-    if (faults.capture !== undefined) return Promise.reject(faults.capture);
     const vm = store.state.vms.get(request.vmId)!;
     const location = { kind: "nbd", socketPath: "", exportName: "", format: "raw" } as const;
     const changedContext = request.checkpoint?.since ? "changed" : null;
@@ -46,7 +43,7 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
     log: silentLogger,
   };
   const startWorker = (): JobWorker => {
-    const worker = new JobWorker(nodeId, store, { ...(services as NodeServices), pools: () => Promise.resolve(pools) });
+    const worker = new JobWorker(nodeId, store, { ...(services as NodeServices), pools: () => Promise.resolve(new Map()) });
     worker.start();
     return worker;
   };
@@ -71,7 +68,10 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  const newLeader = () => [scheduleService(store, { clock, newId: server.newId }), backupStoreService(store, { clock })];
+  const newLeader = () => [
+    scheduleService(store, { clock, newId: server.newId, requireStoppable: async () => {} }),
+    backupStoreService(store, { clock }),
+  ];
   const leader = newLeader();
   /** Runs the leader's services until they have nothing left to do. */
   const lead = async (services = leader): Promise<void> => {
@@ -85,7 +85,6 @@ export async function startBackups(t: { teardown: (end: () => void) => void }, c
     contents,
     captures,
     faults,
-    pools,
     ask,
     settle,
     lead,

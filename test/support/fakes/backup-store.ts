@@ -31,7 +31,6 @@ export class MemoryBackupStore {
           damagedChunks: this.damage.size,
           damaged: [...this.damage].map(([backupId, targets]) => ({ backupId, targets })),
         })),
-      traceDamage: () => Promise.resolve([]),
       collectGarbage: () =>
         call("collectGarbage", () => {
           this.collections++;

@@ -271,8 +271,6 @@ export interface CreatePoolRequest__Output {
   settings: { [key: string]: string };
   /** The driver's secret settings. Stored encrypted, and always empty in responses. An update replaces only the keys that it contains. */
   secrets: { [key: string]: string };
-  /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
-  lunId: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -301,8 +299,6 @@ export interface UpdatePoolRequest__Output {
   settings: { [key: string]: string };
   /** The driver's secret settings. Stored encrypted, and always empty in responses. An update replaces only the keys that it contains. */
   secrets: { [key: string]: string };
-  /** For the driver iscsi-san: the SCSI identifiers that the LUN must have, separated by commas. Defaults to those that it has when it is first opened. */
-  lunId: string;
   /** Repeating a request with the same id returns the first response. */
   requestId: string;
   /** Validate the request and return its response, but change nothing. */
@@ -1986,7 +1982,7 @@ export interface CreateBackupStoreRequest__Output {
   secretAccessKey: string;
   /** Whether the backups are encrypted. If it is set without `key` when the store is created, a key is generated. */
   encrypt: boolean;
-  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. An update with the same key confirms it. */
+  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
   vdcs: string[];
@@ -2017,7 +2013,7 @@ export interface UpdateBackupStoreRequest__Output {
   secretAccessKey: string;
   /** Whether the backups are encrypted. If it is set without `key` when the store is created, a key is generated. */
   encrypt: boolean;
-  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. An update with the same key confirms it. */
+  /** The encryption key. Only the response to the request that generated it contains it. Without it, no other cluster can restore the backups. */
   key: string;
   /** The vdcs whose own operators can create and delete backups here. Cluster-wide operators always can. */
   vdcs: string[];
