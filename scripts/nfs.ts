@@ -13,9 +13,10 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { lockTimeoutMs, type PoolMount } from "../src/model/pool/mount.ts";
+import { lockTimeoutMs } from "../src/model/pool/mount.ts";
 import { type Images, buildImages } from "./nfs/images.ts";
 import { Machine } from "./machine/machine.ts";
+import type { PoolMount } from "../src/model/node/node.ts";
 
 const LEASE_S = 10;
 /** A check that takes this long is considered hung. */

@@ -149,6 +149,7 @@ function readOnlyClient(client: RpcClient, skip: Skip): RpcClient {
     watch: refuse,
     connect: refuse,
     close: () => client.close(),
+    [Symbol.dispose]: () => client.close(),
   };
 }
 

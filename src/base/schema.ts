@@ -1,6 +1,6 @@
 /**
  * Schemas are types that are also checked at run time, for values that come from another machine. The compiler either derives the type from the
- * schema (`Infer`) or checks the schema against an existing interface (`objectSchema`, `tagged`).
+ * schema (`Infer`) or checks the schema against an existing interface (`objectSchema`).
  *
  * Unknown fields are accepted, because a newer version may have added them.
  */
@@ -92,11 +92,11 @@ export function objectSchema<T extends object>(fields: FieldSchemas<T>): Schema<
 }
 
 /** The schema of a discriminated union. `members` holds the other fields of each variant. */
-export function tagged<T extends object, Tag extends keyof T>(
-  tag: Tag & string,
-  members: { readonly [K in T[Tag] & string]: FieldSchemas<Omit<Extract<T, Record<Tag, K>>, Tag>> },
-): Schema<T> {
-  return { kind: "tagged", tag, members: new Map(Object.entries(members).map(([name, fields]) => [name, object(fields as Fields)])) };
+export function tagged<const Tag extends string, const M extends Readonly<Record<string, Fields>>>(
+  tag: Tag,
+  members: M,
+): Schema<{ [K in keyof M]: Flat<Record<Tag, K> & InferObject<M[K]>> }[keyof M]> {
+  return { kind: "tagged", tag, members: new Map(Object.entries(members).map(([name, fields]) => [name, object(fields)])) };
 }
 
 /** Accepts a value that fits any of these schemas. */

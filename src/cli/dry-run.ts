@@ -155,6 +155,7 @@ export class DryRun implements ActiveDryRun {
       watch: refuseStream,
       connect: refuseStream,
       close: () => client.close(),
+      [Symbol.dispose]: () => client.close(),
     };
   }
 

@@ -6,7 +6,7 @@
  *
  * 1. A watched change, an installed checkpoint, the resync timer or `wake` makes it call `select` for the current keys.
  * 2. Each key is reconciled, never twice at the same time. Wake-ups during a run cause one more run.
- * 3. A key that has failed, or has asked for a later run, waits for its timer. It runs sooner only if its item changes. Other keys go on.
+ * 3. A key that has failed, or has asked for a later run, waits for its timer. It runs sooner only if its item changes. Other keys continue.
  * 4. A run's signal aborts when its work is no longer wanted: the item has changed or is gone, the deadline has passed, or the controller has
  *    stopped or lost the leadership.
  * 5. The last run is shown by `roost status --components` and the metrics. A failure that lasts becomes a finding.
@@ -18,7 +18,8 @@ import { type Clock, runEvery } from "../base/clock.ts";
 import { asRoostError, RoostError, unavailable } from "../base/errors.ts";
 import { runInBackground } from "../base/failures.ts";
 import type { Logger } from "../base/log.ts";
-import type { ControllerFailure, ControllerStatus } from "../model/health/component.ts";
+import type { ControllerFailure } from "../model/node/node.ts";
+import type { ControllerStatus } from "../model/health/component.ts";
 import type { TableName } from "../state/tables.ts";
 import type { Change, Leadership, Store } from "./store.ts";
 

@@ -24,6 +24,8 @@ export class AuditFile {
   readonly #maxBytes: number;
   /** When each denial was last written, keyed by its text. */
   readonly #lastDeniedMs = new Map<string, number>();
+  /** By path: the size after the last complete write. */
+  readonly #sizes = new Map<string, number>();
   #queue: AuditEntry[] = [];
   #writing: Promise<void> = Promise.resolve();
 
@@ -71,7 +73,10 @@ export class AuditFile {
       await mkdir(dirname(path), { recursive: true, mode: 0o700 });
       const { size } = await stat(path).catch(ignore("ENOENT", { size: 0 }));
       if (size > this.#maxBytes) await rename(path, `${path}.1`);
-      await appendFile(path, text, { mode: 0o600 });
+      // A crash or a failed write may have left half a line, which would swallow the next one.
+      const isTorn = size > 0 && size !== this.#sizes.get(path);
+      await appendFile(path, isTorn ? `\n${text}` : text, { mode: 0o600 });
+      this.#sizes.set(path, (await stat(path)).size);
       await chmod(path, 0o600);
     } catch (thrown) {
       this.#log.warn("failed to write the audit log", { reason: asRoostError(thrown).message });

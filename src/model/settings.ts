@@ -1,96 +1,13 @@
 import { either, number, record, type Schema, text } from "../base/schema.ts";
 import { formatDurationExact } from "../base/units.ts";
+import { PRICE_SETTING_RULES } from "./pricing/settings.ts";
 import { NETWORK_SETTING_RULES } from "./network/settings.ts";
-import { PRICE_SETTING_RULES } from "./pricing/rates.ts";
 import type { SettingRule } from "./setting-rule.ts";
 
 /** Cluster-wide settings, held in the replicated state and changed live by `roost settings set KEY VALUE`. */
-export interface Settings {
-  "ha.heartbeatMs": number;
-  "ha.claimMs": number;
-  "ha.marginMs": number;
-  "ha.killLeadMs": number;
-  "ha.suspectMs": number;
-  "ha.onQuorumLoss": "freeze" | "kill";
-  "ha.freezeMs": number;
-  "ha.replicaAfterMs": number;
-  "ha.restartsInPlace": number;
-  "ha.maxFailures": number;
-  "ha.fence": "never" | "needed" | "first";
-  "ha.fenceAfterMs": number;
-  /** 0 reserves no failover capacity. */
-  "ha.tolerate": number;
-  /** 1 reserves capacity for the failure of any one zone. */
-  "ha.tolerateZones": number;
-  "scheduler.enabled": "on" | "off";
-  "raft.voters": number;
-  "raft.replaceVoterMs": number;
-  "scheduler.scoring": "balance" | "even" | "consolidate" | "rank";
-  /** An expression as in a VM's `rank`. */
-  "scheduler.rank": string;
-  "scheduler.memoryRatio": number;
-  /** 0: no limit. */
-  "scheduler.cpuRatio": number;
-  "scheduler.retryMs": number;
-  "state.eventsKept": number;
-  "scheduler.historyMib": number;
-  "raft.checkpointMbps": number;
-  /** 0: never. */
-  "state.verifyMs": number;
-  /** 0: never. */
-  "state.backupMs": number;
-  "usage.everyMs": number;
-  "network.encryption": "none" | "wireguard";
-  /** Firewall rules, separated by spaces. */
-  "network.allowToNodes": string;
-  "network.allowToPoolServers": string;
-  "network.allowToPowerDevices": string;
-  "network.connectionsPerNic": number;
-  "network.tenantRange": string;
-  "node.certificateMs": number;
-  "vm.bootTimeoutMs": number;
-  "vm.shutdownTimeoutMs": number;
-  "vm.migrateTimeoutMs": number;
-  "vm.migrateDowntimeMs": number;
-  /** 0: no limit. */
-  "vm.migrateMibps": number;
-  /** 0: automatic. */
-  "vm.migrateStreams": number;
-  /** 0: no limit. */
-  "transfer.maxMibps": number;
-  /** An IPv4 CIDR, or "" for the nodes' own addresses. */
-  "transfer.network": string;
-  "vm.configureTimeoutMs": number;
-  "vm.operationTimeoutMs": number;
-  /** One per line. */
-  "vm.sshKeys": string;
-  "volume.importTimeoutMs": number;
-  "tasks.kept": number;
-  "trash.keepMs": number;
-  "host.onShutdown": "migrate" | "shutdown" | "leave";
-  "host.shutdownLimitMs": number;
-  openSession: number;
-  "ha.openSession": number;
-  "openSession.byvdc": "true" | "false";
-  "openSession.faststatechanges": "true" | "false";
-  "device.openSession": number;
-  "device.openSession.byvdc": "true" | "false";
-  "backup.timeoutMs": number;
-  "backup.openSession": number;
-  "backup.openSession.byvdc": "true" | "false";
-  "bench.enabled": "true" | "false";
-  "opennebula.xmlrpc": "on" | "off";
-  "price.currency": string;
-  /** Rates are in the unit of the currency. */
-  "price.cpuHour": number;
-  "price.memoryGibHour": number;
-  "price.storageGibMonth": number;
-  /** `POOL=RATE`, separated by spaces or commas. */
-  "price.poolGibMonth": string;
-  "price.addressHour": number;
-}
-
-export type SettingKey = keyof Settings;
+export type Settings = { -readonly [Key in SettingKey]: SettingValue<(typeof RULES)[Key]> };
+export type SettingKey = keyof typeof RULES;
+type SettingValue<Rule> = Rule extends { kind: "number" } ? number : Rule extends { choices: readonly (infer Choice)[] } ? Choice : string;
 
 /** Accepts any keys and values, because a newer version may have more. `parseSetting` validates them. */
 export const partialSettingsSchema = record(either(text, number)) as unknown as Schema<Partial<Settings>>;
@@ -98,8 +15,7 @@ export const partialSettingsSchema = record(either(text, number)) as unknown as 
 /** The settings that a vdc can override. */
 export type VdcSettings = Partial<Pick<Settings, "scheduler.scoring" | "scheduler.rank">>;
 
-/** One rule for each key: its default, its bounds, and the text of `roost settings show`. */
-export const SETTING_RULES: Record<SettingKey, SettingRule> = {
+const RULES = {
   "ha.heartbeatMs": { kind: "number", initial: 500, min: 100, max: 10_000, about: "Interval between node heartbeats." },
   "ha.claimMs": {
     kind: "number",
@@ -513,8 +429,10 @@ export const SETTING_RULES: Record<SettingKey, SettingRule> = {
     choices: ["true", "false"],
     about: "Enable the key-value store that `roost cluster bench` uses. Its rows remain in the cluster state.",
   },
-};
+} as const satisfies Record<string, SettingRule>;
 
+/** One rule for each key: its default, its bounds, and the text of `roost settings show`. */
+export const SETTING_RULES: Record<SettingKey, SettingRule> = RULES;
 export const SETTING_KEYS = Object.keys(SETTING_RULES) as SettingKey[];
 
 export function defaultSettings(): Settings {

@@ -16,12 +16,12 @@ import type { Edge } from "./edge/edge.ts";
 import type { Lease } from "./network/network.ts";
 import type { Node } from "./node/node.ts";
 import type { ZoneRole } from "./placement/policy.ts";
-import { type ResourceRows, RESOURCES, type ResourceTable } from "./resources.ts";
+import type { ResourceRows, ResourceTable } from "./resources.ts";
 import type { Service } from "./service/service.ts";
 import type { TrashedVm } from "./vm/trash.ts";
 import type { Volume } from "./volume/volume.ts";
 import type { Task } from "./task/task.ts";
-import { ZERO_USAGE, type VdcUsage } from "./access/vdc.ts";
+import type { VdcUsage } from "./access/vdc.ts";
 import type { Vm } from "./vm/vm.ts";
 import type { DiskReplica } from "./replica/replica.ts";
 import type { Meter, MeteringClock, UsageRecord } from "./pricing/metering.ts";
@@ -121,45 +121,3 @@ export interface View extends ResourceTables {
   readonly nodeIdByName: ReadonlyMap<string, string>;
   readonly poolIdByName: ReadonlyMap<string, string>;
 }
-
-/** For views without a running cluster, such as plan files and what-if scenarios. */
-export const EMPTY_TABLES = {
-  ...(Object.fromEntries(Object.keys(RESOURCES).map((table) => [table, new Map()])) as unknown as ResourceTables),
-  services: new Map<string, never>(),
-  volumes: new Map<string, never>(),
-  snapshots: new Map<string, never>(),
-  ceph: new Map<string, never>(),
-  cephDisks: new Map<string, never>(),
-  diskReplicas: new Map<string, never>(),
-  trash: new Map<string, never>(),
-  networkIdByName: new Map<string, never>(),
-  leases: new Map<string, never>(),
-  edges: new Map<string, never>(),
-  meteringClock: new Map<string, never>(),
-  meters: new Map<string, never>(),
-  usageRecords: new Map<string, never>(),
-  alerts: new Map<string, never>(),
-  userData: new Map<string, never>(),
-  backups: new Map<string, never>(),
-  vmBackups: new Map<string, never>(),
-  vmBackupsByVm: new Map<string, never>(),
-  vmBackupsByStore: new Map<string, never>(),
-  vmBackupsDeleting: new Map<string, never>(),
-  vmBackupStatus: new Map<string, never>(),
-  audit: new Map<string, never>(),
-  fencing: new Map<string, never>(),
-  users: new Map<string, never>(),
-  userIdByName: new Map<string, never>(),
-  endedSessions: new Map<string, never>(),
-  provider: new Map<string, never>(),
-  digests: new Map<string, never>(),
-  bench: new Map<string, never>(),
-  tasks: new Map<string, never>(),
-  tasksByObject: new Map<string, never>(),
-  tasksByUse: new Map<string, never>(),
-  tasksByNode: new Map<string, never>(),
-  slots: new Map<string, never>(),
-  tasksDue: new Set<string>(),
-  vdcUsage: () => ZERO_USAGE,
-  events: { from: 1, newest: 0 },
-} satisfies Partial<View>;

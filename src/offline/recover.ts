@@ -6,22 +6,19 @@
 import { join } from "node:path";
 import { asRoostError, notFound, precondition, RoostError } from "../base/errors.ts";
 import { newSecret } from "../base/ids.ts";
-import { silentLogger } from "../base/log.ts";
+import { createLogger } from "../base/log.ts";
 import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { createClient } from "../base/rpc/client.ts";
 import { applyBatch } from "../cluster/apply-batch.ts";
-import type { CommittedEntry } from "../cluster/consensus/thread/protocol.ts";
 import { loadIdentity, saveIdentity } from "../cluster/joining/identity.ts";
 import { rebuild } from "../cluster/persistence/rebuild.ts";
 import { newIdentity } from "../cluster/certificates/signing.ts";
 import { identifyNode } from "../base/rpc/server-certificates.ts";
+import { toCommittedEntries } from "../cluster/consensus/log/applier.ts";
 import type { RecoverNode, RecoverOptions, RecoverReport } from "../model/cluster/offline-reports.ts";
 import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster/cluster.ts";
 import type { Node } from "../model/node/node.ts";
-import type { Membership } from "../model/cluster/membership.ts";
-import { confStateAfter } from "../raft/core/membership.ts";
-import type { Entry } from "../raft/core/types.ts";
 import { LevelLog } from "../raft/storage/leveldb.ts";
 import type { Position, RowChange, State } from "../state/state.ts";
 import { type PeerReport, requireRecoverable } from "./recover-preconditions.ts";
@@ -124,27 +121,19 @@ async function replayLog(dataDir: string, state: State, position: Position): Pro
     if (!Array.isArray(found))
       throw new RoostError({ kind: "damaged", what: `the log in ${dataDir} (entries after ${state.index} are missing)` });
     const uncertain = Math.max(0, lastIndex - Math.max(hardState.commit, state.index));
-    const committed = toCommittedEntries(found, position.membership);
-    const { changes } = applyBatch(state, position, committed, { onDigestRequest: () => {}, log: silentLogger });
+    // The old membership ends with the recovery, but commands in the log depend on it, such as the one that gives a new voter the secrets.
+    const committed = [...toCommittedEntries(found, position.membership)];
+    const errors = createLogger({ level: "error", write: (line) => console.error(line), nowMs: Date.now });
+    const { changes } = applyBatch(state, position, committed, { onDigestRequest: () => {}, log: errors });
     return { lastIndex, lastTerm: state.term, hardTerm: hardState.term, uncertain, changes };
   } finally {
     await log.close();
   }
 }
 
-/** The old membership ends with the recovery, but commands in the log depend on it, such as the one that gives a new voter the secrets. */
-function toCommittedEntries(entries: readonly Entry[], membership: Membership): CommittedEntry[] {
-  return entries.map((entry) => {
-    const { index, term, kind, data } = entry;
-    if (kind !== "conf" && kind !== "conf-v1") return { index, term, data: kind === "normal" ? data : null, membership: null };
-    membership = confStateAfter(membership, entry);
-    return { index, term, data: null, membership };
-  });
-}
-
 /** What the agent of another node reports about itself, asked with this node's certificate; null without an answer. */
 async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise<PeerReport | null> {
-  const client = createClient({ endpoints: [node.apiAddress], tls });
+  using client = createClient({ endpoints: [node.apiAddress], tls });
   try {
     const answer = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: INSPECT_TIMEOUT_MS });
     // Another machine may have its address now.
@@ -159,8 +148,6 @@ async function inspect(tls: TlsIdentity, clusterId: string, node: Node): Promise
       `${node.name} is reachable but did not report the state of its log: ${asRoostError(thrown).message}`,
       "check its agent's log (its certificate may have expired), or stop its agent and run `roost cluster recover` there to see how recent its Raft log is",
     );
-  } finally {
-    client.close();
   }
 }
 

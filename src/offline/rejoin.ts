@@ -28,77 +28,70 @@ export async function rejoin(options: { dataDir: string; address: string; yes: b
   if (identity === null)
     throw precondition("no-node-data", `no node data found in ${dataDir}`, "specify the node's data directory with `--data`");
   const { from, tls, vms } = await loadLocalState(identity, dataDir);
-  const client = createClient({ endpoints: [address], tls });
-  try {
-    const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_TIMEOUT_MS });
-    if (there.clusterId !== identity.clusterId)
-      throw precondition(
-        "wrong-cluster",
-        `${address} belongs to cluster ${there.clusterId}, but this node belongs to ${identity.clusterId}`,
-      );
-    // The node was wrongly told that it was left out, as a leader in its own generation shows. It keeps its log, because it may still be a voter.
-    if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
-      const { leftOut: _, ...own } = identity;
-      if (yes) await saveIdentity(dataDir, own);
-      return { done: yes, node: identity.name, from, generation: from, aside: "", unknown: [] };
-    }
-    if (there.generation <= from) {
-      throw precondition(
-        "not-excluded",
-        `this node was not excluded from a recovery (it is at generation ${from}, and ${address} is at ${there.generation})`,
-        identity.leftOut === undefined
-          ? "start it with `roost up`"
-          : "specify a node that has a leader; if none has one, run `roost cluster recover` on one of them",
-      );
-    }
-    const nodes = await fetchAllPages(
-      (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, { timeoutMs: CALL_TIMEOUT_MS }),
-      (answer) => answer.nodes,
-    );
-    const me = nodes.find((node) => node.id === identity.nodeId);
-    if (me === undefined || me.state === "removed") {
-      const hint = "add it back with `roost join`, using a new token and an empty data directory";
-      throw precondition("node-removed", `node ${identity.name} was removed`, hint);
-    }
-    const unknown = await listUnknownVms(client, vms);
-    if (yes && unknown.length > 0 && !acceptLoss) {
-      throw precondition(
-        "unknown-vms",
-        `rejoining would kill VMs on ${identity.name} that the cluster does not know about: ${formatList(unknown)}`,
-        `to recreate them later, start this node once more and save the output of \`roost --stale vm show ${unknown[0]} -o yaml\`, then rejoin with \`--accept-loss\``,
-      );
-    }
-    const report = {
-      done: yes,
-      node: identity.name,
-      from,
-      generation: there.generation,
-      aside: `.generation-${from}-${Date.now()}`,
-      unknown,
-    };
-    if (!yes) return report;
-    // Write the identity first. The node will not start with it until the old state, which is moved last, is gone.
+  using client = createClient({ endpoints: [address], tls });
+  const there = await client.call("ClusterService", "InspectReplica", {}, { timeoutMs: CALL_TIMEOUT_MS });
+  if (there.clusterId !== identity.clusterId)
+    throw precondition("wrong-cluster", `${address} belongs to cluster ${there.clusterId}, but this node belongs to ${identity.clusterId}`);
+  // The node was wrongly told that it was left out, as a leader in its own generation shows. It keeps its log, because it may still be a voter.
+  if (identity.leftOut !== undefined && there.generation === from && there.hasQuorum) {
     const { leftOut: _, ...own } = identity;
-    await saveIdentity(dataDir, {
-      ...own,
-      tls,
-      generation: there.generation,
-      founding: null,
-      joining: { endpoints: [address], again: true },
-      peers: nodes
-        .filter((node) => (node.role === "voter" || node.role === "witness") && node.id !== identity.nodeId)
-        .map((node) => ({ peerId: node.peerId, nodeId: node.id, address: node.peerAddress })),
-    });
-    for (const part of GENERATION_FILES) {
-      const path = join(dataDir, part);
-      if (existsSync(path)) await rename(path, `${path}${report.aside}`);
-      // The order must also hold after a power cut, because a log without its votes must not be used with the old state.
-      await syncPath(dataDir);
-    }
-    return report;
-  } finally {
-    client.close();
+    if (yes) await saveIdentity(dataDir, own);
+    return { done: yes, node: identity.name, from, generation: from, aside: "", unknown: [] };
   }
+  if (there.generation <= from) {
+    throw precondition(
+      "not-excluded",
+      `this node was not excluded from a recovery (it is at generation ${from}, and ${address} is at ${there.generation})`,
+      identity.leftOut === undefined
+        ? "start it with `roost up`"
+        : "specify a node that has a leader; if none has one, run `roost cluster recover` on one of them",
+    );
+  }
+  const nodes = await fetchAllPages(
+    (pageToken) => client.call("NodeService", "ListNodes", { pageToken }, { timeoutMs: CALL_TIMEOUT_MS }),
+    (answer) => answer.nodes,
+  );
+  const me = nodes.find((node) => node.id === identity.nodeId);
+  if (me === undefined || me.state === "removed") {
+    const hint = "add it back with `roost join`, using a new token and an empty data directory";
+    throw precondition("node-removed", `node ${identity.name} was removed`, hint);
+  }
+  const unknown = await listUnknownVms(client, vms);
+  if (yes && unknown.length > 0 && !acceptLoss) {
+    throw precondition(
+      "unknown-vms",
+      `rejoining would kill VMs on ${identity.name} that the cluster does not know about: ${formatList(unknown)}`,
+      `to recreate them later, start this node once more and save the output of \`roost --stale vm show ${unknown[0]} -o yaml\`, then rejoin with \`--accept-loss\``,
+    );
+  }
+  const report = {
+    done: yes,
+    node: identity.name,
+    from,
+    generation: there.generation,
+    aside: `.generation-${from}-${Date.now()}`,
+    unknown,
+  };
+  if (!yes) return report;
+  // Write the identity first. The node will not start with it until the old state, which is moved last, is gone.
+  const { leftOut: _, ...own } = identity;
+  await saveIdentity(dataDir, {
+    ...own,
+    tls,
+    generation: there.generation,
+    founding: null,
+    joining: { endpoints: [address], again: true },
+    peers: nodes
+      .filter((node) => (node.role === "voter" || node.role === "witness") && node.id !== identity.nodeId)
+      .map((node) => ({ peerId: node.peerId, nodeId: node.id, address: node.peerAddress })),
+  });
+  for (const part of GENERATION_FILES) {
+    const path = join(dataDir, part);
+    if (existsSync(path)) await rename(path, `${path}${report.aside}`);
+    // The order must also hold after a power cut, because a log without its votes must not be used with the old state.
+    await syncPath(dataDir);
+  }
+  return report;
 }
 
 /** Names of those VMs that the client's cluster does not have. */

@@ -3,8 +3,15 @@
  * built once per plan, or carried over from plan to plan (cache.ts).
  */
 import { listClaims } from "../model/ha/claim.ts";
-import { computeUsage, getNodeLimits, nodeUsage, placedNodeId, type Reservation, type Usage } from "../model/placement/capacity.ts";
-import type { PinnedCpus } from "../model/placement/cpu-pinning.ts";
+import {
+  computeUsage,
+  getNodeLimits,
+  nodeUsage,
+  type PinnedCpus,
+  placedNodeId,
+  type Reservation,
+  type Usage,
+} from "../model/placement/capacity.ts";
 import { type SizeCount, sizeKey } from "./scoring/waste.ts";
 import { hash32 } from "../model/placement/hash.ts";
 import type { Node } from "../model/node/node.ts";

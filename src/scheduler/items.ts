@@ -1,9 +1,9 @@
 /** The VMs of one request as the planners see them: numbers, and a class that carries the answers of the fixed filters. */
 import { checkRank } from "../model/expression/check.ts";
 import { evaluateRank, nodeValue, type Value } from "../model/expression/evaluate.ts";
-import { fits } from "../model/placement/capacity.ts";
+import { fits, type PinnedCpus } from "../model/placement/capacity.ts";
 import { hash32 } from "../model/placement/hash.ts";
-import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib, type PinnedCpus } from "../model/placement/cpu-pinning.ts";
+import { chooseCpus, isPinned, listPinnedCpus, numaMemoryMib } from "../model/placement/cpu-pinning.ts";
 import { isHardPolicy, type LocationOverrides, otherMemberNodes, satisfiesPolicy } from "../model/placement/policy.ts";
 import type { Settings } from "../model/settings.ts";
 import { getVdcName } from "../model/access/vdc.ts";

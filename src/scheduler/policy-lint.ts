@@ -6,7 +6,7 @@ import { findPolicyConflict, minimizeSet } from "../model/placement/policy-confl
 import { satisfiesPolicy, isHardPolicy, isTargetNode, listPolicyMembers, otherMemberNodes } from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node/node.ts";
-import { EMPTY_TABLES, type View } from "../model/view.ts";
+import type { View } from "../model/view.ts";
 import type { Vm } from "../model/vm/vm.ts";
 import { planPlacements } from "./plan.ts";
 
@@ -286,23 +286,15 @@ class FailureLinter {
       }
       claimsByNode.delete(nodeId);
     }
+    // The sums no longer match the claims.
+    const { usage: _, ...tables } = view;
     return {
       view: {
-        ...EMPTY_TABLES,
-        index: view.index,
-        term: view.term,
-        cluster: view.cluster,
+        ...tables,
         nodes: new Map([...view.nodes].filter(([id]) => !lost.has(id))),
         vms: changed.size === 0 ? view.vms : new Map([...view.vms].map(([id, vm]) => [id, changed.get(id) ?? vm])),
-        pools: view.pools,
         policies: new Map(policies.map((policy) => [policy.id, policy])),
-        policyIdByName: view.policyIdByName,
-        zoneRoles: view.zoneRoles,
-        tokens: view.tokens,
         claimsByNode,
-        vmIdByName: view.vmIdByName,
-        nodeIdByName: view.nodeIdByName,
-        poolIdByName: view.poolIdByName,
       },
       vms: waiting,
     };

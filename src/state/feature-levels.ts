@@ -9,7 +9,7 @@ import type { View } from "../model/view.ts";
 import { COMMANDS, type CommandType } from "./commands.ts";
 
 /** The highest level that this version supports. */
-export const PROGRAM_LEVEL: number = 6;
+export const PROGRAM_LEVEL: number = 7;
 
 export function clusterLevel(view: Pick<View, "cluster">): number {
   return view.cluster?.level ?? MIN_LEVEL;

@@ -448,6 +448,7 @@ t.test("where VMs ran", async (t) => {
   server.hooks.runs = () => Promise.resolve({ runs: own, sinceMs: day - 1_000, lost: 0 });
   server.hooks.nodeClient = (nodeId) => ({
     close: () => {},
+    [Symbol.dispose]: () => {},
     watch: () => {
       throw new Error("not asked for");
     },

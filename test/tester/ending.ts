@@ -135,8 +135,8 @@ interface Finding {
 
 async function listFindings(run: Run): Promise<Finding[]> {
   const { findings } = JSON.parse((await run.roost("doctor -o json")).out) as { findings: Finding[] };
-  // The tester keeps no keys.
-  return findings.filter(({ code }) => code !== "key-unconfirmed");
+  // The tester keeps no keys, and cannot wait until the lease of a reader that crashed has expired.
+  return findings.filter(({ code, hint }) => code !== "key-unconfirmed" && !(code === "backup-store" && hint.includes("24 hours")));
 }
 
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */

@@ -59,7 +59,7 @@ export async function findStorageAddress(
 export class CephVersion {
   #known: { stamp: string; version: string } | null = null;
 
-  /** Null unless all of Ceph's daemons are installed. */
+  /** Null unless all of Ceph's daemons are installed. If the check fails, it is the last known version, or empty. */
   async read(): Promise<string | null> {
     try {
       const { ino, ctimeMs } = await stat(OSD_PROGRAM);
@@ -71,7 +71,7 @@ export class CephVersion {
       return this.#known.version;
     } catch (error) {
       if (!isExpected(error, ANY_OPERATIONAL)) throw error;
-      return null;
+      return isExpected(error, "ENOENT") ? null : (this.#known?.version ?? "");
     }
   }
 }

@@ -1,5 +1,5 @@
 /** What the agents do for a live migration with local disks. The hypervisors copy the disks' content (docs/design/volumes.md). */
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtempDisposable, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -84,17 +84,13 @@ async function createStateFile(
   isPadded: boolean,
   signal: AbortSignal,
 ): Promise<void> {
-  const dir = await mkdtemp(join(tmpdir(), "roost-nvram-"));
-  try {
-    const path = join(dir, "state.raw");
-    await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
-    await pool.clone(
-      { kind: "file", path, format: "raw" },
-      file,
-      { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null },
-      { signal },
-    );
-  } finally {
-    await rm(dir, { recursive: true, force: true });
-  }
+  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-nvram-"));
+  const path = join(dir.path, "state.raw");
+  await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
+  await pool.clone(
+    { kind: "file", path, format: "raw" },
+    file,
+    { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null },
+    { signal },
+  );
 }

@@ -1,7 +1,6 @@
 /** A child process that exchanges lines of text with this one. */
-import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
-import { cleanEnvironment, killProcessGroup, lastOutputLine } from "./run.ts";
+import { killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 
 const MAX_STDERR_LENGTH = 2_000;
 /** Reading pauses after a large chunk of error output, so that a flood slows down the child instead of this process. */
@@ -38,7 +37,8 @@ export function startCoprocess(
   options: CoprocessOptions = {},
 ): Coprocess {
   const { maxLineLength = Infinity, keepsParentAlive = false } = options;
-  const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: "pipe" });
+  const child = spawnChild(program, args, { stdin: "pipe" });
+  const stdin = child.stdin as Socket;
   let output = "";
   let partial = "";
   const disconnect = (): void => [child.stdout, child.stderr].forEach((pipe) => pipe.destroy());
@@ -69,8 +69,7 @@ export function startCoprocess(
   });
   child.once("close", (code, by) => listener.onExit(lastOutputLine(output) || (by === null ? `exit code ${code}` : `killed by ${by}`)));
   // Ignore EPIPE: `onExit` reports the failure.
-  child.stdin.on("error", () => {});
-  if (!keepsParentAlive)
-    for (const handle of [child, child.stdin as Socket, child.stdout as Socket, child.stderr as Socket]) handle.unref();
-  return { pid: child.pid, send: (line) => void child.stdin.write(`${line}\n`), kill };
+  stdin.on("error", () => {});
+  if (!keepsParentAlive) for (const handle of [child, stdin, child.stdout as Socket, child.stderr as Socket]) handle.unref();
+  return { pid: child.pid, send: (line) => void stdin.write(`${line}\n`), kill };
 }

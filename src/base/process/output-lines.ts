@@ -1,8 +1,7 @@
 /** Streams a long-running program's output line by line. For programs that run to completion, see run.ts. */
-import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { unavailable } from "../errors.ts";
-import { cleanEnvironment, describeExit, killProcessGroup, lastOutputLine } from "./run.ts";
+import { describeExit, killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 
 const MAX_STDERR_LENGTH = 2_000;
 
@@ -11,7 +10,7 @@ const MAX_STDERR_LENGTH = 2_000;
  * @throws RoostError `unavailable` if it cannot be started, or fails
  */
 export async function* streamLines(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
-  const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
+  const child = spawnChild(program, args);
   let output = "";
   child.stderr.on("data", (part: Buffer) => (output = (output + part.toString("utf8")).slice(-MAX_STDERR_LENGTH)));
   const ended = new Promise<string | null>((resolve) => {

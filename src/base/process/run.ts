@@ -2,9 +2,9 @@
  * Runs host programs to completion: without a shell, with a limit, and in their own process group, so that their children are killed with them.
  * For long-running programs, see supervised.ts.
  */
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Stats } from "node:fs";
-import type { Writable } from "node:stream";
+import type { Readable, Writable } from "node:stream";
 import { RoostError } from "../errors.ts";
 import { formatBytes } from "../units.ts";
 import { sendSignal } from "./pid.ts";
@@ -57,6 +57,9 @@ export class ProgramError extends RoostError {
   }
 }
 
+type ChildOptions = Pick<RunOptions, "cwd" | "env"> & { stdin?: "pipe" | "ignore" };
+export type Child = ChildProcessByStdio<Writable | null, Readable, Readable>;
+
 const MAX_BYTES = 2 ** 20;
 const MAX_STDERR_LENGTH = 4_000;
 const MAX_LAST_LINE_LENGTH = 300;
@@ -103,7 +106,7 @@ export function runProgram(program: string, args: readonly string[], options: Ru
 
     const out: Buffer[] = [];
     let size = 0;
-    child.stdout!.on("data", (chunk: Buffer) => {
+    child.stdout.on("data", (chunk: Buffer) => {
       try {
         if (options.onData !== undefined) return ending === null ? options.onData(chunk) : undefined;
       } catch (error) {
@@ -117,7 +120,7 @@ export function runProgram(program: string, args: readonly string[], options: Ru
       out.push(chunk);
       options.onOutput?.(chunk.toString("utf8"));
     });
-    child.stderr!.on("data", (chunk: Buffer) => {
+    child.stderr.on("data", (chunk: Buffer) => {
       stderr = (stderr + chunk.toString("utf8")).slice(-MAX_STDERR_LENGTH);
     });
     child.once("error", (error: NodeJS.ErrnoException) => settle(() => reject(spawnError(program, options, error))));
@@ -162,11 +165,22 @@ export function lastOutputLine(text: string): string {
   return (text.trim().split("\n").at(-1) ?? "").trim().slice(0, MAX_LAST_LINE_LENGTH);
 }
 
-/** Node emits some failures to start, and throws the others, such as ENOMEM. */
-function startChild(program: string, args: readonly string[], options: RunOptions): ChildProcess {
-  const { cwd = "/", env = cleanEnvironment(), input } = options;
+/**
+ * Starts a program in its own process group, with pipes for its output.
+ * @throws the system's error if the host is out of memory or file descriptors. Other failures to start are `error` events.
+ */
+export function spawnChild(program: string, args: readonly string[], options: ChildOptions = {}): Child {
+  const { cwd = "/", env = cleanEnvironment(), stdin = "ignore" } = options;
+  const child = spawn(program, args, { cwd, env, detached: true, stdio: [stdin, "pipe", "pipe"] });
+  if (child.stdout) return child as Child;
+  // Node creates no pipes in this case, and would report it later as an event.
+  child.once("error", () => {});
+  throw Object.assign(new Error("too many open files"), { code: "EMFILE", syscall: "spawn" });
+}
+
+function startChild(program: string, args: readonly string[], options: RunOptions): Child {
   try {
-    return spawn(program, args, { cwd, env, detached: true, stdio: [input === undefined ? "ignore" : "pipe", "pipe", "pipe"] });
+    return spawnChild(program, args, { ...options, stdin: options.input === undefined ? "ignore" : "pipe" });
   } catch (error) {
     throw spawnError(program, options, error as NodeJS.ErrnoException);
   }

@@ -1,11 +1,12 @@
 /** Runs a program for as long as the agent runs, such as a DHCP server. */
-import { type ChildProcess, spawn } from "node:child_process";
+import type { ChildProcess } from "node:child_process";
 import { mkdir, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { backoffMs } from "../backoff.ts";
 import type { Clock } from "../clock.ts";
 import type { Logger } from "../log.ts";
-import { cleanEnvironment, describeExit, killProcessGroup, lastOutputLine } from "./run.ts";
+import { asRoostError } from "../errors.ts";
+import { describeExit, killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 import { killStaleProcess, writePidFile } from "./pid.ts";
 
 export interface SupervisedOptions {
@@ -73,7 +74,7 @@ export class SupervisedProcess {
     const { program, args, pidPath } = this.#options;
     const { clock } = this.#effects;
     const startedMs = clock.monotonicMs();
-    const child = spawn(program, args, { cwd: "/", env: cleanEnvironment(), detached: true, stdio: ["ignore", "pipe", "pipe"] });
+    const child = spawnChild(program, args);
     this.#child = child;
     this.#problem = null;
     let output = "";
@@ -102,12 +103,16 @@ export class SupervisedProcess {
 
   #scheduleRestart(how: string, words: string, ranMs: number): void {
     const { clock, log } = this.#effects;
+    this.#cancel();
     if (ranMs > RESTART_DELAY_MS.most) this.#failures = 0;
     const againMs = backoffMs(this.#failures++, RESTART_DELAY_MS.first, RESTART_DELAY_MS.most);
     this.#problem = `${this.#options.what} ${how}${words === "" ? "" : `: ${words}`}`;
     log.warn("child process exited; restarting it", { reason: this.#problem, afterMs: againMs });
     this.#cancel = clock.after(againMs, () => {
-      this.#start().catch((thrown: unknown) => log.warn("failed to record the child process", { reason: String(thrown) }));
+      this.#start().catch((thrown: unknown) => {
+        if (this.#child !== null) log.warn("failed to record the child process", { reason: String(thrown) });
+        else if (this.#shouldRun) this.#scheduleRestart("failed to start", asRoostError(thrown).message, 0);
+      });
     });
   }
 }

@@ -7,6 +7,7 @@ import { fromServiceError } from "./error-details.ts";
 import { ACCEPT_LOSS_HEADER, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES } from "./grpc-call.ts";
 import { KEEPALIVE, SERVER_NAME, serviceDefinition, VOTER_NAME } from "./rpc.ts";
 import type { DuplexMethod, MethodName, Request, ResponseOut, ServiceName, StreamMethod, UnaryMethod } from "./rpc.ts";
+import { waitForDrain } from "../async/drain.ts";
 
 export interface ClientOptions {
   /** `host:port`, or for a unix socket a path that begins with `/` or `.`. They are tried in order. */
@@ -31,7 +32,7 @@ export interface CallLimits {
   acceptLoss?: readonly string[];
 }
 
-export interface RpcClient {
+export interface RpcClient extends Disposable {
   /** Tries each endpoint, last working one first, until one does not return UNAVAILABLE. Unresponsive endpoints time out early. */
   call<S extends ServiceName, M extends UnaryMethod<S>>(
     service: S,
@@ -249,6 +250,9 @@ export function createClient(options: ClientOptions): RpcClient {
       };
       return streamOf(Infinity, open, signal) as AsyncIterable<never>;
     },
+    [Symbol.dispose]() {
+      this.close();
+    },
     close() {
       for (const client of clients.values()) client.close();
       clients.clear();
@@ -344,11 +348,11 @@ async function* readResponses<T>(
 /** Respects backpressure. A failure cancels the call, which its reader then reports. */
 async function sendAll(requests: AsyncIterable<object>, call: grpc.ClientDuplexStream<object, object>): Promise<void> {
   let isOver = false;
-  const over = new Promise<void>((resolve) => call.once("close", resolve)).then(() => void (isOver = true));
+  call.once("close", () => (isOver = true));
   try {
     for await (const request of requests) {
       if (isOver) return;
-      if (!call.write(request)) await Promise.race([new Promise((resolve) => call.once("drain", resolve)), over]);
+      if (!call.write(request)) await waitForDrain(call);
     }
     call.end();
   } catch (error) {

@@ -56,6 +56,9 @@ export function createLocalClient(socketPath: string): RpcClient {
     async *connect(service, method, requests, limits) {
       yield* (await getFullClient()).connect(service, method, requests, limits);
     },
+    [Symbol.dispose]() {
+      this.close();
+    },
     close() {
       session?.destroy();
       fullClient?.close();

@@ -41,5 +41,6 @@ export function withCaMismatchHint(client: RpcClient, endpoints: readonly string
       }
     },
     close: () => client.close(),
+    [Symbol.dispose]: () => client.close(),
   };
 }

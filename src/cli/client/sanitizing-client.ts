@@ -20,6 +20,7 @@ export function sanitizingClient(format: Format, client: RpcClient): RpcClient {
       for await (const message of client.connect(service, method, requests, limits)) yield sanitizeValue(message);
     },
     close: () => client.close(),
+    [Symbol.dispose]: () => client.close(),
   };
 }
 

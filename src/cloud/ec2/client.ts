@@ -147,9 +147,10 @@ export class AwsClient {
 
   /** Returns the body of a successful response. */
   async send(service: string, action: string, http: HttpRequest): Promise<string> {
+    const signedOffsetMs = this.#clockOffsetMs;
     let reply = await this.#exchange(service, action, http);
     // A request with an expired signature was not executed, so it is safe to send it again.
-    if (this.#correctClock(reply.message)) reply = await this.#exchange(service, action, http);
+    if (this.#correctClock(reply.message, signedOffsetMs)) reply = await this.#exchange(service, action, http);
     if ((reply.message.statusCode ?? 0) < 300) return reply.text;
     throw toError(action, reply.message, reply.text);
   }
@@ -164,10 +165,11 @@ export class AwsClient {
     this.#http.close();
   }
 
-  #correctClock({ statusCode = 0, headers }: IncomingMessage): boolean {
-    const skewMs = Date.parse(headers.date ?? "") - this.nowMs;
-    const isSkewed = [400, 401, 403].includes(statusCode) && Math.abs(skewMs) > MAX_SKEW_MS;
-    if (isSkewed) this.#clockOffsetMs += skewMs;
+  /** @param signedOffsetMs what the request was signed with; another response may have corrected the offset since */
+  #correctClock({ statusCode = 0, headers }: IncomingMessage, signedOffsetMs: number): boolean {
+    const offsetMs = Date.parse(headers.date ?? "") - this.#context.clock.wallMs();
+    const isSkewed = [400, 401, 403].includes(statusCode) && Math.abs(offsetMs - signedOffsetMs) > MAX_SKEW_MS;
+    if (isSkewed) this.#clockOffsetMs = offsetMs;
     return isSkewed;
   }
 

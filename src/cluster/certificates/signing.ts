@@ -78,18 +78,14 @@ export async function signNodeCertificate(
 async function requestFromVoter(view: View, own: TlsIdentity, certificateRequest: string): Promise<SignedCertificate> {
   const voters = [...view.nodes.values()].filter(({ role }) => role === "voter").toSorted((a, b) => a.peerId - b.peerId);
   // Connect without the client certificate, because an expired one would be rejected.
-  const client = createClient({
+  using client = createClient({
     endpoints: voters.map(({ apiAddress }) => apiAddress),
     tls: { ca: own.ca },
     nodes: voters.map(({ id }) => id),
   });
-  try {
-    const signature = createSign("sha256").update(certificateRequest).sign(own.key);
-    const request = { certificateRequest, certificate: own.cert, signature };
-    return await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: REQUEST_TIMEOUT_MS });
-  } finally {
-    client.close();
-  }
+  const signature = createSign("sha256").update(certificateRequest).sign(own.key);
+  const request = { certificateRequest, certificate: own.cert, signature };
+  return await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: REQUEST_TIMEOUT_MS });
 }
 
 /**

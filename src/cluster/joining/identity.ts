@@ -46,7 +46,7 @@ export interface Identity {
 
 const FILE = "identity.json";
 /** The format of the whole data directory. It is stored here because opening a database, even to read it, changes its files. */
-const FORMAT = 1;
+const FORMAT = 2;
 
 /**
  * Returns null if the data directory has no identity, which means that the node is in no cluster.
@@ -61,8 +61,8 @@ export async function loadIdentity(dataDir: string): Promise<Identity | null> {
     if ((thrown as NodeJS.ErrnoException).code === "ENOENT") return null;
     throw precondition("read-failed", `cannot read ${path}: ${(thrown as Error).message}`, "run as the user that owns the data directory");
   }
-  const { format, ...identity } = parseIdentity(path, text);
-  if (format === undefined) throw olderBuildError(`the data directory ${dataDir}`);
+  const { format = 0, ...identity } = parseIdentity(path, text);
+  if (format < FORMAT) throw olderBuildError(`the data directory ${dataDir}`);
   if (format > FORMAT) throw newerVersionError(`the data directory ${dataDir}`);
   return identity;
 }

@@ -49,50 +49,42 @@ export async function joinCluster(tokenText: string, options: JoinOptions): Prom
   const pinned = await findJoinTarget(token.addresses, token.caFingerprint, deadlineMs);
   const { keyPem, requestPem } = await createKeyAndRequest();
   const endpoints = [pinned.address, ...token.addresses.filter((address) => address !== pinned.address)];
-  const client = createClient({ endpoints, tls: { ca: pinned.ca }, serverName: VOTER_NAME });
-  try {
-    const answer = await client.call(
-      "ClusterService",
-      "Join",
-      {
-        tokenId: token.id,
-        tokenSecret: token.secret,
-        certificateRequest: requestPem,
-        nodeName: options.name,
-        apiAddress: options.apiAddress,
-        peerAddress: options.peerAddress,
-        zone: options.zone,
-        labels: options.labels,
-        level: PROGRAM_LEVEL,
-        witness: options.witness ?? false,
-      },
-      { timeoutMs: Math.max(1, deadlineMs - Date.now()), ...(options.signal === undefined ? {} : { signal: options.signal }) },
-    );
-    if (!fingerprints(answer.caCertificate).includes(token.caFingerprint)) {
-      throw denied("ca-mismatch", `${pinned.address} sent a CA that does not match the token`);
-    }
-    return {
-      clusterId: answer.clusterId,
-      nodeId: answer.nodeId,
-      peerId: answer.peerId,
-      generation: Math.max(1, answer.generation),
-      tls: { ca: answer.caCertificate, cert: buildChain(answer.certificate, answer.caCertificate), key: keyPem },
-      peers: answer.peers,
-      endpoints,
-    };
-  } finally {
-    client.close();
+  using client = createClient({ endpoints, tls: { ca: pinned.ca }, serverName: VOTER_NAME });
+  const answer = await client.call(
+    "ClusterService",
+    "Join",
+    {
+      tokenId: token.id,
+      tokenSecret: token.secret,
+      certificateRequest: requestPem,
+      nodeName: options.name,
+      apiAddress: options.apiAddress,
+      peerAddress: options.peerAddress,
+      zone: options.zone,
+      labels: options.labels,
+      level: PROGRAM_LEVEL,
+      witness: options.witness ?? false,
+    },
+    { timeoutMs: Math.max(1, deadlineMs - Date.now()), ...(options.signal === undefined ? {} : { signal: options.signal }) },
+  );
+  if (!fingerprints(answer.caCertificate).includes(token.caFingerprint)) {
+    throw denied("ca-mismatch", `${pinned.address} sent a CA that does not match the token`);
   }
+  return {
+    clusterId: answer.clusterId,
+    nodeId: answer.nodeId,
+    peerId: answer.peerId,
+    generation: Math.max(1, answer.generation),
+    tls: { ca: answer.caCertificate, cert: buildChain(answer.certificate, answer.caCertificate), key: keyPem },
+    peers: answer.peers,
+    endpoints,
+  };
 }
 
 /** Call this when the node has stored its identity and serves. From then on it is a node of the cluster. Safe to repeat. */
 export async function confirmJoin(identity: NodeIdentity, limits: { timeoutMs: number; signal?: AbortSignal }): Promise<void> {
-  const client = createClient({ endpoints: identity.endpoints, tls: identity.tls });
-  try {
-    await client.call("ClusterService", "ConfirmJoin", { nodeId: identity.nodeId }, limits);
-  } finally {
-    client.close();
-  }
+  using client = createClient({ endpoints: identity.endpoints, tls: identity.tls });
+  await client.call("ClusterService", "ConfirmJoin", { nodeId: identity.nodeId }, limits);
 }
 
 const DIAL_TIMEOUT_MS = 5_000;

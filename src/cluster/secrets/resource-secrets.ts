@@ -30,12 +30,8 @@ export async function askVoters(
   view: View,
   ask: (client: RpcClient, limits: { timeoutMs: number }) => Promise<{ secrets: Record<string, string> }>,
 ): Promise<Record<string, string>> {
-  const client = connectToVoters(tls, view);
-  try {
-    return (await ask(client, { timeoutMs: TIMEOUT_MS })).secrets;
-  } finally {
-    client.close();
-  }
+  using client = connectToVoters(tls, view);
+  return (await ask(client, { timeoutMs: TIMEOUT_MS })).secrets;
 }
 
 /** The caller must close it. */

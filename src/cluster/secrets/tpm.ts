@@ -4,7 +4,7 @@
  * and a few of those lock the TPM for hours.
  */
 import { existsSync } from "node:fs";
-import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtempDisposable, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -87,23 +87,19 @@ export class Tpm {
 
   /** The parent key is regenerated each time. A TPM derives the same one until it is cleared. */
   async #withParent<T>(use: (parent: string, dir: string) => Promise<T>): Promise<T> {
-    const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
-    try {
-      const parent = join(dir, "parent");
-      await this.#run("tpm2_createprimary", [
-        "--hierarchy",
-        "o",
-        "--key-algorithm",
-        "ecc",
-        "--attributes",
-        PARENT_ATTRIBUTES,
-        "--key-context",
-        parent,
-      ]);
-      return await use(parent, dir);
-    } finally {
-      await rm(dir, { recursive: true, force: true });
-    }
+    await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tpm-"));
+    const parent = join(dir.path, "parent");
+    await this.#run("tpm2_createprimary", [
+      "--hierarchy",
+      "o",
+      "--key-algorithm",
+      "ecc",
+      "--attributes",
+      PARENT_ATTRIBUTES,
+      "--key-context",
+      parent,
+    ]);
+    return await use(parent, dir.path);
   }
 
   async #run(program: string, args: readonly string[], input?: string): Promise<string> {

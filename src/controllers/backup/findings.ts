@@ -152,8 +152,8 @@ function storeFindings(view: View): Finding[] {
   return sortedRows(view.backupStores).flatMap((store): Finding[] => {
     const what = listStoreProblems(view, store).join("; ");
     const retry = `roost backup ${RETRY_COMMANDS[store.failure?.action ?? "scan-backups"]} ${store.name}`;
-    const isBlocked = store.failure?.action === "collect-garbage" && damageFindings(view, store).length > 0;
-    const todo = `${isBlocked ? "repair or delete its damaged backups" : "make sure that every node can reach the store"}; then run \`${retry}\``;
+    const cause = formatText(store.failure?.hint ?? "") || "make sure that every node can reach the store";
+    const todo = `${cause}; then run \`${retry}\``;
     return what === ""
       ? []
       : [{ code: "backup-store", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];

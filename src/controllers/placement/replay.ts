@@ -66,7 +66,7 @@ function toPlanRequest(certificate: Certificate): PlanRequest {
     mode,
     kind,
     scoring: scoring as PlanRequest["scoring"],
-    inFlight: new Map(inFlight.map(([nodeId, memoryMib, cpus, pinned]) => [nodeId, { memoryMib, cpus, pinned: pinned ?? [] }])),
+    inFlight: new Map(inFlight),
     ...(reserve === undefined
       ? {}
       : { reserve: reserve.map(([of, nodes, why]) => ({ vms: of.flatMap((k) => vms[k] ?? []), nodes, why })) }),

@@ -9,14 +9,20 @@ import type { NetworkReconciler } from "../../agent/network/networks.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { parseMemoryOption, type NodeConfig } from "../../model/node/config.ts";
 import { VERSION } from "../../base/version.ts";
-import type { ControllerFailure } from "../../model/health/component.ts";
 import type { Capabilities, Driver } from "../../hypervisor/driver.ts";
 import { installedFirmwares } from "../../hypervisor/firmware.ts";
 import { hasSwtpm } from "../../hypervisor/process/tpm.ts";
 import { maxElectionMs } from "../../model/ha/timing.ts";
 import { MAX_NODE_ADDRESSES } from "../../model/network/infrastructure.ts";
 import { isIpv6 } from "../../model/network/ipv6.ts";
-import { ADDRESS_LOST_PREFIX, type NodeConnection, type NodeInfo, type NotReadyReason, type UnmanagedVm } from "../../model/node/node.ts";
+import {
+  ADDRESS_LOST_PREFIX,
+  type ControllerFailure,
+  type NodeConnection,
+  type NodeInfo,
+  type NotReadyReason,
+  type UnmanagedVm,
+} from "../../model/node/node.ts";
 import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { isManagedInterface } from "../../network/interface-names.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";

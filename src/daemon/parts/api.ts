@@ -179,12 +179,8 @@ function createHooks(
       ),
     removeLeftover: (leftover) => leftovers.remove(leftover),
     async inspectRemote(apiAddress, limits, onlyVmId = "") {
-      const client = createClient({ endpoints: [apiAddress], tls: certificate.tls });
-      try {
-        return await client.call("NodeService", "InspectNode", { onlyVmId }, limits);
-      } finally {
-        client.close();
-      }
+      using client = createClient({ endpoints: [apiAddress], tls: certificate.tls });
+      return await client.call("NodeService", "InspectNode", { onlyVmId }, limits);
     },
     readRemoteClock,
     inspectStorageHost: (network) =>

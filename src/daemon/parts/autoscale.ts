@@ -39,12 +39,8 @@ export function startAutoscaling(context: PartContext, store: Store, usage: Usag
     if (id === nodeId) return await sampler.measure();
     const node = store.view().nodes.get(id)!;
     if (!isResponsive(node)) throw unavailable("node-unreachable", `node ${node.name} is ${formatNodeState(node.state)}`);
-    const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: id });
-    try {
-      return (await client.call("AutoscaleService", "GetNodeLoad", {}, { timeoutMs: NODE_TIMEOUT_MS })).samples;
-    } finally {
-      client.close();
-    }
+    using client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: id });
+    return (await client.call("AutoscaleService", "GetNodeLoad", {}, { timeoutMs: NODE_TIMEOUT_MS })).samples;
   };
   controllers.start(prober);
   let autoscaler: Autoscaler | undefined;

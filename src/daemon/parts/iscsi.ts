@@ -21,12 +21,8 @@ export function openIscsi(
     view: () => store.view(),
     findPool,
     async callNode(node, request, { timeoutMs, signal }) {
-      const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
-      try {
-        return await client.call("PoolService", "CallStorageNode", request, { timeoutMs, ...(signal && { signal }) });
-      } finally {
-        client.close();
-      }
+      using client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
+      return await client.call("PoolService", "CallStorageNode", request, { timeoutMs, ...(signal && { signal }) });
     },
     services,
     dataDir: config.data,

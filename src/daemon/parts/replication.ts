@@ -17,13 +17,9 @@ export function openReplication(
     nodeId,
     receiver,
     async send(node, request, signal) {
-      const client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
+      using client = createClient({ endpoints: [node.apiAddress], tls: certificate.tls, serverName: node.id });
       const timeoutMs = getSettings(deps.store.view())["volume.importTimeoutMs"];
-      try {
-        return await client.call("PoolService", "SyncReplica", request, { timeoutMs, signal });
-      } finally {
-        client.close();
-      }
+      return await client.call("PoolService", "SyncReplica", request, { timeoutMs, signal });
     },
     newId,
     clock,

@@ -1,11 +1,12 @@
 /** `roost install` and `roost uninstall`: set up this binary as a system service, without a package. */
-import { chmod, copyFile, mkdir, readFile, rename, rm, rmdir, writeFile } from "node:fs/promises";
+import { mkdir, readFile, rm, rmdir, writeFile } from "node:fs/promises";
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { SERVICE_PREFIX } from "../../agent/ceph/workspace.ts";
 import { denied, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { IS_BINARY } from "../../base/version.ts";
+import { copyProgramDurably } from "../../base/files/atomic-write.ts";
 import { loadIdentity } from "../../cluster/joining/identity.ts";
 import { removeStaleNetworks } from "../../network/cleanup.ts";
 import { findRunningAgent } from "../startup/pid-file.ts";
@@ -38,11 +39,7 @@ export async function install(): Promise<string[]> {
     );
   const messages: string[] = [];
   if (process.execPath !== INSTALL_PATH) {
-    await mkdir(dirname(INSTALL_PATH), { recursive: true });
-    // A running agent keeps its old file open.
-    await copyFile(process.execPath, `${INSTALL_PATH}.new`);
-    await chmod(`${INSTALL_PATH}.new`, 0o755);
-    await rename(`${INSTALL_PATH}.new`, INSTALL_PATH);
+    await copyProgramDurably(process.execPath, INSTALL_PATH);
     messages.push(`${INSTALL_PATH}: the roost binary`);
   }
   await mkdir(dirname(WATCHDOG_UNIT_PATH), { recursive: true });

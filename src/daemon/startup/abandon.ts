@@ -1,5 +1,5 @@
 /** `roost join --abandon`: deletes the empty cluster that a mistaken `roost up` created, so that the host can join another. */
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtempDisposable, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeConfig, socketPath } from "../../model/node/config.ts";
 import { precondition, type RoostError } from "../../base/errors.ts";
@@ -31,53 +31,45 @@ export function otherClusterError({ name, clusterName }: Identity): RoostError {
  * agent running, if this cluster has anything worth keeping.
  */
 export async function stopIfEmpty(config: NodeConfig, { nodeId, clusterName }: Identity, confirm: ConfirmAbandon): Promise<void> {
-  const client = createClient({ endpoints: [socketPath(config.data)] });
-  try {
-    // Learning that there are other nodes needs no quorum. A single node is its own quorum.
-    const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
-    const refuse = (what: string, names: readonly string[], hint: string): void => {
-      if (names.length === 0) return;
-      throw precondition(
-        "cluster-not-empty",
-        `cluster ${clusterName} still has ${what}: ${formatList(names)}`,
-        `nothing was changed; ${hint}`,
-      );
-    };
-    const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
-    refuse("other nodes", others, "first remove this host from that cluster with `roost node drain` and `roost node delete`");
-    const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
-    const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
-    refuse(
-      "VMs",
-      vms.map(({ name }) => name),
-      "delete them with `roost vm delete`",
+  using client = createClient({ endpoints: [socketPath(config.data)] });
+  // Learning that there are other nodes needs no quorum. A single node is its own quorum.
+  const { nodes } = await client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, LIMITS);
+  const refuse = (what: string, names: readonly string[], hint: string): void => {
+    if (names.length === 0) return;
+    throw precondition(
+      "cluster-not-empty",
+      `cluster ${clusterName} still has ${what}: ${formatList(names)}`,
+      `nothing was changed; ${hint}`,
     );
-    const { volumes } = await client.call("VolumeService", "ListVolumes", present, LIMITS);
-    refuse(
-      "disks or images",
-      volumes.map(({ name }) => name),
-      "delete them with `roost image delete`, `roost trash empty` and `roost volume delete --now`",
-    );
-    const contents = listContents(await fetchState(client, config.data));
-    await confirm([`Cluster ${clusterName} will be deleted, along with its CA, recovery key, events, tasks and audit log.`, ...contents]);
-    await client.call("NodeService", "StopAgent", { withoutParking: true, all: true }, LIMITS);
-  } finally {
-    client.close();
-  }
+  };
+  const others = nodes.filter(({ id, state }) => id !== nodeId && state !== "removed").map(({ name }) => name);
+  refuse("other nodes", others, "first remove this host from that cluster with `roost node drain` and `roost node delete`");
+  const present = { consistency: "CONSISTENCY_LINEARIZABLE" } as const;
+  const { vms } = await client.call("VmService", "ListVms", present, LIMITS);
+  refuse(
+    "VMs",
+    vms.map(({ name }) => name),
+    "delete them with `roost vm delete`",
+  );
+  const { volumes } = await client.call("VolumeService", "ListVolumes", present, LIMITS);
+  refuse(
+    "disks or images",
+    volumes.map(({ name }) => name),
+    "delete them with `roost image delete`, `roost trash empty` and `roost volume delete --now`",
+  );
+  const contents = listContents(await fetchState(client, config.data));
+  await confirm([`Cluster ${clusterName} will be deleted, along with its CA, recovery key, events, tasks and audit log.`, ...contents]);
+  await client.call("NodeService", "StopAgent", { withoutParking: true, all: true }, LIMITS);
 }
 
 /** A backup has every table, so a new kind of resource cannot be deleted without being named. */
 async function fetchState(client: RpcClient, data: string): Promise<State> {
-  const directory = await mkdtemp(join(data, "abandon-"));
-  try {
-    const path = join(directory, "backup");
-    const parts: Uint8Array[] = [];
-    for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);
-    await writeFile(path, parts);
-    return (await readStateBackup(path)).state;
-  } finally {
-    await rm(directory, { recursive: true, force: true });
-  }
+  await using directory = await mkdtempDisposable(join(data, "abandon-"));
+  const path = join(directory.path, "backup");
+  const parts: Uint8Array[] = [];
+  for await (const part of client.watch("ClusterService", "DownloadStateBackup", {}, LIMITS)) parts.push(part.data);
+  await writeFile(path, parts);
+  return (await readStateBackup(path)).state;
 }
 
 /** Tables that roost fills automatically, and the cluster's own row. */

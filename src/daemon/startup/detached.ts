@@ -52,7 +52,7 @@ async function startService(config: NodeConfig, timeoutMs: number): Promise<void
   });
   // systemd restarts a failed agent immediately, so the pid reveals more than the unit's state.
   const pid = await mainPid(AGENT_UNIT);
-  await waitUntil("starting the agent", logLocation(config), timeoutMs, async () => {
+  await waitUntil("starting the agent", timeoutMs, logLocation(config), async () => {
     if (await isServing(config)) return true;
     if (pid !== 0 && (await mainPid(AGENT_UNIT)) === pid) return false;
     throw await failure("exited");
@@ -78,7 +78,7 @@ async function detach(
   const logged = (await stat(logPath).catch(ignore("ENOENT")))?.size ?? 0;
   const words = ["daemon", ...toFlags(config), ...(configFile === null ? [] : ["--config", configFile])];
   const agent = startDetached([...program, ...words], { logPath, env: daemonEnvironment(process.env) });
-  await waitUntil("starting the agent", logPath, timeoutMs, async () => {
+  await waitUntil("starting the agent", timeoutMs, logPath, async () => {
     const ended = agent.exitReason();
     if (ended === null) return await isServing(config);
     throw exitError(ended, (await readFile(logPath)).subarray(logged).toString("utf8"), logPath);
@@ -87,24 +87,24 @@ async function detach(
 
 /** Whether an agent answers on the data directory's socket. */
 export async function isServing(config: Pick<NodeConfig, "data">): Promise<boolean> {
-  const client = createClient({ endpoints: [socketPath(config.data)] });
+  using client = createClient({ endpoints: [socketPath(config.data)] });
   // This call needs no cluster. A node that is joining has no state yet.
   const query = client.call("NodeService", "ListNodes", { consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS });
-  return await query.then(() => true, ignore("RoostError", false)).finally(() => client.close());
+  return await query.then(() => true, ignore("RoostError", false));
 }
 
 /** Resolves once the cluster has registered the node: to null if it may run VMs, otherwise to its state and the reason. */
 export async function waitForNodeReady(config: NodeConfig, nodeId: string): Promise<string | null> {
   let notReady: string | null = null;
-  const client = createClient({ endpoints: [socketPath(config.data)] });
-  await waitUntil("waiting for the node to become ready", logLocation(config), START_TIMEOUT_MS, async () => {
+  using client = createClient({ endpoints: [socketPath(config.data)] });
+  await waitUntil("waiting for the node to become ready", START_TIMEOUT_MS, logLocation(config), async () => {
     const answer = await client
       .call("NodeService", "GetNode", { node: nodeId, consistency: "CONSISTENCY_STALE" }, { timeoutMs: CALL_TIMEOUT_MS })
       .catch(ignore("RoostError"));
     const { state = "", stateReason } = answer?.node ?? {};
     if (state === "not-ready") notReady = `not ready yet: ${stateReason}`;
     return state === "ready" || state === "not-ready";
-  }).finally(() => client.close());
+  });
   return notReady;
 }
 
@@ -113,7 +113,7 @@ export function logLocation(config: Pick<NodeConfig, "data">): string {
   return isService(config) ? `journalctl -u ${AGENT_UNIT}` : agentLogPath(config);
 }
 
-async function waitUntil(what: string, logPath: string, timeoutMs: number, holds: () => Promise<boolean>): Promise<void> {
+export async function waitUntil(what: string, timeoutMs: number, logPath: string, holds: () => Promise<boolean>): Promise<void> {
   const endMs = Date.now() + timeoutMs;
   while (!(await holds())) {
     if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: timeoutMs }, `see the log: ${logPath}`);

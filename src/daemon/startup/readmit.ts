@@ -38,38 +38,30 @@ export async function requestNewCertificate({ nodeId, name }: Identity, token: J
   const pinned = await findJoinTarget(token.addresses, token.caFingerprint, Date.now() + TIMEOUT_MS);
   const { keyPem, requestPem } = await createKeyAndRequest();
   const endpoints = [pinned.address, ...token.addresses.filter((address) => address !== pinned.address)];
-  const client = createClient({ endpoints, tls: { ca: pinned.ca }, serverName: VOTER_NAME });
-  try {
-    const request = { nodeId, certificateRequest: requestPem, tokenId: token.id, tokenSecret: token.secret };
-    const { certificate, caCertificate } = await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: TIMEOUT_MS });
-    if (!fingerprints(caCertificate).includes(token.caFingerprint))
-      throw denied("ca-mismatch", `${pinned.address} sent ${name} a CA that does not match the token`);
-    return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
-  } finally {
-    client.close();
-  }
+  using client = createClient({ endpoints, tls: { ca: pinned.ca }, serverName: VOTER_NAME });
+  const request = { nodeId, certificateRequest: requestPem, tokenId: token.id, tokenSecret: token.secret };
+  const { certificate, caCertificate } = await client.call("ClusterService", "RenewCertificate", request, { timeoutMs: TIMEOUT_MS });
+  if (!fingerprints(caCertificate).includes(token.caFingerprint))
+    throw denied("ca-mismatch", `${pinned.address} sent ${name} a CA that does not match the token`);
+  return { ca: caCertificate, cert: buildChain(certificate, caCertificate), key: keyPem };
 }
 
 /** Sends the token to the cluster through this node's own daemon, which may still be starting. */
 export async function readmit(config: NodeConfig, token: JoinTokenPayload): Promise<void> {
-  const client = createClient({ endpoints: [socketPath(config.data)] });
+  using client = createClient({ endpoints: [socketPath(config.data)] });
   const request = { tokenId: token.id, tokenSecret: token.secret };
   let isAnswerLost = false;
-  try {
-    for (const endMs = Date.now() + TIMEOUT_MS; ;) {
-      try {
-        await client.call("ClusterService", "Readmit", request, { timeoutMs: CALL_TIMEOUT_MS });
-        return;
-      } catch (thrown) {
-        const { kind } = asRoostError(thrown).fault;
-        // An earlier attempt succeeded, so the node no longer needs a token.
-        if (kind === "precondition" && isAnswerLost) return;
-        isAnswerLost ||= kind === "timeout";
-        if ((kind !== "unavailable" && kind !== "timeout") || Date.now() > endMs) throw thrown;
-        await sleep(RETRY_MS);
-      }
+  for (const endMs = Date.now() + TIMEOUT_MS; ;) {
+    try {
+      await client.call("ClusterService", "Readmit", request, { timeoutMs: CALL_TIMEOUT_MS });
+      return;
+    } catch (thrown) {
+      const { kind } = asRoostError(thrown).fault;
+      // An earlier attempt succeeded, so the node no longer needs a token.
+      if (kind === "precondition" && isAnswerLost) return;
+      isAnswerLost ||= kind === "timeout";
+      if ((kind !== "unavailable" && kind !== "timeout") || Date.now() > endMs) throw thrown;
+      await sleep(RETRY_MS);
     }
-  } finally {
-    client.close();
   }
 }

@@ -1,7 +1,6 @@
 /** Upgrades this host's node while its VMs keep running. Rolls back if the new version does not become ready. */
-import { chmod, copyFile, mkdir, readlink, rename } from "node:fs/promises";
-import { dirname, join } from "node:path";
-import { sleep } from "../../base/async/timeout.ts";
+import { mkdir, readlink } from "node:fs/promises";
+import { join } from "node:path";
 import type { UpgradeState } from "../../api/context.ts";
 import { type NodeConfig, resolveConfig, socketPath } from "../../model/node/config.ts";
 import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
@@ -10,10 +9,12 @@ import { fetchAllPages } from "../../base/pagination.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { selfCommand } from "../../base/process/self.ts";
 import { runProgram } from "../../base/process/run.ts";
+import { sendSignal } from "../../base/process/pid.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
+import { copyProgramDurably } from "../../base/files/atomic-write.ts";
 import { isResponsive, checkSafeToStop } from "../../model/node/node.ts";
 import { checkProgramLevel } from "../../state/feature-levels.ts";
-import { logLocation, restartAgent } from "../startup/detached.ts";
+import { logLocation, restartAgent, waitUntil } from "../startup/detached.ts";
 import { type RunningAgent, findRunningAgent } from "../startup/pid-file.ts";
 import { INSTALL_PATH, PACKAGE_PATH } from "../service/install.ts";
 import { isService, stopUnit } from "../service/systemd.ts";
@@ -36,7 +37,6 @@ const APT_TIMEOUT_MS = 10 * 60_000;
 const STOP_TIMEOUT_MS = 30_000;
 /** Shorter than the time that HA VMs wait for the next agent. */
 const READY_TIMEOUT_MS = 90_000;
-const POLL_MS = 200;
 
 /** Working directory for upgrades. The previous binary is stored here as `before`. */
 export function upgradeDir(data: string): string {
@@ -73,7 +73,7 @@ export async function upgradeLocalNode(file: string, data: string): Promise<Upgr
   };
   await recordUpgrade(data, running, { job });
   try {
-    await copyFile(executablePath(prepared.agent), previousBinaryPath(data));
+    await copyProgramDurably(executablePath(prepared.agent), previousBinaryPath(data));
     startSupervisor(data);
     await execute(prepared, job);
   } catch (thrown) {
@@ -163,7 +163,7 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
   });
   await mkdir(upgradeDir(data), { recursive: true, mode: 0o700 });
   const next = await openProgramFile(file, upgradeDir(data));
-  const client = createClient({ endpoints: [socketPath(data)] });
+  using client = createClient({ endpoints: [socketPath(data)] });
   try {
     if (program === PACKAGE_PATH && next.package === null)
       throw precondition(
@@ -183,8 +183,6 @@ async function prepare(file: string, data: string): Promise<PreparedUpgrade> {
   } catch (thrown) {
     await next[Symbol.asyncDispose]();
     throw thrown;
-  } finally {
-    client.close();
   }
 }
 
@@ -231,13 +229,13 @@ async function killAgent(config: NodeConfig): Promise<void> {
   if (isService(config)) await stopUnit(AGENT_UNIT, STOP_TIMEOUT_MS);
   const agent = await findRunningAgent(config.data);
   if (agent === null) return;
-  process.kill(agent.pid, "SIGTERM");
+  sendSignal(agent.pid, "SIGTERM");
   const hasExited = await waitForAgentExit(config).then(() => true, ignore("timeout", false));
-  if (!hasExited) process.kill(agent.pid, "SIGKILL");
+  if (!hasExited) sendSignal(agent.pid, "SIGKILL");
 }
 
 export async function waitForAgentExit({ data }: Pick<NodeConfig, "data">): Promise<void> {
-  await waitUntil("stopping the agent", STOP_TIMEOUT_MS, async () => (await findRunningAgent(data)) === null);
+  await waitUntil("stopping the agent", STOP_TIMEOUT_MS, logLocation({ data }), async () => (await findRunningAgent(data)) === null);
 }
 
 async function installBinary(next: ProgramFile, program: string): Promise<void> {
@@ -248,36 +246,18 @@ async function installBinary(next: ProgramFile, program: string): Promise<void> 
   await runProgram("apt-get", words, { what: "installing the package", env, timeoutMs: APT_TIMEOUT_MS, maxBytes: 2 ** 24 });
 }
 
-/** Running processes keep using the previous binary, whose file is merely unlinked. */
 async function replaceBinary(from: string, program: string): Promise<void> {
-  await mkdir(dirname(program), { recursive: true });
-  await copyFile(from, `${program}.new`);
-  await chmod(`${program}.new`, 0o755);
-  await rename(`${program}.new`, program);
+  await copyProgramDurably(from, program);
   // The new version may have a different unit file.
   if (program === INSTALL_PATH) await runProgram(program, ["install"], { timeoutMs: STOP_TIMEOUT_MS });
 }
 
 /** Resolves when the cluster has heard from the new agent. */
 export async function waitForUpgradedAgent({ node, config }: UpgradeJob): Promise<void> {
-  const client = createClient({ endpoints: [socketPath(config.data)] });
-  try {
-    await waitUntil(`waiting for ${node} to become ready`, READY_TIMEOUT_MS, async () => {
-      // Its hello ends the park. An older state of this node may be from before the park.
-      const answer = await client
-        .call("NodeService", "GetNode", { node }, { timeoutMs: CALL_TIMEOUT_MS })
-        .catch(ignore("RoostError", null));
-      return answer?.node !== undefined && answer.node !== null && isResponsive(answer.node) && answer.node.parkedUntilMs === 0;
-    });
-  } finally {
-    client.close();
-  }
-}
-
-async function waitUntil(what: string, limitMs: number, holds: () => Promise<boolean>): Promise<void> {
-  const endMs = Date.now() + limitMs;
-  while (!(await holds())) {
-    if (Date.now() > endMs) throw new RoostError({ kind: "timeout", what, afterMs: limitMs });
-    await sleep(POLL_MS);
-  }
+  using client = createClient({ endpoints: [socketPath(config.data)] });
+  await waitUntil(`waiting for ${node} to become ready`, READY_TIMEOUT_MS, logLocation(config), async () => {
+    // Its hello ends the park. An older state of this node may be from before the park.
+    const answer = await client.call("NodeService", "GetNode", { node }, { timeoutMs: CALL_TIMEOUT_MS }).catch(ignore("RoostError", null));
+    return answer?.node !== undefined && answer.node !== null && isResponsive(answer.node) && answer.node.parkedUntilMs === 0;
+  });
 }

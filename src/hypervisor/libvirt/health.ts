@@ -4,7 +4,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
-import { access, constants as fsConstants, mkdtemp, rm } from "node:fs/promises";
+import { access, constants as fsConstants, mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { asRoostError } from "../../base/errors.ts";
@@ -98,26 +98,22 @@ export class HealthChecker {
   private async startEmpty(connection: Connection): Promise<void> {
     const { emulatorPath, arch } = this.context;
     const { kvm } = await this.context.acceleration();
-    const dir = await mkdtemp(join(tmpdir(), "roost-trial-"));
-    try {
-      const spec = {
-        vmId: randomUUID(),
-        generation: 0,
-        clusterId: "trial",
-        name: "trial",
-        cpus: 1,
-        memoryMib: TEST_MEMORY_MIB,
-        boot: null,
-        disks: [],
-        nics: [],
-        serialLogPath: join(dir, "serial.log"),
-      };
-      const xml = buildDomainXml(spec, { kvm, emulatorPath, arch });
-      const flags = constants.VIR_DOMAIN_START_PAUSED | constants.VIR_DOMAIN_START_AUTODESTROY;
-      const { dom } = await connection.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: START_TIMEOUT_MS });
-      await connection.call("DOMAIN_DESTROY", { dom }, { timeoutMs: START_TIMEOUT_MS });
-    } finally {
-      await rm(dir, { recursive: true, force: true });
-    }
+    await using dir = await mkdtempDisposable(join(tmpdir(), "roost-trial-"));
+    const spec = {
+      vmId: randomUUID(),
+      generation: 0,
+      clusterId: "trial",
+      name: "trial",
+      cpus: 1,
+      memoryMib: TEST_MEMORY_MIB,
+      boot: null,
+      disks: [],
+      nics: [],
+      serialLogPath: join(dir.path, "serial.log"),
+    };
+    const xml = buildDomainXml(spec, { kvm, emulatorPath, arch });
+    const flags = constants.VIR_DOMAIN_START_PAUSED | constants.VIR_DOMAIN_START_AUTODESTROY;
+    const { dom } = await connection.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: START_TIMEOUT_MS });
+    await connection.call("DOMAIN_DESTROY", { dom }, { timeoutMs: START_TIMEOUT_MS });
   }
 }

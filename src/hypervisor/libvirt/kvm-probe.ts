@@ -3,7 +3,7 @@
  * extremely slow or do not run at all. So a boot sector is run emulated first, and must print its marker about as fast with KVM. Unlike a
  * fixed timeout, this comparison also works on a busy host.
  */
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtempDisposable, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { asRoostError, unavailable } from "../../base/errors.ts";
@@ -58,32 +58,28 @@ export function bootSector(): Uint8Array {
 /** Runs the probe, which takes a second or two. Throws `unavailable` only if not even an emulated guest runs, so that no VM could. */
 export async function probeAcceleration(options: ProbeOptions): Promise<ProbeResult> {
   if (options.arch !== "x86_64") return { kvm: false, reason: `KVM is only probed on x86_64, not on ${options.arch}` };
-  const dir = await mkdtemp(join(tmpdir(), "roost-probe-"));
-  try {
-    const diskPath = join(dir, "sector.raw");
-    await writeFile(diskPath, bootSector());
-    const emulated = await run("tcg", diskPath, options, options.timeoutMs);
-    if (emulated.printedMs === null) {
-      const hint = "install QEMU (Debian: qemu-system-x86, seabios) and restart the agent";
-      throw unavailable("no-virtualization", `${options.emulatorPath} cannot run guests, even with emulation: ${emulated.said}`, hint);
-    }
-    const limitMs = Math.min(options.timeoutMs, Math.max(MIN_KVM_TIMEOUT_MS, emulated.printedMs * MAX_KVM_SLOWDOWN));
-    const accelerated = await run("kvm", diskPath, options, limitMs);
-    const result: ProbeResult =
-      accelerated.printedMs === null
-        ? {
-            kvm: false,
-            reason: `the test guest failed on KVM: ${accelerated.said} (it took ${formatDuration(emulated.printedMs)} with emulation)`,
-          }
-        : {
-            kvm: true,
-            reason: `the test guest ran on KVM in ${formatDuration(accelerated.printedMs)} (${formatDuration(emulated.printedMs)} with emulation)`,
-          };
-    options.log.info("probed hardware virtualization", { kvm: result.kvm, reason: result.reason });
-    return result;
-  } finally {
-    await rm(dir, { recursive: true, force: true });
+  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-probe-"));
+  const diskPath = join(dir.path, "sector.raw");
+  await writeFile(diskPath, bootSector());
+  const emulated = await run("tcg", diskPath, options, options.timeoutMs);
+  if (emulated.printedMs === null) {
+    const hint = "install QEMU (Debian: qemu-system-x86, seabios) and restart the agent";
+    throw unavailable("no-virtualization", `${options.emulatorPath} cannot run guests, even with emulation: ${emulated.said}`, hint);
   }
+  const limitMs = Math.min(options.timeoutMs, Math.max(MIN_KVM_TIMEOUT_MS, emulated.printedMs * MAX_KVM_SLOWDOWN));
+  const accelerated = await run("kvm", diskPath, options, limitMs);
+  const result: ProbeResult =
+    accelerated.printedMs === null
+      ? {
+          kvm: false,
+          reason: `the test guest failed on KVM: ${accelerated.said} (it took ${formatDuration(emulated.printedMs)} with emulation)`,
+        }
+      : {
+          kvm: true,
+          reason: `the test guest ran on KVM in ${formatDuration(accelerated.printedMs)} (${formatDuration(emulated.printedMs)} with emulation)`,
+        };
+  options.log.info("probed hardware virtualization", { kvm: result.kvm, reason: result.reason });
+  return result;
 }
 
 /** Runs the boot sector until it prints its marker, exits or times out. No process is left afterwards. */

@@ -5,7 +5,7 @@
 import { readFile, unlink } from "node:fs/promises";
 import { sleep, withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, denied, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
-import { ANY_OPERATIONAL, ignore, markHandled } from "../../base/failures.ts";
+import { markHandled } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import { deleteLinks } from "../../base/process/delete-links.ts";
 import type { DomainRef, KillRecipe } from "../driver.ts";
@@ -117,10 +117,9 @@ export async function findProcesses(mark: DomainMark): Promise<Process[]> {
   return known.length > 0 ? known : (await processes.scan()).find(mark);
 }
 
-/** True if the domain's process was stopped by a signal; false also if that could not be seen. */
+/** True if the domain's process was stopped by a signal. Throws if the processes could not be seen. */
 export async function isStopped(mark: DomainMark): Promise<boolean> {
-  const found = await findProcesses(mark).catch(ignore(ANY_OPERATIONAL, []));
-  return found.some((process) => processes.isStopped(process));
+  return (await findProcesses(mark)).some((process) => processes.isStopped(process));
 }
 
 /** True once SIGSTOP has taken effect on every thread. */

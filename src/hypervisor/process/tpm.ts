@@ -4,7 +4,7 @@
  * (docs/design/network-storage.md).
  */
 import { existsSync } from "node:fs";
-import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtempDisposable, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../../base/async/timeout.ts";
@@ -36,17 +36,13 @@ export function hasSwtpm(): boolean {
 
 /** Creates a TPM with its own keys and certificates. `use` gets its state file, which is deleted afterwards. */
 export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path: string) => Promise<T>): Promise<T> {
-  const dir = await mkdtemp(join(tmpdir(), "roost-tpm-"));
-  try {
-    const path = join(dir, "state.raw");
-    await writeFile(path, "");
-    const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
-    await runProgram("swtpm_setup", args, { what: "creating a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
-    await writeFile(path, alignState(await readFile(path)));
-    return await use(path);
-  } finally {
-    await rm(dir, { recursive: true, force: true });
-  }
+  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tpm-"));
+  const path = join(dir.path, "state.raw");
+  await writeFile(path, "");
+  const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
+  await runProgram("swtpm_setup", args, { what: "creating a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
+  await writeFile(path, alignState(await readFile(path)));
+  return await use(path);
 }
 
 /**

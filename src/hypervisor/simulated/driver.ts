@@ -31,7 +31,7 @@ import { ALL_ACTIONS, simulatedCapabilities, type SimulatedDriverOptions } from 
 import { type Operation, type InjectedFault, FaultInjector } from "./faults.ts";
 import { blankScreen, echoLine, toDomainDevices, withDevice, withoutDevice } from "./devices.ts";
 import { decodeHandshake, encodeHandshake, openMigrationSink, pushBytes } from "./migration.ts";
-import { type DomainStore, MemoryDomainStore, type StoredDomain, storedDomain } from "./store.ts";
+import { type DomainStore, type StoredDomain, storedDomain } from "./store.ts";
 import { requireValidSpec } from "../validate-spec.ts";
 import { type ImageFiles, REAL_IMAGE_FILES } from "./memory-images.ts";
 import { simulateMirrors } from "./disk-mirrors.ts";
@@ -39,8 +39,7 @@ import { simulateMirrors } from "./disk-mirrors.ts";
 export interface SimulatedDriverDeps {
   clock: Clock;
   log: Logger;
-  /** Default: a MemoryDomainStore of its own. */
-  store?: DomainStore;
+  store: DomainStore;
   /** Default: real files. */
   images?: ImageFiles;
 }
@@ -87,7 +86,7 @@ export class SimulatedDriver implements Driver {
     this.options = options;
     this.clock = deps.clock;
     this.log = deps.log;
-    this.store = deps.store ?? new MemoryDomainStore();
+    this.store = deps.store;
     this.images = deps.images ?? REAL_IMAGE_FILES;
     this.counter = new SessionCounter(options.maxSessions ?? 64);
     this.faults = new FaultInjector(deps.clock);

@@ -1,37 +1,30 @@
 /** The OpenID Connect provider for single sign-on, and the mapping from its claims to roles. */
-import { objectSchema, list, oneOf, optional, text } from "../../base/schema.ts";
-import { applyGrantChanges, type Grants, hasRole, type Role, ROLES } from "./rbac.ts";
-
-export interface Provider {
-  /** The base URL of `/.well-known/openid-configuration`. */
-  issuer: string;
-  clientId: string;
-  /** Sealed. Absent: a public client. */
-  secret?: string;
-  /** The requested scopes, such as `openid profile email groups`. */
-  scope: string;
-  /** The claim to use as the username. */
-  nameClaim: string;
-  rules: RoleRule[];
-}
+import { type Infer, list, object, oneOf, optional, text } from "../../base/schema.ts";
+import { applyGrantChanges, type Grants, hasRole, ROLES } from "./rbac.ts";
 
 /** A user who has this value in this claim gets the role. */
-export interface RoleRule {
+export type RoleRule = Infer<typeof roleRuleSchema>;
+const roleRuleSchema = object({
   /** Nested claims use dots: `realm_access.roles`. */
-  claim: string;
-  value: string;
-  role: Role;
+  claim: text,
+  value: text,
+  role: oneOf(...ROLES),
   /** Absent: in the whole cluster. */
-  vdc?: string;
-}
+  vdc: optional(text),
+});
 
-export const providerSchema = objectSchema<Provider>({
+export type Provider = Infer<typeof providerSchema>;
+export const providerSchema = object({
+  /** The base URL of `/.well-known/openid-configuration`. */
   issuer: text,
   clientId: text,
+  /** Sealed. Absent: a public client. */
   secret: optional(text),
+  /** The requested scopes, such as `openid profile email groups`. */
   scope: text,
+  /** The claim to use as the username. */
   nameClaim: text,
-  rules: list(objectSchema<RoleRule>({ claim: text, value: text, role: oneOf(...ROLES), vdc: optional(text) })),
+  rules: list(roleRuleSchema),
 });
 
 export type OidcClaims = Readonly<Record<string, unknown>>;

@@ -1,29 +1,21 @@
 /** RBAC: cluster-wide and per-vdc roles. */
-import { objectSchema, oneOf, optional, record, type Schema } from "../../base/schema.ts";
+import { type Infer, object, oneOf, optional, record } from "../../base/schema.ts";
 
 /** `viewer` reads, `operator` also manages VMs, and `admin` also manages nodes, pools, settings and users. */
 export const ROLES = ["viewer", "operator", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-export interface Grants {
+export type Grants = Infer<typeof grantsSchema>;
+export const grantsSchema = object({
   /** The cluster-wide role, which applies in all vdcs. */
-  role?: Role;
-  /** Roles by vdc name. */
-  vdcs?: Record<string, Role>;
-}
-
-export const grantsSchema: Schema<Grants> = objectSchema<Grants>({
   role: optional(oneOf(...ROLES)),
+  /** Roles by vdc name. */
   vdcs: optional(record(oneOf(...ROLES))),
 });
 
 /** Roles to grant, or to revoke with `none`. Omitted ones are unchanged. */
-export interface GrantChanges {
-  role?: Role | "none";
-  vdcs?: Record<string, Role | "none">;
-}
-
-export const grantChangesSchema: Schema<GrantChanges> = objectSchema<GrantChanges>({
+export type GrantChanges = Infer<typeof grantChangesSchema>;
+export const grantChangesSchema = object({
   role: optional(oneOf(...ROLES, "none")),
   vdcs: optional(record(oneOf(...ROLES, "none"))),
 });

@@ -1,5 +1,5 @@
 /** Users and their API tokens. Passwords and token secrets are stored only as hashes. */
-import { objectSchema, list, number, optional, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, list, number, object, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import { type Grants, grantsSchema, hasRole, intersectGrants } from "./rbac.ts";
 
@@ -36,30 +36,15 @@ export interface User {
 }
 
 /** The second factor for password logins (docs/design/access.md). */
-export interface Totp {
+export type Totp = Infer<typeof totpSchema>;
+export const totpSchema = object({
   /** In base32, sealed. */
-  secret: string;
+  secret: text,
   /** The time step of the last accepted code. Only later steps are accepted. */
-  lastStep: number;
+  lastStep: wholeNumber,
   /** SHA-256 in hex of each unused recovery code. */
-  recoveryHashes: string[];
-}
-
-export const totpSchema = objectSchema<Totp>({ secret: text, lastStep: wholeNumber, recoveryHashes: list(text) });
-
-export interface ApiToken {
-  /** Unique among the user's tokens. */
-  name: string;
-  /** SHA-256 in hex of its secret, which has 256 random bits. */
-  secretHash: string;
-  /** An upper bound, intersected with the user's current grants on each call. */
-  grants: Grants;
-  /** Restricts the mutating methods that it may call, such as `RestartVm`. Absent: all that its grants allow. */
-  only?: string[];
-  createdAtMs: number;
-  expiresAtMs: number;
-  createdBy: string;
-}
+  recoveryHashes: list(text),
+});
 
 /** A session whose user logged out. It is recorded until it would have expired. */
 export interface RevokedSession {
@@ -69,10 +54,15 @@ export interface RevokedSession {
   endsMs: number;
 }
 
-export const apiTokenSchema = objectSchema<ApiToken>({
+export type ApiToken = Infer<typeof apiTokenSchema>;
+export const apiTokenSchema = object({
+  /** Unique among the user's tokens. */
   name: text,
+  /** SHA-256 in hex of its secret, which has 256 random bits. */
   secretHash: text,
+  /** An upper bound, intersected with the user's current grants on each call. */
   grants: grantsSchema,
+  /** Restricts the mutating methods that it may call, such as `RestartVm`. Absent: all that its grants allow. */
   only: optional(list(text)),
   createdAtMs: number,
   expiresAtMs: number,

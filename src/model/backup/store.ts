@@ -46,7 +46,7 @@ export interface BackupStoreRow extends BackupStoreSpec {
   /** When a scan or garbage collection last failed or was cancelled. */
   abortedAtMs?: number;
   /** The last task that failed, until one with the same action succeeds. */
-  failure?: { action: string; taskId: string; message: Text };
+  failure?: { action: string; taskId: string; message: Text; hint: Text };
   createdAtMs: number;
   revision: number;
 }

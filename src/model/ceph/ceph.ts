@@ -2,7 +2,7 @@
  * The Ceph cluster that the agents run on the hosts' own disks (docs/design/network-storage.md). These rows say what should exist. Each agent
  * runs its own daemons accordingly, and the coordinator brings Ceph's maps in line and reports what it sees.
  */
-import { flag, list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, nullable, number, object, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { MONITOR_PORT } from "../../base/host-port.ts";
 import type { Text } from "../messages/message.ts";
 import type { Secret } from "../cluster/keyring.ts";
@@ -36,13 +36,6 @@ export interface Ceph {
   status: CephStatus | null;
   createdAtMs: number;
   revision: number;
-}
-
-export interface CephMonitor {
-  /** Also the monitor's name in Ceph. */
-  nodeId: string;
-  /** An IP address. */
-  address: string;
 }
 
 /** A disk of a node, and the OSD on it. */
@@ -91,24 +84,13 @@ export interface CephStatus<T extends Text = Text> {
   unsettled?: true;
 }
 
-export interface CephDiskStatus {
-  /** `CephDisk.id`. */
-  id: string;
-  isUp: boolean;
-  /** Ceph places data on it. */
-  isIn: boolean;
-  usedBytes: number;
-  /** The commit latency, if it is far above that of the other disks. */
-  slowMs?: number;
-}
-
-export interface CephCheck {
-  code: string;
-  severity: "warning" | "error";
-  message: string;
-}
-
-export const cephMonitorSchema = objectSchema<CephMonitor>({ nodeId: text, address: text });
+export type CephMonitor = Infer<typeof cephMonitorSchema>;
+export const cephMonitorSchema = object({
+  /** Also the monitor's name in Ceph. */
+  nodeId: text,
+  /** An IP address. */
+  address: text,
+});
 
 export const newCephDiskSchema = objectSchema<NewCephDisk>({
   id: text,
@@ -118,6 +100,21 @@ export const newCephDiskSchema = objectSchema<NewCephDisk>({
   wipe: optional(list(text)),
 });
 
+export type CephDiskStatus = Infer<typeof cephDiskStatusSchema>;
+const cephDiskStatusSchema = object({
+  /** `CephDisk.id`. */
+  id: text,
+  isUp: flag,
+  /** Ceph places data on it. */
+  isIn: flag,
+  usedBytes: number,
+  /** The commit latency, if it is far above that of the other disks. */
+  slowMs: optional(number),
+});
+
+export type CephCheck = Infer<typeof cephCheckSchema>;
+const cephCheckSchema = object({ code: text, severity: oneOf("warning", "error"), message: text });
+
 export const cephStatusSchema = objectSchema<CephStatus<string>>({
   problem: optional(text),
   quorum: list(text),
@@ -125,8 +122,8 @@ export const cephStatusSchema = objectSchema<CephStatus<string>>({
   usedBytes: number,
   groups: objectSchema<CephStatus["groups"]>({ total: wholeNumber, clean: wholeNumber, degraded: wholeNumber, inactive: wholeNumber }),
   recovery: nullable(objectSchema<NonNullable<CephStatus["recovery"]>>({ leftBytes: number, bytesPerSecond: number })),
-  disks: list(objectSchema<CephDiskStatus>({ id: text, isUp: flag, isIn: flag, usedBytes: number, slowMs: optional(number) })),
-  checks: list(objectSchema<CephCheck>({ code: text, severity: oneOf("warning", "error"), message: text })),
+  disks: list(cephDiskStatusSchema),
+  checks: list(cephCheckSchema),
   spareNodes: list(text),
   unsettled: optional(oneOf(true)),
 });

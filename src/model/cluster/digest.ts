@@ -1,23 +1,17 @@
 /** Hashes of the replicated tables at one index, to compare all replicas. */
-import { objectSchema, list, object, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, list, object, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 
 /**
  * An order-independent hash of a table: 128 bits of each row's SHA-256, summed in four 32-bit lanes. Accidental differences go undetected with a
  * probability of 2⁻¹²⁸. It does not resist deliberately crafted rows.
  */
-export interface TableDigest {
-  table: string;
-  rows: number;
-  hash: string;
-  /** The same, split by the first character of the key, to show where two tables differ. */
-  ranges: { first: string; rows: number; hash: string }[];
-}
-
-export const tableDigestSchema = objectSchema<TableDigest>({
+export type TableDigest = Infer<typeof tableDigestSchema>;
+export const tableDigestSchema = object({
   table: text,
   rows: wholeNumber,
   hash: text,
+  /** The same, split by the first character of the key, to show where two tables differ. */
   ranges: list(object({ first: text, rows: wholeNumber, hash: text })),
 });
 

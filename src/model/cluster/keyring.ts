@@ -2,31 +2,26 @@
  * Encryption of secrets in the replicated state (docs/design/access.md). Any node can seal a secret to the cluster's public key
  * (src/base/crypto/hpke.ts), but only voters have the private key.
  */
-import { objectSchema, optional, record, text } from "../../base/schema.ts";
+import { type Infer, object, optional, record, text } from "../../base/schema.ts";
 import type { Provider } from "../access/identity-provider.ts";
 import type { User } from "../access/user.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Fencing } from "../ha/fencing.ts";
 
-export interface Keyring {
-  /** What secrets are sealed to. */
-  publicKey: string;
-  /** The private key, sealed to each voter's own public key; by node id. */
-  copies: Record<string, KeyCopy>;
-  /** The private key, sealed to the operator's recovery key, if there is one. */
-  recovery?: KeyCopy;
-}
-
-export interface KeyCopy {
+export type KeyCopy = Infer<typeof keyCopySchema>;
+export const keyCopySchema = object({
   /** The key that this copy is sealed to. */
-  publicKey: string;
-  sealed: string;
-}
-
-export const keyCopySchema = objectSchema<KeyCopy>({ publicKey: text, sealed: text });
-export const keyringSchema = objectSchema<Keyring>({
   publicKey: text,
+  sealed: text,
+});
+
+export type Keyring = Infer<typeof keyringSchema>;
+export const keyringSchema = object({
+  /** What secrets are sealed to. */
+  publicKey: text,
+  /** The private key, sealed to each voter's own public key; by node id. */
   copies: record(keyCopySchema),
+  /** The private key, sealed to the operator's recovery key, if there is one. */
   recovery: optional(keyCopySchema),
 });
 

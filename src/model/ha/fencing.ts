@@ -1,31 +1,23 @@
 /** Power fencing configuration and progress. Stored apart from the node row, which is copied into histories and exports. */
-import { objectSchema, number, record, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, number, object, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
 import { formatDurationExact } from "../../base/units.ts";
 import type { Text } from "../messages/message.ts";
 import { parseSealed } from "../cluster/keyring.ts";
 
 /** A node's fence device, as configured by an operator. */
-export interface FenceDevice {
+export type FenceDevice = Infer<typeof fenceDeviceSchema>;
+export const fenceDeviceSchema = object({
   /** Unique among the node's devices. */
-  name: string;
-  /** All devices of a level must be off at the same time, such as two power supplies. If one of them is not, the next level is tried. */
-  level: number;
-  /** `redfish`, or a program that follows the contract of fence-agents, such as `fence_ipmilan`. */
-  agent: string;
-  options: Record<string, string>;
-  /** Sealed options (src/model/cluster/keyring.ts). They never appear in responses, logs, events or exports. */
-  secrets: Record<string, string>;
-  /** How long the device may take to report power off. */
-  timeoutMs: number;
-}
-
-export const fenceDeviceSchema = objectSchema<FenceDevice>({
   name: text,
+  /** All devices of a level must be off at the same time, such as two power supplies. If one of them is not, the next level is tried. */
   level: wholeNumber,
+  /** `redfish`, or a program that follows the contract of fence-agents, such as `fence_ipmilan`. */
   agent: text,
   options: record(text),
+  /** Sealed options (src/model/cluster/keyring.ts). They never appear in responses, logs, events or exports. */
   secrets: record(text),
+  /** How long the device may take to report power off. */
   timeoutMs: number,
 });
 

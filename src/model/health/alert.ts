@@ -1,5 +1,5 @@
 /** An alert is a finding that persists. Alerts and their deliveries are replicated, so a new leader continues where the old one stopped. */
-import { objectSchema, list, object, oneOf, optional, tagged, text } from "../../base/schema.ts";
+import { type Infer, list, object, objectSchema, oneOf, optional, tagged, text } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
 import { type Finding, findingKey } from "./doctor.ts";
 import { isValidName, NAME_RULE } from "../vm/validator.ts";
@@ -54,14 +54,11 @@ export interface Receiver {
   revision: number;
 }
 
-export type Delivery =
+export type Delivery = Infer<typeof deliverySchema>;
+export const deliverySchema = tagged("kind", {
   /** `host` is for display only. */
-  | { kind: "webhook"; host: string }
-  /** `server` is `smtp://user@host:port`, or `smtps:` for implicit TLS. */
-  | { kind: "mail"; server: string; from: string; to: string[] };
-
-export const deliverySchema = tagged<Delivery, "kind">("kind", {
   webhook: { host: text },
+  /** `server` is `smtp://user@host:port`, or `smtps:` for implicit TLS. */
   mail: { server: text, from: text, to: list(text) },
 });
 

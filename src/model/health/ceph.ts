@@ -19,22 +19,7 @@ import { checkFindings } from "./ceph-checks.ts";
 import type { Finding } from "./doctor.ts";
 import { formatProblemTitle } from "./titles.ts";
 
-export type StorageFindingCode =
-  | "storage-unavailable"
-  | "storage-stale"
-  | "storage-blocked"
-  | "storage-degraded"
-  | "storage-offline"
-  | "storage-disk-down"
-  | "storage-disk-slow"
-  | "storage-monitor"
-  | "storage-daemon"
-  | "storage-full"
-  | "storage-nearly-full"
-  | "storage-headroom"
-  | "storage-few-monitors"
-  | "storage-versions"
-  | "storage-check";
+type StorageFindingCode = Extract<Finding["code"], `storage-${string}`>;
 
 export interface StorageHealth {
   health: "forming" | "ok" | "warning" | "error" | "unknown";

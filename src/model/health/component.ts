@@ -31,14 +31,6 @@ export interface ControllerStatus {
   failure: { key: string; firstError: string; error: string; forMs: number } | null;
 }
 
-/** A failure that has lasted for minutes. */
-export interface ControllerFailure {
-  name: string;
-  /** Empty if the controller has only one. */
-  key: string;
-  error: string;
-}
-
 /** Null if the node does not need the controller. */
 export function assessController({ state, lastRun, failingKeys, failure }: ControllerStatus): ComponentHealth | null {
   if (state === "inactive") return null;

@@ -1,6 +1,7 @@
 /** Pure checks that compare what nodes have with what the state expects. Used by `roost doctor`. */
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
+import { findClaim } from "../ha/claim.ts";
 import { formatText } from "../messages/format.ts";
 import { groupNicsByMac } from "../network/mac.ts";
 import { isResponsive, isWebDownProblem, type Node, type PoolStatus } from "../node/node.ts";
@@ -18,9 +19,9 @@ import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
-import type { StorageFindingCode } from "./ceph.ts";
 import { describeNewerFile, heldTrashFindings } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
+import type { FindingCode } from "./titles.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -56,75 +57,6 @@ export interface Leftover {
   id: string;
   bytes: number;
 }
-
-export type FindingCode =
-  | "orphan-domain"
-  | "lost-domain"
-  | "orphan-registration"
-  | "orphan-volume"
-  | "newer-data"
-  | "held-trash"
-  | "lost-volume"
-  | "scratch-files"
-  | "stale-snapshots"
-  | "no-reflink"
-  | "broken-bitmap"
-  | "guest-quiesced"
-  | "cloud-tunnel"
-  | "detached-disk"
-  | "unreadable-disk"
-  | "unchecked"
-  | "vm-sigstop"
-  | "role-at-maximum"
-  | "role-unmeasured"
-  | "role-unplaced"
-  | "undo-fails"
-  | "job-waits"
-  | "ignored-setting"
-  | "retry-fails"
-  | "sessions"
-  | "pool"
-  | "pool-room"
-  | "disk-trouble"
-  | "pool-mount"
-  | "single-storage-node"
-  | "hypervisor"
-  | "keeper"
-  | "node-down"
-  | "no-guardian"
-  | "cpu-shares"
-  | "unhandled-error"
-  | "controller-failing"
-  | "web"
-  | "network"
-  | "vm-failed"
-  | "not-protected"
-  | "no-backup"
-  | "schedule-failed"
-  | "backup-overdue"
-  | "backup-unscheduled"
-  | "backup-incomplete"
-  | "backup-failed"
-  | "backup-damaged"
-  | "backup-store"
-  | "backup-test"
-  | "restore-failed"
-  | "replica"
-  | "edge"
-  | "not-serving"
-  | "degraded"
-  | "cloud"
-  | "cloud-devices"
-  | "cloud-missing"
-  | "cloud-strays"
-  | "clock"
-  | "same-mac"
-  | "certificate"
-  | "secrets"
-  | "key-unconfirmed"
-  | "no-recovery-key"
-  | "command"
-  | StorageFindingCode;
 
 export interface Finding {
   code: FindingCode;
@@ -322,7 +254,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   for (const { vmId, generation, name, state } of inspection.domains) {
     here.add(vmId);
     const vm = view.vms.get(vmId);
-    if (vm?.claim?.nodeId === nodeId && vm.claim.generation === generation) continue;
+    if (vm !== undefined && findClaim(vm, nodeId)?.generation === generation) continue;
     const whose =
       vm === undefined
         ? "does not belong to any VM"
@@ -352,7 +284,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
   }
   for (const { vmId, generation, phase } of inspection.registrations) {
     const vm = view.vms.get(vmId);
-    if (vm?.claim?.nodeId === nodeId && vm.claim.generation === generation) continue;
+    if (vm !== undefined && findClaim(vm, nodeId)?.generation === generation) continue;
     add(
       "orphan-registration",
       "error",

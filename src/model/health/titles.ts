@@ -4,12 +4,15 @@ import { type Message, msg } from "../messages/message.ts";
 import type { View } from "../view.ts";
 import type { Problem } from "./alert.ts";
 import { formatCheckTitle } from "./ceph-checks.ts";
-import type { FindingCode } from "./doctor.ts";
 
 /** Problems that only the alert service reports. */
 type AlertCode = "alarm" | "backup" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
 
-export interface TitleValues extends Pick<Problem, "subject" | "where"> {
+export type FindingCode = Exclude<keyof typeof TITLES, AlertCode>;
+
+export interface TitleValues {
+  subject: string;
+  where: string;
   /** The code of the problem. */
   problem: string;
   /** The name of the object concerned. */
@@ -17,7 +20,7 @@ export interface TitleValues extends Pick<Problem, "subject" | "where"> {
   isFenced: boolean;
 }
 
-const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => string>> = {
+const TITLES = {
   alarm: ({ subject }) => subject,
   backup: () => "The cluster state backup is overdue",
   "backup-damaged": () => "Backups are damaged",
@@ -107,7 +110,7 @@ const TITLES: Readonly<Record<FindingCode | AlertCode, (values: TitleValues) => 
   "vm-failed": ({ name }) => `VM ${name} failed`,
   "vm-sigstop": ({ name }) => `VM ${name} is frozen`,
   web: ({ where }) => `The web UI is down on ${where}`,
-};
+} satisfies Record<string, (values: TitleValues) => string>;
 
 /** A sentence without a final period, such as "Node n2 was fenced". An unknown code, from a newer node, falls back to the subject. */
 export function formatTitle(values: TitleValues): string {

@@ -1,6 +1,6 @@
 /** Firewalls restrict the traffic of VMs; a VM without one is unrestricted. Rules are stored as written (firewall-rule.ts). Pure. */
 import type { Violation } from "../../base/errors.ts";
-import { objectSchema, list, optional, record, text } from "../../base/schema.ts";
+import { type Infer, list, object, optional, record, text } from "../../base/schema.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { isValidName, NAME_RULE } from "../vm/validator.ts";
 import { validateLabels } from "../vm/validate.ts";
@@ -8,33 +8,21 @@ import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { coversService, getProtocolNumbers, parseFirewallRule } from "./firewall-rule.ts";
 
-export interface Firewall {
+export type Firewall = Infer<typeof firewallSchema>;
+export const firewallSchema = object({
   /** Also the row's key. */
-  name: string;
-  /** It applies only to this vdc's VMs. Absent: to those of all vdcs, and tenants can neither see nor change it. */
-  vdc?: string;
-  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. `*` stands for every name. */
-  vms: string[];
-  labels: Record<string, string>;
-  /** Inbound rules. */
-  allow: string[];
-  deny?: string[];
-  allowOutbound?: string[];
-  denyOutbound?: string[];
-  /** `allow` or `deny`, for traffic that no rule matches. Absent: inbound traffic is denied, and outbound traffic is allowed. */
-  defaultInbound?: string;
-  defaultOutbound?: string;
-}
-
-export const firewallSchema = objectSchema<Firewall>({
   name: text,
+  /** It applies only to this vdc's VMs. Absent: to those of all vdcs, and tenants can neither see nor change it. */
   vdc: optional(text),
+  /** Applies to VMs with these names, including future ones, and to VMs that have all the labels. `*` stands for every name. */
   vms: list(text),
   labels: record(text),
+  /** Inbound rules. */
   allow: list(text),
   deny: optional(list(text)),
   allowOutbound: optional(list(text)),
   denyOutbound: optional(list(text)),
+  /** `allow` or `deny`, for traffic that no rule matches. Absent: inbound traffic is denied, and outbound traffic is allowed. */
   defaultInbound: optional(text),
   defaultOutbound: optional(text),
 });

@@ -1,7 +1,6 @@
 /** The machines that guests must not reach by default. NAT gives a guest its node's address, which these machines trust. Pure. */
-import type { Node } from "../node/node.ts";
+import type { Node, PoolMount } from "../node/node.ts";
 import type { SettingKey } from "../settings.ts";
-import type { PoolMount } from "../pool/mount.ts";
 import type { View } from "../view.ts";
 import { listClusterIps } from "../edge/cluster-address.ts";
 import { parseIp } from "./ipv4.ts";

@@ -7,7 +7,7 @@
  * A network on a LAN has only the lease range. The gateway and the rest of the subnet are not managed by roost. If the LAN has its own
  * DHCP server, the network has no range either, and its NICs have no leases.
  */
-import { flag, objectSchema, list, optional, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, object, objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
@@ -59,23 +59,23 @@ export interface Network {
   revision: number;
 }
 
-export interface FixedAddress {
-  ip: string;
-  /** Absent: any. */
-  mac?: string;
-}
-
-/** An external network that the nodes reach through an existing host bridge. */
-export interface Lan {
-  bridge: string;
-  /** IEEE 802.1Q; absent: frames have no tag. */
-  vlan?: number;
-}
-
 /** The fields that the user provides. */
 export type NewNetwork = Omit<Network, "number" | "createdAtMs" | "revision">;
 
-export const fixedAddressSchema = objectSchema<FixedAddress>({ ip: text, mac: optional(text) });
+export type FixedAddress = Infer<typeof fixedAddressSchema>;
+export const fixedAddressSchema = object({
+  ip: text,
+  /** Absent: any. */
+  mac: optional(text),
+});
+
+/** An external network that the nodes reach through an existing host bridge. */
+export type Lan = Infer<typeof lanSchema>;
+const lanSchema = object({
+  bridge: text,
+  /** IEEE 802.1Q; absent: frames have no tag. */
+  vlan: optional(wholeNumber),
+});
 
 export const newNetworkSchema = objectSchema<NewNetwork>({
   id: text,
@@ -85,7 +85,7 @@ export const newNetworkSchema = objectSchema<NewNetwork>({
   prefix: wholeNumber,
   mtu: wholeNumber,
   fixed: optional(list(fixedAddressSchema)),
-  lan: optional(objectSchema<Lan>({ bridge: text, vlan: optional(wholeNumber) })),
+  lan: optional(lanSchema),
   gateway: optional(text),
   dns: optional(list(text)),
   routed: optional(flag),

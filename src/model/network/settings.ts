@@ -1,7 +1,7 @@
 /** The rules of the `network.*` settings. */
 import type { SettingRule } from "../setting-rule.ts";
 
-function defineAllowSetting(destination: string, example: string): SettingRule {
+function defineAllowSetting(destination: string, example: string): SettingRule & { kind: "rules" } {
   const about = `Connections that VMs may open to ${destination}, written as firewall rules such as ${example}. If empty, no connections are allowed.`;
   return { kind: "rules", initial: "", storedOnlyIfSet: true, about };
 }
@@ -33,4 +33,4 @@ export const NETWORK_SETTING_RULES = {
     about:
       "The addresses from which operators may take subnets for their networks. It must not be in use anywhere that the hosts or VMs need to reach.",
   },
-} satisfies Record<string, SettingRule>;
+} as const satisfies Record<string, SettingRule>;

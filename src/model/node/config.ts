@@ -10,31 +10,8 @@ import { parseMib } from "../../base/units.ts";
 import { HARDWARE_ID, isHardwareAddress } from "./host-hardware.ts";
 import { isDevicePath } from "../volume/host-disk.ts";
 
-export interface NodeConfig {
-  data: string;
-  name: string;
-  listen: string;
-  advertise: string;
-  zone: string;
-  labels: string;
-  driver: string;
-  driverProgram: string;
-  plugins: string;
-  libvirtUri: string;
-  guardian: string;
-  memory: string;
-  poolDirs: string;
-  hostDevices: string;
-  blockDevices: string;
-  webCertificate: string;
-  backupTo: string;
-  simulatedCpus: string;
-  raftTickMs: string;
-  logLevel: string;
-  logFormat: string;
-}
-
-export type ConfigKey = keyof NodeConfig;
+export type ConfigKey = keyof typeof CONFIG_RULES;
+export type NodeConfig = Record<ConfigKey, string>;
 
 export interface ConfigRule {
   flag: string;
@@ -61,7 +38,7 @@ export function parseMemoryOption(text: string): number | null {
   return parsed.ok && parsed.value > 0 ? parsed.value : null;
 }
 
-export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
+export const CONFIG_RULES = {
   data: {
     flag: "--data <dir>",
     env: "ROOST_DATA",
@@ -243,7 +220,7 @@ export const CONFIG_RULES: Record<ConfigKey, ConfigRule> = {
     about: "Log format. auto writes text to the systemd journal and JSON to files.",
     valid: oneOf("auto", "text", "json"),
   },
-};
+} satisfies Record<string, ConfigRule>;
 
 export const CONFIG_KEYS = Object.keys(CONFIG_RULES) as ConfigKey[];
 

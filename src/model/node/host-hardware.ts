@@ -1,5 +1,5 @@
 /** The PCI and USB devices of a host. */
-import { list, object, objectSchema, text } from "../../base/schema.ts";
+import { type Infer, list, object, text } from "../../base/schema.ts";
 import { formatList } from "../../base/text/words.ts";
 
 export interface HostHardware {
@@ -26,13 +26,12 @@ export function isHardwareAddress(word: string): boolean {
 }
 
 /** What one VM can get: a USB device, or the PCI devices of one IOMMU group, which the IOMMU cannot isolate from each other. */
-export interface DeviceGroup {
-  members: Pick<HostHardware, "address" | "id">[];
+export type DeviceGroup = Infer<typeof deviceGroupSchema>;
+export const deviceGroupSchema = object({
+  members: list(object({ address: text, id: text })),
   /** Why it cannot be passed through; empty if it can. */
-  problem: string;
-}
-
-export const deviceGroupSchema = objectSchema<DeviceGroup>({ members: list(object({ address: text, id: text })), problem: text });
+  problem: text,
+});
 
 /** Every report of the node includes all of them. */
 const MAX_GROUPS = 256;

@@ -1,13 +1,10 @@
 /** A machine in the cluster. */
-import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import type { ControllerFailure } from "../health/component.ts";
 import type { Message } from "../messages/message.ts";
-import { type NodeCeph, nodeCephSchema } from "../ceph/node-info.ts";
-import type { PoolMount } from "../pool/mount.ts";
-import type { Firmware } from "../vm/vm.ts";
-import { type DeviceGroup, deviceGroupSchema } from "./host-hardware.ts";
+import { nodeCephSchema } from "../ceph/node-info.ts";
+import { deviceGroupSchema } from "./host-hardware.ts";
 
 export type NodeState = "joining" | "ready" | "not-ready" | "disabled" | "draining" | "maintenance" | "unreachable" | "fenced" | "removed";
 
@@ -96,17 +93,13 @@ export interface Drain {
   restarting: string[];
 }
 
-export interface DrainBlock {
-  vmId: string;
-  name: string;
-  reasons: string[];
-}
-
 /** The state in a sentence: `not ready`, `in maintenance`. */
 export function formatNodeState(state: string): string {
   return state === "maintenance" ? "in maintenance" : state.replace("-", " ");
 }
-export const drainBlockSchema = objectSchema<DrainBlock>({ vmId: text, name: text, reasons: list(text) });
+
+export type DrainBlock = Infer<typeof drainBlockSchema>;
+export const drainBlockSchema = object({ vmId: text, name: text, reasons: list(text) });
 
 /** True if the node is sending heartbeats and can be called. */
 export function isResponsive(node: { readonly state: string }): boolean {
@@ -130,27 +123,6 @@ export function checkSafeToStop(nodes: Iterable<{ id: string; name: string; stat
   const away = voters.filter((node) => node !== own && !isResponsive(node)).map(({ name }) => name);
   if (voters.length - 1 - away.length > voters.length / 2) return null;
   return `${away.length} of ${voters.length} voters ${away.length === 1 ? "is" : "are"} unreachable (${formatList(away)}); stopping ${own.name} as well would break quorum and stop the HA-protected VMs on all nodes`;
-}
-
-export interface NodePlugin {
-  /** The program's file name. */
-  name: string;
-  version: string;
-  probe: boolean;
-  /** The URL schemes from which it imports images. */
-  schemes: string[];
-  /** Why its last run failed; empty if it succeeded. */
-  problem: string;
-}
-
-/** Why a responsive node cannot start VMs. */
-export interface NotReadyReason {
-  /** A short phrase, such as `libvirtd is not responding`. */
-  why: string;
-  /** The hypervisor daemon is not responding, so the states of its VMs are unknown. */
-  blind: boolean;
-  /** The host is shutting down, and its VMs should be live-migrated away. */
-  leaving?: true;
 }
 
 export interface Unreachability {
@@ -187,105 +159,6 @@ export function isWebDownProblem(problem: string): boolean {
   return problem.startsWith(WEB_DOWN_PREFIX);
 }
 
-/** What the agent discovered about its node. Each report replaces the previous one. */
-export interface NodeInfo {
-  bootId: string;
-  /** The feature level that the node supports. */
-  level: number;
-  version: string;
-  /** When the node's certificate expires, wall clock ms. */
-  certificateEndsMs?: number;
-  /** Fingerprints of the CAs that the node trusts and of its own issuer. */
-  cas?: { trusted: string[]; own: string };
-  /** The key to which the cluster's private key is sealed once this node votes. */
-  publicKey?: string;
-  driver: string;
-  hypervisor: string;
-  /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
-  maxSessions?: number | null;
-  /** Network devices that this node has drivers for. */
-  connections?: NodeConnection[];
-  /** The backup stores in directories that this node has checked. `problem` is empty if it can use the store. */
-  backupStores?: { storeId: string; problem: string }[];
-  arch: string;
-  hardwareAccelerated: boolean;
-  cpus: number;
-  cpuModel: string;
-  /** Absent if detection failed, which disables pinning on this node. */
-  cpuTopology?: CpuTopology;
-  /** Supported guest CPU models, sorted. If absent, any model is accepted. */
-  cpuModels?: string[];
-  /** Supported guest CPU features by libvirt name, sorted; absent if unknown. */
-  cpuFeatures?: string[];
-  /** The versioned PC machine types of its QEMU, sorted. Absent: not known. */
-  machineTypes?: string[];
-  /** Supported firmware besides BIOS, sorted. */
-  firmwares?: Firmware[];
-  /** VMs can have a TPM here. Absent: no. */
-  tpm?: true;
-  /** The PCI and USB devices that the node's configuration allows VMs to use. Absent: none. */
-  deviceGroups?: DeviceGroup[];
-  /** Why the CPU shares of its VMs are not enforced. Absent: they are, or no VM has one. */
-  cpuShareProblem?: string;
-  /** The message of an error that no code has handled since the agent started. */
-  unhandledError?: string;
-  failingControllers?: ControllerFailure[];
-  /** The block devices that VMs may use: the path in the node's option, and the kernel's name for it. */
-  blockDevices?: { path: string; device: string }[];
-  /** Unused memory, and how busy all CPUs were lately. Measured in coarse steps, so that there are few reports. */
-  freeMemoryMib?: number;
-  cpuUsedPercent?: number;
-  /** What the programs in the probes directory printed, by key, sorted. */
-  values?: Record<string, string>;
-  /** What the driver supports besides starting and stopping VMs, sorted. */
-  actions?: string[];
-  /** Why no VM can be started on the node; absent if VMs can be. The node's state follows from it. */
-  notReady?: NotReadyReason;
-  /** Short descriptions of problems with the node itself, such as a stuck disk. */
-  problems?: string[];
-  /** Ids of the VMs that could not be killed in time, causing the guardian to reset this host before its current boot. */
-  resetFor?: string[];
-  /** Probe errors, for display. */
-  probeProblems?: string[];
-  /** The probe and transfer plugins in the node's configuration. */
-  plugins?: NodePlugin[];
-  memoryMib: number;
-  /** Memory reserved for the host. */
-  reserveMib: number;
-  /** What resets the host when agent and keeper are both gone. If null, expiry proves nothing. */
-  guardian: string | null;
-  /** The node's driver runs VMs that its keeper cannot kill, so expiry proves nothing. */
-  keeperCannotKill?: true;
-  /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
-  watchdogMs?: number;
-  /** The node's maximum election timeout. */
-  electionMs?: number;
-  pools: PoolStatus[];
-  /** Absent if Ceph's daemons are not installed. */
-  ceph?: NodeCeph;
-  /** Bridges that VMs can attach to, including those of virtual networks. */
-  bridges: string[];
-  /** VMs that roost does not manage, sorted by id. Running ones use capacity. */
-  foreign?: UnmanagedVm[];
-  /** Virtual networks; absent: not reported. */
-  networks?: NetworkStatus[];
-  /** The kinds of edges that its programs and its keeper support. Absent: none. */
-  edgeKinds?: string[];
-  /** Its public key, new after each boot; absent: the node has no WireGuard. */
-  wireguardKey?: string;
-  /** The host's IPv4 addresses outside virtual networks, sorted. Guests may not connect to them. Absent: not reported. */
-  addresses?: string[];
-}
-
-/** A VM on the node's hypervisor that roost does not manage. */
-export interface UnmanagedVm {
-  id: string;
-  name: string;
-  isRunning: boolean;
-  memoryMib: number;
-  cpus: number;
-}
-
 /** The resources used by unmanaged VMs. */
 export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memoryMib: number; cpus: number } {
   const running = (info?.foreign ?? []).filter(({ isRunning }) => isRunning);
@@ -293,152 +166,207 @@ export function unmanagedUsage(info: Pick<NodeInfo, "foreign"> | null): { memory
   return { memoryMib: sum((vm) => vm.memoryMib), cpus: sum((vm) => vm.cpus) };
 }
 
-export interface NodeConnection {
-  pool: "device";
+export type NodeConnection = Infer<typeof nodeConnectionSchema>;
+const nodeConnectionSchema = object({
+  pool: oneOf("device"),
   /** For a device: its `DeviceKind`. */
-  name: string;
-  driver: string;
-  maxSessions: number | null;
-  vdcs: boolean;
-}
+  name: text,
+  driver: text,
+  maxSessions: nullable(wholeNumber),
+  vdcs: flag,
+});
+
+export type NumaNode = Infer<typeof numaNodeSchema>;
+const numaNodeSchema = object({
+  id: wholeNumber,
+  /** Ids of logical CPUs, core by core. Threads of one core are next to each other, so the first n CPUs use the fewest cores. */
+  cpus: list(wholeNumber),
+  memoryMib: number,
+});
 
 /** Logical CPUs, and where they are. Every CPU that a VM can get is in exactly one NUMA node. */
-export interface CpuTopology {
-  sockets: number;
-  coresPerSocket: number;
-  threadsPerCore: number;
+export type CpuTopology = Infer<typeof cpuTopologySchema>;
+const cpuTopologySchema = object({
+  sockets: wholeNumber,
+  coresPerSocket: wholeNumber,
+  threadsPerCore: wholeNumber,
   /** Sorted by id. A machine without NUMA counts as one NUMA node. */
-  numa: NumaNode[];
-}
+  numa: list(numaNodeSchema),
+});
 
-export interface NumaNode {
-  id: number;
-  /** Ids of logical CPUs, core by core. Threads of one core are next to each other, so the first n CPUs use the fewest cores. */
-  cpus: number[];
-  memoryMib: number;
-}
+/** A failure that has lasted for minutes. */
+export type ControllerFailure = Infer<typeof controllerFailureSchema>;
+const controllerFailureSchema = object({
+  name: text,
+  /** Empty if the controller has only one. */
+  key: text,
+  error: text,
+});
+
+/** Why a responsive node cannot start VMs. */
+export type NotReadyReason = Infer<typeof notReadyReasonSchema>;
+const notReadyReasonSchema = object({
+  /** A short phrase, such as `libvirtd is not responding`. */
+  why: text,
+  /** The hypervisor daemon is not responding, so the states of its VMs are unknown. */
+  blind: flag,
+  /** The host is shutting down, and its VMs should be live-migrated away. */
+  leaving: optional(oneOf(true)),
+});
+
+export type NodePlugin = Infer<typeof nodePluginSchema>;
+const nodePluginSchema = object({
+  /** The program's file name. */
+  name: text,
+  version: text,
+  probe: flag,
+  /** The URL schemes from which it imports images. */
+  schemes: list(text),
+  /** Why its last run failed; empty if it succeeded. */
+  problem: text,
+});
+
+/** The mount of a pool's directory on one node. */
+export type PoolMount = Infer<typeof poolMountSchema>;
+const poolMountSchema = object({
+  /** The kernel's name for it: `nfs4`, `ceph`, `xfs`. */
+  type: text,
+  /** What is mounted there: `san:/vms`. */
+  source: text,
+  /** The mount point: the pool's directory, or one above it. */
+  at: text,
+  /** Comma-separated mount options. */
+  options: text,
+  /** For NFSv4: how long the server holds an unresponsive client's locks. Absent if there is no lease or it is unknown. */
+  leaseMs: optional(number),
+});
 
 /** A pool as one node sees it. */
-export interface PoolStatus {
-  poolId: string;
-  available: boolean;
+export type PoolStatus = Infer<typeof poolStatusSchema>;
+const poolStatusSchema = object({
+  poolId: text,
+  available: flag,
   /** Why the pool is not available, for people; empty if it is. */
-  problem: string;
-  totalBytes: number;
-  freeBytes: number;
+  problem: text,
+  totalBytes: number,
+  freeBytes: number,
   /** The provisioned size of the pool's volumes. Absent if another node reports it, or if it is unknown. */
-  promisedBytes?: number;
+  promisedBytes: optional(number),
   /** The space that snapshots and templates take, including blocks that they share. Reported along with `promisedBytes`. */
-  snapshotBytes?: number;
+  snapshotBytes: optional(number),
   /** The space that scratch files and unfinished copies take. Absent: none. */
-  scratchBytes?: number;
+  scratchBytes: optional(number),
   /** Copies within the pool share blocks, and so take no time. Absent: not known. */
-  reflink?: boolean;
+  reflink: optional(flag),
   /** The identifiers of a SAN's LUN, as in `Pool.lunId`. */
-  lunId?: string;
+  lunId: optional(text),
   /** The file system of a shared pool, if detected. */
-  mount?: PoolMount;
-}
+  mount: optional(poolMountSchema),
+});
+
+/** A VM on the node's hypervisor that roost does not manage. */
+export type UnmanagedVm = Infer<typeof unmanagedVmSchema>;
+const unmanagedVmSchema = object({ id: text, name: text, isRunning: flag, memoryMib: wholeNumber, cpus: wholeNumber });
 
 /** A virtual network as one node sees it. */
-export interface NetworkStatus {
-  networkId: string;
+export type NetworkStatus = Infer<typeof networkStatusSchema>;
+const networkStatusSchema = object({
+  networkId: text,
   /** `outgoing`: the node cannot create bridges, so its VMs only have outbound connectivity. */
-  mode: "bridged" | "outgoing";
+  mode: oneOf("bridged", "outgoing"),
   /** Why the network is not working on this node; empty if it is. */
-  problem: string;
+  problem: text,
   /** The host's bridge is cut off from the network's LAN. */
-  isLinkDown?: true;
-}
+  isLinkDown: optional(oneOf(true)),
+});
 
-export const nodeInfoSchema = objectSchema<NodeInfo>({
+/** What the agent discovered about its node. Each report replaces the previous one. */
+export type NodeInfo = Infer<typeof nodeInfoSchema>;
+export const nodeInfoSchema = object({
   bootId: text,
+  /** The feature level that the node supports. */
   level: wholeNumber,
   version: text,
+  /** When the node's certificate expires, wall clock ms. */
   certificateEndsMs: optional(number),
+  /** Fingerprints of the CAs that the node trusts and of its own issuer. */
   cas: optional(object({ trusted: list(text), own: text })),
+  /** The key to which the cluster's private key is sealed once this node votes. */
   publicKey: optional(text),
   driver: text,
   hypervisor: text,
+  /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
   maxSessions: optional(nullable(wholeNumber)),
+  /** Network devices that this node has drivers for. */
+  connections: optional(list(nodeConnectionSchema)),
+  /** The backup stores in directories that this node has checked. `problem` is empty if it can use the store. */
   backupStores: optional(list(object({ storeId: text, problem: text }))),
-  connections: optional(
-    list(
-      objectSchema<NodeConnection>({
-        pool: oneOf("device"),
-        name: text,
-        driver: text,
-        maxSessions: nullable(wholeNumber),
-        vdcs: flag,
-      }),
-    ),
-  ),
   arch: text,
   hardwareAccelerated: flag,
   cpus: wholeNumber,
   cpuModel: text,
-  cpuTopology: optional(
-    objectSchema<CpuTopology>({
-      sockets: wholeNumber,
-      coresPerSocket: wholeNumber,
-      threadsPerCore: wholeNumber,
-      numa: list(objectSchema<NumaNode>({ id: wholeNumber, cpus: list(wholeNumber), memoryMib: number })),
-    }),
-  ),
+  /** Absent if detection failed, which disables pinning on this node. */
+  cpuTopology: optional(cpuTopologySchema),
+  /** Supported guest CPU models, sorted. If absent, any model is accepted. */
   cpuModels: optional(list(text)),
-  machineTypes: optional(list(text)),
+  /** Supported guest CPU features by libvirt name, sorted; absent if unknown. */
   cpuFeatures: optional(list(text)),
+  /** The versioned PC machine types of its QEMU, sorted. Absent: not known. */
+  machineTypes: optional(list(text)),
+  /** Supported firmware besides BIOS, sorted. */
   firmwares: optional(list(oneOf("uefi", "uefi-secure"))),
+  /** VMs can have a TPM here. Absent: no. */
   tpm: optional(oneOf(true)),
+  /** The PCI and USB devices that the node's configuration allows VMs to use. Absent: none. */
   deviceGroups: optional(list(deviceGroupSchema)),
+  /** Why the CPU shares of its VMs are not enforced. Absent: they are, or no VM has one. */
   cpuShareProblem: optional(text),
+  /** The message of an error that no code has handled since the agent started. */
   unhandledError: optional(text),
-  failingControllers: optional(list(objectSchema<ControllerFailure>({ name: text, key: text, error: text }))),
+  failingControllers: optional(list(controllerFailureSchema)),
+  /** The block devices that VMs may use: the path in the node's option, and the kernel's name for it. */
   blockDevices: optional(list(object({ path: text, device: text }))),
+  /** Unused memory, and how busy all CPUs were lately. Measured in coarse steps, so that there are few reports. */
   freeMemoryMib: optional(number),
   cpuUsedPercent: optional(number),
+  /** What the programs in the probes directory printed, by key, sorted. */
   values: optional(record(text)),
+  /** What the driver supports besides starting and stopping VMs, sorted. */
   actions: optional(list(text)),
-  notReady: optional(objectSchema<NotReadyReason>({ why: text, blind: flag, leaving: optional(oneOf(true)) })),
+  /** Why no VM can be started on the node; absent if VMs can be. The node's state follows from it. */
+  notReady: optional(notReadyReasonSchema),
+  /** Short descriptions of problems with the node itself, such as a stuck disk. */
   problems: optional(list(text)),
+  /** Ids of the VMs that could not be killed in time, causing the guardian to reset this host before its current boot. */
   resetFor: optional(list(text)),
+  /** Probe errors, for display. */
   probeProblems: optional(list(text)),
-  plugins: optional(list(objectSchema<NodePlugin>({ name: text, version: text, probe: flag, schemes: list(text), problem: text }))),
+  /** The probe and transfer plugins in the node's configuration. */
+  plugins: optional(list(nodePluginSchema)),
   memoryMib: number,
+  /** Memory reserved for the host. */
   reserveMib: number,
+  /** What resets the host when agent and keeper are both gone. If null, expiry proves nothing. */
   guardian: nullable(text),
+  /** The node's driver runs VMs that its keeper cannot kill, so expiry proves nothing. */
   keeperCannotKill: optional(oneOf(true)),
+  /** The time-out of the watchdog that its keeper uses; absent: it uses none. */
   watchdogMs: optional(number),
+  /** The node's maximum election timeout. */
   electionMs: optional(number),
-  pools: list(
-    objectSchema<PoolStatus>({
-      poolId: text,
-      available: flag,
-      problem: text,
-      totalBytes: number,
-      freeBytes: number,
-      promisedBytes: optional(number),
-      snapshotBytes: optional(number),
-      scratchBytes: optional(number),
-      reflink: optional(flag),
-      lunId: optional(text),
-      mount: optional(objectSchema<PoolMount>({ type: text, source: text, at: text, options: text, leaseMs: optional(number) })),
-    }),
-  ),
+  pools: list(poolStatusSchema),
+  /** Absent if Ceph's daemons are not installed. */
   ceph: optional(nodeCephSchema),
+  /** Bridges that VMs can attach to, including those of virtual networks. */
   bridges: list(text),
-  foreign: optional(list(objectSchema<UnmanagedVm>({ id: text, name: text, isRunning: flag, memoryMib: wholeNumber, cpus: wholeNumber }))),
+  /** VMs that roost does not manage, sorted by id. Running ones use capacity. */
+  foreign: optional(list(unmanagedVmSchema)),
+  /** Virtual networks; absent: not reported. */
+  networks: optional(list(networkStatusSchema)),
+  /** The kinds of edges that its programs and its keeper support. Absent: none. */
   edgeKinds: optional(list(text)),
+  /** Its public key, new after each boot; absent: the node has no WireGuard. */
   wireguardKey: optional(text),
+  /** The host's IPv4 addresses outside virtual networks, sorted. Guests may not connect to them. Absent: not reported. */
   addresses: optional(list(text)),
-  networks: optional(
-    list(
-      objectSchema<NetworkStatus>({
-        networkId: text,
-        mode: oneOf("bridged", "outgoing"),
-        problem: text,
-        isLinkDown: optional(oneOf(true)),
-      }),
-    ),
-  ),
 });

@@ -1,10 +1,10 @@
 /** Resource usage per node. Shared by the scheduler's filters and the applier's plan check, so they cannot disagree. */
 import { findClaim, listClaims } from "../ha/claim.ts";
 import { unmanagedUsage, type Node } from "../node/node.ts";
-import type { PinnedCpus } from "./cpu-pinning.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
 import { getVmSize, type Vm } from "../vm/vm.ts";
+import { type Infer, number, object, optional, readonlyList, text, wholeNumber } from "../../base/schema.ts";
 
 /** The resources that VMs use on one node. */
 export interface NodeUsage {
@@ -27,15 +27,24 @@ export interface Usage {
   totalCpus: number;
 }
 
+/** The CPUs dedicated to one VM. */
+export type PinnedCpus = Infer<typeof pinnedCpusSchema>;
+const pinnedCpusSchema = object({
+  cpus: readonlyList(wholeNumber),
+  /** Memory that the VM takes from the NUMA node of these CPUs, MiB; 0 if it did not ask for a single NUMA node. */
+  memoryMib: number,
+});
+
 /** Capacity that is allocated but not in the view yet. */
-export interface Reservation {
-  memoryMib: number;
-  cpus: number;
+export type Reservation = Infer<typeof reservationSchema>;
+export const reservationSchema = object({
+  memoryMib: number,
+  cpus: number,
   /** Its dedicated CPUs, if any. */
-  pinned?: readonly PinnedCpus[];
+  pinned: optional(readonlyList(pinnedCpusSchema)),
   /** Names of its host devices, once for each. */
-  hostDevices?: readonly string[];
-}
+  hostDevices: optional(readonlyList(text)),
+});
 
 /** Hard limits of a node. */
 export interface NodeLimits {

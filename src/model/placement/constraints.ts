@@ -10,7 +10,7 @@ import { checkRequirements, formatExpressionError } from "../expression/check.ts
 import { evaluateCondition, nodeValue } from "../expression/evaluate.ts";
 import { findClaim } from "../ha/claim.ts";
 import { isPcMachineType, requiredMachineType } from "../vm/machine-layout.ts";
-import { fits, getNodeLimits, nodeUsage, type Reservation, sumClaims, type Usage } from "./capacity.ts";
+import { fits, getNodeLimits, nodeUsage, type PinnedCpus, type Reservation, sumClaims, type Usage } from "./capacity.ts";
 import { formatNodeState, type Node, type NodeInfo } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
 import {
@@ -23,7 +23,7 @@ import {
   type Policy,
   satisfiesPolicy,
 } from "./policy.ts";
-import { checkPinnedCpus, chooseCpus, countFreeCpus, isPinned, listPinnedCpus, type PinnedCpus } from "./cpu-pinning.ts";
+import { checkPinnedCpus, chooseCpus, countFreeCpus, isPinned, listPinnedCpus } from "./cpu-pinning.ts";
 import { defaultSettings, resolveSettings, type Settings } from "../settings.ts";
 import { isOwnDisk } from "../volume/own-disk.ts";
 import type { View } from "../view.ts";

@@ -4,17 +4,10 @@
  */
 import { formatCount } from "../../base/text/words.ts";
 import { findClaim } from "../ha/claim.ts";
-import type { Reservation } from "./capacity.ts";
+import type { PinnedCpus, Reservation } from "./capacity.ts";
 import type { Node, NumaNode } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-
-/** The CPUs dedicated to one VM. */
-export interface PinnedCpus {
-  readonly cpus: readonly number[];
-  /** Memory that the VM takes from the NUMA node of these CPUs, MiB; 0 if it did not ask for a single NUMA node. */
-  readonly memoryMib: number;
-}
 
 export function isPinned(vm: Vm): boolean {
   return (vm.definition.cpuPinning ?? null) !== null;

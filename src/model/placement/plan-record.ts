@@ -4,7 +4,7 @@
  */
 import {
   flag,
-  objectSchema,
+  type Infer,
   nullable,
   number,
   object,
@@ -12,40 +12,12 @@ import {
   optional,
   readonlyList,
   record,
-  type Schema,
   text,
   tuple,
   wholeNumber,
 } from "../../base/schema.ts";
 import type { Message } from "../messages/message.ts";
-import type { PinnedCpus } from "./cpu-pinning.ts";
-
-/** Input and outcome of one plan. Node indexes point into `nodes`, VM indexes into `vms`. */
-export interface Certificate {
-  /** Raft index of the view on which the plan was made. */
-  readonly viewIndex: number;
-  readonly seed: string;
-  readonly kind: "start" | "recover" | "migrate";
-  readonly mode: "one-by-one" | "batch";
-  /** The scoring that the request asked for; null: that of the settings. */
-  readonly scoring: string | null;
-  /** VM ids in the order of the request. */
-  readonly vms: readonly string[];
-  /** In-flight capacity that was not in the view. */
-  readonly inFlight: readonly (readonly [nodeId: string, memoryMib: number, cpus: number, pinned?: readonly PinnedCpus[] | undefined])[];
-  /** Capacity reserved for failover: VM indexes, node ids and the reason. */
-  readonly reserve?: readonly (readonly [vms: readonly number[], nodes: readonly string[], why: string])[];
-  readonly method: string;
-  readonly proven: boolean;
-  /** Number of VMs placed by each method; null if it was not tried. */
-  readonly placed: { readonly balanced: number; readonly compact: number | null; readonly search: number | null };
-  readonly searchSteps: number;
-  readonly nodes: readonly string[];
-  /** In the order in which they were decided. */
-  readonly decisions: readonly CompactDecision[];
-  /** Hash of the plan's result: placements, reasons, method and proof. */
-  readonly digest: string;
-}
+import { reservationSchema } from "./capacity.ts";
 
 /** `node` is -1 for none. Scores have six significant digits; the lowest wins. `refused` counts nodes by reason code. */
 export type CompactDecision = readonly [
@@ -56,26 +28,31 @@ export type CompactDecision = readonly [
   top: readonly (readonly [node: number, score: number])[],
 ];
 
-const pinnedSchema = objectSchema<PinnedCpus>({ cpus: readonlyList(wholeNumber), memoryMib: number });
-// The compiler cannot derive the type of a tuple whose last element may be missing.
-const reservationSchema = tuple(text, number, number, optional(nullable(readonlyList(pinnedSchema)))) as unknown as Schema<
-  Certificate["inFlight"][number]
->;
-export const certificateSchema = objectSchema<Certificate>({
+/** Input and outcome of one plan. Node indexes point into `nodes`, VM indexes into `vms`. */
+export type Certificate = Infer<typeof certificateSchema>;
+export const certificateSchema = object({
+  /** Raft index of the view on which the plan was made. */
   viewIndex: wholeNumber,
   seed: text,
   kind: oneOf("start", "recover", "migrate"),
   mode: oneOf("one-by-one", "batch"),
+  /** The scoring that the request asked for; null: that of the settings. */
   scoring: nullable(text),
+  /** VM ids in the order of the request. */
   vms: readonlyList(text),
-  inFlight: readonlyList(reservationSchema),
+  /** In-flight capacity that was not in the view, by node id. */
+  inFlight: readonlyList(tuple(text, reservationSchema)),
+  /** Capacity reserved for failover: VM indexes, node ids and the reason. */
   reserve: optional(readonlyList(tuple(readonlyList(wholeNumber), readonlyList(text), text))),
   method: text,
   proven: flag,
+  /** Number of VMs placed by each method; null if it was not tried. */
   placed: object({ balanced: wholeNumber, compact: nullable(wholeNumber), search: nullable(wholeNumber) }),
   searchSteps: wholeNumber,
   nodes: readonlyList(text),
+  /** `CompactDecision`s, in the order in which they were decided. */
   decisions: readonlyList(tuple(wholeNumber, wholeNumber, nullable(number), record(wholeNumber), readonlyList(tuple(wholeNumber, number)))),
+  /** Hash of the plan's result: placements, reasons, method and proof. */
   digest: text,
 });
 

@@ -1,5 +1,5 @@
 /** Placement policies. A `must` excludes nodes that passed the hard checks; a `prefer` only ranks them. */
-import { flag, objectSchema, list, number, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
+import { flag, type Infer, list, number, objectSchema, oneOf, optional, record, tagged, text } from "../../base/schema.ts";
 import { listClaims } from "../ha/claim.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
@@ -21,20 +21,18 @@ export interface Policy {
   revision: number;
 }
 
-/** Nodes or zones, never both. A zone is given by its name, or by its role in an active-active pair. */
-export type PolicyTarget =
-  | {
-      kind: "nodes";
-      nodeIds: string[];
-      /** Nodes with all these labels, too; absent or empty: none by label. */ labels?: Record<string, string>;
-    }
-  | { kind: "zones"; zones: string[] }
-  | { kind: "vms"; rule: "same-node" | "different-nodes" };
-
 /** Role of a zone in an active-active pair. */
 export type ZoneRole = "primary" | "secondary";
 
 export const zoneRoleSchema = oneOf("primary", "secondary");
+
+/** Nodes or zones, never both. A zone is given by its name, or by its role in an active-active pair. */
+export type PolicyTarget = Infer<typeof policyTargetSchema>;
+const policyTargetSchema = tagged("kind", {
+  nodes: { nodeIds: list(text), labels: optional(record(text)) },
+  zones: { zones: list(text) },
+  vms: { rule: oneOf("same-node", "different-nodes") },
+});
 
 export const newPolicySchema = objectSchema<Omit<Policy, "revision">>({
   id: text,
@@ -43,11 +41,7 @@ export const newPolicySchema = objectSchema<Omit<Policy, "revision">>({
   memberLabels: optional(record(text)),
   strength: oneOf("must", "must-not", "prefer", "prefer-not"),
   weight: number,
-  target: tagged<PolicyTarget, "kind">("kind", {
-    nodes: { nodeIds: list(text), labels: optional(record(text)) },
-    zones: { zones: list(text) },
-    vms: { rule: oneOf("same-node", "different-nodes") },
-  }),
+  target: policyTargetSchema,
   enabled: flag,
 });
 

@@ -5,21 +5,8 @@ import { parsePoolName } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { listNodes } from "../node/choose.ts";
+import type { PoolMount } from "../node/node.ts";
 import type { Pool } from "./pool.ts";
-
-/** The mount of a pool's directory on one node. */
-export interface PoolMount {
-  /** The kernel's name for it: `nfs4`, `ceph`, `xfs`. */
-  type: string;
-  /** What is mounted there: `san:/vms`. */
-  source: string;
-  /** The mount point: the pool's directory, or one above it. */
-  at: string;
-  /** Comma-separated mount options. */
-  options: string;
-  /** For NFSv4: how long the server holds an unresponsive client's locks. Absent if there is no lease or it is unknown. */
-  leaseMs?: number;
-}
 
 export interface MountFinding {
   severity: "error" | "warning";

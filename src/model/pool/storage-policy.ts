@@ -1,16 +1,8 @@
 /** How a volume is stored, in pools that offer a choice. An absent field means the pool's default. */
 import type { Violation } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import { list, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, list, object, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { View } from "../view.ts";
-
-export interface StoragePolicy {
-  replicas?: number;
-  /** All of its space is allocated when it is created, and is never released. */
-  thick?: true;
-  /** Sorted. Its replicas are stored only in these zones, and are spread over them as evenly as possible. */
-  zones?: string[];
-}
 
 /** The Ceph pool of the cluster storage. It has all RBD metadata, and the data of volumes with the default policy. */
 export const CEPH_POOL = "roost";
@@ -20,9 +12,12 @@ const MAX_REPLICAS = 5;
 /** Each takes placement groups, and so memory on every disk's daemon. */
 const MAX_DATA_POOLS = 8;
 
-export const storagePolicySchema = objectSchema<StoragePolicy>({
+export type StoragePolicy = Infer<typeof storagePolicySchema>;
+export const storagePolicySchema = object({
   replicas: optional(wholeNumber),
+  /** All of its space is allocated when it is created, and is never released. */
   thick: optional(oneOf(true)),
+  /** Sorted. Its replicas are stored only in these zones, and are spread over them as evenly as possible. */
   zones: optional(list(text)),
 });
 

@@ -72,7 +72,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
   schema: objectSchema<BackupStoreSpec>({
     id: text,
     name: text,
-    address: tagged<StoreAddress, "kind">("kind", {
+    address: tagged("kind", {
       dir: { path: text },
       s3: { endpoint: text, region: text, bucket: text, prefix: text, accessKeyId: text },
     }),

@@ -2,21 +2,14 @@
  * A service is a group of VMs that is deployed, scaled and updated as one (docs/design/services.md). It has no state machine: the leader
  * compares the members that each role should have with those that it has. Pure.
  */
-import { list, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, list, number, object, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { Text } from "../messages/message.ts";
 import type { View } from "../view.ts";
-import { type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
+import { type Vm, vmDefinitionSchema } from "../vm/vm.ts";
 
 export const SERVICE_LIMITS = { services: 200, roles: 16, members: 500, scalings: 20 } as const;
 /** For each vdc but the default one. No quota counts a service without members, and one tenant must not use up the cluster's limits. */
 export const TENANT_LIMITS = { services: 50, placementRules: 100 } as const;
-
-export interface ServiceSpec {
-  id: string;
-  name: string;
-  vdc: string;
-  roles: Role[];
-}
 
 export interface Service extends ServiceSpec {
   /** `deleted`: the row goes once its members are gone. */
@@ -39,32 +32,6 @@ export interface Service extends ServiceSpec {
   revision?: number;
 }
 
-export interface Role {
-  name: string;
-  /** What each member is created from. Its name and addresses are filled in for each one. */
-  definition: VmDefinition;
-  /** A hash of `definition`. A member with another one is outdated. */
-  digest: string;
-  /** The name of the template that `definition` was derived from. */
-  template?: string;
-  /** Both are the same for a fixed count. */
-  min: number;
-  max: number;
-  /** Its definition has only a count, so a user who scales it moves both bounds. */
-  hasNoRange?: true;
-  /** Roles that must be ready before this one starts. */
-  after: string[];
-  /** Absent: a member is ready once it is running. */
-  ready?: ReadinessCheck;
-  /** Absent: a member that is being removed only has to leave the load balancer. */
-  drain?: DrainCheck;
-  /** Absent: the count changes only on request. */
-  autoscale?: Autoscale;
-  /** Rows that the service owns. */
-  loadBalancerId?: string;
-  policyIds: string[];
-}
-
 /** Something that roost asks a member over its virtual network, so that the guest needs no agent. */
 export interface GuestEndpoint {
   port: number;
@@ -83,18 +50,6 @@ export interface DrainCheck extends GuestEndpoint {
   timeoutMs: number;
 }
 
-/** The role gets the highest count that any of these asks for. */
-export interface Autoscale {
-  /** The CPU load per member to aim for, in percent of its vCPUs. */
-  cpuPercent?: number;
-  /** The load balancer sessions per member to aim for. */
-  sessions?: number;
-  /** A number that the members of `role` serve. Their sum divided by `target` is the count. */
-  metric?: GuestEndpoint & { role: string; target: number };
-  /** The role shrinks only to the highest demand of this period. */
-  windowMs: number;
-}
-
 /** One change of a role's count. */
 export interface Scaling {
   atMs: number;
@@ -108,15 +63,6 @@ export interface Scaling {
 }
 
 export type ScalingProblem = "at-maximum" | "no-measurements";
-
-export interface Demand {
-  signal: "cpu" | "sessions" | "metric";
-  /** The sum over the members that reported it, in the unit of `target`. */
-  load: number;
-  target: number;
-  reporting: number;
-  count: number;
-}
 
 /** What the row of a member knows about its service. */
 export interface Membership {
@@ -137,33 +83,53 @@ export interface Membership {
 const endpoint = { port: wholeNumber, path: text };
 const check = objectSchema<ReadinessCheck>({ ...endpoint, timeoutMs: wholeNumber });
 
-const autoscale = objectSchema<Autoscale>({
+/** The role gets the highest count that any of these asks for. */
+export type Autoscale = Infer<typeof autoscale>;
+const autoscale = object({
+  /** The CPU load per member to aim for, in percent of its vCPUs. */
   cpuPercent: optional(number),
+  /** The load balancer sessions per member to aim for. */
   sessions: optional(number),
-  metric: optional(objectSchema<NonNullable<Autoscale["metric"]>>({ ...endpoint, role: text, target: number })),
+  /** A number that the members of `role` serve. Their sum divided by `target` is the count. */
+  metric: optional(object({ ...endpoint, role: text, target: number })),
+  /** The role shrinks only to the highest demand of this period. */
   windowMs: wholeNumber,
 });
 
-const role = objectSchema<Role>({
+export type Role = Infer<typeof role>;
+const role = object({
   name: text,
+  /** What each member is created from. Its name and addresses are filled in for each one. */
   definition: vmDefinitionSchema,
+  /** A hash of `definition`. A member with another one is outdated. */
   digest: text,
+  /** The name of the template that `definition` was derived from. */
   template: optional(text),
+  /** Both are the same for a fixed count. */
   min: wholeNumber,
   max: wholeNumber,
+  /** Its definition has only a count, so a user who scales it moves both bounds. */
   hasNoRange: optional(oneOf(true)),
+  /** Roles that must be ready before this one starts. */
   after: list(text),
+  /** Absent: a member is ready once it is running. */
   ready: optional(check),
+  /** Absent: a member that is being removed only has to leave the load balancer. */
   drain: optional(check),
+  /** Absent: the count changes only on request. */
   autoscale: optional(autoscale),
+  /** Rows that the service owns. */
   loadBalancerId: optional(text),
   policyIds: list(text),
 });
 
-export const serviceSpecSchema = objectSchema<ServiceSpec>({ id: text, name: text, vdc: text, roles: list(role) });
+export type ServiceSpec = Infer<typeof serviceSpecSchema>;
+export const serviceSpecSchema = object({ id: text, name: text, vdc: text, roles: list(role) });
 
-export const demandSchema = objectSchema<Demand>({
+export type Demand = Infer<typeof demandSchema>;
+export const demandSchema = object({
   signal: oneOf("cpu", "sessions", "metric"),
+  /** The sum over the members that reported it, in the unit of `target`. */
   load: number,
   target: number,
   reporting: wholeNumber,

@@ -1,5 +1,5 @@
 /** The VM state machine, from which docs/explanation/lifecycle.md is generated. Appliers reject any transition that is not listed here. */
-import { oneOf, type Schema } from "../../base/schema.ts";
+import { type Infer, oneOf } from "../../base/schema.ts";
 import { isMessage } from "../messages/message.ts";
 import type { Vm, VmState } from "./vm.ts";
 
@@ -29,19 +29,8 @@ export function canTransition(from: VmState, to: VmState): boolean {
 }
 
 /** The actions that a user can request. */
-export type VmAction =
-  | "start"
-  | "shutdown"
-  | "force-shutdown"
-  | "delete"
-  | "deploy"
-  | "pause"
-  | "unpause"
-  /** The guest is asked to reboot; `force-restart` resets it. */
-  | "restart"
-  | "force-restart";
-
-export const vmActionSchema: Schema<VmAction> = oneOf(
+export type VmAction = Infer<typeof vmActionSchema>;
+export const vmActionSchema = oneOf(
   "start",
   "shutdown",
   "force-shutdown",
@@ -49,6 +38,7 @@ export const vmActionSchema: Schema<VmAction> = oneOf(
   "deploy",
   "pause",
   "unpause",
+  // The guest is asked to reboot; `force-restart` resets it.
   "restart",
   "force-restart",
 );

@@ -1,24 +1,18 @@
 /** The virtual machine model that a guest sees: its versioned machine type, its PCI addresses and its CPU topology. */
-import { objectSchema, list, text } from "../../base/schema.ts";
+import { type Infer, list, object, text } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "./vm.ts";
 
+export type PciAssignment = Infer<typeof pciAssignmentSchema>;
+const pciAssignmentSchema = object({ device: text, address: text });
+
 /** What the hypervisor assigned when the VM last ran. The next start reuses it, because guests name NICs and disks after their PCI addresses. */
-export interface MachineLayout {
+export type MachineLayout = Infer<typeof machineLayoutSchema>;
+export const machineLayoutSchema = object({
   /** Such as `pc-i440fx-7.2`. */
-  machineType: string;
-  /** `device` is the driver's own name for it. `address` is `BUS:SLOT.FUNCTION` in hexadecimal, as lspci prints it. */
-  addresses: PciAssignment[];
-}
-
-export interface PciAssignment {
-  device: string;
-  address: string;
-}
-
-export const machineLayoutSchema = objectSchema<MachineLayout>({
   machineType: text,
-  addresses: list(objectSchema<PciAssignment>({ device: text, address: text })),
+  /** `device` is the driver's own name for it. `address` is `BUS:SLOT.FUNCTION` in hexadecimal, as lspci prints it. */
+  addresses: list(pciAssignmentSchema),
 });
 
 /** As a definition's machine type: the newest one that every node has, chosen again at every start. */

@@ -1,18 +1,17 @@
 /**
  * Guests that the hypervisor paused after a disk I/O error. No data is lost: on resume, the failed request is retried. Pure.
  */
-import { objectSchema, list, oneOf, text } from "../../base/schema.ts";
+import { type Infer, list, object, oneOf, text } from "../../base/schema.ts";
 import { type Message, msg } from "../messages/message.ts";
 import type { Vm } from "../vm/vm.ts";
 
-export interface DiskIoError {
+export type DiskIoError = Infer<typeof diskIoErrorSchema>;
+export const diskIoErrorSchema = object({
   /** `io-error` is anything other than a full pool. */
-  cause: "no-space" | "io-error";
+  cause: oneOf("no-space", "io-error"),
   /** Disk targets; empty if the hypervisor did not report them. */
-  disks: string[];
-}
-
-export const diskIoErrorSchema = objectSchema<DiskIoError>({ cause: oneOf("no-space", "io-error"), disks: list(text) });
+  disks: list(text),
+});
 
 const INITIAL_DELAY_MS = 5_000;
 /** A resume counts as failed if the guest is paused again within this time. */

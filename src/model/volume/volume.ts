@@ -308,5 +308,5 @@ export function listVmsWithTrashed({ vms, trash }: Pick<View, "vms" | "trash">):
 
 /** Nodes that reach the volume's pool now, in order of their peer ids. */
 export function listNodesWithPool(nodes: Iterable<Node>, pool: Pool): string[] {
-  return listNodes(nodes, { state: "ready", poolIds: [pool.id] }).map(({ id }) => id);
+  return listNodes(nodes, { state: "ready", role: "host", poolIds: [pool.id] }).map(({ id }) => id);
 }

@@ -1,4 +1,5 @@
 /** Maps a field path such as `vms[3].ram` to a line and column, in both plan file formats. Used only for error messages. */
+import { isMap, isNode, isScalar, isSeq, LineCounter, parseDocument } from "yaml";
 
 export interface TextPosition {
   line: number;
@@ -10,78 +11,22 @@ function splitPath(path: string): (string | number)[] {
   return [...path.matchAll(/\[(\d+)\]|([^.[\]]+)/g)].map(([, index, name]) => (index === undefined ? (name ?? "") : Number(index)));
 }
 
-/** The position of a value in valid JSON, or of its nearest ancestor if it is missing. */
-export function locateInJson(text: string, path: string): TextPosition {
-  let at = skipBlank(text, 0);
-  for (const step of splitPath(path)) {
-    const next = typeof step === "number" ? findElement(text, at, step) : findMember(text, at, step);
-    if (next === null) break;
-    at = next;
-  }
-  return toPosition(text, at);
-}
-
-function toPosition(text: string, at: number): TextPosition {
-  const before = text.slice(0, at);
-  return { line: before.split("\n").length, column: at - before.lastIndexOf("\n") };
-}
-
-/** The beginning of the member's key, so that an unknown key is shown. If more of the path follows, the search continues in its value. */
-function findMember(text: string, from: number, name: string): number | null {
-  let at = text[from] === '"' ? valueAfterKey(text, from) : from;
-  if (text[at] !== "{") return null;
-  for (at = skipBlank(text, at + 1); text[at] === '"'; at = skipBlank(text, at + 1)) {
-    const key = JSON.parse(text.slice(at, endOfString(text, at))) as string;
-    if (key === name) return at;
-    at = skipBlank(text, endOfValue(text, valueAfterKey(text, at)));
-    if (text[at] !== ",") return null;
-  }
-  return null;
-}
-
-function findElement(text: string, from: number, index: number): number | null {
-  let at = text[from] === '"' ? valueAfterKey(text, from) : from;
-  if (text[at] !== "[") return null;
-  at = skipBlank(text, at + 1);
-  for (let i = 0; text[at] !== "]"; i++) {
-    if (i === index) return at;
-    at = skipBlank(text, endOfValue(text, at));
-    if (text[at] !== ",") return null;
-    at = skipBlank(text, at + 1);
-  }
-  return null;
-}
-
-function valueAfterKey(text: string, key: number): number {
-  const colon = skipBlank(text, endOfString(text, key));
-  return text[colon] === ":" ? skipBlank(text, colon + 1) : key;
-}
-
-function skipBlank(text: string, from: number): number {
-  let at = from;
-  while (at < text.length && " \t\r\n\uFEFF".includes(text[at]!)) at++;
-  return at;
-}
-
-function endOfString(text: string, from: number): number {
-  let at = from + 1;
-  while (at < text.length && text[at] !== '"') at += text[at] === "\\" ? 2 : 1;
-  return at + 1;
-}
-
-function endOfValue(text: string, from: number): number {
-  if (text[from] === '"') return endOfString(text, from);
-  let depth = 0;
-  for (let at = from; at < text.length; at++) {
-    const char = text[at]!;
-    if (char === '"') at = endOfString(text, at) - 1;
-    else if (char === "{" || char === "[") depth++;
-    else if ((char === "}" || char === "]" || char === ",") && depth === 0) return at;
-    else if (char === "}" || char === "]") {
-      if (--depth === 0) return at + 1;
+/** The position of a value in valid JSON, or of its nearest ancestor if it is missing. For a member it is that of its key, which may be the error. */
+export function createJsonLocator(text: string): (path: string) => TextPosition {
+  const lineCounter = new LineCounter();
+  // JSON is YAML, and this parser records positions.
+  const { contents } = parseDocument(text, { lineCounter, uniqueKeys: false });
+  return (path) => {
+    let [node, offset]: [unknown, number] = [contents, contents?.range[0] ?? 0];
+    for (const step of splitPath(path)) {
+      const member = isMap(node) ? node.items.find(({ key }) => isScalar(key) && key.value === step) : undefined;
+      const start = isSeq(node) ? node.get(step, true) : member?.key;
+      if (!isNode(start)) break;
+      [node, offset] = [member?.value ?? start, start.range![0]];
     }
-  }
-  return text.length;
+    const { line, col } = lineCounter.linePos(offset);
+    return { line, column: col };
+  };
 }
 
 const LISTS: Readonly<Record<string, string>> = { nodes: "node", vms: "vm", policies: "policy", zones: "zone", settings: "setting" };

@@ -1,6 +1,6 @@
 /** Parses and validates plan files. Each error has a line and column. */
 import { asRoostError, RoostError } from "../../base/errors.ts";
-import { locateInJson, locateInText } from "./error-position.ts";
+import { createJsonLocator, locateInText } from "./error-position.ts";
 import { parsePlanCluster, parsePlanRequest, type PlanCluster, type PlanFileRequest } from "./schema.ts";
 import { isJson, parseClusterText, parseRequestText } from "./text-format.ts";
 
@@ -24,8 +24,9 @@ function withPositions<T>(text: string, check: () => T): T {
     const { fault, hint } = asRoostError(thrown);
     if (fault.kind !== "invalid") throw thrown;
     const more = fault.violations.length - MAX_VIOLATIONS;
+    const locate = isJson(text) ? createJsonLocator(text) : (field: string) => locateInText(text, field);
     const violations = fault.violations.slice(0, MAX_VIOLATIONS).map(({ field, message }) => {
-      const { line, column } = isJson(text) ? locateInJson(text, field) : locateInText(text, field);
+      const { line, column } = locate(field);
       return { field: `${line}:${column} ${field}`.trimEnd(), message };
     });
     if (more > 0) violations.push({ field: "", message: `and ${more} more` });

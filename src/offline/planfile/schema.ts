@@ -147,6 +147,9 @@ const REQUEST = {
   seed: { is: "text" },
 } as const satisfies Fields;
 
+/** A key has the same type wherever it appears. */
+export const FIELD_RULES: Fields = { ...NODE, ...VM, ...POLICY, ...ZONE, ...SETTINGS };
+
 export type PlanNode = Row<typeof NODE>;
 export type PlanVm = Row<typeof VM>;
 export type PlanPolicy = Row<typeof POLICY> & { vms: string[] };

@@ -12,21 +12,8 @@
  */
 import { RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { parseMib } from "../../base/units.ts";
+import { FIELD_RULES } from "./schema.ts";
 
-const NUMBER_KEYS = new Set(["cpus", "cpuShare", "memoryRatio", "cpuRatio", "priority", "weight", "numa", "threadsPerCore"]);
-const LIST_KEYS = new Set([
-  "vms",
-  "nodes",
-  "zones",
-  "bridges",
-  "pools",
-  "localPools",
-  "cpuModels",
-  "cpuFeatures",
-  "firmwares",
-  "hostDevices",
-]);
-const BOOLEAN_KEYS = new Set(["enabled", "hold", "ha", "guardian", "accelerated"]);
 /** `label.disk=ssd`: one entry of an object a word. */
 const MAP_KEYS: Readonly<Record<string, string>> = { label: "labels", value: "values", vmLabel: "vmLabels", nodeLabel: "nodeLabels" };
 const KEY_ALIASES: Readonly<Record<string, string>> = { memory: "memoryMib", reserve: "reserveMib" };
@@ -113,15 +100,16 @@ function parsePairs(words: readonly string[], reportError: (message: string) => 
       const parsed = parseMib(value);
       if (parsed.ok) found[name] = parsed.value;
       else reportError(`${key}: expected ${parsed.expected}, not ${JSON.stringify(value)}`);
-    } else if (NUMBER_KEYS.has(name)) found[name] = value === "" ? Number.NaN : Number(value);
-    else if (LIST_KEYS.has(name)) found[name] = value.split(",").filter((entry) => entry !== "");
-    else if (name === "pinned")
-      found[name] = value
-        .split(",")
-        .filter((entry) => entry !== "")
-        .map(Number);
-    else if (BOOLEAN_KEYS.has(name)) found[name] = value === "true" ? true : value === "false" ? false : value;
-    else found[name] = value;
+    } else found[name] = parseValue(value, FIELD_RULES[name]?.is);
   }
   return found;
+}
+
+/** What does not fit its type stays text, for the validation to report. */
+function parseValue(text: string, type: (typeof FIELD_RULES)[string]["is"] | undefined): unknown {
+  const entries = text.split(",").filter((entry) => entry !== "");
+  if (type === "number" || type === "whole") return text === "" ? Number.NaN : Number(text);
+  if (type === "names") return entries;
+  if (type === "cpus") return entries.map(Number);
+  return type === "boolean" && (text === "true" || text === "false") ? text === "true" : text;
 }

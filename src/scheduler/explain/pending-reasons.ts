@@ -1,6 +1,5 @@
 /** Finds out why VMs stay pending. The whole filter chain is asked for every node, with the plan's placements made. */
-import { computeUsage, fits, nodeUsage, type Reservation } from "../../model/placement/capacity.ts";
-import type { PinnedCpus } from "../../model/placement/cpu-pinning.ts";
+import { computeUsage, fits, nodeUsage, type PinnedCpus, type Reservation } from "../../model/placement/capacity.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { Rejection } from "../../model/placement/constraints.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";

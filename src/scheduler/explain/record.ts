@@ -84,9 +84,7 @@ export function toCertificate(plan: Plan, request: PlanRequest): Certificate {
     mode: request.mode,
     scoring: request.scoring,
     vms: [...request.vms],
-    inFlight: [...(request.inFlight ?? [])].map(([nodeId, { memoryMib, cpus, pinned }]) =>
-      (pinned ?? []).length === 0 ? ([nodeId, memoryMib, cpus] as const) : ([nodeId, memoryMib, cpus, pinned] as const),
-    ),
+    inFlight: [...(request.inFlight ?? [])],
     ...(request.reserve === undefined || request.reserve.length === 0
       ? {}
       : { reserve: request.reserve.map(({ vms, nodes: at, why }) => [vms.map((id) => numberOfVm.get(id) ?? -1), at, why] as const) }),

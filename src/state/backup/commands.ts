@@ -1,35 +1,31 @@
 /** Commands for VM backups, their stores and their schedules. */
-import { flag, list, nullable, number, object, oneOf, optional, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, nullable, number, object, oneOf, optional, tagged, text, wholeNumber } from "../../base/schema.ts";
 import { indexEntryFields } from "../../model/backup/backup.ts";
 import { RUN_KINDS } from "../../model/backup/schedule.ts";
 import { command } from "../define-command.ts";
 import { vmConfigSchema } from "../../model/snapshot/snapshot.ts";
 
-const BY_USER = { level: 5 };
 const BY_LEADER = { byLeader: true };
 const newBackup = { vmId: text, backupId: text };
 
 export const VM_BACKUP_COMMANDS = {
-  "vm-backup.create": command({ ...newBackup, storeId: text, description: text }, BY_USER),
-  "vm-backup.delete": command({ backupIds: list(text) }, BY_USER),
+  "vm-backup.create": command({ ...newBackup, storeId: text, description: text }),
+  "vm-backup.delete": command({ backupIds: list(text) }),
   /** Without `backupIds`: all backups in the store. */
-  "vm-backup.verify": command({ storeId: text, backupIds: optional(list(text)) }, BY_USER),
+  "vm-backup.verify": command({ storeId: text, backupIds: optional(list(text)) }),
   /** What a store's task has found or done so far, from the node that runs it. There may be too much for the job's result. */
-  "vm-backup.index": command(
-    {
-      taskId: text,
-      attempt: wholeNumber,
-      nodeId: text,
-      added: optional(list(object(indexEntryFields))),
-      removed: optional(list(text)),
-      /** `damaged`: the targets of the affected disks; null if the backup is intact. */
-      verified: optional(list(object({ id: text, damaged: nullable(list(text)) }))),
-    },
-    BY_USER,
-  ),
+  "vm-backup.index": command({
+    taskId: text,
+    attempt: wholeNumber,
+    nodeId: text,
+    added: optional(list(object(indexEntryFields))),
+    removed: optional(list(text)),
+    /** `damaged`: the targets of the affected disks; null if the backup is intact. */
+    verified: optional(list(object({ id: text, damaged: nullable(list(text)) }))),
+  }),
   /** From a node that came across damage while it read a store. Without `targets`, the manifest cannot be read. */
-  "vm-backup.report-damage": command({ nodeId: text, storeId: text, damaged: list(object({ id: text, targets: list(text) })) }, BY_USER),
-  "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage") }, BY_USER),
+  "vm-backup.report-damage": command({ nodeId: text, storeId: text, damaged: list(object({ id: text, targets: list(text) })) }),
+  "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage") }),
   /** Gives a store's task to a node that can reach the store. */
   "backup-store.reassign": command({ taskId: text }, BY_LEADER),
   /** Refused unless `lastRunMs` is when this kind of run last began. */
@@ -41,13 +37,15 @@ export const VM_BACKUP_COMMANDS = {
 };
 
 /** Commands that read backups: restores, tests and attachments. */
-export type RestoreTarget =
-  | { kind: "new-vm"; vmId: string }
+export type RestoreTarget = Infer<typeof restoreTargetSchema>;
+const restoreTargetSchema = tagged("kind", {
+  "new-vm": { vmId: text },
   /** An existing VM. With `targets`, only these disks are replaced, and it keeps its configuration. `force`: it is not asked to shut down. */
-  | { kind: "vm"; vmId: string; targets?: string[]; force?: boolean }
-  | { kind: "volume"; target: string; name: string }
+  vm: { vmId: text, targets: optional(list(text)), force: optional(flag) },
+  volume: { target: text, name: text },
   /** A temporary VM. Without `pattern`, a guest agent or a login prompt proves that it has booted. */
-  | { kind: "test"; vmId: string; pattern?: string; timeoutMs: number };
+  test: { vmId: text, pattern: optional(text), timeoutMs: wholeNumber },
+});
 
 export const RESTORE_COMMANDS = {
   /** `config` and `disks` come from the backup's manifest. The API has validated them, and adapted them to this cluster. */
@@ -55,12 +53,7 @@ export const RESTORE_COMMANDS = {
     backupId: text,
     config: vmConfigSchema,
     disks: list(object({ target: text, volumeId: text, sizeBytes: wholeNumber })),
-    into: tagged<RestoreTarget, "kind">("kind", {
-      "new-vm": { vmId: text },
-      vm: { vmId: text, targets: optional(list(text)), force: optional(flag) },
-      volume: { target: text, name: text },
-      test: { vmId: text, pattern: optional(text), timeoutMs: wholeNumber },
-    }),
+    into: restoreTargetSchema,
     pool: optional(text),
     nodeId: optional(text),
     start: flag,

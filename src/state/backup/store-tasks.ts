@@ -170,7 +170,7 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
   const store = { ...row };
   // Damage that a verification finds is recorded with the backups, and is no failure of the store.
   const isFailure = state === "failed" && !(action === "verify-backups" && error?.code === "damaged");
-  if (isFailure) store.failure = { action, taskId: id, message: error?.message ?? "" };
+  if (isFailure) store.failure = { action, taskId: id, message: error?.message ?? "", hint: error?.hint ?? "" };
   else if (state !== "cancelled" && store.failure?.action === action) delete store.failure;
   if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
   if (state === "done" && action === "scan-backups") {

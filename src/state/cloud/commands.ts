@@ -1,21 +1,15 @@
 /** Commands for clouds. VMs are placed in them by `vm.place`, and their jobs use the ordinary task commands. */
-import { nullable, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { type Infer, nullable, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
 import { command } from "../define-command.ts";
 
-export type InstanceObservation =
+export type InstanceObservation = Infer<typeof observation>;
+const observation = tagged("kind", {
   /** Committed before the first launch request, so that every later leader knows that an instance may exist. */
-  | { kind: "launching" }
-  /** The cloud has refused the launch, so none exists. */
-  | { kind: "refused" }
-  | { kind: "present"; id: string; tunnelEndpoint: string | null }
-  /** Outside of any job, while the VM had the claim of this generation. */
-  | { kind: "stopped"; claimGeneration: number }
-  | { kind: "terminated" };
-
-const observation = tagged<InstanceObservation, "kind">("kind", {
   launching: {},
+  /** The cloud has refused the launch, so none exists. */
   refused: {},
   present: { id: text, tunnelEndpoint: nullable(text) },
+  /** Outside of any job, while the VM had the claim of this generation. */
   stopped: { claimGeneration: wholeNumber },
   terminated: {},
 });

@@ -1,5 +1,5 @@
 /** Commands for services. */
-import { flag, list, oneOf, optional, record, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, oneOf, optional, record, tagged, text, wholeNumber } from "../../base/schema.ts";
 import { LOAD_BALANCER } from "../../model/resources/load-balancer.ts";
 import { POLICY } from "../../model/resources/policy.ts";
 import { demandSchema, serviceSpecSchema } from "../../model/service/service.ts";
@@ -8,20 +8,11 @@ import { command } from "../define-command.ts";
 /** `leave` begins a removal. `trash` and `purge` delete, with and without keeping the disks. */
 export type MemberStep = "start" | "leave" | "stop" | "force-stop" | "trash" | "purge";
 
-export type ServiceStep =
-  /** Creates stopped members. */
-  | { kind: "add"; role: string; count: number }
-  | { [Kind in MemberStep]: { kind: Kind; vmIds: string[] } }[MemberStep]
-  /** Ends a job of the service's task. */
-  | { kind: "end-job"; path: string; error?: string }
-  /** Sets or clears `Service.refusal`. */
-  | { kind: "report"; refusal?: string }
-  /** Removes the row of a deleted service. */
-  | { kind: "forget" };
-
 const members = { vmIds: list(text) };
 
-const step = tagged<ServiceStep, "kind">("kind", {
+export type ServiceStep = Infer<typeof step>;
+const step = tagged("kind", {
+  /** Creates stopped members. */
   add: { role: text, count: wholeNumber },
   start: members,
   leave: members,
@@ -29,8 +20,11 @@ const step = tagged<ServiceStep, "kind">("kind", {
   "force-stop": members,
   trash: members,
   purge: members,
+  /** Ends a job of the service's task. */
   "end-job": { path: text, error: optional(text) },
+  /** Sets or clears `Service.refusal`. */
   report: { refusal: optional(text) },
+  /** Removes the row of a deleted service. */
   forget: {},
 });
 

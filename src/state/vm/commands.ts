@@ -1,38 +1,26 @@
 /** Commands for VMs and their placement policies. */
-import { flag, list, nullable, number, object, oneOf, optional, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import {
+  flag,
+  type Infer,
+  list,
+  nullable,
+  number,
+  object,
+  oneOf,
+  optional,
+  readonlyList,
+  tagged,
+  text,
+  wholeNumber,
+} from "../../base/schema.ts";
 import { certificateSchema } from "../../model/placement/plan-record.ts";
 import { zoneRoleSchema } from "../../model/placement/policy.ts";
-import { type DiskIoError, diskIoErrorSchema } from "../../model/volume/io-errors.ts";
+import { diskIoErrorSchema } from "../../model/volume/io-errors.ts";
 import { vmActionSchema } from "../../model/vm/lifecycle.ts";
 import { machineLayoutSchema } from "../../model/vm/machine-layout.ts";
 import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm/vm.ts";
 import { command } from "../define-command.ts";
 import { afterRun } from "../node/commands.ts";
-
-/** Changes in a VM that an agent observed outside of any job. */
-export type VmObservation =
-  /** The node was unreachable, or someone unpaused the VM. `pause`: the VM was frozen until that time on its node's boot clock. */
-  | { kind: "running"; pause?: { endedMs: number; lastedMs: number } }
-  /** `signal`: its process got SIGSTOP. */
-  | { kind: "paused"; trouble?: DiskIoError; signal?: true }
-  /** Nothing of this generation runs here any more. This is a release. */
-  | { kind: "gone"; cause: GoneCause; detail: string }
-  /** The guest's memory image is complete, and nothing of this generation runs here any more. This is a release. */
-  | { kind: "saved" }
-  /** The node is about to let the vCPUs run, so the VM's memory image must never be resumed again. */
-  | { kind: "image-obsolete" }
-  /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
-  | { kind: "handed-over"; generation: number }
-  /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. */
-  | { kind: "deadline-armed" }
-  /** The guest is paused for a live disk move, and QEMU has the copies of these disks open. */
-  | { kind: "disks-switched"; targets: string[] }
-  /** The pause for a live disk move is over. */
-  | { kind: "disk-move-finished" }
-  /** From either side of a live migration: it was aborted. */
-  | { kind: "not-migrated"; detail: string }
-  /** From the target: the incoming domain is gone and will never run. */
-  | { kind: "incoming-gone"; detail: string };
 
 /**
  * `shutdown`: the guest powered off. `host`: the host terminated it unrequested, for example while shutting down. `destroyed`: it was forced off.
@@ -40,17 +28,30 @@ export type VmObservation =
  */
 export type GoneCause = "shutdown" | "host" | "destroyed" | "crashed" | "failed" | "fenced" | "never-started";
 
-const vmObservation = tagged<VmObservation, "kind">("kind", {
+/** Changes in a VM that an agent observed outside of any job. */
+export type VmObservation = Infer<typeof vmObservation>;
+const vmObservation = tagged("kind", {
+  /** The node was unreachable, or someone unpaused the VM. `pause`: the VM was frozen until that time on its node's boot clock. */
   running: { pause: optional(object({ endedMs: number, lastedMs: number })) },
+  /** `signal`: its process got SIGSTOP. */
   paused: { trouble: optional(diskIoErrorSchema), signal: optional(oneOf(true)) },
+  /** Nothing of this generation runs here any more. This is a release. */
   gone: { cause: oneOf("shutdown", "host", "destroyed", "crashed", "failed", "fenced", "never-started"), detail: text },
+  /** The guest's memory image is complete, and nothing of this generation runs here any more. This is a release. */
   saved: {},
+  /** The node is about to let the vCPUs run, so the VM's memory image must never be resumed again. */
   "image-obsolete": {},
+  /** From the migration source: all data has arrived and its domain stays paused. Releases the claim to the target's generation. */
   "handed-over": { generation: wholeNumber },
+  /** The VM gained HA while it was running, and the keeper now enforces a deadline for it. */
   "deadline-armed": {},
+  /** The guest is paused for a live disk move, and QEMU has the copies of these disks open. */
   "disks-switched": { targets: list(text) },
+  /** The pause for a live disk move is over. */
   "disk-move-finished": {},
+  /** From either side of a live migration: it was aborted. */
   "not-migrated": { detail: text },
+  /** From the target: the incoming domain is gone and will never run. */
   "incoming-gone": { detail: text },
 });
 

@@ -148,7 +148,7 @@ class Collector {
         if (this.#startMs - modifiedMs < WRITER_SILENCE_MS)
           this.#writingSinceMs = Math.min(this.#writingSinceMs, lease?.writingSinceMs ?? Infinity);
         return lease?.roots;
-      }, "try again when the running backups and restores have finished");
+      }, "wait for the running backups and restores to finish, or for 24 hours if the node of one has failed");
   }
 
   /** Damage stops the collection, unless its owner was deleted in the meantime and another collector got there first. */

@@ -1,5 +1,5 @@
 /** The last resort for a damaged backup: a view of its disk in which the unreadable parts are zeros. */
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtempDisposable } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "../confine.ts";
@@ -22,23 +22,22 @@ export async function withDamageMasked(
 ): Promise<number> {
   const { signal } = options;
   const damaged = await findDamage(source, options);
-  const dir = await mkdtemp(join(tmpdir(), "roost-"));
+  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-"));
+  const path = join(dir.path, "mask.qcow2");
+  const run = { what: "masking damaged data", signal, read: [source], write: [dir.path] };
+  await runTool(["qemu-img", "create", "-q", "-f", "qcow2", "-b", formatNbdUri(source), "-F", "raw", path], run);
+  const input = damaged.map(({ offset, length }) => `write -q -z ${offset} ${length}\n`).join("");
+  await runTool(["qemu-io", "-f", "qcow2", path], { ...run, input, maxBytes: Infinity });
+  const masked = await exportVolume(
+    { kind: "file", path, format: "qcow2" },
+    { socketPath: join(dir.path, "nbd"), backing: source, signal },
+  );
   try {
-    const path = join(dir, "mask.qcow2");
-    const run = { what: "masking damaged data", signal, read: [source], write: [dir] };
-    await runTool(["qemu-img", "create", "-q", "-f", "qcow2", "-b", formatNbdUri(source), "-F", "raw", path], run);
-    const input = damaged.map(({ offset, length }) => `write -q -z ${offset} ${length}\n`).join("");
-    await runTool(["qemu-io", "-f", "qcow2", path], { ...run, input, maxBytes: Infinity });
-    const masked = await exportVolume({ kind: "file", path, format: "qcow2" }, { socketPath: join(dir, "nbd"), backing: source, signal });
-    try {
-      await use(masked.address);
-    } finally {
-      await masked.close();
-    }
-    return damaged.reduce((sum, { length }) => sum + length, 0);
+    await use(masked.address);
   } finally {
-    await rm(dir, { recursive: true, force: true });
+    await masked.close();
   }
+  return damaged.reduce((sum, { length }) => sum + length, 0);
 }
 
 async function findDamage(source: NbdAddress, { isDamage, signal }: MaskOptions): Promise<{ offset: number; length: number }[]> {

@@ -5,7 +5,8 @@ import { SerialQueue } from "../../base/async/concurrency.ts";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { ignore, isExpected } from "../../base/failures.ts";
 import { runProgram } from "../../base/process/run.ts";
-import { isNetworkMount, type PoolMount } from "../../model/pool/mount.ts";
+import type { PoolMount } from "../../model/node/node.ts";
+import { isNetworkMount } from "../../model/pool/mount.ts";
 
 interface MountEntry {
   mount: PoolMount;

@@ -1,6 +1,6 @@
 /** Finds a well-known cloud image in its publisher's checksum list, and verifies the list's signature. */
 import { existsSync } from "node:fs";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { mkdtempDisposable, readFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { precondition, RoostError } from "../../base/errors.ts";
@@ -33,19 +33,15 @@ const GPGV_EXIT_CODES = [0, 1, 2];
 export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
   const { baseUrl, list } = image;
   const name = image.file(ARCHES[arch] ?? arch);
-  const scratch = await mkdtemp(join(tmpdir(), "roost-list-"));
-  const get = (file: string): Promise<string> => download(`${baseUrl}${file}`, join(scratch, file), limit);
-  try {
-    const listPath = await get(list);
-    const trust = await verifyListSignature(image, listPath, get, limit);
-    // `HASH  FILE`, or `HASH *FILE` in binary mode.
-    const lines = (await readFile(listPath, "utf8")).split("\n").map((line) => line.trim().split(/\s+\*?/));
-    const checksum = lines.find(([, listed]) => listed === name)?.[0];
-    if (checksum === undefined) throw new RoostError({ kind: "not-found", what: `image in ${baseUrl}${list}`, name });
-    return { source: `${baseUrl}${name}`, checksum, trust };
-  } finally {
-    await rm(scratch, { recursive: true, force: true });
-  }
+  await using scratch = await mkdtempDisposable(join(tmpdir(), "roost-list-"));
+  const get = (file: string): Promise<string> => download(`${baseUrl}${file}`, join(scratch.path, file), limit);
+  const listPath = await get(list);
+  const trust = await verifyListSignature(image, listPath, get, limit);
+  // `HASH  FILE`, or `HASH *FILE` in binary mode.
+  const lines = (await readFile(listPath, "utf8")).split("\n").map((line) => line.trim().split(/\s+\*?/));
+  const checksum = lines.find(([, listed]) => listed === name)?.[0];
+  if (checksum === undefined) throw new RoostError({ kind: "not-found", what: `image in ${baseUrl}${list}`, name });
+  return { source: `${baseUrl}${name}`, checksum, trust };
 }
 
 /** A node that has the publisher's keys accepts only a signed list. */

@@ -7,8 +7,8 @@ import { readRecords } from "../../../src/agent/runs/log.ts";
 import { RunRecorder } from "../../../src/agent/runs/recorder.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 import type { DomainSpec, Driver } from "../../../src/hypervisor/driver.ts";
-import { MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 
 const VM = "0a0b0c0d-0000-4000-8000-000000000001";

@@ -10,6 +10,7 @@ import { createControllers } from "../../support/cluster/controllers.ts";
 import type { DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 
 const VM = "0a0b0c0d-0000-4000-8000-000000000001";
 const spec: DomainSpec = {
@@ -38,7 +39,7 @@ const host: HostCounters = {
 
 t.test("rates are measured for the node and its VMs, and a VM's history is kept after it stops", async (t) => {
   const clock = new ManualClock();
-  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger, store: new MemoryDomainStore() });
   const meter = new UsageMeter({ driver, readHost: async () => host, intervalMs: () => 5_000, clock, log: silentLogger });
   const session = await driver.login();
   await session.define(spec);
@@ -94,7 +95,7 @@ t.test("a cluster setting determines the measuring interval", async (t) => {
 
 t.test("the node's usage is still measured when the hypervisor does not respond", async (t) => {
   const clock = new ManualClock();
-  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger, store: new MemoryDomainStore() });
   await driver.close();
   const meter = new UsageMeter({ driver, readHost: async () => host, intervalMs: () => 5_000, clock, log: silentLogger });
   await meter.measure();
@@ -104,7 +105,7 @@ t.test("the node's usage is still measured when the hypervisor does not respond"
 
 t.test("a hypervisor session that opens too late is closed", async (t) => {
   const clock = new ManualClock();
-  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger, store: new MemoryDomainStore() });
   let arrive = (): void => {};
   const gate = new Promise<void>((resolve) => (arrive = resolve));
   const slow = { login: async () => (await gate, await driver.login()) };
@@ -157,7 +158,7 @@ t.test("only the host's physical disks and NICs count", async (t) => {
 t.test("the history survives a restart and a crash, and a damaged file is ignored", async (t) => {
   const path = join(t.testdir(), "usage-history");
   const clock = new ManualClock();
-  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger });
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock, log: silentLogger, store: new MemoryDomainStore() });
   const session = await driver.login();
   await session.define(spec);
   await session.start(spec, { paused: false });

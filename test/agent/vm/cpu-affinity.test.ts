@@ -5,6 +5,7 @@ import { computeCpuPlacement, CpuConfiner } from "../../../src/agent/vm/cpu-affi
 import { systemClock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
@@ -39,7 +40,7 @@ t.test("no affinity is set if no VM is pinned, or if no CPU would be left", asyn
 const uuid = (last: number): string => `11111111-2222-4333-8444-00000000000${last}`;
 
 t.test("running VMs are moved off the CPUs of a new pinned VM, and get them back when it leaves", async (t) => {
-  const driver = new SimulatedDriver({ clusterId: "c" }, { clock: systemClock, log: silentLogger });
+  const driver = new SimulatedDriver({ clusterId: "c" }, { clock: systemClock, log: silentLogger, store: new MemoryDomainStore() });
   t.teardown(() => driver.close());
   const session = await driver.login();
   const run = async (vmId: string): Promise<void> => {

@@ -33,6 +33,7 @@ t.setTimeout(600_000);
 const [OURS, THEIRS] = ["ours", "theirs"];
 /** In descriptions, labels and user data. No request contains it. */
 const SECRET = "classified";
+const GUEST_SECRET = "hunter2";
 const HOSTILE = ["__proto__", "x".repeat(8_000)];
 const MAX_DEPTH = 3;
 
@@ -74,7 +75,8 @@ function reportNodes(): void {
 async function populate(tenant: string): Promise<void> {
   const description = `${SECRET}-${tenant}`;
   const own = { name: tenant, vdc: tenant, description, labels: { owner: description } };
-  const hardware = { cpus: 1, memoryMib: 64, disks: [{ sizeBytes: 2 ** 20 }], context: { userData: `#!/bin/sh\n# ${description}` } };
+  const context = { userData: `#!/bin/sh\n# ${description} ${GUEST_SECRET}`, password: `$6$salt$${GUEST_SECRET}` };
+  const hardware = { cpus: 1, memoryMib: 64, disks: [{ sizeBytes: 2 ** 20 }], context };
   const run = async (name: string, request: object, client = root): Promise<void> => {
     await send(
       client,
@@ -282,6 +284,21 @@ await t.test("no field of a tenant's method reaches another tenant", async (t) =
   t.same(faults, []);
   t.comment(`refused without a hostile value:\n${refused.join("\n")}`);
   t.ok(refused.length < ALL_METHODS.filter(isForTenants).length / 3, "most valid requests succeed, so the hostile ones get far");
+});
+
+await t.test("no method shows a viewer a guest's secrets or a sealed one, whichever option is set", async (t) => {
+  await create(root, "guest", "viewer");
+  const viewer = await certified("guest");
+  const leaks: string[] = [];
+  for (const method of ALL_METHODS.filter(({ rule }) => rule.right === "viewer")) {
+    const options = messageType(method.requestType).fieldsArray.filter(({ type }) => type === "bool");
+    for (const option of [{}, ...options.map(({ name }) => ({ [name]: true }))]) {
+      const seen = JSON.stringify(await send(viewer, method, { ...buildRequest(method), ...option }).catch(asRoostError));
+      if (seen.includes(GUEST_SECRET) || seen.includes("sealed:")) leaks.push(`${method.name} ${JSON.stringify(option)}`);
+    }
+  }
+  undoChanges();
+  t.same(leaks, []);
 });
 
 await t.test("a non-voting node that holds nothing changes nothing but its own row", async (t) => {

@@ -11,6 +11,7 @@ import { systemClock } from "../../../src/base/clock.ts";
 import type { RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { createClient, type RpcClient } from "../../../src/base/rpc/client.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { ConsoleTarget } from "../../../src/gen/roost/v1/console.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
@@ -39,7 +40,9 @@ async function world(test: Test): Promise<World> {
   const closed = <T extends { close(): unknown }>(one: T): T => (test.teardown(() => void one.close()), one);
   const identities = await Promise.all(nodeIds.map((nodeId) => cluster.identity({ kind: "node", nodeId })));
   const ports = new Map<string, number>();
-  const drivers = nodeIds.map(() => closed(new SimulatedDriver({ clusterId }, { clock: systemClock, log: silentLogger })));
+  const drivers = nodeIds.map(() =>
+    closed(new SimulatedDriver({ clusterId }, { clock: systemClock, log: silentLogger, store: new MemoryDomainStore() })),
+  );
   const logOf = (i: number) => (): string => join(folder, `n${i}`, "web.log");
   for (const [i, nodeId] of nodeIds.entries()) {
     await mkdir(join(folder, `n${i}`));

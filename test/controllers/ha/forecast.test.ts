@@ -2,8 +2,8 @@
 import t from "tap";
 import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import { seededRandom } from "../../../src/base/random.ts";
+import type { PoolMount } from "../../../src/model/node/node.ts";
 import { checkExpirable } from "../../../src/model/ha/proof.ts";
-import type { PoolMount } from "../../../src/model/pool/mount.ts";
 import { forecastFailure } from "../../../src/controllers/ha/forecast.ts";
 import { parseWhatIf } from "../../../src/controllers/placement/what-if-script.ts";
 import { whatIf } from "../../../src/controllers/placement/what-if.ts";

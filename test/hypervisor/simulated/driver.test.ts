@@ -5,10 +5,11 @@ import t from "tap";
 import type { Clock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 import { errorWith } from "../../support/messages.ts";
 import type { DomainEvent, DomainSpec } from "../../../src/hypervisor/driver.ts";
 import { FileDomainStore } from "../../../src/hypervisor/simulated/file-store.ts";
-import { MemoryDomainStore, type StoredDomain } from "../../../src/hypervisor/simulated/store.ts";
+import { type StoredDomain } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 
 /** Time that moves when told; `advance` lets everything that is due happen, promises included. */

@@ -4,8 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { MemoryDomainStore } from "../../support/fakes/domain-store.ts";
 import { FileDomainStore } from "../../../src/hypervisor/simulated/file-store.ts";
-import { type DomainStore, MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
+import { type DomainStore } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import { migrationContract } from "../../contract/migration.ts";
 

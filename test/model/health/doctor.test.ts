@@ -57,6 +57,13 @@ t.test("domains and registrations without a claim are found, and so are VMs that
   ]);
 });
 
+t.test("the target of a live migration is no orphan", async (t) => {
+  const source = withDisk("images");
+  const vm = { ...source, migration: { claim: { ...source.claim, nodeId: "n2", generation: 2 } } as NonNullable<Vm["migration"]> };
+  const registrations = [{ vmId: ID, generation: 2, phase: "live" }];
+  t.same(codes([vm], [inspection("n2", { domains: [domain(2)], registrations, volumes: [volume("p-images")] })]), []);
+});
+
 t.test("a shared pool whose mount is unsafe for HA is reported", async (t) => {
   const mount = { type: "nfs", source: "san:/vms", at: "/mnt", options: "rw,vers=3" };
   const pools = [{ poolId: "p-images", available: true, problem: "", totalBytes: 0, freeBytes: 0, mount }];

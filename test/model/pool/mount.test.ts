@@ -1,7 +1,8 @@
 import t from "tap";
-import { findStaleLock, lockTimeoutMs, mountFindings, type PoolMount, poolMountFindings } from "../../../src/model/pool/mount.ts";
+import { findStaleLock, lockTimeoutMs, mountFindings, poolMountFindings } from "../../../src/model/pool/mount.ts";
 import { diskIn } from "../../state/log.ts";
 import { testNode, testPool, testView, testVm } from "../../support/cluster/builders.ts";
+import type { PoolMount } from "../../../src/model/node/node.ts";
 
 const NFS4: PoolMount = { type: "nfs4", source: "san:/vms", at: "/mnt/vms", options: "rw,vers=4.2,hard,local_lock=none", leaseMs: 10_000 };
 const NFS3: PoolMount = { type: "nfs", source: "san:/vms", at: "/mnt/vms", options: "rw,vers=3,hard,local_lock=none" };

@@ -3,9 +3,10 @@ import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import type { Node, NodeInfo, NodeState } from "../../../src/model/node/node.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { defaultSettings, type Settings } from "../../../src/model/settings.ts";
-import { EMPTY_TABLES, type View } from "../../../src/model/view.ts";
+import type { View } from "../../../src/model/view.ts";
 import type { Vm, VmDefinition, VmState } from "../../../src/model/vm/vm.ts";
 import { quote } from "../../../src/model/messages/message.ts";
+import { State } from "../../../src/state/state.ts";
 
 export interface TestNodeOptions extends Partial<NodeInfo> {
   state?: NodeState;
@@ -111,8 +112,10 @@ export function testView(nodes: readonly Node[], vms: readonly Vm[], pools: read
     if (vm.claim === null) continue;
     claims.set(vm.claim.nodeId, (claims.get(vm.claim.nodeId) ?? new Set()).add(vm.id));
   }
+  // Without its sums, which would not count these VMs.
+  const { usage: _, ...emptyTables }: View = new State();
   return {
-    ...EMPTY_TABLES,
+    ...emptyTables,
     index: 7,
     term: 1,
     cluster: {

@@ -7,9 +7,9 @@ import type { KeeperResponse, KeeperRequest } from "../../../src/agent/keeper/pr
 import type { VmVolumes } from "../../../src/agent/vm/operations.ts";
 import { type Clock, systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { MemoryDomainStore } from "../fakes/domain-store.ts";
 import type { Driver } from "../../../src/hypervisor/driver.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
-import { MemoryDomainStore } from "../../../src/hypervisor/simulated/store.ts";
 import { SimulatedDriver } from "../../../src/hypervisor/simulated/driver.ts";
 import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
 import type { Task } from "../../../src/model/task/task.ts";

@@ -4,7 +4,7 @@
  */
 import { asRoostError, exhausted } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
-import type { Clock } from "../../../base/clock.ts";
+import { type Clock, delay } from "../../../base/clock.ts";
 import { BandwidthLimiter } from "../../../base/async/transfer-rate.ts";
 import type { CheckpointRequest, WireChunk } from "../../../raft/transport/links.ts";
 import type { CheckpointSource } from "./source.ts";
@@ -90,7 +90,7 @@ export class CheckpointSender {
         }
         crc = chunk.crc;
         const waitMs = this.#limiter.waitMs(chunk.bytes.length, this.mbps);
-        if (waitMs > 0) await new Promise<void>((resolve) => void this.#effects.lifetime.after(waitMs, resolve));
+        if (waitMs > 0) await delay(this.#effects.lifetime, waitMs);
         yield { id, number, crc, bytes: chunk.bytes };
         if (transfer !== undefined) transfer.lastMs = this.#nowMs();
       }

@@ -7,11 +7,10 @@ import { RoostError } from "../../../base/errors.ts";
 import { runInBackground } from "../../../base/failures.ts";
 import type { Logger } from "../../../base/log.ts";
 import { isPeer } from "../../../model/cluster/membership.ts";
-import { confStateAfter } from "../../../raft/core/membership.ts";
 import { newMessage } from "../../../raft/core/message.ts";
 import { type Checkpoint, type Entry, type EntryId, type Message, NONE } from "../../../raft/core/types.ts";
 import type { Lane, Peer } from "../../../raft/transport/links.ts";
-import type { ApplyPipeline } from "../log/applier.ts";
+import { type ApplyPipeline, toCommittedEntries } from "../log/applier.ts";
 import { TimerGroup } from "../thread/effects.ts";
 import type { CheckpointReceiver } from "../checkpoints/receiver.ts";
 import type { Feed, LeaderHint } from "./messages.ts";
@@ -284,15 +283,11 @@ export class Follower {
   #deliver(entries: readonly Entry[]): void {
     const { applying, fatal } = this.#effects;
     const committed: CommittedEntry[] = [];
-    let { membership } = applying;
     try {
-      for (const entry of entries) {
-        const { index, term, kind, data } = entry;
-        const changes = kind === "conf" || kind === "conf-v1";
-        if (changes) membership = confStateAfter(membership, entry);
-        committed.push({ index, term, data: kind === "normal" ? data : null, membership: changes ? membership : null });
+      for (const entry of toCommittedEntries(entries, applying.membership)) {
+        committed.push(entry);
         // The entries after this one reach this node as a peer.
-        if (changes && this.#isPromoted(membership, index)) break;
+        if (entry.membership !== null && this.#isPromoted(entry.membership, entry.index)) break;
       }
     } catch (thrown) {
       return fatal(thrown);

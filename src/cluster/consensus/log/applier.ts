@@ -5,7 +5,8 @@
 import { assert } from "../../../base/errors.ts";
 import { ChurnMap } from "../../../base/churn-map.ts";
 import type { Membership } from "../../../model/cluster/membership.ts";
-import type { Checkpoint, EntryId } from "../../../raft/core/types.ts";
+import type { Checkpoint, Entry, EntryId } from "../../../raft/core/types.ts";
+import { confStateAfter } from "../../../raft/core/membership.ts";
 import type { Position } from "../../../state/state.ts";
 import type { CommittedEntry, FromConsensus } from "../thread/protocol.ts";
 
@@ -102,5 +103,15 @@ export class ApplyPipeline {
   onInstalled(index: number): void {
     this.appliedIndex = index;
     this.#installed?.();
+  }
+}
+
+/** For a reader of the log that has no Raft core to track the membership. @param membership in effect before the first entry */
+export function* toCommittedEntries(entries: readonly Entry[], membership: Membership): Generator<CommittedEntry> {
+  for (const entry of entries) {
+    const { index, term, kind, data } = entry;
+    const isChange = kind === "conf" || kind === "conf-v1";
+    if (isChange) membership = confStateAfter(membership, entry);
+    yield { index, term, data: kind === "normal" ? data : null, membership: isChange ? membership : null };
   }
 }

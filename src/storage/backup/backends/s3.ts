@@ -131,6 +131,7 @@ export class S3Backend implements Backend {
     for (let attempt = 1; ; attempt++) {
       let failure: string;
       try {
+        const signedOffsetMs = this.#clockOffsetMs;
         const reply = await this.#send(method, url, typeof content === "function" ? content() : content, maxBytes);
         const isMissing = reply.status === 404 && (method === "HEAD" || (reply.code === "NoSuchKey" && method !== "PUT"));
         if (reply.status < 300 || isMissing) {
@@ -138,7 +139,7 @@ export class S3Backend implements Backend {
           return { ...reply, mayRecur };
         }
         failure = `HTTP ${reply.status} ${reply.code}`.trim();
-        if (!this.#correctClock(reply)) this.#rejectPermanent(reply, failure);
+        if (!this.#correctClock(reply, signedOffsetMs)) this.#rejectPermanent(reply, failure);
         // A proxy may have given up on a server that is still working.
         mayRecur ||= reply.status >= 500 && reply.code !== "SlowDown";
       } catch (error) {
@@ -155,9 +156,9 @@ export class S3Backend implements Backend {
   }
 
   /** A signature is valid only near the server's time. Returns true if the request should be signed again. */
-  #correctClock({ status, message }: Reply): boolean {
+  #correctClock({ status, message }: Reply, signedOffsetMs: number): boolean {
     const offsetMs = Date.parse(message.headers.date ?? "") - Date.now();
-    const isSkewed = (status === 400 || status === 403) && Math.abs(offsetMs - this.#clockOffsetMs) > 240_000;
+    const isSkewed = (status === 400 || status === 403) && Math.abs(offsetMs - signedOffsetMs) > 240_000;
     if (isSkewed) this.#clockOffsetMs = offsetMs;
     return isSkewed;
   }
