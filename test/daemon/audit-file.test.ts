@@ -26,6 +26,12 @@ t.test("entries are read back in order, even by a later process", async (t) => {
   t.same(await new AuditFile(path, { log: silentLogger }).read(), [entry(1), entry(2)]);
 });
 
+t.test("a line that a crash has cut off does not swallow the next entry", async (t) => {
+  const file = new AuditFile(join(t.testdir({ "notes.log": '{"atMs":1,"act' }), "notes.log"), { log: silentLogger });
+  file.add(entry(2));
+  t.same(await file.read(), [entry(2)]);
+});
+
 t.test("a log that cannot be read does not pass for an empty one", async (t) => {
   await t.rejects(new AuditFile(join(t.testdir({ "notes.log": {} }), "notes.log"), { log: silentLogger }).read(), /EISDIR/);
 });

@@ -1,11 +1,12 @@
 /** A real program that is kept running. Time is the test's own. */
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { identifyProcess, readStartTicks } from "../../../src/base/process/pid.ts";
 import { SupervisedProcess } from "../../../src/base/process/supervised.ts";
+import { runProgram } from "../../../src/base/process/run.ts";
 import { waitForProcessExit } from "../../support/real/processes.ts";
 
 /** Resolves when `holds`, which something outside of this process brings about. */
@@ -44,6 +45,22 @@ t.test("a process that exits is restarted with backoff, and its exit reason is r
   }
   t.same(delays, [1_000, 2_000, 4_000, 8_000]);
   t.equal(readFileSync(join(folder, "starts"), "utf8"), "x\n".repeat(4));
+});
+
+t.test("a restart that fails for lack of file descriptors is tried again", async (t) => {
+  const { program, delays, pass } = watch(t, "exit 2", t.testdir());
+  await program.start();
+  await until(() => delays.length === 1);
+  const descriptors: number[] = [];
+  await runProgram("prlimit", ["--pid", String(process.pid), "--nofile=512:"], { timeoutMs: 60_000 });
+  t.throws(() => {
+    for (;;) descriptors.push(openSync("/dev/null", "r"));
+  }, /EMFILE/);
+  pass();
+  descriptors.forEach((descriptor) => closeSync(descriptor));
+  await new Promise(setImmediate);
+  t.same(delays, [1_000, 2_000]);
+  t.equal(program.problem, "the test's program failed to start: too many open files");
 });
 
 t.test("a process reloads on request, and stops together with its children", async (t) => {

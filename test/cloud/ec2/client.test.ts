@@ -104,15 +104,15 @@ t.test("errors tell the leader whether to retry", async (t) => {
   t.equal(requests.length, cases.length, "each is sent once");
 });
 
-t.test("a request is signed again if the host's clock is wrong", async (t) => {
+t.test("concurrent requests are signed again if the host's clock is wrong", async (t) => {
   const { driver, requests } = await setUp(t, (response, _parameters, headers) =>
     headers["x-amz-date"] === "20300101T000000Z"
       ? response.end(toPage([]))
       : response.writeHead(400, { date: "Tue, 01 Jan 2030 00:00:00 GMT" }).end(toError("RequestExpired")),
   );
+  await Promise.all([driver.check(), driver.check()]);
   await driver.check();
-  await driver.check();
-  t.equal(requests.length, 3);
+  t.equal(requests.length, 5);
 });
 
 t.test("a silent server causes a timeout, and a closed driver sends nothing", async (t) => {

@@ -1,15 +1,20 @@
 /** Each host device goes to one claim at a time, and failover, the HA verdict, drains and migrations know about it. */
 import t from "tap";
 import { seededRandom } from "../../../src/base/random.ts";
+import { loadPlanInputs } from "../../../src/controllers/placement/replay.ts";
+import { toCertificate } from "../../../src/scheduler/explain/record.ts";
 import { checkFreezable } from "../../../src/model/ha/quorum-loss.ts";
 import { computeUsage } from "../../../src/model/placement/capacity.ts";
 import { validateToleranceProof } from "../../../src/model/placement/tolerance-check.ts";
+import type { Policy } from "../../../src/model/placement/policy.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { planDrain } from "../../../src/controllers/node/drain.ts";
 import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import { planPlacements } from "../../../src/scheduler/plan.ts";
 import { checkTolerance } from "../../../src/scheduler/tolerance/tolerance.ts";
+import { lint } from "../../../src/scheduler/policy-lint.ts";
 import type { Command } from "../../../src/state/commands.ts";
+import { HistoryCursor } from "../../../src/state/history.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
 import { autoCluster } from "../../support/cluster/live-cluster.ts";
 import { definition } from "../../state/log.ts";
@@ -153,4 +158,23 @@ t.test("with fractional CPUs, plans never overcommit a node, and a proof of tole
     }
   }
   t.same(problems, []);
+});
+
+t.test("a plan that was made while a device was in flight replays the same", async (t) => {
+  const { store, nodeIds, create } = await startCluster([1]);
+  await create({ a: ["gpu"] });
+  const inFlight = new Map([[nodeIds[0]!, { memoryMib: 0, cpus: 0, hostDevices: ["gpu"] }]]);
+  const request = { vms: ["a"], mode: "one-by-one", kind: "start", scoring: null, inFlight } as const;
+  const certificate = toCertificate(planPlacements(store.state, request, "seed"), request);
+  t.same(loadPlanInputs(new HistoryCursor(store.state), certificate)?.request.inFlight, inFlight);
+});
+
+t.test("the policy lint sees a VM with a device", async (t) => {
+  const { store, nodeIds, create, settle } = await startCluster([1, 1]);
+  await create({ a: ["gpu"] });
+  await settle();
+  const target = { kind: "nodes" as const, nodeIds: [nodeIds[0]!] };
+  const policy: Policy = { id: "x", name: "x", enabled: true, members: ["a"], strength: "must", weight: 1, target, revision: 1 };
+  const { findings } = lint({ ...store.view(), policies: new Map([["x", policy]]) }, [policy]);
+  t.ok(findings.some(({ code }) => code === "after-loss"));
 });

@@ -148,8 +148,7 @@ t.test("a data directory from an older build is refused before anything in it is
   const identity = await bootstrapCluster(config({ data, listen: "127.0.0.1" }), null, Date.now(), KEYS);
   await mkdir(data);
   await (await StateDb.open(join(data, "state"))).close();
-  // Older builds stored no format in this file.
-  await writeFile(join(data, "identity.json"), JSON.stringify(identity));
+  await writeFile(join(data, "identity.json"), JSON.stringify({ format: 1, ...identity }));
   const listFiles = async (): Promise<string[]> => {
     const names = ["", ...(await readdir(data, { recursive: true }))].toSorted();
     return await Promise.all(names.map(async (name) => `${name} ${(await stat(join(data, name), { bigint: true })).ctimeNs}`));

@@ -38,6 +38,11 @@ t.test("the text and JSON formats are equivalent", async (t) => {
   );
 });
 
+t.test("the text format converts each value by the type of its field", async (t) => {
+  const { nodes, vms } = readCluster("node n1 cpus=2 memory=1G tpm=true\nvm a cpus=1 memory=1G node=n1 tpm=true pinned=0,1");
+  t.match([nodes[0], vms[0]], [{ tpm: true }, { tpm: true, pinned: [0, 1] }]);
+});
+
 t.test("a minimal cluster and request are planned", async (t) => {
   const answer = runSchedulerPlan(
     '{"nodes":[{"name":"n1","cpus":4,"memoryMib":2048}],"vms":[]}',
