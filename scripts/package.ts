@@ -12,7 +12,7 @@ import { chmodSync, copyFileSync, cpSync, mkdirSync, readFileSync, renameSync, r
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { configTemplate } from "../src/model/node/config.ts";
-import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/service/units.ts";
+import { AGENT_UNIT, agentUnit, WATCHDOG_UNIT, WATCHDOG_UNIT_TEXT } from "../src/daemon/systemd/units.ts";
 import { readDocs } from "./docs/site.ts";
 import { manPage } from "./package/man.ts";
 import { buildSbom, signRelease } from "./package/release.ts";

@@ -139,6 +139,7 @@ t.test("no handler drops an error without looking at it", (t) => {
   t.equal(check("f().then((x) => g(x), () => false);"), 1);
   t.equal(check('f().catch(ignore("ENOENT")).then(() => g(1, () => 2)); try { f(); } catch (error) { g(error); } // catch {'), 0);
   t.equal(check("try { f(); } catch { throw g(); } f().catch(() => { throw g(); });"), 0);
+  t.equal(check("const skip = () => {}; f().catch(skip); const warn = (error) => g(error); f().catch(warn);"), 1);
   t.same(silentErrorFindings(FILES), []);
   t.end();
 });

@@ -5,7 +5,7 @@ import { secretsFindings } from "../controllers/cluster/secrets.ts";
 import type { Finding } from "../gen/roost/v1/doctor.ts";
 import { type Problem, problemKey } from "../model/health/alert.ts";
 import { stateBackupProblems } from "../model/cluster/state-backup.ts";
-import { findingSubject, diagnose } from "../model/health/doctor.ts";
+import { diagnose } from "../model/health/doctor.ts";
 import type { Node } from "../model/node/node.ts";
 import { describeShortfall, getToleranceGoal } from "../model/placement/tolerance.ts";
 import { getSettings } from "../model/placement/constraints.ts";
@@ -21,6 +21,7 @@ import { replicaFindings } from "../model/health/replicas.ts";
 import { dedupeFindings, listResourceFindings } from "./resource-health.ts";
 import { recoveryKeyFindings } from "../model/health/keys.ts";
 import { agentFindings } from "../model/health/component.ts";
+import { findingSubject } from "../model/health/finding.ts";
 import { formatText } from "../model/messages/format.ts";
 
 /** A recovery that takes longer than this needs an operator. */

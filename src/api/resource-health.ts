@@ -3,7 +3,7 @@
  * requires an entry for every kind. So a new kind cannot stop serving unnoticed, unless someone has written down why it needs no check.
  */
 import { cloudFindings } from "../model/health/clouds.ts";
-import { type Finding, findingKey, networkFindings, poolSpaceFindings } from "../model/health/doctor.ts";
+import { networkFindings, poolSpaceFindings } from "../model/health/doctor.ts";
 import { edgeFindings, tunnelFindings } from "../model/health/edges.ts";
 import { reportedPoolFindings } from "../model/health/pools.ts";
 import {
@@ -22,12 +22,16 @@ import { getResourceVdc, listResources, type ResourceKind, type ResourceRow, sor
 import { RESOURCES, type ResourceTable } from "../model/resources.ts";
 import { scheduleFindings } from "../model/schedule/schedule.ts";
 import type { View } from "../model/view.ts";
-import { backupFindings } from "../controllers/backup/findings.ts";
+import { backupFindings } from "../model/health/backups.ts";
 import type { Problem } from "../model/health/alert.ts";
 import { storeKeyFindings } from "../model/health/keys.ts";
+import { type Finding, findingKey } from "../model/health/finding.ts";
+import { listPastTicks } from "../controllers/schedule/cron.ts";
 
 /** A finding belongs to the resource that its subject ends with, such as `load balancer web`, or that it is `about`. */
 type Check = (view: View, nowMs: number) => Finding[];
+
+const checkBackups: Check = (view, nowMs) => backupFindings(view, nowMs, listPastTicks);
 
 export const RESOURCE_CHECKS = {
   pools: [reportedPoolFindings, poolSpaceFindings, storageFindings],
@@ -40,8 +44,8 @@ export const RESOURCE_CHECKS = {
   clusterAddresses: [edgeFindings],
   portForwards: [portForwardFindings],
   services: [serviceFindings, scalingFindings],
-  backupStores: [backupFindings, storeKeyFindings],
-  backupSchedules: [backupFindings],
+  backupStores: [checkBackups, storeKeyFindings],
+  backupSchedules: [checkBackups],
   schedules: [scheduleFindings],
   clouds: [cloudFindings],
   receivers: [receiverFindings],

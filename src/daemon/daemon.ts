@@ -37,8 +37,8 @@ import { Lifecycle } from "./parts/shutdown.ts";
 import { startTransfer } from "./parts/transfer.ts";
 import { startAutoscaling } from "./parts/autoscale.ts";
 import { startUsageMeter } from "./parts/usage.ts";
-import { startLogRotation } from "./service/logs.ts";
-import { openServices } from "./service/services.ts";
+import { startLogRotation } from "./systemd/logs.ts";
+import { openServices } from "./systemd/services.ts";
 import { recordAgent } from "./startup/pid-file.ts";
 import { containUnhandledErrors } from "./parts/unhandled-errors.ts";
 

@@ -18,7 +18,7 @@ import { findCeph } from "../model/ceph/ceph.ts";
 import { evacuateHost, type HostShutdownDeps, waitForEdgeRelease, waitForStorage } from "./host/shutdown.ts";
 import type { AgentPart } from "./parts/agent.ts";
 import type { PartContext } from "./parts/context.ts";
-import { isService } from "./service/systemd.ts";
+import { isService } from "./systemd/systemd.ts";
 
 /** Delay between parking and stopping, to send the response and to keep quorum while other stopping agents commit their parks. */
 export const LINGER_MS = 1_000;

@@ -7,7 +7,7 @@ import { silentLogger } from "../../src/base/log.ts";
 import type { Change } from "../../src/cluster/store.ts";
 import { prepareShutdown, RESTART_PARK_MS } from "../../src/daemon/exit-triggers.ts";
 import { EXTERNAL_STOP_MS } from "../../src/daemon/host/shutdown.ts";
-import { isHostShuttingDown } from "../../src/daemon/service/systemd.ts";
+import { isHostShuttingDown } from "../../src/daemon/systemd/systemd.ts";
 import { testVm } from "../support/cluster/builders.ts";
 import { storageCluster } from "../support/cluster/storage.ts";
 import { ManualClock } from "../support/fakes/manual-clock.ts";

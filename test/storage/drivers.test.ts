@@ -5,8 +5,9 @@ import { decryptPoolSecrets } from "../../src/cluster/secrets/resource-secrets.t
 import { buildResealCommand } from "../../src/cluster/secrets/vault.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { POOL_DRIVERS, type PoolDriver } from "../../src/model/pool/drivers.ts";
+import { POOL_DRIVERS } from "../../src/model/pool/drivers.ts";
 import type { Pool } from "../../src/model/pool/pool.ts";
+import type { PoolDriver } from "../../src/model/pool/driver.ts";
 import { POOL_OPENERS } from "../../src/storage/drivers.ts";
 import type { OpenOptions, StoragePool } from "../../src/storage/pool.ts";
 import { catchError, LIMITS, openTestApi } from "../support/api/users.ts";

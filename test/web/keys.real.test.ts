@@ -3,9 +3,9 @@ import "../support/real/private-network.ts";
 import t from "tap";
 import { buildResealCommand, wrapClusterKey } from "../../src/cluster/secrets/vault.ts";
 import { newRecoveryKey } from "../../src/cluster/secrets/recovery-key.ts";
-import { isRecoveryKeyConfirmed } from "../../src/model/cluster/keyring.ts";
 import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { fillForm, serveSite } from "../support/web/browser.ts";
+import { isRecoveryKeyConfirmed } from "../../src/model/cluster/cluster.ts";
 
 t.setTimeout(300_000);
 const cluster = await autoCluster(1, 8 * 1024);

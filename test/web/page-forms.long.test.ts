@@ -8,7 +8,7 @@ import { join } from "node:path";
 import t, { type Test } from "tap";
 import { precondition } from "../../src/base/errors.ts";
 import type { Problem } from "../../src/model/health/alert.ts";
-import { findingSubject } from "../../src/model/health/doctor.ts";
+import { findingSubject } from "../../src/model/health/finding.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { codeBlocks, fillForm, findA11yProblems, serveSite } from "../support/web/browser.ts";
 import { seedCluster } from "../support/web/sample-resources.ts";

@@ -10,12 +10,11 @@ import {
   issueCertificate,
   USER_TTL_MS,
 } from "../../cluster/certificates/ca.ts";
-import { formatProblemTitle } from "../../model/health/titles.ts";
 import { certificateFindings } from "../../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../../controllers/cluster/secrets.ts";
 import { subjectAltNames, nodeCertificateTtlMs, signNodeCertificate, handleSigningRequest } from "../../cluster/certificates/signing.ts";
 import { formatToken, deriveNodeId, encodeSecret } from "../../cluster/joining/tokens.ts";
-import { type Cluster, type TokenScope, trustedCas } from "../../model/cluster/cluster.ts";
+import { type Cluster, isRecoveryKeyConfirmed, type TokenScope, trustedCas } from "../../model/cluster/cluster.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { hashSecret, MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
 import { formatDuration, HOUR_MS } from "../../base/units.ts";
@@ -63,8 +62,8 @@ import { watchEvents } from "../watch.ts";
 import { secretsMethods, toCaChange } from "./secrets.ts";
 import { QUORUM_TIMEOUT_MS, listAlarms, listOutdatedNodes, stateMethods } from "./state.ts";
 import { nextUnackedRevision } from "./subscription.ts";
-import { isRecoveryKeyConfirmed } from "../../model/cluster/keyring.ts";
 import { VOTER_NAME } from "../../base/rpc/rpc.ts";
+import { formatProblemTitle } from "../../model/health/alert.ts";
 
 const DEFAULT_TOKEN_MS = HOUR_MS;
 const MAX_TOKEN_MS = 7 * 24 * HOUR_MS;

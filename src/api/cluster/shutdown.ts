@@ -1,5 +1,6 @@
 /** Shuts down and starts the whole cluster. */
-import { isVmInactive, listMissingNodes, listNodesStillDown, listVmsAwaitingHome, type Outage } from "../../model/cluster/shutdown.ts";
+import { isVmInactive, listMissingNodes, listNodesStillDown, listVmsAwaitingHome } from "../../model/cluster/shutdown.ts";
+import type { Outage } from "../../model/cluster/cluster.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ClusterShutdown } from "../../gen/roost/v1/cluster.ts";
 import type { Sent } from "../../gen/message.ts";

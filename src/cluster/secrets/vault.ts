@@ -6,17 +6,14 @@ import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
 import {
   CA_KEY,
-  mapClusterSecrets,
   fencingSecretPath,
-  mapFencingSecrets,
   type KeyCopy,
   type Keyring,
-  mapProviderSecrets,
   type Secret,
   parseSealed,
   formatSealed,
-  mapUserSecrets,
 } from "../../model/cluster/keyring.ts";
+import { mapClusterSecrets, mapFencingSecrets, mapProviderSecrets, mapUserSecrets } from "../../model/cluster/secrets.ts";
 import { listResourcesWithSecrets } from "../../model/resources.ts";
 import { mapCephSecrets } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";

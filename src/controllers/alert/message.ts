@@ -1,9 +1,8 @@
 /** Builds alert notifications: a text for people, and the same as data for programs. */
 import { createHash } from "node:crypto";
 import { capitalize } from "../../base/text/words.ts";
-import type { Alert, PendingNotifications } from "../../model/health/alert.ts";
+import { type Alert, formatProblemTitle, type PendingNotifications } from "../../model/health/alert.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
-import { formatProblemTitle } from "../../model/health/titles.ts";
 import type { View } from "../../model/view.ts";
 
 export interface AlertNotification {

@@ -1,7 +1,7 @@
 /** Gives the cluster's secrets key to voters only, and rotates it when a node stops voting. */
 import type { Logger } from "../../base/log.ts";
 import { formatList } from "../../base/text/words.ts";
-import type { Finding } from "../../model/health/doctor.ts";
+import type { Finding } from "../../model/health/finding.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { Controller } from "../../cluster/controller.ts";

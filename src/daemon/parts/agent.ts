@@ -55,7 +55,7 @@ import type { HostDirs } from "../../storage/dir/allowed-paths.ts";
 import { exportUnlocked } from "../../storage/copy/export.ts";
 import { openHostImage } from "../../storage/images/header.ts";
 import { waitForImages } from "../../agent/vm/disks/wait-for-images.ts";
-import { isHostShuttingDown } from "../service/systemd.ts";
+import { isHostShuttingDown } from "../systemd/systemd.ts";
 import { ApiListeners } from "../api-listeners.ts";
 import { AddressMonitor } from "../host/preflight.ts";
 import { collectNodeInfo } from "../host/node-info.ts";

@@ -31,7 +31,7 @@ import { LINGER_MS } from "../exit-triggers.ts";
 import { Readdresser } from "../readdress.ts";
 import type { AgentPart } from "./agent.ts";
 import type { Consensus } from "./consensus.ts";
-import { readLogs } from "../service/logs.ts";
+import { readLogs } from "../systemd/logs.ts";
 import { createUpgradesHook } from "../upgrade/remote.ts";
 import { releaseKeyDirectory } from "../upgrade/verify-release.ts";
 import type { PartContext } from "./context.ts";

@@ -6,8 +6,8 @@ import { asRoostError, invalid } from "../../base/errors.ts";
 import type { View } from "../../model/view.ts";
 import { resolveGuardian } from "../host/preflight.ts";
 import { selfCommand } from "../../base/process/self.ts";
-import { startUnit, isService } from "../service/systemd.ts";
-import { KEEPER_UNIT } from "../service/units.ts";
+import { startUnit, isService } from "../systemd/systemd.ts";
+import { KEEPER_UNIT } from "../systemd/units.ts";
 import type { PartContext } from "./context.ts";
 import { checkKeeper } from "./health-checks.ts";
 

@@ -1,5 +1,6 @@
 /** Protects the node key at rest on this node's disk. */
 import { asRoostError } from "../../base/errors.ts";
+import { isRecoveryKeyConfirmed } from "../../model/cluster/cluster.ts";
 import { loadOrCreateNodeKey, rotateNodeKey, sealNodeKey } from "../../cluster/secrets/node-key.ts";
 import { detectTpm, type Tpm } from "../../cluster/secrets/tpm.ts";
 import { Vault } from "../../cluster/secrets/vault.ts";
@@ -7,7 +8,6 @@ import type { Store } from "../../cluster/store.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { View } from "../../model/view.ts";
 import type { PartContext } from "./context.ts";
-import { isRecoveryKeyConfirmed } from "../../model/cluster/keyring.ts";
 
 export async function openVault(nodeId: string): Promise<Vault> {
   return new Vault(nodeId, await loadOrCreateNodeKey(nodeId, process.env));

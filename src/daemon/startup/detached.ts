@@ -10,9 +10,9 @@ import { daemonEnvironment } from "../../base/process/environment.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { saveOptions, loadSavedOptions } from "./options.ts";
 import { selfCommand } from "../../base/process/self.ts";
-import { agentLogPath } from "../service/logs.ts";
-import { isService, mainPid, systemctl, unitOutput } from "../service/systemd.ts";
-import { AGENT_UNIT } from "../service/units.ts";
+import { agentLogPath } from "../systemd/logs.ts";
+import { isService, mainPid, systemctl, unitOutput } from "../systemd/systemd.ts";
+import { AGENT_UNIT } from "../systemd/units.ts";
 
 /** How long a detached agent may take to respond. */
 const START_TIMEOUT_MS = 30_000;

@@ -41,8 +41,8 @@ import { isJoinToken, parseToken, type JoinTokenPayload } from "../../cluster/jo
 import { requestNewCertificate, hasDifferentCa, readmit, parseReadmitToken } from "./readmit.ts";
 import { nodeRemovedError } from "../../model/node/node.ts";
 import { type RunningAgent, findRunningAgent } from "./pid-file.ts";
-import { isSystemdBooted, isService } from "../service/systemd.ts";
-import { SERVICE_DATA_DIR } from "../service/units.ts";
+import { isSystemdBooted, isService } from "../systemd/systemd.ts";
+import { SERVICE_DATA_DIR } from "../systemd/units.ts";
 import { resolveLinks } from "../../base/files/no-follow.ts";
 import { confirmJoin } from "../../cluster/joining/join.ts";
 

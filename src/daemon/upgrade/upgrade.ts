@@ -16,9 +16,9 @@ import { isResponsive, checkSafeToStop } from "../../model/node/node.ts";
 import { checkProgramLevel } from "../../state/feature-levels.ts";
 import { logLocation, restartAgent, waitUntil } from "../startup/detached.ts";
 import { type RunningAgent, findRunningAgent } from "../startup/pid-file.ts";
-import { INSTALL_PATH, PACKAGE_PATH } from "../service/install.ts";
-import { isService, stopUnit } from "../service/systemd.ts";
-import { AGENT_UNIT } from "../service/units.ts";
+import { INSTALL_PATH, PACKAGE_PATH } from "../systemd/install.ts";
+import { isService, stopUnit } from "../systemd/systemd.ts";
+import { AGENT_UNIT } from "../systemd/units.ts";
 import { isUpgradeRunning, recordUpgrade, type UpgradeJob } from "./progress.ts";
 import { openProgramFile, type ProgramFile, sha256File, readProgramVersion } from "./program-file.ts";
 

@@ -108,8 +108,10 @@ export class LibvirtGuestAgents implements GuestAgents {
       { socketPath, uri: options.uri, callTimeoutMs: CALL_TIMEOUT_MS, keepalive, onClose },
       options.connectTimeoutMs,
     );
-    this.#connection.catch(onClose);
-    return this.#connection;
+    return this.#connection.catch((error: unknown) => {
+      onClose();
+      throw error;
+    });
   }
 }
 

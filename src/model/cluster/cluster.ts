@@ -1,7 +1,6 @@
 /** The cluster's singleton row, join tokens and generations. */
 import { hash32 } from "../placement/hash.ts";
 import type { Keyring } from "./keyring.ts";
-import type { ClusterShutdown, Outage } from "./shutdown.ts";
 import type { Settings, VdcSettings } from "../settings.ts";
 
 export interface Cluster {
@@ -48,6 +47,32 @@ export interface Cluster {
   nextTaskNumber: number;
 }
 
+export interface ClusterShutdown {
+  /**
+   * The current phase.
+   * - `stopping`: VMs are shutting down, lowest priority first.
+   * - `off`: no VMs are running, and all agents exit.
+   * - `starting`: the hosts are back and VMs are starting, highest priority first.
+   */
+  phase: "stopping" | "off" | "starting";
+  actor: string;
+  /** Wall clock, ms. */
+  beganMs: number;
+  /** How long each priority group may take to shut down before it is forced off. */
+  limitMs: number;
+  /** Ids of the VMs to start again. */
+  vms: string[];
+  /** From phase `off` on: node id → the agent run that must exit. A different run means that the host is back. */
+  runs: Record<string, string>;
+}
+
+export interface Outage {
+  /** When the first hosts came back, wall clock ms. */
+  sinceMs: number;
+  /** Node id → its boot id before the outage. A different one means that the host is back. */
+  boots: Record<string, string>;
+}
+
 /** VMs of one vdc that have the same start order. */
 export interface StartGroup {
   vdc: string;
@@ -59,6 +84,10 @@ export interface StartGroup {
 /** All trusted CAs as PEM, the signing one first. */
 export function trustedCas({ caCertificate, nextCa, formerCa }: Cluster): string {
   return caCertificate + (nextCa?.certificate ?? "") + (formerCa ?? "");
+}
+
+export function isRecoveryKeyConfirmed({ keyring, confirmedRecoveryKey }: Cluster): boolean {
+  return keyring?.recovery !== undefined && keyring.recovery.publicKey === confirmedRecoveryKey;
 }
 
 /** A join token; only the hash of its secret is kept. */

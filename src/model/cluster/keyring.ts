@@ -3,10 +3,6 @@
  * (src/base/crypto/hpke.ts), but only voters have the private key.
  */
 import { type Infer, object, optional, record, text } from "../../base/schema.ts";
-import type { Provider } from "../access/identity-provider.ts";
-import type { User } from "../access/user.ts";
-import type { Cluster } from "./cluster.ts";
-import type { Fencing } from "../ha/fencing.ts";
 
 export type KeyCopy = Infer<typeof keyCopySchema>;
 export const keyCopySchema = object({
@@ -24,10 +20,6 @@ export const keyringSchema = object({
   /** The private key, sealed to the operator's recovery key, if there is one. */
   recovery: optional(keyCopySchema),
 });
-
-export function isRecoveryKeyConfirmed({ keyring, confirmedRecoveryKey }: Cluster): boolean {
-  return keyring?.recovery !== undefined && keyring.recovery.publicKey === confirmedRecoveryKey;
-}
 
 /** A secret in the state. `place` is unique to it, so that a ciphertext cannot be reused in another field. */
 export interface Secret {
@@ -59,14 +51,6 @@ export function fencingSecretPath(nodeId: string, device: string, option: string
   return `fencing/${nodeId}/${device}/${option}`;
 }
 
-/** Maps every secret in the cluster row. This is the only list of them. */
-export function mapClusterSecrets(cluster: Cluster, replace: (secret: Secret) => string): Cluster {
-  const { caKey, nextCa, tunnelSeed } = cluster;
-  const next = nextCa === undefined ? {} : { nextCa: { ...nextCa, key: replace({ place: NEXT_CA_KEY, text: nextCa.key }) } };
-  const seed = tunnelSeed === undefined ? {} : { tunnelSeed: replace({ place: TUNNEL_SEED, text: tunnelSeed }) };
-  return { ...cluster, caKey: replace({ place: CA_KEY, text: caKey }), ...next, ...seed };
-}
-
 export const PROVIDER_SECRET = "provider/secret";
 
 export function passwordSecretPath(userId: string): string {
@@ -77,31 +61,6 @@ export function totpSecretPath(userId: string): string {
   return `user/${userId}/totp`;
 }
 
-export function mapProviderSecrets<P extends Provider>(provider: P, replace: (secret: Secret) => string): P {
-  const { secret } = provider;
-  return secret === undefined ? provider : { ...provider, secret: replace({ place: PROVIDER_SECRET, text: secret }) };
-}
-
-export function mapUserSecrets(user: User, replace: (secret: Secret) => string): User {
-  const { id, passwordHash, totp } = user;
-  return {
-    ...user,
-    ...(passwordHash === undefined ? {} : { passwordHash: replace({ place: passwordSecretPath(id), text: passwordHash }) }),
-    ...(totp === undefined ? {} : { totp: { ...totp, secret: replace({ place: totpSecretPath(id), text: totp.secret }) } }),
-  };
-}
-
 export function receiverSecretPath(name: string): string {
   return `receiver/${name}`;
-}
-
-/** Maps every secret in a node's fence devices. */
-export function mapFencingSecrets(fencing: Fencing, replace: (secret: Secret) => string): Fencing {
-  const devices = fencing.devices.map((device) => {
-    const secrets = Object.entries(device.secrets).map(([option, text]) => {
-      return [option, replace({ place: fencingSecretPath(fencing.nodeId, device.name, option), text })] as const;
-    });
-    return { ...device, secrets: Object.fromEntries(secrets) };
-  });
-  return { ...fencing, devices };
 }

@@ -4,27 +4,9 @@ import { listNodes } from "../node/choose.ts";
 import type { View } from "../view.ts";
 import type { Vm, VmState } from "../vm/vm.ts";
 import { findCloud } from "../cloud/cloud.ts";
+import type { ClusterShutdown, Outage } from "./cluster.ts";
 
 // A planned shutdown and the restart that follows.
-
-export interface ClusterShutdown {
-  /**
-   * The current phase.
-   * - `stopping`: VMs are shutting down, lowest priority first.
-   * - `off`: no VMs are running, and all agents exit.
-   * - `starting`: the hosts are back and VMs are starting, highest priority first.
-   */
-  phase: "stopping" | "off" | "starting";
-  actor: string;
-  /** Wall clock, ms. */
-  beganMs: number;
-  /** How long each priority group may take to shut down before it is forced off. */
-  limitMs: number;
-  /** Ids of the VMs to start again. */
-  vms: string[];
-  /** From phase `off` on: node id → the agent run that must exit. A different run means that the host is back. */
-  runs: Record<string, string>;
-}
 
 const INACTIVE_STATES: ReadonlySet<VmState> = new Set<VmState>(["stopped", "suspended", "failed", "epilog", "deleted"]);
 
@@ -55,13 +37,6 @@ export function shouldStopWithCluster(view: Pick<View, "cluster" | "nodes">, me:
 }
 
 // An unplanned outage of all hosts, such as a power cut.
-
-export interface Outage {
-  /** When the first hosts came back, wall clock ms. */
-  sinceMs: number;
-  /** Node id → its boot id before the outage. A different one means that the host is back. */
-  boots: Record<string, string>;
-}
 
 /** The boot that each node reported last. */
 export function getBootIds({ nodes }: Pick<View, "nodes">): Record<string, string> {

@@ -1,8 +1,11 @@
 /** An alert is a finding that persists. Alerts and their deliveries are replicated, so a new leader continues where the old one stopped. */
 import { type Infer, list, object, objectSchema, oneOf, optional, tagged, text } from "../../base/schema.ts";
 import type { Violation } from "../../base/errors.ts";
-import { type Finding, findingKey } from "./doctor.ts";
+import { type Message, msg } from "../messages/message.ts";
+import { formatTitle, type TitleValues } from "./titles.ts";
+import { type Finding, findingKey } from "./finding.ts";
 import { isValidName, NAME_RULE } from "../vm/validator.ts";
+import type { View } from "../view.ts";
 
 export type Severity = Finding["severity"];
 
@@ -121,3 +124,16 @@ export function getPendingNotifications(receiver: Receiver, alerts: Iterable<Ale
 
 export const hasNotifications = ({ began, lasting, ended }: PendingNotifications): boolean =>
   began.length + lasting.length + ended.length > 0;
+
+function toTitleValues(view: Pick<View, "nodes" | "nodeIdByName">, { code, subject, where, about }: Problem): TitleValues {
+  const isFenced = view.nodes.get(view.nodeIdByName.get(where) ?? "")?.state === "fenced";
+  return { problem: code, subject, where, name: about?.name ?? subject.replace(/^\w+ /, ""), isFenced };
+}
+
+export function formatProblemTitle(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): string {
+  return formatTitle(toTitleValues(view, problem));
+}
+
+export function describeProblem(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): Message {
+  return msg("problem", toTitleValues(view, problem));
+}

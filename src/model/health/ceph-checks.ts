@@ -1,6 +1,6 @@
 /** Ceph's own health checks in plain words (https://docs.ceph.com/en/latest/rados/operations/health-checks/). */
 import { type CephCheck, CLUSTER_POOL } from "../ceph/ceph.ts";
-import type { Finding } from "./doctor.ts";
+import type { Finding } from "./finding.ts";
 
 /** ./ceph.ts reports these by their cause, or the coordinator resolves them within seconds. */
 const EXPLAINED =

@@ -16,8 +16,8 @@ import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { checkFindings } from "./ceph-checks.ts";
-import type { Finding } from "./doctor.ts";
-import { formatProblemTitle } from "./titles.ts";
+import type { Finding } from "./finding.ts";
+import { formatProblemTitle } from "./alert.ts";
 
 type StorageFindingCode = Extract<Finding["code"], `storage-${string}`>;
 

@@ -1,6 +1,6 @@
 /** Compares the wall clocks of nodes, to find the one that is wrong. */
 import { formatDuration } from "../../base/units.ts";
-import type { Finding } from "./doctor.ts";
+import type { Finding } from "./finding.ts";
 
 export interface NodeClock {
   node: string;

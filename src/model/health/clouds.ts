@@ -1,8 +1,8 @@
 /** Findings about clouds, from what the leader has reported. Pure. */
 import { formatList } from "../../base/text/words.ts";
+import { type Finding, findingSubject } from "./finding.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { type Finding, findingSubject } from "./doctor.ts";
 
 export function cloudFindings(view: View): Finding[] {
   const found: Finding[] = [];

@@ -1,9 +1,9 @@
 /** The health of an internal service, as `roost status --components` shows it. */
 import { formatDuration } from "../../base/units.ts";
+import type { Finding } from "./finding.ts";
 import { isResponsive } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
 
 export interface ComponentHealth {
   /** `standby`: the service only runs on the leader, and this node is not the leader. */

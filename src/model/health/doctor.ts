@@ -22,6 +22,7 @@ import { missingPoolFindings } from "./pools.ts";
 import { describeNewerFile, heldTrashFindings } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
+import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -56,31 +57,6 @@ export interface Leftover {
   /** The pool or VM. */
   id: string;
   bytes: number;
-}
-
-export interface Finding {
-  code: FindingCode;
-  severity: "error" | "warning";
-  where: string;
-  subject: string;
-  /** The reason, shown under the title (./titles.ts). */
-  what: string;
-  /** How to fix it: steps separated by semicolons, with commands in backticks. */
-  do: string;
-  /** The object concerned. Absent if it is the whole cluster, or several objects. */
-  about?: FindingSubject;
-}
-
-export interface FindingSubject {
-  kind: "vm" | "node" | "pool" | "network" | "task";
-  /** For a task, its id. */
-  name: string;
-}
-
-type Subject = Required<Pick<Finding, "subject" | "about">>;
-
-export function findingSubject(kind: FindingSubject["kind"], name: string): Subject {
-  return { subject: `${kind} ${name}`, about: { kind, name } };
 }
 
 /** States in which a VM's disk files must exist. */
@@ -198,11 +174,6 @@ function macFindings(view: View): Finding[] {
       },
     ];
   });
-}
-
-/** Identifies a finding across inspections. */
-export function findingKey({ code, where, subject }: Record<"code" | "where" | "subject", string>): string {
-  return `${code} ${where} ${subject}`;
 }
 
 function nodeFindings(view: View, inspection: Inspection): Finding[] {

@@ -5,8 +5,8 @@ import { formatEdge } from "../edge/edge.ts";
 import { kindCommand, sortedRows } from "../resource.ts";
 import { findKind } from "../resources.ts";
 import type { View } from "../view.ts";
-import { type Finding, findingSubject } from "./doctor.ts";
 import { isResponsive } from "../node/node.ts";
+import { type Finding, findingSubject } from "./finding.ts";
 
 /** An instance is running long before its guest has booted. */
 const TUNNEL_GRACE_MS = 300_000;

@@ -4,10 +4,10 @@
  * nobody has. Pure.
  */
 import { formatList } from "../../base/text/words.ts";
-import { isRecoveryKeyConfirmed } from "../cluster/keyring.ts";
+import type { Finding } from "./finding.ts";
+import { isRecoveryKeyConfirmed } from "../cluster/cluster.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
 
 const CREATE_RECOVERY_KEY = "run `roost cluster recovery-key create` as root on a voter";
 

@@ -3,8 +3,8 @@ import { isResponsive, type PoolStatus } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import { getBackingPool } from "../pool/backing.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
 import { isStorageServing } from "./ceph.ts";
+import type { Finding } from "./finding.ts";
 
 export function missingPoolFindings(view: View, nodeId: string, missing: readonly PoolStatus[]): Finding[] {
   const where = view.nodes.get(nodeId)?.name ?? nodeId;

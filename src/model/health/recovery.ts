@@ -1,10 +1,10 @@
 /** Findings about data that may be newer than a restored or recovered state (../volume/newer-data.ts). Pure. */
 import { formatList } from "../../base/text/words.ts";
+import type { Finding } from "./finding.ts";
 import { describeSwitch, findContinuedDisk, predatesRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import { volumeName } from "../volume/volume.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
 
 /** What replaces the finding about an orphaned file, in a cluster that has been recovered. */
 export function describeNewerFile(view: View, file: string, where: string): Pick<Finding, "code" | "severity" | "what" | "do"> {

@@ -3,7 +3,8 @@ import { formatBytes, formatDuration } from "../../base/units.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { parseVmFileName } from "../volume/names.ts";
 import type { View } from "../view.ts";
-import { type Finding, findingSubject, findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
+import { findOrphanedFiles, type Inspection, type Leftover, type OrphanedFile } from "./doctor.ts";
+import { type Finding, findingSubject } from "./finding.ts";
 import { recoveredVolumeName } from "../volume/newer-data.ts";
 
 export type Repair = { finding: Finding; description: string } & (

@@ -1,9 +1,9 @@
 /** Findings about disk replicas. Pure. */
 import { formatList } from "../../base/text/words.ts";
+import type { Finding } from "./finding.ts";
 import { checkLossAllowed, checkReplicable, type DiskReplica, findLostPool } from "../replica/replica.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-import type { Finding } from "./doctor.ts";
 import { nodeName } from "../placement/constraints.ts";
 
 export function replicaFindings(view: View): Finding[] {

@@ -1,5 +1,6 @@
 /** Findings about resources that have stopped serving, from the state alone. src/api/resource-health.ts assigns them to the kinds. Pure. */
 import { formatList } from "../../base/text/words.ts";
+import type { Finding } from "./finding.ts";
 import { describeEdge } from "../edge/info.ts";
 import { listBackends, selectVms } from "../edge/load-balancer.ts";
 import { isResponsive } from "../node/node.ts";
@@ -9,7 +10,6 @@ import { PORT_FORWARD } from "../resources/port-forward.ts";
 import { describeMember, findProblem, findServiceTask, listRoleStatus } from "../service/status.ts";
 import type { View } from "../view.ts";
 import { formatVmState } from "../vm/lifecycle.ts";
-import type { Finding } from "./doctor.ts";
 
 /** `error`: it serves nothing although it should. `warning`: it serves only in part, or has nothing to serve. */
 function report(severity: Finding["severity"], subject: string, what: string, todo: string): Finding {

@@ -1,7 +1,7 @@
 /** Findings about live restores that cannot finish, and backups that did not boot. */
 import { formatList } from "../../base/text/words.ts";
+import { type Finding, findingSubject } from "./finding.ts";
 import { listVmBackups } from "../backup/backup.ts";
-import { type Finding, findingSubject } from "./doctor.ts";
 import { findFailedPull, listRestoringDisks } from "../backup/dependencies.ts";
 import type { View } from "../view.ts";
 import { formatText } from "../messages/format.ts";

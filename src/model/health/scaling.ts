@@ -1,9 +1,9 @@
 /** Findings about roles of services that cannot follow their load. Pure. */
 import { formatCount } from "../../base/text/words.ts";
+import type { Finding } from "./finding.ts";
 import { sortedRows } from "../resource.ts";
 import { isStaying, listMembers } from "../service/service.ts";
 import type { View } from "../view.ts";
-import type { Finding } from "./doctor.ts";
 
 const PENDING_OVERDUE_MS = 120_000;
 

@@ -1,8 +1,8 @@
 /** Findings about tasks whose jobs are blocked or keep failing. Pure. */
 import { FINISHED_STATES, type Job, type Task } from "../task/task.ts";
 import type { View } from "../view.ts";
-import type { Finding, FindingSubject } from "./doctor.ts";
 import { formatText } from "../messages/format.ts";
+import type { Finding, FindingSubject } from "./finding.ts";
 
 const UNREACHABLE_STATES: ReadonlySet<string> = new Set(["unreachable", "fenced", "removed"]);
 /** How often an undo or a retry may fail before it is reported. */

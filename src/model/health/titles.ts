@@ -1,8 +1,5 @@
 /** One-line titles for findings and alerts. They are derived from the code and subject, so stored alerts always get the current wording. */
 import { capitalize } from "../../base/text/words.ts";
-import { type Message, msg } from "../messages/message.ts";
-import type { View } from "../view.ts";
-import type { Problem } from "./alert.ts";
 import { formatCheckTitle } from "./ceph-checks.ts";
 
 /** Problems that only the alert service reports. */
@@ -116,17 +113,4 @@ const TITLES = {
 export function formatTitle(values: TitleValues): string {
   const { problem, subject, where } = values;
   return Object.hasOwn(TITLES, problem) ? TITLES[problem as keyof typeof TITLES](values) : `${subject} (${where})`;
-}
-
-function toTitleValues(view: Pick<View, "nodes" | "nodeIdByName">, { code, subject, where, about }: Problem): TitleValues {
-  const isFenced = view.nodes.get(view.nodeIdByName.get(where) ?? "")?.state === "fenced";
-  return { problem: code, subject, where, name: about?.name ?? subject.replace(/^\w+ /, ""), isFenced };
-}
-
-export function formatProblemTitle(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): string {
-  return formatTitle(toTitleValues(view, problem));
-}
-
-export function describeProblem(view: Pick<View, "nodes" | "nodeIdByName">, problem: Problem): Message {
-  return msg("problem", toTitleValues(view, problem));
 }

@@ -1,5 +1,4 @@
 /** Turns stored messages into English. Appliers may use this to word an error, but must never store the result or branch on it. */
-import type { PendingReason } from "../vm/vm.ts";
 import { ACCESS_MESSAGES } from "./access.ts";
 import { BACKUP_MESSAGES } from "./backup.ts";
 import { CLOUD_MESSAGES } from "./cloud.ts";
@@ -32,10 +31,6 @@ export function formatText(text: Text | null | undefined): string {
   if (typeof text !== "object" || text === null) return text ?? "";
   const values = Object.fromEntries(Object.entries(text.values ?? {}).map(([name, value]) => [name, formatValue(value)]));
   return (MESSAGES[text.code] as (values: object) => string)(values);
-}
-
-export function formatPendingReasons(reasons: readonly PendingReason<Text>[]): PendingReason[] {
-  return reasons.map((reason) => ({ ...reason, detail: formatText(reason.detail) }));
 }
 
 function formatValue(value: unknown): unknown {

@@ -10,7 +10,8 @@ import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import type { MountFinding } from "./mount.ts";
 import { findPoolByName, type Pool } from "./pool.ts";
-import { getPoolDriver, type PoolSetting } from "./drivers.ts";
+import { getPoolDriver } from "./drivers.ts";
+import type { PoolSetting } from "./driver.ts";
 
 type PoolRows = Pick<View, "pools" | "poolIdByName">;
 type PoolConfig = Pick<Pool, "kind" | "settings">;

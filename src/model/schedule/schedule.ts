@@ -1,12 +1,12 @@
 /** Scheduled actions (docs/design/tasks.md). The leader evaluates their times (src/controllers/schedule/controller.ts). Pure. */
 import { HOUR_MS } from "../../base/units.ts";
+import type { Finding } from "../health/finding.ts";
 import { formatText } from "../messages/format.ts";
 import type { Message } from "../messages/message.ts";
 import { hasRole } from "../access/rbac.ts";
 import { findUserByName, isRoot } from "../access/user.ts";
 import { getVdcName } from "../access/vdc.ts";
 import { canBackUp } from "../backup/schedule.ts";
-import type { Finding } from "../health/doctor.ts";
 import { sortedRows } from "../resource.ts";
 import type { Service } from "../service/service.ts";
 import type { View } from "../view.ts";

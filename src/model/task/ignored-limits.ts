@@ -1,6 +1,6 @@
 /** Finds the concurrency settings that are set but have no effect. Pure. */
 import { formatList } from "../../base/text/words.ts";
-import type { Finding } from "../health/doctor.ts";
+import type { Finding } from "../health/finding.ts";
 import { listPresentDevices } from "../network/devices.ts";
 import { SOURCE_DRIVER } from "../resources/source.ts";
 import { defaultSettings, type SettingKey } from "../settings.ts";

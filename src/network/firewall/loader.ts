@@ -92,7 +92,8 @@ export class FirewallLoader {
       return await load((objects) => objects.planReplacement(listOwn(objects).map(({ kind, name }) => `${kind} ${name}`)));
     };
     const discardState = (): Promise<string> => load((objects) => objects.planUpdate(null));
-    await (live.size === 0 && tables.every(({ bodies }) => bodies.size === 0) ? discardState() : keepState().catch(discardState));
+    const hasState = live.size > 0 || tables.some(({ bodies }) => bodies.size > 0);
+    if (!hasState || (await keepState().catch(ignore(["RoostError", "SyntaxError"]))) === undefined) await discardState();
   }
 
   /** Chains come first. Any narrower listing makes nft 1.0 read all flows, which takes seconds. */

@@ -1,7 +1,6 @@
 /** Appliers for alerts and their deliveries. */
 import { RoostError } from "../../base/errors.ts";
-import { type Alert, ALERT_LIMITS, type Receiver } from "../../model/health/alert.ts";
-import { describeProblem } from "../../model/health/titles.ts";
+import { type Alert, ALERT_LIMITS, describeProblem, type Receiver } from "../../model/health/alert.ts";
 import { msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";

@@ -2,15 +2,8 @@
 import { conflict, type RoostError } from "../../base/errors.ts";
 import type { Cluster } from "../../model/cluster/cluster.ts";
 import type { FenceDevice } from "../../model/ha/fencing.ts";
-import {
-  mapClusterSecrets,
-  mapFencingSecrets,
-  isSealedTo,
-  type Keyring,
-  mapProviderSecrets,
-  type Secret,
-  mapUserSecrets,
-} from "../../model/cluster/keyring.ts";
+import { isSealedTo, type Keyring, type Secret } from "../../model/cluster/keyring.ts";
+import { mapClusterSecrets, mapFencingSecrets, mapProviderSecrets, mapUserSecrets } from "../../model/cluster/secrets.ts";
 import { apiNames, resourceKey } from "../../model/resource.ts";
 import { listResourcesWithSecrets, type ResourceTable } from "../../model/resources.ts";
 import { mapCephSecrets } from "../../model/ceph/ceph.ts";

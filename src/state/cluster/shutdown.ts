@@ -1,8 +1,8 @@
 /** Cluster shutdown and startup. The request and progress are stored in the cluster row; controllers/cluster/shutdown.ts carries them out. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
-import type { Cluster } from "../../model/cluster/cluster.ts";
-import { type ClusterShutdown, isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
+import type { Cluster, ClusterShutdown } from "../../model/cluster/cluster.ts";
+import { isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
 import { startRestartTask } from "../ceph/tasks.ts";
 import type { Transaction } from "../transaction.ts";

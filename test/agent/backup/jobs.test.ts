@@ -2,12 +2,13 @@
 import t, { type Test } from "tap";
 import { InterruptedError } from "../../../src/agent/jobs/handler.ts";
 import { RoostError, unavailable } from "../../../src/base/errors.ts";
+import { listPastTicks } from "../../../src/controllers/schedule/cron.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { PoolStalledError } from "../../../src/storage/errors.ts";
 import { getBackupTimes, MAX_INDEXED_BACKUPS } from "../../../src/model/backup/backup.ts";
 import { recordBackupTest } from "../../../src/state/backup/backups.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
-import { backupFindings, backupHints } from "../../../src/controllers/backup/findings.ts";
+import { backupFindings, backupHints } from "../../../src/model/health/backups.ts";
 import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
@@ -42,7 +43,7 @@ async function setUp(t: Test, nodes = 1) {
     backUp: (backupId: string) => run({ type: "vm-backup.create", vmId, storeId, backupId, description: "" }),
     scan: () => run({ type: "backup-store.maintain", storeId, action: "scan-backups" }),
     rows: () => [...state.vmBackups.keys()].toSorted(),
-    findings: () => backupFindings(state, store.nowMs).map(({ code }) => code),
+    findings: () => backupFindings(state, store.nowMs, listPastTicks).map(({ code }) => code),
   };
 }
 
@@ -224,10 +225,10 @@ t.test("a VM without a backup is a hint at first, and one warning for all of the
   const { store, state, createVm, backUp } = await setUp(t);
   await createVm("db");
   await createVm("scratch", { labels: { backup: "none" } });
-  t.same(backupFindings(state, store.nowMs), []);
+  t.same(backupFindings(state, store.nowMs, listPastTicks), []);
   t.match(backupHints(state, []), [{ what: "there is no backup of 2 VMs (db, web)" }]);
   await backUp("one");
-  const findings = backupFindings(state, store.nowMs + DAY_MS);
+  const findings = backupFindings(state, store.nowMs + DAY_MS, listPastTicks);
   t.match(findings, [{ code: "no-backup", what: "there is no backup of VM db" }]);
   t.same(backupHints(state, findings), []);
 });

@@ -3,8 +3,8 @@ import t, { type Test } from "tap";
 import { MAX_BATCH } from "../../../src/model/backup/backup.ts";
 import type { BackupScheduleSpec } from "../../../src/model/backup/schedule.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
-import { backupFindings } from "../../../src/controllers/backup/findings.ts";
-import { findNextTick, validateCrons } from "../../../src/controllers/schedule/cron.ts";
+import { backupFindings } from "../../../src/model/health/backups.ts";
+import { findNextTick, listPastTicks, validateCrons } from "../../../src/controllers/schedule/cron.ts";
 import { testCluster } from "../../support/api/cluster.ts";
 import { catchError } from "../../support/api/users.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
@@ -67,7 +67,7 @@ t.test("each tick runs once, even with two leaders, and one run catches up after
 t.test("runs do not pile up behind a slow backup, which becomes overdue", async (t) => {
   const { store, state, until, faults, count } = await setUp(t);
   faults.gate = (operation, change) => (operation === "write" ? new Promise(() => {}) : Promise.resolve(change()));
-  const overdue = () => backupFindings(state, store.nowMs).filter(({ code }) => code === "backup-overdue");
+  const overdue = () => backupFindings(state, store.nowMs, listPastTicks).filter(({ code }) => code === "backup-overdue");
   await until("01-02T02:00");
   await until("01-03T02:00");
   t.same([count(), overdue()], [1, []]);
@@ -153,7 +153,7 @@ t.test("a VM that drops out of its schedule, or has a disk that backups leave ou
   const vm = state.vms.get(vmId)!;
   const findAfter = (changes: Partial<VmDefinition>) => {
     state.write({ table: "vms", key: vmId, row: { ...vm, definition: { ...vm.definition, ...changes } } });
-    return backupFindings(state, store.nowMs).flatMap(({ code, what }) => (what.includes("VM web") ? [code] : []));
+    return backupFindings(state, store.nowMs, listPastTicks).flatMap(({ code, what }) => (what.includes("VM web") ? [code] : []));
   };
   const inPlace = { ...vm.definition.disks[0]!, target: "vdb", source: "default/old.img", clone: false };
   t.same(findAfter({ disks: [inPlace] }), ["backup-incomplete"]);

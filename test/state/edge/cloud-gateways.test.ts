@@ -1,6 +1,5 @@
 import t from "tap";
 import { desiredNetworks } from "../../../src/agent/network/reconcile.ts";
-import { mapClusterSecrets } from "../../../src/model/cluster/keyring.ts";
 import { tunnelFindings } from "../../../src/model/health/edges.ts";
 import { checkTunnel, findAccessNodeId, toGatewayId } from "../../../src/model/edge/cloud-gateway.ts";
 import { combineUserData } from "../../../src/model/vm/user-data.ts";
@@ -8,6 +7,7 @@ import { getUserData, setInstance } from "../../network/cloud-gateway.ts";
 import { INNER } from "../../network/site.ts";
 import { CommandLog } from "../log.ts";
 import { createNetwork } from "../../support/cluster/commands.ts";
+import { mapClusterSecrets } from "../../../src/model/cluster/secrets.ts";
 
 const NIC = { network: "inner", bridge: "", mac: "", model: "virtio" } as const;
 const ID = toGatewayId("inner");

@@ -1,5 +1,5 @@
 import { isCanonicalPath } from "../../../base/text/sanitize.ts";
-import type { PoolDriver } from "../drivers.ts";
+import type { PoolDriver } from "../driver.ts";
 
 export const DIR_DRIVER: PoolDriver = {
   label: "Directory or NFS export",

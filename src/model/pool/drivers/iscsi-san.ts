@@ -1,5 +1,5 @@
 import { joinHostPort, parseAddress, splitHostPort } from "../../../base/host-port.ts";
-import type { PoolDriver } from "../drivers.ts";
+import type { PoolDriver } from "../driver.ts";
 import { IQN_PREFIX } from "./iscsi.ts";
 
 const DEFAULT_PORT = 3260;

@@ -1,4 +1,4 @@
-import type { PoolDriver } from "../drivers.ts";
+import type { PoolDriver } from "../driver.ts";
 
 export const IQN_PREFIX = "iqn.2026-01.local.roost:";
 

@@ -1,6 +1,6 @@
 import { MONITOR_PORT } from "../../../base/host-port.ts";
 import type { NetworkAddress } from "../../volume/disk.ts";
-import type { PoolDriver } from "../drivers.ts";
+import type { PoolDriver } from "../driver.ts";
 
 const MONITOR = /^(?:v[12]:)?(?:\[([\da-f:.]+)\]|([a-z\d][a-z\d.-]*))(?::(\d{1,5}))?(?:\/0)?$/i;
 const CEPH_NAME = /^\w[\w.-]{0,99}$/;

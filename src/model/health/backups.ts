@@ -1,24 +1,26 @@
 /** Findings about VM backups. Each covers all affected VMs, so that a failed store raises one alert and not thousands. */
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { DAY_MS, HOUR_MS } from "../../base/units.ts";
-import { compareBackups, isIntact, listVmBackups } from "../../model/backup/backup.ts";
-import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../../model/backup/schedule.ts";
-import type { BackupStoreRow } from "../../model/backup/store.ts";
-import type { Finding } from "../../model/health/doctor.ts";
-import { sortedRows } from "../../model/resource.ts";
-import { listStoreProblems } from "../../model/resources/backup-store.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
-import type { View } from "../../model/view.ts";
-import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
-import { formatText } from "../../model/messages/format.ts";
-import { listPastTicks } from "../schedule/cron.ts";
-import { restoreFindings } from "../../model/health/restores.ts";
+import { compareBackups, isIntact, listVmBackups } from "../backup/backup.ts";
+import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../backup/schedule.ts";
+import type { BackupStoreRow } from "../backup/store.ts";
+import { sortedRows } from "../resource.ts";
+import { listStoreProblems } from "../resources/backup-store.ts";
+import { isOwnDisk } from "../volume/own-disk.ts";
+import type { View } from "../view.ts";
+import type { DiskDefinition, Vm } from "../vm/vm.ts";
+import { formatText } from "../messages/format.ts";
+import { restoreFindings } from "./restores.ts";
+import type { Finding } from "./finding.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
 
+/** The last ticks of a cron expression before a time, newest first. It needs time zone data, which the model does not have. */
+type ListPastTicks = (expression: string, timeZone: string, beforeMs: number, count: number) => number[];
+
 /** @param nowMs wall clock */
-export function backupFindings(view: View, nowMs: number): Finding[] {
+export function backupFindings(view: View, nowMs: number, listPastTicks: ListPastTicks): Finding[] {
   if (view.backupStores.size === 0) return [];
   const stores = sortedRows(view.backupStores);
   const schedules = sortedRows(view.backupSchedules).filter(({ paused }) => paused !== true);
@@ -33,7 +35,7 @@ export function backupFindings(view: View, nowMs: number): Finding[] {
     ...storeFindings(view),
     ...restoreFindings(view),
     ...stores.flatMap((store) => failureFindings(view, store, nowMs)),
-    ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs)),
+    ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs, listPastTicks)),
     ...noBackupFindings(view, neglected),
     ...unscheduledFindings(view, nowMs),
     ...inPlaceFindings(view),
@@ -102,7 +104,7 @@ function noBackupFindings(view: View, vms: readonly Vm[]): Finding[] {
   ];
 }
 
-function overdueFindings(view: View, schedule: BackupSchedule, nowMs: number): Finding[] {
+function overdueFindings(view: View, schedule: BackupSchedule, nowMs: number, listPastTicks: ListPastTicks): Finding[] {
   const { name, crons, timeZone, storeId, createdAtMs } = schedule;
   // A backup is overdue once the following tick is an hour old, or after a day at the latest.
   const [last = 0, previous = 0] = listPastTicks(crons.backup, timeZone, nowMs - HOUR_MS, 2);

@@ -1,0 +1,39 @@
+/** What a pool driver declares. ./drivers.ts lists the drivers. */
+
+export interface PoolDriver {
+  /** Its entry in the web UI's list of pool types. */
+  label: string;
+  /** A short description, such as `files in a directory`. */
+  about: string;
+  /** By name, as in `roost pool create --set`. */
+  settings: Readonly<Record<string, PoolSetting>>;
+  /** Its volumes are files, which can be qcow2, be overlays, and be replaced atomically. Otherwise they are raw disks. */
+  hasFiles: boolean;
+  /** Every node reaches the storage over the network. So the pool is always shared, and a VM that starts waits for an outage to end. */
+  isRemote: boolean;
+  /** The storage itself rejects a fenced client's writes, even those in flight (docs/explanation/never-twice.md, rule 29). */
+  fencesWrites: boolean;
+  /**
+   * Its volumes belong to somebody else, and have neither marks nor locks. So only admins may use them, the state allows each only one writer,
+   * and new disks never default to the pool.
+   */
+  hasForeignVolumes: boolean;
+  /** The pool is one LUN, and records its identifier in `Pool.lunId`. */
+  hasLunId: boolean;
+  /** Why it cannot keep its data in this pool, or null. Only for a driver with a `backing-pool` setting (./backing.ts). */
+  checkBacking?(backing: { name: string; kind: string; shared: boolean }): string | null;
+}
+
+export interface PoolSetting {
+  /** A short description with an example. */
+  about: string;
+  /** In the web UI. Defaults to its name. */
+  label?: string;
+  isOptional?: true;
+  /** A password or key. It is stored encrypted, never listed, and the driver reads it with `OpenOptions.secrets`. */
+  isSecret?: true;
+  /** Its value is the name of the pool that stores this pool's data, or of the only node that serves them. */
+  refersTo?: "backing-pool" | "storage-node";
+  /** Null if the value is good, otherwise what was expected. */
+  validate: (value: string) => string | null;
+}
