@@ -1,7 +1,7 @@
 /** Moving a VM's disks to another pool: the rules shared by the state machine, the agents and messages. Pure. */
 import type { View } from "../view.ts";
 import type { DiskDefinition, VmDefinition } from "../vm/vm.ts";
-import { listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
+import { findNvramHost, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { isOwnDisk } from "./own-disk.ts";
 import { countHosts, suggestSharedStorage } from "../ceph/capacity.ts";
 import { chooseFormat, findPoolByName } from "../pool/pool.ts";
@@ -13,7 +13,7 @@ import { isHostDisk } from "./host-disk.ts";
  */
 export function listDisksToMove({ disks }: Pick<VmDefinition, "disks">, pool: string, targets?: readonly string[]): DiskDefinition[] {
   const chosen = disks.filter(({ target }) => targets?.includes(target) !== false);
-  const first = disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+  const first = findNvramHost(disks);
   const nvram = first !== undefined && chosen.includes(first) ? listPossibleNvramDisks(disks) : [];
   return [...chosen, ...nvram].filter((disk) => isOwnDisk(disk) && disk.pool !== pool);
 }

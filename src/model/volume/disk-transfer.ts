@@ -6,7 +6,7 @@ import type { Node, PoolStatus } from "../node/node.ts";
 import { findLocalPool } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../vm/vm.ts";
-import { isNvram, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
+import { findNvramHost, isNvram, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { getSpaceLevel } from "../pool/pool.ts";
 import { findAttachedVolume, findOwnerId, listAttachedVolumes, listSharedDisks, type Volume, volumeReference } from "./volume.ts";
 import { isOwnDisk } from "./own-disk.ts";
@@ -111,7 +111,7 @@ export function findPoolWithoutSpace(view: View, vm: Vm, node: Node, need: "any"
  * is, because QEMU and swtpm cannot switch to another file.
  */
 export function withMovedDisks(definition: VmDefinition, pools: ReadonlyMap<string, string>): VmDefinition {
-  const first = definition.disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+  const first = findNvramHost(definition.disks);
   // State that is in another pool already stays there, even while the VM does not use it.
   const nvram = first?.nvramPool === undefined ? listNvramDisks(definition) : listPossibleNvramDisks(definition.disks);
   // UEFI and TPM state share a pool. If only one of them was copied, the other has no file yet.

@@ -33,8 +33,13 @@ export function isTpmState({ target }: Pick<DiskDefinition, "target">): boolean 
   return target === TPM_TARGET;
 }
 
+/** The disk that UEFI and TPM state is stored with: the first writable one of the VM's own. */
+export function findNvramHost(disks: readonly DiskDefinition[]): DiskDefinition | undefined {
+  return disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+}
+
 function toDisks(disks: readonly DiskDefinition[], targets: readonly string[]): DiskDefinition[] {
-  const beside = disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+  const beside = findNvramHost(disks);
   if (beside === undefined) return [];
   const rest = {
     source: null,

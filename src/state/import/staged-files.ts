@@ -4,9 +4,9 @@ import { newVolumeFileName } from "../../model/volume/names.ts";
 import { isUrlSource, parseUploadSource, type Volume, type VolumeRole } from "../../model/volume/volume.ts";
 import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
 import { msg } from "../../model/messages/message.ts";
-import { enqueue } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
+import { startDeletion } from "../task/volumes.ts";
 
 type StagedFiles = NonNullable<Extract<VolumeRole, { kind: "leftover" }>["staged"]>;
 
@@ -43,7 +43,5 @@ function discard(tx: Transaction, task: Task, first: Volume, staged: StagedFiles
   const id = newVolumeId(tx, `${task.id}/staged`);
   const file = { pool: first.pool, file: newVolumeFileName(id, "raw"), nodeId: node.id, format: null, sizeBytes: null };
   const row = { vdc: first.vdc, vmId: null, state: "deleting", source: first.source, createdAtMs: tx.atMs, revision: tx.index } as const;
-  const volume: Volume = { id, ...file, ...row, role: { kind: "leftover", staged } };
-  tx.put("volumes", id, volume);
-  enqueue(tx, { action: "delete-volume", volume, cause: msg("cleanup-after-task", { task: task.id }), targetNodeId: node.id });
+  startDeletion(tx, { id, ...file, ...row, role: { kind: "leftover", staged } }, node.id, msg("cleanup-after-task", { task: task.id }));
 }

@@ -21,9 +21,9 @@ import { copyIntoVolume } from "../volume/copy-into-volume.ts";
 import { getSnapshotSource, getVmSource, getVolumeSource, requireSnapshot, requireUsableVolume } from "../volume/copy-sources.ts";
 import { rejectInternalSources } from "../volume/attachments.ts";
 import { planVolume, startCopy } from "../volume/copy.ts";
-import { discardVolume } from "../volume/discard-volume.ts";
 import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume/volumes.ts";
 import { findCopyTask } from "../task/volumes.ts";
+import { discardVolume } from "../volume/copy-rows.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */

@@ -1,10 +1,11 @@
 /** How the progress of a volume's task changes the volume's row. */
 import { getJobResult } from "../../model/task/worker-jobs.ts";
-import { describeSource, volumeName } from "../../model/volume/volume.ts";
+import { describeSource, type Volume, volumeName } from "../../model/volume/volume.ts";
 import { backgroundQueue, isCaptureTask, useKey } from "../../model/task/conflicts.ts";
 import { FINISHED_STATES, type Task } from "../../model/task/task.ts";
-import { msg } from "../../model/messages/message.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
 import type { Transaction } from "../transaction.ts";
+import { enqueue } from "./queue.ts";
 
 /** A volume whose creation has failed has no data, so its row is dropped. */
 export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
@@ -14,6 +15,11 @@ export function onVolumeCreationEnded(tx: Transaction, task: Task): void {
   tx.put("volumes", volume.id, { ...volume, ...getJobResult(task, "copy-image").volume, state: "ready", revision: tx.index });
   const message = volume.source === "" ? msg("created") : msg("copied-from", { source: describeSource(volume.source) });
   tx.emit("volume.created", volume.id, volumeName(volume), message);
+}
+
+export function startDeletion(tx: Transaction, volume: Volume, targetNodeId: string, cause: Message): Task {
+  tx.put("volumes", volume.id, { ...volume, state: "deleting", revision: tx.index });
+  return enqueue(tx, { action: "delete-volume", volume, cause, targetNodeId });
 }
 
 export function onVolumeDeletionEnded(tx: Transaction, { state, object }: Task): void {

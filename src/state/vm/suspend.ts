@@ -29,6 +29,7 @@ import { releaseVm } from "./transitions.ts";
 import { requireNotSuspended } from "./suspended.ts";
 import { describeDeviceUse } from "../../model/placement/host-devices.ts";
 import { msg } from "../../model/messages/message.ts";
+import { startDeletion } from "../task/volumes.ts";
 
 export function suspend(tx: Transaction, { vmId }: Command<"vm.suspend">): CommandResult {
   const vm = tx.requireVm(vmId);
@@ -162,9 +163,8 @@ export function discardImage(tx: Transaction, vm: Vm): Vm {
   if (volume === undefined) return row;
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0] ?? vm.homeNodeId ?? "";
   // It counts as expired, so that the trash deletes it if this task is cancelled.
-  const deleting: Volume = { ...volume, state: "deleting", removed: { vm: vm.definition.name, atMs: 0 }, revision: tx.index };
-  tx.put("volumes", volume.id, deleting);
-  enqueue(tx, { action: "delete-volume", volume: deleting, cause: msg("saved-memory", { vm: vm.definition.name }), targetNodeId });
+  const expired = { ...volume, removed: { vm: vm.definition.name, atMs: 0 } };
+  startDeletion(tx, expired, targetNodeId, msg("saved-memory", { vm: vm.definition.name }));
   return row;
 }
 

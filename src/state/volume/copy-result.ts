@@ -24,10 +24,9 @@ import { redefineVm } from "../vm/transitions.ts";
 import { setDesired } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
 import { type Message, msg, quoteError, type Text } from "../../model/messages/message.ts";
-import { getDiskVolume, swapFile } from "./copy-rows.ts";
+import { discardVolume, getDiskVolume, swapFile } from "./copy-rows.ts";
 import { releaseLeases } from "../network/release.ts";
 import { advanceSwitch, cancelRestart } from "./switch.ts";
-import { discardVolume } from "./discard-volume.ts";
 import { findTwin } from "../backup/restore-identity.ts";
 
 type VmDestination = Extract<CopyDestination, { kind: "vm" }>;

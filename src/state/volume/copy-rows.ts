@@ -1,19 +1,17 @@
 /** The rows of a disk's second file, which exists while the disk is copied and for a while afterwards. */
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type DiskTransfer, isLocalPool, listLocalDisks } from "../../model/volume/disk-transfer.ts";
-import { isNvram } from "../../model/volume/nvram.ts";
+import { findNvramHost, isNvram } from "../../model/volume/nvram.ts";
 import { successorFileName, vmFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeReference } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { ResourceUse, Task } from "../../model/task/task.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
-import { enqueue } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
-import { getVolumePool } from "./volumes.ts";
 import { chooseFormat, findPoolByName } from "../../model/pool/pool.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+import { startDeletion } from "../task/volumes.ts";
 
 /** The fields of a volume that describe its file, and not its identity or its owner. */
 type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs">;
@@ -71,7 +69,7 @@ export function addCopy(tx: Transaction, vm: Vm, disk: DiskDefinition, pool: str
  * TPM state that a live move has left behind rejoins the VM's first disk.
  */
 export function addMigrationCopies(tx: Transaction, vm: Vm, nodeId: string): DiskTransfer[] {
-  const first = vm.definition.disks.find((disk) => isOwnDisk(disk) && !disk.readonly);
+  const first = findNvramHost(vm.definition.disks);
   return listLocalDisks(tx.state, vm).map((disk) => addCopy(tx, vm, disk, ((isNvram(disk) ? first : null) ?? disk).pool, nodeId, false));
 }
 
@@ -83,7 +81,7 @@ export function toCopyUses(copies: readonly DiskTransfer[]): ResourceUse[] {
 export function deleteMigratedFiles(tx: Transaction, { uses = [] }: Task): void {
   for (const { id } of uses) {
     const old = tx.get("volumes", id);
-    if (old?.removed !== undefined && old.state === "ready") deleteFile(tx, old, msg("after-migration"));
+    if (old?.removed !== undefined && old.state === "ready") discardVolume(tx, old, msg("after-migration"));
   }
 }
 
@@ -92,12 +90,18 @@ export function mayBeInUse(tx: Transaction, { state, createdAtMs }: Volume): boo
   return state === "making" && predatesRecovery(tx.cluster(), createdAtMs);
 }
 
-export function deleteFile(tx: Transaction, file: Volume, cause: Message, preferredNodeId: string | null = null): void {
-  if (mayBeInUse(tx, file)) return tx.put("volumes", file.id, null);
-  const others = listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, file));
-  const targetNodeId = file.nodeId ?? others.find((id) => id === preferredNodeId) ?? others[0] ?? preferredNodeId;
-  if (targetNodeId === null) return;
-  const volume: Volume = { ...file, state: "deleting", revision: tx.index };
-  tx.put("volumes", volume.id, volume);
-  enqueue(tx, { action: "delete-volume", volume, cause, targetNodeId });
+/**
+ * Deletes a file that nothing needs any more by a task of its own, so that nothing waits for an absent node. Returns nothing if only its row is
+ * dropped, because the file is gone with its node or pool, or may be in use.
+ */
+export function discardVolume(tx: Transaction, volume: Volume, cause: Message, preferredNodeId: string | null = null): Task | undefined {
+  const pool = tx.get("pools", tx.state.poolIdByName.get(volume.pool) ?? "");
+  const nodes = tx.rows("nodes", ({ state }) => state !== "removed");
+  const members = nodes.map(({ id }) => id);
+  const prefer = (ids: string[]): string | undefined => ids.find((id) => id === preferredNodeId) ?? ids[0];
+  const nodeId =
+    pool?.shared === true ? (prefer(listNodesWithPool(nodes, pool)) ?? prefer(members)) : members.find((id) => id === volume.nodeId);
+  if (pool !== undefined && nodeId !== undefined && !mayBeInUse(tx, volume)) return startDeletion(tx, volume, nodeId, cause);
+  tx.put("volumes", volume.id, null);
+  return undefined;
 }

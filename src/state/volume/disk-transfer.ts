@@ -23,7 +23,7 @@ import { abandonTask, enqueue, requireTask, updateTask } from "../task/queue.ts"
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
-import { addCopy, addMigrationCopies, deleteFile, getDiskVolume, mayBeInUse, swapFile, toCopyUses } from "./copy-rows.ts";
+import { addCopy, addMigrationCopies, discardVolume, getDiskVolume, mayBeInUse, swapFile, toCopyUses } from "./copy-rows.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { withPoolFormats } from "../../model/volume/disk-move.ts";
 import { findLostPool } from "../../model/replica/replica.ts";
@@ -207,7 +207,7 @@ export function endDiskTransfers(tx: Transaction, { before, after }: Change<Vm>)
   const { copies = [], claim } = before?.migration ?? {};
   // Not at the abort, but once the target has nothing left that could create or open the files.
   if (after?.migration === undefined)
-    for (const copy of listUnusedCopies(tx, copies)) deleteFile(tx, copy, msg("cleanup-after-migration"), claim?.nodeId);
+    for (const copy of listUnusedCopies(tx, copies)) discardVolume(tx, copy, msg("cleanup-after-migration"), claim?.nodeId);
   const move = (after ?? before)?.diskMove;
   if (move === undefined || (after !== undefined && (after.claim?.generation ?? null) === move.generation)) return;
   const task = requireTask(tx, move.taskId);
@@ -225,7 +225,7 @@ export function onDiskMoveEnded(tx: Transaction, task: Task): void {
     const removed = { vm: task.object.name, atMs: mayBeInUse(tx, copy) ? copy.createdAtMs : tx.atMs };
     if (move.phase === "switching") tx.put("volumes", copy.id, { ...copy, state: "ready", removed, revision: tx.index });
     else if (task.jobs.every(({ attempt }) => attempt === 0)) tx.put("volumes", copy.id, null);
-    else deleteFile(tx, copy, msg("cleanup-after-task", { task: task.id }), task.targetNodeId);
+    else discardVolume(tx, copy, msg("cleanup-after-task", { task: task.id }), task.targetNodeId);
   }
   if (vm === undefined) return;
   const { diskMove: _, ...row } = vm;

@@ -11,10 +11,11 @@ import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
 import { splitReference } from "../../model/vm/validator.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { joinMessages, type Message, msg } from "../../model/messages/message.ts";
-import { abandonTask, enqueue, tryUpdateTask } from "../task/queue.ts";
+import { abandonTask, tryUpdateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { isRecoverable } from "../vm/transitions.ts";
+import { startDeletion } from "../task/volumes.ts";
 
 const isSave = ({ name }: Job): boolean => name === "save-disk";
 
@@ -146,7 +147,5 @@ function discardCopy(tx: Transaction, { image: _, ...row }: Volume): void {
     return;
   }
   if (row.nodeId === null || tx.get("nodes", row.nodeId)?.state === "removed") return;
-  const volume: Volume = { ...row, copy: true, state: "deleting", revision: tx.index };
-  tx.put("volumes", volume.id, volume);
-  enqueue(tx, { action: "delete-volume", volume, cause: msg("image-overwritten"), targetNodeId: row.nodeId });
+  startDeletion(tx, { ...row, copy: true }, row.nodeId, msg("image-overwritten"));
 }

@@ -26,7 +26,7 @@ import { updateTask, enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
-import { findCopyTask } from "../task/volumes.ts";
+import { findCopyTask, startDeletion } from "../task/volumes.ts";
 import { getTrashTime } from "../../model/vm/trash.ts";
 import { isStranded } from "../replica/lost-source.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -223,10 +223,7 @@ function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   const targetNodeId = volume.nodeId ?? listNodesWithPool(tx.rows("nodes"), getVolumePool(tx, volume))[0];
   if (targetNodeId === undefined)
     throw precondition("pool-unreachable", `no node can reach pool ${volume.pool}`, "check `roost pool list` for the cause");
-  const row: Volume = { ...volume, state: "deleting", revision: tx.index };
-  tx.put("volumes", row.id, row);
-  const task = enqueue(tx, { action: "delete-volume", volume: row, cause: msg("asked"), targetNodeId });
-  return { ids: [row.id], taskIds: [task.id] };
+  return { ids: [volume.id], taskIds: [startDeletion(tx, volume, targetNodeId, msg("asked")).id] };
 }
 
 /** The error if another VM uses one of this VM's disks, or null. */
