@@ -45,7 +45,7 @@ export interface StoragePool {
   /** null if there is no such volume. */
   stat(name: string): Promise<VolumeInfo | null>;
   /** Makes an empty volume. Throws `exists`. */
-  create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo>;
+  create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options: CreateVolumeOptions): Promise<VolumeInfo>;
   /**
    * Makes a complete copy of a volume of this or another pool, in this format, and enlarges it to `sizeBytes` if that is larger (null: the size of
    * the source). Throws `exists`; `invalid` if it would be smaller than the source; `conflict` if the source is being written.
@@ -54,7 +54,7 @@ export interface StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options?: CreateVolumeOptions,
+    options: CreateVolumeOptions,
   ): Promise<VolumeInfo>;
   /** Creates a volume from what `write` puts at a temporary path. Absent if the pool's volumes are not files. Throws `exists`. */
   createFile?(
@@ -197,13 +197,13 @@ export interface Overlays {
   create(
     name: string,
     want: { sizeBytes: number; label: string; source: NbdAddress | null },
-    options?: CreateVolumeOptions,
+    options: CreateVolumeOptions,
   ): Promise<VolumeInfo>;
   /**
    * Copies in the missing blocks, which makes it an ordinary volume. Progress is in percent, and what an interrupted call copied is kept.
    * Throws `conflict` while the volume is open.
    */
-  fill(name: string, backing: NbdAddress, options: CreateVolumeOptions): Promise<void>;
+  fill(name: string, backing: NbdAddress, options: ProgressOptions): Promise<void>;
 }
 
 /** Updates a volume in two steps, so that several volumes can be updated as one. Increments are numbered, and n + 2 takes the place of n. */
@@ -246,7 +246,7 @@ export interface Downloads {
   get(
     key: string,
     from: { url: string; checksum: string | null; transfer?: ImageTransfer | undefined; isForeign?: boolean },
-    options?: CreateVolumeOptions,
+    options?: ProgressOptions,
   ): Promise<VolumeLocation | ForeignFile>;
   /**
    * The same for an image on another node. `open` is called for each attempt, and must lead to the same data each time. With
@@ -255,7 +255,7 @@ export interface Downloads {
   receive(
     key: string,
     from: { name: string; checksum: string | null; isRaw?: boolean; open: () => Promise<RemoteFile> },
-    options?: CreateVolumeOptions,
+    options?: ProgressOptions,
   ): Promise<VolumeLocation>;
   /** Deletes what was downloaded under the key, if there is anything. */
   drop(key: string): Promise<void>;
@@ -347,14 +347,19 @@ export interface CallOptions {
   signal?: AbortSignal | undefined;
 }
 
-export interface CreateVolumeOptions extends CallOptions {
+export interface ProgressOptions extends CallOptions {
   /** Called now and then while a copy runs. The total is the space that the source takes. */
   progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+}
+
+export interface CreateVolumeOptions extends ProgressOptions {
   /**
    * Called when the volume is complete, just before it gets its final name. If it throws, the volume is not created. The stamp differs from
    * that of any other volume with this name, and changes on every write.
+   *
+   * Null only if the caller's own cleanup cannot overtake the call. Otherwise see src/agent/volume/new-file.ts.
    */
-  confirm?: ((stamp: string) => Promise<void>) | undefined;
+  confirm: ((stamp: string) => Promise<void>) | null;
   /** For a copy with the source's format and size: read it back, and publish it only if every byte matches. */
   compare?: boolean;
   /** Only in a pool of files: the new volume atomically replaces the one with its name. */

@@ -95,7 +95,7 @@ for (const [i, name] of Object.keys(WORKLOADS).entries()) {
 }
 
 async function runWithRoost(name: string): Promise<number[]> {
-  await pool.create(name, { format: "raw", sizeBytes: sizeMib * 2 ** 20 });
+  await pool.create(name, { format: "raw", sizeBytes: sizeMib * 2 ** 20 }, { confirm: null });
   const source = await pool.attach(name, { format: "raw", exclusive: true });
   const disks = [{ source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "none" } as const];
   const spec = {

@@ -55,9 +55,17 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     await t.test(`${under.name}: lifecycle of a ${format} volume`, async (t) => {
       const { a, b } = await under.open(t);
       t.equal(await a.stat(`v.${format}`), null);
-      t.match(await a.create(`v.${format}`, { format, sizeBytes: MIB }), { name: `v.${format}`, format, sizeBytes: MIB });
+      t.match(await a.create(`v.${format}`, { format, sizeBytes: MIB }, { confirm: null }), {
+        name: `v.${format}`,
+        format,
+        sizeBytes: MIB,
+      });
       t.match(await b.stat(`v.${format}`), { name: `v.${format}`, format, sizeBytes: MIB }, "the other node sees it");
-      t.match(await faultOf(b.create(`v.${format}`, { format, sizeBytes: 2 * MIB })), { kind: "exists" }, "and cannot make it again");
+      t.match(
+        await faultOf(b.create(`v.${format}`, { format, sizeBytes: 2 * MIB }, { confirm: null })),
+        { kind: "exists" },
+        "and cannot make it again",
+      );
       t.match(await b.stat(`v.${format}`), { sizeBytes: MIB }, "which changed nothing");
 
       t.match(await a.resize(`v.${format}`, 3 * MIB), { sizeBytes: 3 * MIB });
@@ -73,18 +81,24 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     for (const other of under.formats) {
       await t.test(`${under.name}: full copy ${format} → ${other}`, async (t) => {
         const { a } = await under.open(t);
-        await a.create(`from.${format}`, { format, sizeBytes: MIB });
+        await a.create(`from.${format}`, { format, sizeBytes: MIB }, { confirm: null });
         const source = await a.attach(`from.${format}`, { format: null, exclusive: false });
         t.equal(source.format, format);
-        t.match(await faultOf(a.clone(source, "small", { format: other, sizeBytes: MIB / 2 })), {
+        t.match(await faultOf(a.clone(source, "small", { format: other, sizeBytes: MIB / 2 }, { confirm: null })), {
           kind: "invalid",
           violations: [{ field: "sizeBytes" }],
         });
         t.equal(await a.stat("small"), null, "what is refused leaves nothing");
-        t.match(await a.clone(source, `same.${other}`, { format: other, sizeBytes: null }), { format: other, sizeBytes: MIB });
-        t.match(await a.clone(source, `grown.${other}`, { format: other, sizeBytes: 2 * MIB }), { format: other, sizeBytes: 2 * MIB });
+        t.match(await a.clone(source, `same.${other}`, { format: other, sizeBytes: null }, { confirm: null }), {
+          format: other,
+          sizeBytes: MIB,
+        });
+        t.match(await a.clone(source, `grown.${other}`, { format: other, sizeBytes: 2 * MIB }, { confirm: null }), {
+          format: other,
+          sizeBytes: 2 * MIB,
+        });
         t.match(await a.stat(`from.${format}`), { sizeBytes: MIB }, "the source is as it was");
-        t.match(await faultOf(a.clone(source, `same.${other}`, { format: other, sizeBytes: null })), { kind: "exists" });
+        t.match(await faultOf(a.clone(source, `same.${other}`, { format: other, sizeBytes: null }, { confirm: null })), { kind: "exists" });
         await a.delete(`from.${format}`);
         t.match(await a.attach(`same.${other}`, { format: other, exclusive: true }), { format: other }, "the copy stands alone");
         t.equal((await a.list()).length, 2, "nothing unfinished lies about");
@@ -94,12 +108,12 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
 
   await t.test(`${under.name}: a copy has the source's bytes`, async (t) => {
     const { a } = await under.open(t);
-    await a.create("from.raw", { format: "raw", sizeBytes: MIB });
+    await a.create("from.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
     const source = await a.attach("from.raw", { format: "raw", exclusive: true });
     await write(source, 12_345, "roost was here");
     let last = source;
     for (const [i, format] of [...under.formats, "raw" as const].entries()) {
-      await a.clone(last, `copy${i}.${format}`, { format, sizeBytes: null });
+      await a.clone(last, `copy${i}.${format}`, { format, sizeBytes: null }, { confirm: null });
       last = await a.attach(`copy${i}.${format}`, { format, exclusive: true });
     }
     t.equal(await read(last, 12_345, 14), "roost was here");
@@ -107,7 +121,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
 
   await t.test(`${under.name}: a copy that is stopped just before it is published leaves nothing behind`, async (t) => {
     const { a, b } = await under.open(t);
-    await a.create("from.raw", { format: "raw", sizeBytes: MIB });
+    await a.create("from.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
     const source = await a.attach("from.raw", { format: "raw", exclusive: false });
     const refuse = async (): Promise<void> => {
       throw new Error("not yours any more");
@@ -116,12 +130,12 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     t.equal(await a.stat("to.raw"), null);
 
     // The other node makes the same volume while ours is complete but not yet named: theirs stays.
-    const faster = async (): Promise<void> => void (await b.create("to.raw", { format: "raw", sizeBytes: 2 * MIB }));
+    const faster = async (): Promise<void> => void (await b.create("to.raw", { format: "raw", sizeBytes: 2 * MIB }, { confirm: null }));
     t.match(await faultOf(a.clone(source, "to.raw", { format: "raw", sizeBytes: null }, { confirm: faster })), { kind: "exists" });
     t.match(await a.stat("to.raw"), { sizeBytes: 2 * MIB }, "the faster node's volume is not replaced");
 
     const stop = AbortSignal.abort();
-    t.match(await faultOf(a.clone(source, "late.raw", { format: "raw", sizeBytes: null }, { signal: stop })), {
+    t.match(await faultOf(a.clone(source, "late.raw", { format: "raw", sizeBytes: null }, { confirm: null, signal: stop })), {
       kind: "unavailable",
       reason: /was aborted/,
     });
@@ -155,7 +169,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     for (const name of BAD_NAMES) {
       const shown = JSON.stringify(name.slice(0, 20));
       const invalid = { kind: "invalid", violations: [{ field: "name" }] };
-      t.match(await faultOf(a.create(name, { format: "raw", sizeBytes: 512 })), invalid, `create ${shown}`);
+      t.match(await faultOf(a.create(name, { format: "raw", sizeBytes: 512 }, { confirm: null })), invalid, `create ${shown}`);
       t.match(await faultOf(a.delete(name)), invalid, `delete ${shown}`);
       t.match(await faultOf(a.stat(name)), invalid, `stat ${shown}`);
       t.match(await faultOf(a.resize(name, 512)), invalid, `resize ${shown}`);
@@ -163,7 +177,11 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
       t.match(await faultOf(a.file(name)), invalid, `file ${shown}`);
       t.match(await faultOf(a.marks.add(name, 1)), invalid, `mark ${shown}`);
     }
-    t.match(await faultOf(a.create("folder/x.raw", { format: "raw", sizeBytes: 512 })), { kind: "invalid" }, "volumes are made at the top");
+    t.match(
+      await faultOf(a.create("folder/x.raw", { format: "raw", sizeBytes: 512 }, { confirm: null })),
+      { kind: "invalid" },
+      "volumes are made at the top",
+    );
     t.same(await a.list(), []);
   });
 
@@ -171,7 +189,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
     const { a } = await under.open(t);
     for (const sizeBytes of [0, -512, 511, 1.5, NaN, Infinity, 2 ** 60]) {
       t.match(
-        await faultOf(a.create("x.raw", { format: "raw", sizeBytes })),
+        await faultOf(a.create("x.raw", { format: "raw", sizeBytes }, { confirm: null })),
         { kind: "invalid", violations: [{ field: "sizeBytes" }] },
         String(sizeBytes),
       );
@@ -184,7 +202,7 @@ export async function poolContract(t: Test, under: PoolUnderTest): Promise<void>
   await t.test(`${under.name}: detach is idempotent, and keeps the volume`, async (t) => {
     const { a } = await under.open(t);
     const want = { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 1 } } as const;
-    await a.create("x.raw", { format: "raw", sizeBytes: MIB });
+    await a.create("x.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
     await a.detach(want.holder);
     await write(await a.attach("x.raw", want), 0, "kept");
     await a.detach(want.holder);

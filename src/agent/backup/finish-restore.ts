@@ -10,6 +10,7 @@ import { type JobContext, type JobHandler, pause, requireVm } from "../jobs/hand
 import { formatBytes } from "../../base/units.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
 import { withDamageMasked } from "../../storage/copy/mask-damage.ts";
+import { ignore } from "../../base/failures.ts";
 
 const POLL_MS = 250;
 /** After an agent restart, QEMU fails the first requests while it reconnects. */
@@ -49,10 +50,7 @@ async function pullThroughHypervisor(context: JobContext, volumeId: string): Pro
     const { target } = disk;
     const status = await hypervisor
       .withSession((call) => call("checking the restore", (session) => session.getPull(ref, target)))
-      .catch((thrown: unknown): PullStatus => {
-        if (asRoostError(thrown).fault.kind !== "not-found") throw thrown;
-        return { state: "closed" };
-      });
+      .catch(ignore<PullStatus>("not-found", { state: "closed" }));
     if (status.state === "done" || status.state === "closed") return status.state === "done";
     if (status.state === "running") {
       progress({ what: `restoring ${target}`, done: status.doneBytes, total: status.totalBytes, unit: "bytes" });
@@ -79,12 +77,23 @@ export async function fillVolume(context: JobContext, volumeId: string, skipDama
       signal,
       progress: (done, total) => progress({ what: `restoring ${disk}`, done, total, unit: "percent" }),
     });
-  const source = await context.openBackupDisk(backupId, disk);
-  try {
+  await readBackupDisk(context, backupId, disk, async (source) => {
     if (!skipDamaged) return await fill(exportAddress(source));
     const isDamage = async (): Promise<boolean> => asRoostError(await source.lastError()).fault.kind === "damaged";
     const lostBytes = await withDamageMasked(exportAddress(source), { isDamage, signal }, fill);
     if (lostBytes > 0) context.step("damaged data skipped", `up to ${formatBytes(lostBytes)} of ${disk} was replaced with zeros`);
+  });
+}
+
+export async function readBackupDisk(
+  context: JobContext,
+  backupId: string,
+  disk: string,
+  read: (source: Awaited<ReturnType<JobContext["openBackupDisk"]>>) => Promise<void>,
+): Promise<void> {
+  const source = await context.openBackupDisk(backupId, disk);
+  try {
+    await read(source);
   } catch (error) {
     // qemu-img sees only an I/O error.
     throw (await source.lastError()) ?? error;

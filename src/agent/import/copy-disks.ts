@@ -4,6 +4,7 @@ import type { ImportSource } from "../../model/import/source.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { JobContext } from "../jobs/handler.ts";
 import type { DiskSource, ImportTarget } from "./reader.ts";
+import { createBlankFile } from "../volume/new-file.ts";
 
 /** Returns the size of each disk. One without an address is blank. */
 export async function importDisks(context: JobContext, from: ImportSource, targets: readonly ImportTarget[]): Promise<number[]> {
@@ -33,7 +34,6 @@ async function openSource(context: JobContext, source: ImportSource, targets: re
   }
 }
 
-async function createBlank({ signal }: JobContext, { pool, volume }: ImportTarget): Promise<number> {
-  const want = { format: volume.format ?? "raw", sizeBytes: volume.sizeBytes ?? 0 };
-  return (await pool.create(volume.file, want, { signal, policy: volume.policy })).sizeBytes;
+async function createBlank(context: JobContext, { pool, volume }: ImportTarget): Promise<number> {
+  return (await createBlankFile(context, pool, volume, volume.sizeBytes ?? 0)).sizeBytes;
 }

@@ -18,21 +18,17 @@ import type { DiskData } from "../../storage/import/vm/disk-files.ts";
 import { verifyDigest } from "../../storage/import/vm/manifest.ts";
 import type { VmaReport, VmaRequest } from "../../storage/import/vm/vma-thread.ts";
 import { Workspace } from "../../storage/import/workspace.ts";
-import { type CreateVolumeOptions, type StoragePool, unsupportedError } from "../../storage/pool.ts";
+import { type ProgressOptions, type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import type { JobContext } from "../jobs/handler.ts";
 import type { DiskSource, HostAccess, ImportTarget } from "./reader.ts";
+import { reportBytes, toCreateOptions } from "../volume/new-file.ts";
 
 /** Root may import a file from any directory of its own node. The permit proves that to the job, and no other node can forge it. */
 export function createPermit({ readSecret }: HostAccess, path: string): string {
   return createHmac("sha256", readSecret()).update(`import ${path}`).digest("hex");
 }
 
-async function openFile(
-  host: HostAccess | undefined,
-  pool: StoragePool,
-  one: ImportFile,
-  options: CreateVolumeOptions,
-): Promise<GivenFile> {
+async function openFile(host: HostAccess | undefined, pool: StoragePool, one: ImportFile, options: ProgressOptions): Promise<GivenFile> {
   const { id, name, source, checksum = null, disk, permit } = one;
   const upload = parseUploadSource(source);
   if (upload === null && !isUrlSource(source)) {
@@ -113,14 +109,10 @@ export async function openFiles(
   };
 }
 
-function reportBytes({ progress }: JobContext, what: string): (done: number, total: number) => void {
-  return (done, total) => progress({ what, done, total, unit: "bytes" });
-}
-
 async function convert(context: JobContext, { address, pool, volume }: ImportTarget, input: DiskInput): Promise<number> {
-  const { file, format, sizeBytes, policy } = volume;
-  const progress = reportBytes(context, `converting ${address}`);
-  return (await importDisk(pool, file, input, { format, sizeBytes, policy, progress, signal: context.signal })).sizeBytes;
+  const { file, format, sizeBytes } = volume;
+  return (await importDisk(pool, file, input, { ...toCreateOptions(context, volume, `converting ${address}`), format, sizeBytes }))
+    .sizeBytes;
 }
 
 function toInput({ name, chunks }: DiskData): DiskInput {

@@ -10,11 +10,12 @@ import { retry } from "../../cloud/vsphere/retry.ts";
 import { SoapSession } from "../../cloud/vsphere/soap.ts";
 import type { JobContext } from "../jobs/handler.ts";
 import type { DiskSource, ImportTarget } from "./reader.ts";
+import { toCreateOptions } from "../volume/new-file.ts";
 
 type Original = Extract<ImportSource, { kind: "vsphere" }>;
 
 export async function openVsphereVm(context: JobContext, original: Original, targets: readonly ImportTarget[]): Promise<DiskSource> {
-  const { view, signal, step, progress } = context;
+  const { view, signal, step } = context;
   const row = view().sources.get(original.sourceId);
   if (row === undefined) throw notFound("source", original.sourceId);
   const session = new SoapSession(await context.decryptSource(row), signal);
@@ -42,8 +43,7 @@ export async function openVsphereVm(context: JobContext, original: Original, tar
     const copyDisk = async ({ address, pool, volume }: ImportTarget): Promise<number> => {
       const { format, sizeBytes, stream } = await copy.openDisk(address);
       const source = { name: `disk ${address}`, format, stream, ...(format === "raw" && { streamBytes: sizeBytes }) };
-      const report = (done: number, total: number): void => progress({ what: `copying disk ${address}`, done, total, unit: "bytes" });
-      const options = { format: volume.format ?? "raw", sizeBytes, signal, policy: volume.policy, progress: report };
+      const options = { ...toCreateOptions(context, volume, `copying disk ${address}`), format: volume.format ?? "raw", sizeBytes };
       try {
         return (await importDisk(pool, volume.file, source, options)).sizeBytes;
       } finally {

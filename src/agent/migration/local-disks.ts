@@ -1,5 +1,5 @@
 /** What the agents do for a live migration with local disks. The hypervisors copy the disks' content (docs/design/volumes.md). */
-import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdtempDisposable, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -15,7 +15,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
-import { createEmptyCopy, requireSpaceFor } from "../vm/disks/empty-copy.ts";
+import { copyIntoFile, createMirrorTarget, type FileWriter, requireSpaceFor } from "../volume/new-file.ts";
 import { hasFiles } from "../../model/pool/pool.ts";
 
 /** What the target needs to create one of the VM's files. */
@@ -65,6 +65,8 @@ export async function describeLocalFiles(view: Rows, vm: Vm, pools: Pools, sessi
 
 /** Creates exactly the files that the cluster state names. `files` comes from the source, which may be hostile. */
 export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: readonly LocalFile[], signal: AbortSignal): Promise<void> {
+  // The files are deleted only once this node has released its claim.
+  const writer = { signal, confirmAttempt: null };
   const needed = new Map<StoragePool, number>();
   for (const { disk, copy } of resolveTransfers(view, vm, vm.migration?.copies ?? [])) {
     const pool = requirePool(pools, copy.pool, `disk ${disk.target}`);
@@ -72,29 +74,15 @@ export async function createLocalFiles(view: Rows, vm: Vm, pools: Pools, files: 
     if (file === undefined || !(file.allocatedBytes >= 0)) throw invalid("disks", `the source node did not describe ${disk.target}`);
     needed.set(pool, (needed.get(pool) ?? 0) + file.allocatedBytes);
     await requireSpaceFor(pool, needed.get(pool) ?? 0, "copying the VM's disks");
-    if (isNvram(disk)) await createStateFile(pool, copy, file.content ?? "", isTpmState(disk) && !hasFiles(pool.pool), signal);
-    else await createEmptyCopy(pool, copy, file, { signal });
+    if (isNvram(disk)) await createStateFile(writer, pool, copy, file.content ?? "", isTpmState(disk) && !hasFiles(pool.pool));
+    else await createMirrorTarget(writer, pool, copy, file);
   }
 }
 
-async function createStateFile(
-  pool: StoragePool,
-  { file }: Volume,
-  content: string,
-  isPadded: boolean,
-  signal: AbortSignal,
-): Promise<void> {
-  const dir = await mkdtemp(join(tmpdir(), "roost-nvram-"));
-  try {
-    const path = join(dir, "state.raw");
-    await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
-    await pool.clone(
-      { kind: "file", path, format: "raw" },
-      file,
-      { format: "raw", sizeBytes: isPadded ? NETWORK_TPM_BYTES : null },
-      { signal },
-    );
-  } finally {
-    await rm(dir, { recursive: true, force: true });
-  }
+async function createStateFile(writer: FileWriter, pool: StoragePool, { file }: Volume, content: string, isPadded: boolean): Promise<void> {
+  await using dir = await mkdtempDisposable(join(tmpdir(), "roost-nvram-"));
+  const path = join(dir.path, "state.raw");
+  await writeFile(path, await promisify(gunzip)(Buffer.from(content, "base64"), { maxOutputLength: MAX_STATE_BYTES }));
+  const sizeBytes = isPadded ? NETWORK_TPM_BYTES : null;
+  await copyIntoFile(writer, pool, { file, format: "raw" }, { kind: "file", path, format: "raw" }, { sizeBytes });
 }

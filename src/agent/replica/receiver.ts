@@ -10,6 +10,7 @@ import type { View } from "../../model/view.ts";
 import { type Increments, type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import type { Tunnels } from "../transfer/transport.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
+import { copyIntoFile } from "../volume/new-file.ts";
 
 export interface ReceiverDeps {
   nodeId: string;
@@ -133,8 +134,7 @@ export class ReplicaReceiver {
           throw unavailable("invalid-export", `the sync has no valid export for ${target}`);
         const { socketPath } = await this.#deps.transport.connect(offer.ticket, { peerId });
         const address = { kind: "nbd", socketPath, exportName: offer.exportName } as const;
-        if (volume.state === "making")
-          await pool.clone({ ...address, format: "raw" }, volume.file, { format: volume.format ?? "raw", sizeBytes: null }, { signal });
+        if (volume.state === "making") await copyIntoFile({ signal, confirmAttempt: null }, pool, volume, { ...address, format: "raw" });
         else await increments.stage(volume.file, number, { address, changedContext: offer.changedContext || null }, { signal });
       }
       signal.throwIfAborted();

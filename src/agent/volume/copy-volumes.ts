@@ -1,6 +1,5 @@
 /** Fills the new volumes of a snapshot, clone, rollback or restore. It only reads their sources, and writes only this attempt's files. */
 import { RoostError } from "../../base/errors.ts";
-import { formatBytes } from "../../base/units.ts";
 import { isLocalPool } from "../../model/volume/disk-transfer.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import type { DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
@@ -13,8 +12,9 @@ import { type StoragePool, unsupportedError } from "../../storage/pool.ts";
 import { requirePool } from "../vm/disks/disks.ts";
 import { InterruptedError, type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { exportAddress } from "../backup/exports.ts";
-import { fillVolume } from "../backup/finish-restore.ts";
+import { fillVolume, readBackupDisk } from "../backup/finish-restore.ts";
 import type { JobResult } from "../../model/task/worker-jobs.ts";
+import { copyIntoFile, type FileWriter, toCreateOptions } from "./new-file.ts";
 
 interface Target extends DiskCopy {
   volume: Volume;
@@ -79,9 +79,11 @@ async function fillTargets(
     case "vm":
       await beginCapture(context);
       return await context.captureVm({ vmId: origin.vmId, targets: targets.map(({ from }) => from), signal, step }, async (capture) => {
+        // A capture must not wait for the cluster, so the attempt is confirmed only when it has ended.
+        const writer = { ...context, signal: capture.signal, confirmAttempt: null };
         for (const target of targets) {
           const source = capture.disks.find(({ disk }) => disk.target === target.from);
-          if (source !== undefined) await fill({ ...context, signal: capture.signal }, target, source);
+          if (source !== undefined) await fill(writer, target, source);
           else if (!isNvram({ target: target.from })) throw new RoostError({ kind: "not-found", what: "disk", name: target.from });
         }
         return { consistency: capture.consistency, capturedAtMs: Math.round(capture.atMs) };
@@ -107,15 +109,8 @@ async function fillTargets(
     }
     case "backup":
       for (const target of targets) {
-        const source = await context.openBackupDisk(origin.backupId, target.from);
-        try {
-          await (target.volume.backing === undefined ? fill : createOverlay)(context, target, source);
-        } catch (error) {
-          // qemu-img sees only an I/O error.
-          throw (await source.lastError()) ?? error;
-        } finally {
-          await source.close();
-        }
+        const create = target.volume.backing === undefined ? fill : createOverlay;
+        await readBackupDisk(context, origin.backupId, target.from, (source) => create(context, target, source));
       }
       return { consistency: "stopped" };
   }
@@ -133,28 +128,21 @@ async function beginCapture({ task, view, step, confirmAttempt }: JobContext): P
   await confirmAttempt();
 }
 
-async function fill({ signal, step, progress }: JobContext, target: Target, source: ReadableDisk): Promise<void> {
+async function fill(writer: FileWriter, target: Target, { location }: ReadableDisk): Promise<void> {
   const { pool, volume } = target;
   const what = `${target.target ?? "the volume"} to pool ${volume.pool}`;
-  const { sizeBytes, allocatedBytes } = await pool.clone(
-    source.location,
-    volume.file,
-    { format: volume.format ?? "raw", sizeBytes: null },
-    { signal, policy: volume.policy, progress: (done, total) => progress({ what: `copying ${what}`, done, total, unit: "bytes" }) },
-  );
-  step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}`);
-  target.sizeBytes = sizeBytes;
+  target.sizeBytes = (await copyIntoFile(writer, pool, volume, location, { what })).sizeBytes;
 }
 
 /** For a live restore. The data must fit in the pool, unless this is a test, which never fetches it. */
 async function createOverlay(context: JobContext, target: Target, source: OpenDisk): Promise<void> {
   const { pool, volume } = target;
-  const { signal } = context;
   if (pool.overlays === undefined) throw unsupportedError(pool.pool, "a live restore");
   const { sizeBytes } = source;
   const label = `${volume.backing?.backupId}/${target.from}`;
   const isTest = requireVm(context).restoreTest !== undefined;
-  await pool.overlays.create(volume.file, { sizeBytes, label, source: isTest ? null : exportAddress(source) }, { signal });
+  const want = { sizeBytes, label, source: isTest ? null : exportAddress(source) };
+  await pool.overlays.create(volume.file, want, toCreateOptions(context, volume));
   context.step(STEPS.diskMade, `${target.from} in pool ${volume.pool}, backed by the backup`);
   target.sizeBytes = sizeBytes;
 }

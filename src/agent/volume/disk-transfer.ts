@@ -5,7 +5,6 @@
 import { asRoostError, conflict, isRetryable, RoostError, unavailable } from "../../base/errors.ts";
 import { nodeName } from "../../model/placement/constraints.ts";
 import { runTool } from "../../storage/confine.ts";
-import { formatBytes } from "../../base/units.ts";
 import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
@@ -14,9 +13,10 @@ import { STEPS } from "../../model/task/definitions.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
 import type { OpenDisk } from "../../storage/copy/disk-reader.ts";
 import type { StoragePool, VolumeLocation } from "../../storage/pool.ts";
-import { diskLostError, requirePool } from "../vm/disks/disks.ts";
-import { attachCopy, createEmptyCopy, requireSpaceFor } from "../vm/disks/empty-copy.ts";
+import { attachCopy, diskLostError, requirePool } from "../vm/disks/disks.ts";
+import { copyIntoFile, createMirrorTarget, requireSpaceFor } from "./new-file.ts";
 import { type JobContext, type JobHandler, pause, requireVm } from "../jobs/handler.ts";
+import { ignore } from "../../base/failures.ts";
 
 const POLL_MS = 250;
 const SYNC_TIMEOUT_MS = 3_600_000;
@@ -31,7 +31,7 @@ export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
     for (const { disk, copy } of transfers) {
       const { target } = disk;
       const status = await callPatiently(context, (session) => session.diskStatus(ref, target));
-      if (status.mirror === null) await createEmptyCopy(pool, copy, status, context);
+      if (status.mirror === null) await createMirrorTarget(context, pool, copy, status);
       const to = await attachCopy(pool, copy, ref, context);
       await callPatiently(context, async (session) => {
         const { mirror } = await session.diskStatus(ref, target);
@@ -52,9 +52,7 @@ export const mirrorDisksJob: JobHandler<"mirror-disks"> = {
   async undo(context) {
     const { ref, transfers } = await confirmMove(context);
     for (const { disk } of transfers)
-      await callPatiently(context, (session) => session.endMirror(ref, disk.target, "abort")).catch((error: unknown) => {
-        if (asRoostError(error).fault.kind !== "not-found") throw error;
-      });
+      await callPatiently(context, (session) => session.endMirror(ref, disk.target, "abort")).catch(ignore("not-found"));
   },
 };
 
@@ -107,7 +105,7 @@ export const copyDisksJob: JobHandler<"copy-disks"> = {
 
 /** @returns false if the disk has no file yet */
 async function copyDisk(context: JobContext, vm: Vm, { disk, copy }: ReturnType<typeof resolveTransfers>[number]): Promise<boolean> {
-  const { pools, view, signal, step } = context;
+  const { pools, view } = context;
   const [from, to] = [requirePool(pools, disk.pool, `disk ${disk.target}`), requirePool(pools, copy.pool, "target of the move")];
   // A volume gets its name only when it is complete.
   if ((await to.stat(copy.file)) !== null) return true;
@@ -118,13 +116,7 @@ async function copyDisk(context: JobContext, vm: Vm, { disk, copy }: ReturnType<
   if (source === null) return false;
   try {
     const what = `${disk.target} ${isRemote ? `from ${nodeName(view(), vm.homeNodeId ?? "")}` : `to pool ${copy.pool}`}`;
-    step(STEPS.copyStarted, what);
-    const progress = (done: number, total: number): void => context.progress({ what: `copying ${what}`, done, total, unit: "bytes" });
-    const want = { format: copy.format ?? disk.format, sizeBytes: null };
-    // After a cancellation, another task deletes the copy at once. A file that got its name later would stay behind.
-    const options = { signal, compare: true, policy: copy.policy, progress, confirm: context.confirmAttempt };
-    const { allocatedBytes } = await to.clone(source.location, copy.file, want, options);
-    step(STEPS.copyFinished, `${what}, ${formatBytes(allocatedBytes)}, compared`);
+    await copyIntoFile(context, to, copy, source.location, { what, compare: true });
     return true;
   } finally {
     await source.close();
@@ -142,8 +134,5 @@ async function openLocalDisk(context: JobContext, pool: StoragePool, name: strin
 async function openRemoteDisk(context: JobContext, vm: Vm, disk: DiskDefinition): Promise<Source | null> {
   const volume = findAttachedVolume(context.view(), vm.id, disk);
   if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume of disk", name: disk.target });
-  return await context.openVolume(volume, context.signal).catch((error: unknown) => {
-    if (asRoostError(error).fault.kind !== "not-found") throw error;
-    return null;
-  });
+  return await context.openVolume(volume, context.signal).catch(ignore("not-found", null));
 }

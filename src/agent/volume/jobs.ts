@@ -23,7 +23,6 @@ import {
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
 import {
-  type CreateVolumeOptions,
   type ForeignFile,
   type StoragePool,
   unsupportedError,
@@ -32,10 +31,11 @@ import {
   type VolumeLocation,
 } from "../../storage/pool.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
-import { vmOwner, type VolumeCall, volumeMarkOwner } from "../vm/disks/disks.ts";
+import { vmOwner, volumeMarkOwner } from "../vm/disks/disks.ts";
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { copyIntoFile, createBlankFile, type FileWriter, reportBytes, stampInMark, toCreateOptions } from "./new-file.ts";
 
 type Call = JobContext;
 
@@ -52,11 +52,8 @@ export const copyImageJob: JobHandler<"copy-image"> = {
 export const createVolumeJob: JobHandler<"create-volume"> = {
   async run(call) {
     const [volume, pool] = findVolume(call);
-    const { file, format, sizeBytes } = volume;
-    if ((await findCreatedFile(volume, pool)) !== null) return {};
-    const options = { signal: call.signal, policy: volume.policy, confirm: (stamp: string) => recordStamp(volume, pool, stamp) };
-    await pool.create(file, { format: format ?? "raw", sizeBytes: sizeBytes ?? 0 }, options);
-    call.step(STEPS.diskMade, `${volumeReference(volume)}, ${formatBytes(sizeBytes ?? 0)}`);
+    if ((await findCreatedFile(volume, pool)) === null)
+      await createBlankFile(toWriter(call, volume, pool), pool, volume, volume.sizeBytes ?? 0);
     return {};
   },
   undo: (call) => undoCreate(...findVolume(call), call),
@@ -105,34 +102,30 @@ async function findCreatedFile(volume: Volume, pool: StoragePool): Promise<Volum
   return mark !== null && Object.hasOwn(mark.making, volume.file) ? await pool.stat(volume.file) : null;
 }
 
-function recordStamp(volume: Volume, pool: StoragePool, stamp: string): Promise<void> {
-  return pool.marks.record(volumeMarkOwner(volume), GENERATION, { volumes: [], making: { [volume.file]: stamp } });
+function toWriter(call: Call, volume: Volume, pool: StoragePool): FileWriter {
+  return { ...call, confirmAttempt: stampInMark(pool, { owner: volumeMarkOwner(volume), generation: GENERATION }, volume.file) };
 }
 
 /** Throws `exists` if a file with that name exists that this volume's task did not create. */
 async function copyImage(volume: Volume, pool: StoragePool, call: Call): Promise<VolumeMetadata> {
-  const { file } = volume;
-  const source = formatText(describeSource(volume.source));
-  const at = volumeReference(volume);
   const there = await findCreatedFile(volume, pool);
   if (there !== null) return await readMetadata(volume, pool, there, call, volume.copy === true);
   const from = await fetchSource(volume, pool, call);
-  call.step?.(STEPS.copyStarted, `${source} to ${at}`);
-  const what = `${from.kind === "foreign" ? "converting" : "copying"} ${source} to ${at}`;
-  const options: CreateVolumeOptions = {
-    signal: call.signal,
-    confirm: (stamp) => recordStamp(volume, pool, stamp),
-    progress: (done, total) => call.progress?.({ what, done, total, unit: "bytes" }),
-  };
-  const made =
-    from.kind === "foreign"
-      ? await convertImage(volume, pool, from, options)
-      : await pool.clone(from, file, { format: chooseFormat(pool.pool, formatFromName(file) ?? from.format), sizeBytes: null }, options);
-  call.step?.(STEPS.copyFinished, `${at}, ${formatBytes(made.allocatedBytes)}`);
-  return await readMetadata(volume, pool, made, call, from.kind !== "foreign");
+  const writer = toWriter(call, volume, pool);
+  const what = `${formatText(describeSource(volume.source))} to ${volumeReference(volume)}`;
+  if (from.kind === "foreign") return await readMetadata(volume, pool, await convertImage(writer, volume, pool, from, what), call, false);
+  const format = chooseFormat(pool.pool, formatFromName(volume.file) ?? from.format);
+  return await readMetadata(volume, pool, await copyIntoFile(writer, pool, { ...volume, format }, from, { what }), call, true);
 }
 
-async function convertImage(volume: Volume, pool: StoragePool, { path }: ForeignFile, options: CreateVolumeOptions): Promise<VolumeInfo> {
+async function convertImage(
+  writer: FileWriter,
+  volume: Volume,
+  pool: StoragePool,
+  { path }: ForeignFile,
+  what: string,
+): Promise<VolumeInfo> {
+  writer.step?.(STEPS.copyStarted, what);
   const { importDisk } = await import("../../storage/import/convert.ts");
   const { findFile, listDirectory } = await import("../../storage/import/source.ts");
   const [file, source] = [volume.file, formatText(volume.source)];
@@ -142,7 +135,10 @@ async function convertImage(volume: Volume, pool: StoragePool, { path }: Foreign
   const place = source.startsWith("/")
     ? { name: basename(path), siblings: listDirectory(dirname(path)) }
     : { name: isUrlSource(source) ? source : "the uploaded file" };
-  return await importDisk(pool, file, { ...place, file: range }, { ...options, format: formatFromName(file) });
+  const options = { ...toCreateOptions(writer, volume, `converting ${what}`), format: formatFromName(file) };
+  const made = await importDisk(pool, file, { ...place, file: range }, options);
+  writer.step?.(STEPS.copyFinished, `${volumeReference(volume)}, ${formatBytes(made.allocatedBytes)}`);
+  return made;
 }
 
 /** Returns the location of the volume's source once it is complete on this node. */
@@ -179,10 +175,7 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
   const { checksum = null, image = "" } = volume;
   const url = formatText(volume.source);
   const what = volume.copy === true ? `image ${image}` : url;
-  const options: CreateVolumeOptions = {
-    signal: call.signal,
-    progress: (done, total) => call.progress?.({ what: `downloading ${what}`, done, total, unit: "bytes" }),
-  };
+  const options = { signal: call.signal, progress: reportBytes(call, `downloading ${what}`) };
   const at =
     volume.copy === true
       ? await pool.downloads.receive(
@@ -191,15 +184,15 @@ async function download(volume: Volume, pool: StoragePool, call: Call): Promise<
           options,
         )
       : await pool.downloads.get(volumeMarkOwner(volume), { url, checksum, transfer: call.transferImage }, options);
-  call.step?.(STEPS.downloaded, what);
+  call.step(STEPS.downloaded, what);
   return at;
 }
 
-async function undoCreate(volume: Volume, pool: StoragePool, call: VolumeCall): Promise<void> {
+async function undoCreate(volume: Volume, pool: StoragePool, call: Call): Promise<void> {
   const owner = volumeMarkOwner(volume);
   const stamp = (await pool.marks.read(owner, GENERATION))?.making[volume.file];
   if (stamp !== undefined && (await pool.delete(volume.file, { signal: call.signal, stamp })))
-    call.step?.(STEPS.diskDeleted, volumeReference(volume));
+    call.step(STEPS.diskDeleted, volumeReference(volume));
   await deleteStagedSource(volume, pool);
   await pool.marks.remove(owner, GENERATION);
 }
@@ -215,7 +208,7 @@ async function removeVolume(volume: Volume, pool: StoragePool, call: Call): Prom
   await pool.marks.check(volumeMarkOwner(volume), generation, "none above");
   // A volume that was adopted after a recovery may have been a replica too.
   for (const number of [0, 1]) await pool.increments?.discard(volume.file, number);
-  if (await pool.delete(volume.file, { signal: call.signal })) call.step?.(STEPS.diskDeleted, volumeReference(volume));
+  if (await pool.delete(volume.file, { signal: call.signal })) call.step(STEPS.diskDeleted, volumeReference(volume));
   await pool.marks.remove(volumeMarkOwner(volume), generation);
   if (vmId !== undefined) await unmarkIfUnused(call.view(), vmId, pool, call.job.nodeId);
 }

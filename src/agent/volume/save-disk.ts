@@ -9,6 +9,7 @@ import { requirePool } from "../vm/disks/disks.ts";
 import { type JobHandler, requireVm } from "../jobs/handler.ts";
 import { formatFromName } from "./jobs.ts";
 import { compareVolumes } from "../../storage/copy/copy-volume.ts";
+import { toCreateOptions } from "./new-file.ts";
 
 const COMPARE_TIMEOUT_MS = 24 * 3_600_000;
 
@@ -34,14 +35,13 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
     await requireAllowed();
     if (old === null || replace) {
       const want = { format: old?.format ?? formatFromName(file) ?? disk.format, sizeBytes: null };
-      const progress = (done: number, total: number): void =>
-        context.progress({ what: `saving ${target} to ${to}`, done, total, unit: "bytes" });
-      const confirm = (): Promise<void> => {
+      const confirmAttempt = (): Promise<void> => {
         // The cluster learns of this step before the file appears, so it can keep the file private if no result follows.
         context.step(STEPS.copyFinished, to);
         return requireAllowed();
       };
-      await pool.clone(from, file, want, { signal, progress, confirm, compare: true, replace });
+      const options = toCreateOptions({ ...context, confirmAttempt }, { file }, `saving ${target} to ${to}`);
+      await pool.clone(from, file, want, { ...options, compare: true, replace });
     }
     const saved = await pool.attach(file, { format: null, exclusive: false }, context);
     // The file may be from an attempt that crashed before it could report.

@@ -23,6 +23,7 @@ import {
   prepareDisks,
   type PrepareOptions,
   rollbackPrepare,
+  attachCopy,
 } from "../../agent/vm/disks/disks.ts";
 import { storeMemoryImage, unstageMemoryImages, createMemoryImage, findMemoryImage } from "../../agent/vm/disks/memory-image.ts";
 import { waitForPendingWrites } from "../../agent/vm/disks/pending-writes.ts";
@@ -70,7 +71,6 @@ import { createRestoreServices } from "./restores.ts";
 import { createLocalFiles, describeLocalFiles } from "../../agent/migration/local-disks.ts";
 import { previewHandover } from "../../model/volume/disk-transfer.ts";
 import type { View } from "../../model/view.ts";
-import { attachCopy } from "../../agent/vm/disks/empty-copy.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import type { IscsiHost } from "../../storage/iscsi/host.ts";
 import { maintainIscsi, openIscsi } from "./iscsi.ts";

@@ -1,5 +1,6 @@
 /**
- * The one operation behind snapshots, clones, rollbacks, restores and imports: fill new volumes, then put them to use.
+ * The one operation behind snapshots, clones, rollbacks, restores and imports: fill new volumes, then put them to use. It is the
+ * cluster's side of the protocol in src/agent/volume/new-file.ts.
  *
  * 1. copy-sources.ts describes what is read. copy-into-vm.ts, copy-into-volume.ts or ../snapshot/snapshots.ts checks everything that can be
  *    rejected, and plans the new volumes. This file adds their rows and the task.

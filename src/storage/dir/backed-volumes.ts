@@ -1,7 +1,7 @@
 /** The overlays of a live restore, the only volumes that are not complete by themselves (docs/design/backups.md). */
 import { syncFile } from "../../base/files/no-follow.ts";
 import type { RunLimit, RunOptions } from "../../base/process/run.ts";
-import { checkSize, type CreateVolumeOptions, type Overlays, type PoolLimits, type VolumeInfo } from "../pool.ts";
+import { type CallOptions, checkSize, type CreateVolumeOptions, type Overlays, type PoolLimits, type VolumeInfo } from "../pool.ts";
 import { type FileAddress, formatNbdUri, type NbdAddress } from "../../model/volume/disk.ts";
 import type { PoolDir } from "./downloads.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
@@ -10,13 +10,13 @@ import { ALLOCATION, ALLOCATION_CONTEXT } from "../copy/nbd-protocol.ts";
 import { runTool } from "../confine.ts";
 
 interface Files {
-  attach(name: string, want: { format: "qcow2"; exclusive: true; hasBacking: true }, options: CreateVolumeOptions): Promise<FileAddress>;
+  attach(name: string, want: { format: "qcow2"; exclusive: true; hasBacking: true }, options: CallOptions): Promise<FileAddress>;
 }
 
 export type CreateFile = (
   name: string,
   work: string,
-  options: CreateVolumeOptions | undefined,
+  options: CreateVolumeOptions,
   fill: (temp: string) => Promise<void>,
 ) => Promise<VolumeInfo>;
 
@@ -32,7 +32,7 @@ export function createOverlays(files: Files, dir: PoolDir, createFile: CreateFil
     async create(name, { sizeBytes, label, source }, options) {
       const what = `creating ${name}`;
       checkSize(sizeBytes);
-      const run = { what, timeoutMs: limits.toolMs, signal: options?.signal };
+      const run = { what, timeoutMs: limits.toolMs, signal: options.signal };
       await dir.requireSpace(source === null ? 0 : (await measureVolume({ ...source, format: "raw" }, run)).dataBytes, what);
       return await createFile(name, what, options, async (temp) => {
         // QEMU knows no such protocol, so no program can mistake the file for a complete disk. roost names the real backing at each start.

@@ -18,7 +18,7 @@ import { curl, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 import { identifyImage, inspectImage, verifyImage } from "../images/header.ts";
-import type { Downloads, CreateVolumeOptions, ForeignFile, VolumeLocation } from "../pool.ts";
+import type { Downloads, ProgressOptions, ForeignFile, VolumeLocation } from "../pool.ts";
 
 /** The pool, as far as its parts need it. */
 export interface PoolDir {
@@ -86,7 +86,7 @@ export class DirDownloads implements Downloads {
   async get(
     key: string,
     { transfer, ...from }: Parameters<Downloads["get"]>[1],
-    options?: CreateVolumeOptions,
+    options?: ProgressOptions,
   ): Promise<VolumeLocation | ForeignFile> {
     const work = `downloading ${from.url}`;
     const path = this.#path(key);
@@ -104,7 +104,7 @@ export class DirDownloads implements Downloads {
   async receive(
     key: string,
     { name, checksum, open, isRaw = false }: Parameters<Downloads["receive"]>[1],
-    options?: CreateVolumeOptions,
+    options?: ProgressOptions,
   ): Promise<VolumeLocation> {
     const work = `copying ${name} from another node`;
     const path = this.#path(key);
@@ -151,7 +151,7 @@ export class DirDownloads implements Downloads {
     path: string,
     work: string,
     write: (pinned: string, signal: AbortSignal) => Promise<void>,
-    options?: CreateVolumeOptions,
+    options?: ProgressOptions,
   ): Promise<void> {
     await this.#clear(path, work);
     using output = await this.#pinOutput(path, work);
@@ -174,7 +174,7 @@ export class DirDownloads implements Downloads {
   async #retryUntilComplete(
     path: string,
     work: string,
-    options: CreateVolumeOptions | undefined,
+    options: ProgressOptions | undefined,
     attempt: (soFar: { before: number; version: string | null }) => Promise<void>,
   ): Promise<void> {
     let fruitless = 0;
@@ -206,7 +206,7 @@ export class DirDownloads implements Downloads {
     path: string,
     { url, socketPath, checksum, isForeign, version, before }: Attempt,
     work: string,
-    options: CreateVolumeOptions | undefined,
+    options: ProgressOptions | undefined,
   ): Promise<void> {
     using output = await this.#pinOutput(path, work);
     const answer = new ResponseHeaders();

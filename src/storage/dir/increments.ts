@@ -43,7 +43,7 @@ export function createIncrements(pool: StoragePool, dir: PoolDir, createFile: Cr
       const dataBytes = changedBytes > MEASURE_ABOVE_BYTES ? (await measureVolume({ ...address, format: "raw" }, run)).dataBytes : Infinity;
       // Merging may need as much again. A comparison usually stores a small part of what it reads.
       await dir.requireSpace(changed === null ? dataBytes : 2 * Math.min(changedBytes, dataBytes), what);
-      await createFile(incrementName(name, number), what, { signal }, async (temp) => {
+      await createFile(incrementName(name, number), what, { signal, confirm: null }, async (temp) => {
         const files = { ...run, read: [address, volume], write: [temp] };
         const backing = ["-u", "-b", formatNbdUri(address), "-F", "raw"];
         await runTool(["qemu-img", "create", "-q", "-f", "qcow2", ...backing, temp, String(sizeBytes)], files);

@@ -300,7 +300,7 @@ export class DirPool implements StoragePool {
     });
   }
 
-  async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options?: CreateVolumeOptions): Promise<VolumeInfo> {
+  async create(name: string, want: { format: VolumeFormat; sizeBytes: number }, options: CreateVolumeOptions): Promise<VolumeInfo> {
     checkSize(want.sizeBytes);
     await this.#hasSpace(0, `creating ${name}`);
     return await this.#createAtomically(name, `creating ${name}`, options, async (temp) => {
@@ -319,7 +319,7 @@ export class DirPool implements StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options?: CreateVolumeOptions,
+    options: CreateVolumeOptions,
   ): Promise<VolumeInfo> {
     const work = `copying ${formatDiskAddress(source)} to ${name}`;
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
@@ -345,14 +345,14 @@ export class DirPool implements StoragePool {
       try {
         await this.#runTool(work, command, { read: [source], write: [temp] }, options, this.#limits.copyMs);
       } catch (error) {
-        throw fits || options?.signal?.aborted === true ? error : await tooLarge();
+        throw fits || options.signal?.aborted === true ? error : await tooLarge();
       } finally {
         stopWatching();
       }
-      const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
+      const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options.signal };
       // In the same format, even the metadata must match.
       const format = (actual: VolumeFormat): VolumeFormat => (source.format === want.format ? "raw" : actual);
-      if (options?.compare === true)
+      if (options.compare === true)
         await requireEqual({ ...source, format: format(source.format) }, { kind: "file", path: temp, format: format(want.format) }, limit);
       if (usable.hasBitmaps === true && want.format === "qcow2") await removeBitmaps(temp, "all");
       if (want.sizeBytes !== null && want.sizeBytes > usable.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
@@ -373,10 +373,10 @@ export class DirPool implements StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options: CreateVolumeOptions | undefined,
+    options: CreateVolumeOptions,
   ): Promise<VolumeInfo> {
     const work = `copying a disk to ${name}`;
-    const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options?.signal };
+    const limit = { what: work, timeoutMs: this.#limits.copyMs, signal: options.signal };
     const from = await measureVolume(source, limit);
     if (want.sizeBytes !== null && want.sizeBytes < from.sizeBytes) throw tooSmallError(want.sizeBytes, "disk", from.sizeBytes);
     await this.#requireSpace(from.dataBytes, work);
@@ -385,7 +385,7 @@ export class DirPool implements StoragePool {
       const { objects, filename } = toQemuImage(source);
       const command = ["qemu-img", "convert", ...objects, "-q", "-O", want.format, filename, temp] as const;
       await this.#runTool(work, command, { read: [source], write: [temp] }, options, this.#limits.copyMs).finally(stopWatching);
-      if (options?.compare === true) await requireEqual(source, { kind: "file", path: temp, format: want.format }, limit);
+      if (options.compare === true) await requireEqual(source, { kind: "file", path: temp, format: want.format }, limit);
       if (want.sizeBytes !== null && want.sizeBytes > from.sizeBytes) await this.#grow(temp, want.format, want.sizeBytes, work, options);
       if (want.format === "raw") await this.#requireRawHeader(temp, name, "the disk", work);
     });
@@ -404,8 +404,8 @@ export class DirPool implements StoragePool {
   }
 
   /** Reports the progress of a copy, by the space that it takes so far. Returns a function that stops this. */
-  #watchCopy(temp: string, totalBytes: number, options: CreateVolumeOptions | undefined): () => void {
-    const tell = options?.progress;
+  #watchCopy(temp: string, totalBytes: number, options: CreateVolumeOptions): () => void {
+    const tell = options.progress;
     if (tell === undefined) return () => {};
     let asking = false;
     const timer = setInterval(() => {
@@ -424,14 +424,14 @@ export class DirPool implements StoragePool {
   async #createAtomically(
     name: string,
     work: string,
-    options: CreateVolumeOptions | undefined,
+    options: CreateVolumeOptions,
     fill: (temp: string) => Promise<void>,
   ): Promise<VolumeInfo> {
     checkVolumeName(name);
     const taken = (): RoostError => new RoostError({ kind: "exists", what: `volume in pool ${JSON.stringify(this.pool.name)}`, name });
     const temp = await this.#withPool(work, async () => {
       if (!this.#swept) await this.#sweep();
-      if (options?.replace !== true && (await nullIfMissing(lstat(join(this.#dir.path, name)))) !== null) throw taken();
+      if (options.replace !== true && (await nullIfMissing(lstat(join(this.#dir.path, name)))) !== null) throw taken();
       await this.#dir.protect();
       return await createTemp(this.#dir.path, this.#nodeId);
     });
@@ -439,8 +439,8 @@ export class DirPool implements StoragePool {
       await fill(temp);
       // Syncing writes what the copy has left in memory, so it may take as long as the copy.
       const stamp = await this.#withPool(work, () => syncFile(temp).then(() => fileStamp(temp)), this.#limits.copyMs);
-      await options?.confirm?.(stamp);
-      const published = await this.#withPool(work, () => publish(temp, name, options?.replace));
+      await options.confirm?.(stamp);
+      const published = await this.#withPool(work, () => publish(temp, name, options.replace));
       if (!published) throw taken();
       return await this.#withPool(work, async () => toVolumeInfo(name, await this.#find(name)));
     } finally {

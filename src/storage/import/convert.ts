@@ -40,7 +40,7 @@ const FLUSH_TIMEOUT_MS = 3_600_000;
  * Progress starts over when a stream or a compressed file has been unpacked.
  * @throws RoostError `invalid` if the image is refused; `exists`; `exhausted`
  */
-export async function importDisk(pool: StoragePool, volume: string, source: DiskSource, options: ImportOptions = {}): Promise<VolumeInfo> {
+export async function importDisk(pool: StoragePool, volume: string, source: DiskSource, options: ImportOptions): Promise<VolumeInfo> {
   await using space = new Workspace(pool, options.signal);
   const { name } = source;
   const local = await makeSeekable(source, pool, space, options);

@@ -67,7 +67,7 @@ export class NodeLunPool implements StoragePool {
     return await this.#createAtomically(name, { sizeBytes, target: null }, options);
   };
 
-  clone: StoragePool["clone"] = async (source, name, want, options = {}) => {
+  clone: StoragePool["clone"] = async (source, name, want, options) => {
     await this.#requireCreatable(name, want, options);
     // The storage node copies its own files, by reflink if it can.
     if (source.kind === "network" && source.name.startsWith(formatTargetPrefix(this.pool.id)))
@@ -116,7 +116,7 @@ export class NodeLunPool implements StoragePool {
   async #createAtomically(
     name: string,
     content: Pick<Params<"stage">, "sizeBytes" | "target">,
-    { signal, confirm, compare = false }: CreateVolumeOptions = {},
+    { signal, confirm, compare = false }: CreateVolumeOptions,
     fill?: (staged: string) => Promise<void>,
   ): Promise<VolumeInfo> {
     const limit = { signal, timeoutMs: this.#options.limits.copyMs };

@@ -43,15 +43,15 @@ export const HANDLERS: Handlers = {
     const leftovers = (await backing.list()).filter(({ name }) => name.startsWith(prefix) && !name.startsWith(`${prefix}${run}+`));
     for (const { name } of leftovers) await discard(name, context);
     const name = `${prefix}${run}+${randomBytes(6).toString("hex")}`;
+    // The caller confirms before it has the volume published.
+    const options = { signal, compare, confirm: null };
     if (target === null)
-      return toResult(
-        await backing.describe(name, (dir, file) => dir.create(file, { format: "raw", sizeBytes: sizeBytes ?? 0 }, { signal })),
-      );
+      return toResult(await backing.describe(name, (dir, file) => dir.create(file, { format: "raw", sizeBytes: sizeBytes ?? 0 }, options)));
     const source = gateway.exports.find((entry) => entry.target === target && entry.nodeId === nodeId && entry.poolId === pool.id);
     if (source === undefined) throw unavailable("export-failed", "the source of the copy is no longer exported");
     await gateway.requireUnused(source, ({ isWritable }) => isWritable);
     const from = await backing.attach(source.volume, { format: "raw", exclusive: false });
-    return toResult(await backing.describe(name, (dir, file) => dir.clone(from, file, { format: "raw", sizeBytes }, { signal, compare })));
+    return toResult(await backing.describe(name, (dir, file) => dir.clone(from, file, { format: "raw", sizeBytes }, options)));
   },
 
   stamp: ({ staged }, { backing }) => backing.run(staged, async (dir, file) => await fileStamp(await dir.file(file))),

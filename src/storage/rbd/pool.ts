@@ -18,6 +18,7 @@ import {
   type CreateVolumeOptions,
   type DeleteOptions,
   MAX_LISTED_VOLUMES,
+  type ProgressOptions,
   type ResolvedOpenOptions,
   type StoragePool,
   unsupportedError,
@@ -103,7 +104,7 @@ class RbdPool implements StoragePool {
     return await this.#measure(name);
   }
 
-  async create(name: string, { sizeBytes }: { sizeBytes: number }, options: CreateVolumeOptions = {}): Promise<VolumeInfo> {
+  async create(name: string, { sizeBytes }: { sizeBytes: number }, options: CreateVolumeOptions): Promise<VolumeInfo> {
     checkSize(sizeBytes);
     return await this.#createAtomically(name, options, (temporary, layout) =>
       this.#createEmpty(temporary, sizeBytes, 0, layout, options).then(() => 0),
@@ -114,7 +115,7 @@ class RbdPool implements StoragePool {
     source: VolumeLocation,
     name: string,
     want: { format: VolumeFormat; sizeBytes: number | null },
-    options: CreateVolumeOptions = {},
+    options: CreateVolumeOptions,
   ): Promise<VolumeInfo> {
     if (want.sizeBytes !== null) checkSize(want.sizeBytes);
     const chooseSize = (sourceBytes: number): number => {
@@ -270,7 +271,7 @@ class RbdPool implements StoragePool {
     return depth;
   }
 
-  async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: CreateVolumeOptions): Promise<void> {
+  async #allocate(name: string, fromBytes: number, toBytes: number, { signal, progress }: ProgressOptions): Promise<void> {
     for (let offset = fromBytes; offset < toBytes; offset += ALLOCATION_BYTES) {
       progress?.(offset, toBytes);
       const args = { name: this.#ceph.toImage(name), offset, length: Math.min(ALLOCATION_BYTES, toBytes - offset) };

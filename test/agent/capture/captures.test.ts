@@ -71,7 +71,7 @@ t.test("incremental backups of a stopped VM", async (t) => {
   await writeToImage(path, 2 * MIB, 2);
   t.same(await series.backUp(), { vda: 0, vdb: 2 * CLUSTER_BYTES }, "a failed backup hides no change");
   t.equal((await readBitmaps(path))?.length, 2, "its bitmap is pruned");
-  await node.pool.clone({ kind: "file", path, format: "qcow2" }, "clone.qcow2", { format: "qcow2", sizeBytes: null });
+  await node.pool.clone({ kind: "file", path, format: "qcow2" }, "clone.qcow2", { format: "qcow2", sizeBytes: null }, { confirm: null });
   t.same(await readBitmaps(await node.pool.file("clone.qcow2")), [], "a clone has no bitmaps");
   renameSync(`${path}.copy`, path);
   t.same(await series.backUp(), { vda: 0, vdb: "full" }, "a disk that was replaced by an older copy");

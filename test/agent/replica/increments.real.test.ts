@@ -30,7 +30,7 @@ t.test("increments", async (t) => {
     const [disks, expected] = await vm.capture({ checkpoint, quiesce: false }, async ({ disks, signal }) => {
       for (const one of disks) {
         const source = { address: one.location as NbdAddress, changedContext: one.changedContext };
-        if (number === 1) await pool.clone(one.location, nameCopy(one), { format: one.disk.format, sizeBytes: null });
+        if (number === 1) await pool.clone(one.location, nameCopy(one), { format: one.disk.format, sizeBytes: null }, { confirm: null });
         else await increments.stage(nameCopy(one), number, source, { signal });
       }
       return [disks, await Promise.all(disks.map(readDisk))] as const;

@@ -83,7 +83,7 @@ t.test("a volume is copied from another node, and is a plain file on its own", a
   const { dir, volume, a, b } = await setUp(t, READS);
   const disk = await b.transfers.open(volume, signal);
   t.match(disk, { location: { kind: "nbd", format: "raw" }, sizeBytes: DATA.length });
-  await b.pool.clone(disk.location, "copy.raw", { format: "raw", sizeBytes: null });
+  await b.pool.clone(disk.location, "copy.raw", { format: "raw", sizeBytes: null }, { confirm: null });
   await disk.close();
   t.ok((await readFile(join(dir, "b", "copy.raw"))).equals(DATA));
   t.match(await a.transfers.open(volume, signal), { location: { kind: "file", format: "qcow2" }, sizeBytes: DATA.length });

@@ -11,7 +11,7 @@ t.test("it reports every disk, or the one that is named", async (t) => {
   log.ok(pool("shared", true));
   log.running("web", "n1", { disks: ["vda", "vdb", "vdc"].map((target) => ({ ...diskIn("shared"), target })) });
   const shared = await openPool(poolRow(t.testdir()), { nodeId: "n1", mayInitialise: true });
-  await shared.create(log.volume("web", "vda").file, { format: "raw", sizeBytes: 4_096 });
+  await shared.create(log.volume("web", "vda").file, { format: "raw", sizeBytes: 4_096 }, { confirm: null });
   const check = (params: object): Promise<unknown> =>
     runHandler({
       task: { object: { id: "web" } },

@@ -52,7 +52,7 @@ t.test("a disk that is read from an export", { timeout: 120_000 }, async (t) => 
     return served;
   };
   const createOverlay = async (name: string): Promise<DiskAttachment["source"]> => {
-    await pool.overlays!.create(name, { sizeBytes: content.length, source: null, label: "b1/vda" });
+    await pool.overlays!.create(name, { sizeBytes: content.length, source: null, label: "b1/vda" }, { confirm: null });
     return await pool.attach(name, { format: "qcow2", exclusive: true, hasBacking: true });
   };
   const read = async (name: string): Promise<Buffer> => {

@@ -33,7 +33,7 @@ t.test("only the data of a sparse disk is left to pull", async (t) => {
     { nodeId: "n1", mayInitialise: true },
   );
 
-  await pool.overlays!.create("disk.qcow2", { sizeBytes, source: served.address, label: "b1/vda" });
+  await pool.overlays!.create("disk.qcow2", { sizeBytes, source: served.address, label: "b1/vda" }, { confirm: null });
   const filename = join(root, "p", "disk.qcow2");
   const image = `json:${JSON.stringify({ driver: "qcow2", backing: null, file: { driver: "file", filename } })}`;
   const extents = JSON.parse(execFileSync("qemu-img", ["map", "--output=json", image], { encoding: "utf8" })) as {

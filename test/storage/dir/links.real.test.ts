@@ -65,9 +65,11 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget">, Jo
   status: (pool) => pool.status(),
   list: (pool) => pool.list(),
   stat: (pool) => pool.stat("disk.qcow2"),
-  create: (pool) => pool.create("new.qcow2", { format: "qcow2", sizeBytes: SIZE }),
-  clone: async (pool) => pool.clone(await locate(pool, "disk.raw"), "new.raw", { format: "raw", sizeBytes: 2 * SIZE }, { compare: true }),
-  createFile: async (pool) => importDisk(pool, "new.raw", { name: "disk", file: (await findFile(await pool.file("disk.qcow2")))! }),
+  create: (pool) => pool.create("new.qcow2", { format: "qcow2", sizeBytes: SIZE }, { confirm: null }),
+  clone: async (pool) =>
+    pool.clone(await locate(pool, "disk.raw"), "new.raw", { format: "raw", sizeBytes: 2 * SIZE }, { confirm: null, compare: true }),
+  createFile: async (pool) =>
+    importDisk(pool, "new.raw", { name: "disk", file: (await findFile(await pool.file("disk.qcow2")))! }, { confirm: null }),
   resize: (pool) => pool.resize("disk.qcow2", 2 * SIZE),
   delete: (pool) => pool.delete("disk.raw"),
   file: (pool) => drain(readVolume(pool, "disk.raw", 0, signal)),
@@ -96,7 +98,7 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget">, Jo
     await scratch.equals(path);
   },
   async overlays({ overlays }) {
-    await overlays!.create("new.qcow2", { sizeBytes: SIZE, label: "x", source: null });
+    await overlays!.create("new.qcow2", { sizeBytes: SIZE, label: "x", source: null }, { confirm: null });
     await overlays!.fill("new.qcow2", source.address, {});
   },
   async increments({ increments }) {
@@ -107,14 +109,19 @@ const POOL_JOBS: Record<Exclude<keyof DirPool, "pool" | "detach" | "forget">, Jo
 
 const JOBS: Record<string, Job> = {
   ...POOL_JOBS,
-  convert: async (pool) => pool.clone(await locate(pool, "disk.qcow2"), "new.raw", { format: "raw", sizeBytes: null }),
+  convert: async (pool) => pool.clone(await locate(pool, "disk.qcow2"), "new.raw", { format: "raw", sizeBytes: null }, { confirm: null }),
   overwrite: async (pool) => copyVolume(await locate(pool, "disk.qcow2"), await locate(pool, "disk.raw"), { what: "x", timeoutMs: 60_000 }),
   checksum: async (pool) => computeChecksum(await pool.file("disk.raw"), "sha256", "x", {}),
   bitmaps: async (pool) => changeBitmaps(await pool.file("disk.qcow2"), { remove: [], add: ["one"] }),
   export: (pool) => drain(readConverted(pool, "disk.qcow2", "vmdk", signal)),
   "import a host file": () => openHostImage(join(dir, "disk.qcow2"), hostDirs),
   async "import a stream"(pool) {
-    await importDisk(pool, "new.raw", { name: "disk", stream: streamRange((await findFile(await pool.file("disk.raw")))!) });
+    await importDisk(
+      pool,
+      "new.raw",
+      { name: "disk", stream: streamRange((await findFile(await pool.file("disk.raw")))!) },
+      { confirm: null },
+    );
   },
   async "read for a backup"(pool) {
     const location = await locate(pool, "disk.qcow2");

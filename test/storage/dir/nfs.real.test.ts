@@ -46,7 +46,7 @@ await t.test("a failed mount says why, and leaves the mount point empty", option
   await open("gone", "down:/vms");
   const pool = await open("gone", "down:/vms");
   t.match((await pool.status()).problem, /cannot mount down:\/vms: .*Connection refused; check that the server exports it/);
-  await t.rejects(pool.create("a.raw", { format: "raw", sizeBytes: 512 }), /Connection refused/);
+  await t.rejects(pool.create("a.raw", { format: "raw", sizeBytes: 512 }, { confirm: null }), /Connection refused/);
   t.same(readdirSync(join(dir, "gone")), []);
   t.equal(countCalls("down:/vms"), 1, "it waits before it tries again");
 });

@@ -58,7 +58,7 @@ await t.test("the directory must belong to this pool", async (t) => {
     const opened = await pool;
     const status = await opened.status();
     t.match(status, { available: false, totalBytes: 0, freeBytes: 0 });
-    const fault = await faultOf(opened.create("x.raw", { format: "raw", sizeBytes: 512 }));
+    const fault = await faultOf(opened.create("x.raw", { format: "raw", sizeBytes: 512 }, { confirm: null }));
     t.match(fault, { kind: "unavailable" }, "and nothing is made there");
     return status.problem;
   };
@@ -103,13 +103,20 @@ await t.test("a mount that disappears and returns", async (t) => {
   const root = t.testdir({ mnt: {} });
   const path = join(root, "mnt");
   const pool = await shared(path);
-  await pool.create("v.raw", { format: "raw", sizeBytes: 512 });
+  await pool.create("v.raw", { format: "raw", sizeBytes: 512 }, { confirm: null });
   await rename(path, join(root, "away"));
   await mkdir(path);
   t.match(await pool.status(), { available: false, problem: /has no marker file/ });
   t.match(await faultOf(pool.stat("v.raw")), { kind: "unavailable" }, "not: there is no such volume");
   t.match(
-    await faultOf(pool.clone({ kind: "file", path: join(root, "away/v.raw"), format: "raw" }, "w.raw", { format: "raw", sizeBytes: null })),
+    await faultOf(
+      pool.clone(
+        { kind: "file", path: join(root, "away/v.raw"), format: "raw" },
+        "w.raw",
+        { format: "raw", sizeBytes: null },
+        { confirm: null },
+      ),
+    ),
     { kind: "unavailable" },
   );
   t.same(await readdir(path), [], "nothing is written beneath the mount point");
@@ -139,7 +146,11 @@ await t.test("symbolic links cannot escape the pool", async (t) => {
   t.ok(await pool.delete("up"), "the link itself is deleted: else its VM could never be");
   t.equal(await readFile(join(root, "secret"), "utf8"), "root:x");
   t.equal(await pool.file("inside.raw"), join(root, "pool/images/k.raw"), "inside they are followed, and the real path is given");
-  t.match(await faultOf(pool.create("dangling.raw", { format: "raw", sizeBytes: 512 })), { kind: "exists" }, "never written through");
+  t.match(
+    await faultOf(pool.create("dangling.raw", { format: "raw", sizeBytes: 512 }, { confirm: null })),
+    { kind: "exists" },
+    "never written through",
+  );
   t.match(await faultOf(pool.file("images")), { kind: "invalid", violations: [{ message: /not a regular file/ }] });
   t.same(await pool.list(), [], "links and folders are not listed");
 });
@@ -200,7 +211,7 @@ await t.test("images that refer to other files, and foreign formats", async (t) 
   }
   const forged = { kind: "file", path: join(path, "backed.qcow2"), format: "qcow2" } as const;
   t.match(
-    await faultOf(pool.clone(forged, "x.qcow2", { format: "qcow2", sizeBytes: null })),
+    await faultOf(pool.clone(forged, "x.qcow2", { format: "qcow2", sizeBytes: null }, { confirm: null })),
     { kind: "invalid" },
     "not copied either, whoever says so",
   );
@@ -242,7 +253,7 @@ await t.test("a header that a guest forged in a raw disk is only data", async (t
     const sizeBytes = MIB + 512 * (i + 1);
     t.match(await pool.resize("one.img", sizeBytes), { format: "raw", sizeBytes });
     const source = await pool.attach("one.img", { format: null, exclusive: true });
-    await pool.clone(source, `${i}.qcow2`, { format: "qcow2", sizeBytes: null });
+    await pool.clone(source, `${i}.qcow2`, { format: "qcow2", sizeBytes: null }, { confirm: null });
     execFileSync("qemu-img", ["compare", "-q", "-f", "raw", "-F", "qcow2", "one.img", `${i}.qcow2`], { cwd: directory });
   }
 });
@@ -252,7 +263,7 @@ await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) 
   const pool = await shared(folder);
   for (const format of ["raw", "qcow2"] as const) {
     const name = `v.${format}`;
-    await pool.create(name, { format, sizeBytes: MIB });
+    await pool.create(name, { format, sizeBytes: MIB }, { confirm: null });
     // The locks that a VM takes: with a writable disk, and with a read-only one.
     for (const writes of [true, false]) {
       const take = writes ? "write" : "consistent-read";
@@ -270,13 +281,17 @@ await t.test("an image in use is seen, raw or qcow2, and left alone", async (t) 
       if (writes) {
         const source = await pool.attach(name, { format, exclusive: false });
         t.match(
-          await faultOf(pool.clone(source, "copy", { format, sizeBytes: null })),
+          await faultOf(pool.clone(source, "copy", { format, sizeBytes: null }, { confirm: null })),
           { kind: "conflict", reason: /another process is writing to it/ },
           `${format}: copy while written`,
         );
       } else {
         const source = await pool.attach(name, { format, exclusive: false });
-        t.match(await pool.clone(source, "copy", { format, sizeBytes: null }), { format }, `${format}: copy while only read`);
+        t.match(
+          await pool.clone(source, "copy", { format, sizeBytes: null }, { confirm: null }),
+          { format },
+          `${format}: copy while only read`,
+        );
         await pool.delete("copy");
       }
       holder.kill("SIGKILL");
@@ -344,13 +359,13 @@ for (const stage of ["half copied", "complete but not named"] as const) {
     t.equal((await temps()).length, 1, "the crash left its unfinished file");
     t.equal(await pool.stat("to.raw"), null, "under no name that anyone uses");
     const source = await pool.attach("from.raw", { format: "raw", exclusive: false });
-    await pool.clone(source, "other.raw", { format: "raw", sizeBytes: null });
+    await pool.clone(source, "other.raw", { format: "raw", sizeBytes: null }, { confirm: null });
     await shared(folder, "other");
     t.equal((await temps()).length, 1, "another node leaves it alone, also when it starts");
 
     const again = await openPool(poolRow(folder), { nodeId: "a", mayInitialise: false });
     t.same(await temps(), [], "the same node, started again, sweeps it");
-    await again.clone(source, "to.raw", { format: "raw", sizeBytes: null });
+    await again.clone(source, "to.raw", { format: "raw", sizeBytes: null }, { confirm: null });
     t.ok((await readFile(join(folder, "to.raw"))).equals(Buffer.alloc(4 * MIB, 7)), "and makes it whole");
     t.equal((await stat(join(folder, "to.raw"))).mode & 0o777, 0o600, "readable by its owner only");
   });
@@ -393,7 +408,7 @@ await t.test("a guest's raw disk that imitates a header becomes no image of that
   const root = t.testdir({ pool: { "guest.raw": header } });
   const pool = await shared(join(root, "pool"));
   const from = await pool.attach("guest.raw", { format: null, exclusive: false });
-  t.match(await faultOf(pool.clone(from, "image-x", { format: "raw", sizeBytes: null })), { kind: "invalid" });
+  t.match(await faultOf(pool.clone(from, "image-x", { format: "raw", sizeBytes: null }, { confirm: null })), { kind: "invalid" });
   t.equal(await pool.stat("image-x"), null);
-  t.match(await pool.clone(from, "copy.raw", { format: "raw", sizeBytes: null }), { format: "raw" });
+  t.match(await pool.clone(from, "copy.raw", { format: "raw", sizeBytes: null }, { confirm: null }), { format: "raw" });
 });

@@ -135,16 +135,16 @@ await t.test("a pool without files gets the disk over NBD", async (t) => {
   const { root, sh, pool, open, listPool } = await setUp(t);
   sh("qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw a.vmdk");
   const network = { pool: { ...pool.pool, kind: "rbd" }, staging: pool, clone: pool.clone.bind(pool) } as StoragePool;
-  t.match(await importDisk(network, "out", await open("a.vmdk")), { format: "raw", sizeBytes: DISK.length });
+  t.match(await importDisk(network, "out", await open("a.vmdk"), { confirm: null }), { format: "raw", sizeBytes: DISK.length });
   t.ok(readFileSync(join(root, "pool/out")).equals(DISK));
   sh("truncate -s 1M a.vmdk");
-  await t.rejects(importDisk(network, "cut", await open("a.vmdk")), { message: CORRUPT });
+  await t.rejects(importDisk(network, "cut", await open("a.vmdk"), { confirm: null }), { message: CORRUPT });
   t.same(listPool(), ["out"]);
 });
 
 await t.test("every export can be imported again", async (t) => {
   const { dir, pool, open, accepts, listPool } = await setUp(t);
-  await importDisk(pool, "image", await open("disk.raw"), { format: "qcow2" });
+  await importDisk(pool, "image", await open("disk.raw"), { format: "qcow2", confirm: null });
   for (const format of EXPORT_FORMATS) {
     const parts: Uint8Array[] = [];
     for await (const { data } of readConverted(pool, "image", format, new AbortController().signal)) parts.push(data);

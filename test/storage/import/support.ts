@@ -23,8 +23,12 @@ export async function setUp(t: Test) {
     file: (await findFile(join(dir, name)))!,
     siblings: listDirectory(dir),
   });
-  const convert = async (source: string | DiskSource, options: ImportOptions = {}): Promise<Buffer> => {
-    await importDisk(pool, "out.raw", typeof source === "string" ? await open(source) : source, { format: "raw", ...options });
+  const convert = async (source: string | DiskSource, options: Partial<ImportOptions> = {}): Promise<Buffer> => {
+    await importDisk(pool, "out.raw", typeof source === "string" ? await open(source) : source, {
+      format: "raw",
+      confirm: null,
+      ...options,
+    });
     const bytes = readFileSync(join(root, "pool/out.raw"));
     await pool.delete("out.raw");
     return bytes;
@@ -37,11 +41,11 @@ export async function setUp(t: Test) {
     convert,
     listPool,
     sh: (script: string): void => void execFileSync("sh", ["-ec", script], { cwd: dir }),
-    async accepts(source: string | DiskSource, expected: Buffer = DISK, options?: ImportOptions): Promise<void> {
+    async accepts(source: string | DiskSource, expected: Buffer = DISK, options?: Partial<ImportOptions>): Promise<void> {
       t.ok((await convert(source, options)).equals(expected), typeof source === "string" ? source : source.name);
       t.same(listPool(), []);
     },
-    async refuses(source: string | DiskSource, message: RegExp, options?: ImportOptions): Promise<void> {
+    async refuses(source: string | DiskSource, message: RegExp, options?: Partial<ImportOptions>): Promise<void> {
       t.match((await errorOf(convert(source, options))).message, message, typeof source === "string" ? source : source.name);
       t.same(listPool(), []);
     },

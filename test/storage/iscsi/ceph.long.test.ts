@@ -49,8 +49,8 @@ await t.test("iSCSI on Ceph", { skip: tgtMissing || cephMissing, timeout: 600_00
     t.teardown(() => rmSync(dir, { recursive: true, force: true }));
     const iso = { kind: "file", path: join(dir, "boot.iso"), format: "raw" } as const;
     writeFileSync(iso.path, bootableIso());
-    await pool.clone(iso, "boot.iso", { format: "raw", sizeBytes: null });
-    await pool.create("x.raw", { format: "raw", sizeBytes: MIB });
+    await pool.clone(iso, "boot.iso", { format: "raw", sizeBytes: null }, { confirm: null });
+    await pool.create("x.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
     const cd = await pool.attach("boot.iso", { ...forVm(1), exclusive: false, readonly: true });
     const disk = await pool.attach("x.raw", forVm(1));
 
@@ -88,7 +88,7 @@ await t.test("iSCSI on Ceph", { skip: tgtMissing || cephMissing, timeout: 600_00
 
   await t.test("a guest outlasts tgtd and a resize, but a restarted tgtd does not readmit a fenced one", async (t) => {
     const { a, b } = await openNodes(t);
-    await a.pool.create("x.raw", { format: "raw", sizeBytes: MIB });
+    await a.pool.create("x.raw", { format: "raw", sizeBytes: MIB }, { confirm: null });
     await a.pool.fence!(forVm(1).holder, new AbortController().signal);
     const at = await a.pool.attach("x.raw", forVm(1));
     const write = await connectWriter(t, at);

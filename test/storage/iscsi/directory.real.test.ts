@@ -38,7 +38,7 @@ await t.test(
   { skip: tgtMissing, timeout: 120_000 },
   async (t) => {
     const { a, b, dir } = await openIscsiNodes(t);
-    await b.pool.create("x.raw", RAW);
+    await b.pool.create("x.raw", RAW, { confirm: null });
     const stale = await a.pool.attach("x.raw", forVm(1));
     const old = await connectWriter(t, stale);
     t.match(await faultOf(b.pool.attach("x.raw", forVm(1, "vm-2"))), { kind: "conflict" }, "a second VM is refused");
@@ -79,7 +79,7 @@ await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 },
   const source = { kind: "file", path: join(dir, "source.raw"), format: "raw" } as const;
   const content = randomBytes(4 * MIB);
   writeFileSync(source.path, content);
-  await b.pool.clone(source, "x.iso", { format: "raw", sizeBytes: null }, { compare: true });
+  await b.pool.clone(source, "x.iso", { format: "raw", sizeBytes: null }, { confirm: null, compare: true });
   const file = join(dir, "a/data/lun+luns+x.iso.raw");
   t.ok(readFileSync(file).equals(content), "a file of another node arrives");
 
@@ -113,7 +113,7 @@ await t.test("logins, copies and UNMAP", { skip: tgtMissing, timeout: 120_000 },
   const san = await openSan(password, lunId.split(",")[0]);
   t.match(await san.list(), [{ name: "lun", sizeBytes: 4 * MIB }]);
   await QEMU_BYTES.write(await san.attach("lun", forVm(1)), 0, "SAN");
-  for (const refused of [() => san.delete("lun"), () => san.create("lun", RAW), () => san.resize("lun", 8 * MIB)])
+  for (const refused of [() => san.delete("lun"), () => san.create("lun", RAW, { confirm: null }), () => san.resize("lun", 8 * MIB)])
     t.match(await faultOf(refused()), { kind: "unsupported" });
   t.equal(readFileSync(file).toString("latin1", 0, 3), "SAN");
 });
@@ -127,6 +127,6 @@ await t.test("a storage policy does not reach the backing pool, which has no dat
       return { create } as typeof pool;
     },
   });
-  await a.pool.create("x.raw", RAW, { policy: { replicas: 2 } });
+  await a.pool.create("x.raw", RAW, { confirm: null, policy: { replicas: 2 } });
   t.same(policies, [undefined]);
 });

@@ -18,11 +18,11 @@ await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t
     const { a } = await openOnTwoNodes(t, ceph);
     const MIB = 2 ** 20;
     const locate = (name: string) => a.attach(name, { format: "raw", exclusive: false });
-    await a.create("image", { format: "raw", sizeBytes: 16 * MIB });
+    await a.create("image", { format: "raw", sizeBytes: 16 * MIB }, { confirm: null });
     await qemuIo(await locate("image"), "write 5M 512");
-    await a.clone(await locate("image"), "template", { format: "raw", sizeBytes: 64 * MIB });
+    await a.clone(await locate("image"), "template", { format: "raw", sizeBytes: 64 * MIB }, { confirm: null });
     await qemuIo(await locate("template"), "write 40M 512");
-    await a.clone(await locate("template"), "disk", { format: "raw", sizeBytes: 1_024 * MIB });
+    await a.clone(await locate("template"), "disk", { format: "raw", sizeBytes: 1_024 * MIB }, { confirm: null });
     await qemuIo(await locate("disk"), "write 1000M 512");
     for (const name of ["image", "template"]) await a.delete(name);
     const snapshot = await a.prepareSnapshot!("disk", { isInUse: false, checkpoint: { series: "store", name: "first", since: null } });
@@ -49,7 +49,7 @@ await t.test("the rbd driver", { skip: cephMissing, timeout: 300_000 }, async (t
     await t.rejects(a.prepareSnapshot!("bait", { isInUse: true }));
 
     // The attacker can also redirect the image after that check, just before a tool opens it.
-    await a.create("decoy", { format: "raw", sizeBytes: 2 ** 20 });
+    await a.create("decoy", { format: "raw", sizeBytes: 2 ** 20 }, { confirm: null });
     const decoy = await a.attach("decoy", { format: "raw", exclusive: false });
     const bait = { ...decoy, name: image };
     const limit = { what: "copying", timeoutMs: 60_000 };

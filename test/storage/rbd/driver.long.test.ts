@@ -43,8 +43,8 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     t.match(await unreachable, /is not responding/);
 
     const limited = await openRbd(t, rbdRow(ceph, { settings: { user: "other", pool: "other" } }), "a", key);
-    await limited.create("disk", SMALL);
-    await limited.clone(await locate(limited, "disk"), "copy", SAME);
+    await limited.create("disk", SMALL, { confirm: null });
+    await limited.clone(await locate(limited, "disk"), "copy", SAME, { confirm: null });
     const old = await start(limited, "vm-1", 1);
     await fence(limited, "vm-1", 2);
     t.notOk(await old.write(), "the documented capabilities are enough");
@@ -55,8 +55,8 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
   await t.test("other images in the Ceph pool are left alone", async (t) => {
     const [{ a }, { a: other }] = [await openOnTwoNodes(t, ceph), await openOnTwoNodes(t, ceph)];
     await rbd("create", "--size", "1M", "disk");
-    await other.create("disk", SMALL);
-    await a.create("a@b+c", SMALL);
+    await other.create("disk", SMALL, { confirm: null });
+    await a.create("a@b+c", SMALL, { confirm: null });
     t.equal(await a.delete("disk"), false);
     t.match(await a.list(), { length: 1, 0: { name: "a@b+c" } });
     await RBD_BYTES.write(await locate(a, "a@b+c"), 0, "x");
@@ -64,7 +64,7 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("a client without a watch or a lock is fenced", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
-    await a.create("disk", SMALL);
+    await a.create("disk", SMALL, { confirm: null });
     await ceph.admin.command({ prefix: "config set", who: "osd", name: "osd_client_watch_timeout", value: "2" });
     const old = await start(a, "vm-1", 1);
     old.signal("SIGSTOP");
@@ -78,7 +78,7 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("a crashed client does not keep its volume", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
-    await a.create("disk", SMALL);
+    await a.create("disk", SMALL, { confirm: null });
     const timeAfterCrash = async (client: OpenClient, what: string, work: () => Promise<unknown>): Promise<void> => {
       await client.write();
       await client.crash();
@@ -91,14 +91,18 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
       await fence(a, "vm-1", 2);
       await qemuIo(await a.attach("disk", { format: "raw", exclusive: true, holder: { owner: "vm-1", generation: 2 } }), "write 0 512");
     });
-    await timeAfterCrash(await start(a, "vm-1", 3), "cloned", async () => await b.clone(await locate(b, "disk"), "copy", SAME));
+    await timeAfterCrash(
+      await start(a, "vm-1", 3),
+      "cloned",
+      async () => await b.clone(await locate(b, "disk"), "copy", SAME, { confirm: null }),
+    );
     await timeAfterCrash(await start(a, "vm-1", 4), "resized", () => b.resize("disk", 32 * MIB));
     await timeAfterCrash(await start(a, "vm-1", 5), "deleted", () => b.delete("disk"));
   });
 
   await t.test("live migration", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
-    await a.create("disk", SMALL);
+    await a.create("disk", SMALL, { confirm: null });
     const source = await start(a, "vm-1", 1);
     const failed = await start(b, "vm-1", 2, { exclusive: false });
     await fence(a, "vm-1", 1);
@@ -113,7 +117,7 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("a volume that passes to another VM, and a shareable one", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
-    await a.create("disk", SMALL);
+    await a.create("disk", SMALL, { confirm: null });
     const first = await start(a, "vm-1", 1);
     t.match(await faultOf(start(b, "vm-2", 1)), { kind: "conflict" }, "a running client keeps it");
     first.signal("SIGSTOP");
@@ -132,13 +136,13 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("clones share data, stay shallow, and can be deleted in any order", async (t) => {
     const { a, b } = await openOnTwoNodes(t, ceph);
-    await a.create("v0", SMALL);
+    await a.create("v0", SMALL, { confirm: null });
     await RBD_BYTES.write(await locate(a, "v0"), 5 * MIB, "root");
     const source = await locate(a, "v0");
     const batch = ["p", "q", "r", "s", "t", "u"];
-    await Promise.all(batch.map((name, i) => (i % 2 === 0 ? a : b).clone(source, name, SAME)));
+    await Promise.all(batch.map((name, i) => (i % 2 === 0 ? a : b).clone(source, name, SAME, { confirm: null })));
     for (let i = 1; i <= 9; i++) {
-      await a.clone(await locate(a, `v${i - 1}`), `v${i}`, SAME);
+      await a.clone(await locate(a, `v${i - 1}`), `v${i}`, SAME, { confirm: null });
       await a.delete(`v${i - 1}`);
       if (i >= 8) t.equal((await rbd("info", `roost.${a.pool.id}.v${i}`)).includes("parent:"), i === 8);
     }
@@ -152,9 +156,9 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("changes include discards of inherited data", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph);
-    await a.create("image", SMALL);
+    await a.create("image", SMALL, { confirm: null });
     await qemuIo(await locate(a, "image"), "write -P 7 0 16M");
-    await a.clone(await locate(a, "image"), "disk", SAME);
+    await a.clone(await locate(a, "image"), "disk", SAME, { confirm: null });
     const backUp = async (name: string, since: string | null): Promise<number[] | undefined> => {
       const snapshot = await a.prepareSnapshot!("disk", { isInUse: false, checkpoint: { series: "store", name, since } });
       await snapshot.take();
@@ -189,9 +193,9 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
       const read = () => ceph.admin.query<{ pools: { flags_names: string }[] }>({ prefix: "osd dump" });
       while ((await read()).pools[0]!.flags_names.includes("full") !== isFull) await sleep(200);
     };
-    for (const name of ["disk", "old"]) await a.create(name, SMALL);
+    for (const name of ["disk", "old"]) await a.create(name, SMALL, { confirm: null });
     await RBD_BYTES.write(await locate(a, "old"), 0, "data");
-    await a.clone(await locate(a, "old"), "copy", SAME);
+    await a.clone(await locate(a, "old"), "copy", SAME, { confirm: null });
     const guest = await start(a, "vm", 1);
     await guest.write();
     await setFull(0.000_1, true);
@@ -205,18 +209,20 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
 
   await t.test("storage policies", async (t) => {
     const { a } = await openOnTwoNodes(t, ceph, { managed: true });
-    const creating = a.create("disk", SMALL, { policy: { replicas: 2, thick: true } });
+    const creating = a.create("disk", SMALL, { confirm: null, policy: { replicas: 2, thick: true } });
     await ceph.createPool("roost.2");
     t.match(await creating, { allocatedBytes: 16 * MIB });
     t.match(await a.resize("disk", 24 * MIB), { allocatedBytes: 24 * MIB });
     t.match(await rbd("info", `roost.${a.pool.id}.disk`), "data_pool: roost.2");
     await RBD_BYTES.write(await locate(a, "disk"), 0, "x");
-    t.match(await a.clone(await locate(a, "disk"), "thin", SAME), { allocatedBytes: 4 * MIB });
+    t.match(await a.clone(await locate(a, "disk"), "thin", SAME, { confirm: null }), { allocatedBytes: 4 * MIB });
     t.notMatch(
       await rbd("info", `roost.${a.pool.id}.thin`),
       /parent:|data_pool:/,
       "it shares no data with a volume that has fewer replicas",
     );
-    t.match(await a.clone(await locate(a, "thin"), "thick", SAME, { policy: { thick: true } }), { allocatedBytes: 24 * MIB });
+    t.match(await a.clone(await locate(a, "thin"), "thick", SAME, { confirm: null, policy: { thick: true } }), {
+      allocatedBytes: 24 * MIB,
+    });
   });
 });

@@ -42,11 +42,12 @@ await t.test("a guest on RBD", { skip: cephMissing }, async (t) => {
 
   await t.test("snapshots", async (t) => {
     const source = await a.attach(names[0]!, { format: "raw", exclusive: false });
-    t.match(await faultOf(b.clone(source, "torn", { format: "raw", sizeBytes: null })), { kind: "conflict" });
+    t.match(await faultOf(b.clone(source, "torn", { format: "raw", sizeBytes: null }, { confirm: null })), { kind: "conflict" });
     t.match(await faultOf(b.delete(names[0]!)), { kind: "conflict" });
     const blocks = await vm.capture({ step: (name, detail) => t.comment(`${name} ${detail}`) }, async ({ disks }) => {
       await node.untilWritten(vm);
-      for (const { disk, location } of disks) await a.clone(location, `copy-${disk.target}`, { format: "raw", sizeBytes: null });
+      for (const { disk, location } of disks)
+        await a.clone(location, `copy-${disk.target}`, { format: "raw", sizeBytes: null }, { confirm: null });
       return requireOneInstant(t, await Promise.all(disks.map(readDisk)));
     });
     t.equal(requireOneInstant(t, [await readVolume("copy-vda"), await readVolume("copy-vdb")]), blocks, "the copies outlive the capture");

@@ -5,7 +5,7 @@
 import type { Clock } from "../../../base/clock.ts";
 import { conflict, invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import { formatBytes, formatBytesExact, formatGeneration } from "../../../base/units.ts";
-import type { Attachments, DirectBoot, DiskAttachment } from "../../../hypervisor/driver.ts";
+import type { Attachments, DirectBoot, DiskAttachment, DomainRef } from "../../../hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../hypervisor/firmware.ts";
 import { withNewTpm } from "../../../hypervisor/process/tpm.ts";
 import { getCacheMode, type NbdAddress } from "../../../model/volume/disk.ts";
@@ -17,27 +17,19 @@ import { isOwnDisk } from "../../../model/volume/own-disk.ts";
 import type { View } from "../../../model/view.ts";
 import type { DiskDefinition, Vm } from "../../../model/vm/vm.ts";
 import { STEPS } from "../../../model/task/definitions.ts";
-import type { JobProgress } from "../../../model/task/task.ts";
 import { parseVolumeReference } from "../../../storage/names.ts";
 import type { Mark } from "../../../storage/generation-marks.ts";
-import type {
-  AttachRequest,
-  CallOptions,
-  DeleteOptions,
-  CreateVolumeOptions,
-  StoragePool,
-  VolumeHolder,
-  VolumeLocation,
-} from "../../../storage/pool.ts";
+import type { AttachRequest, CallOptions, DeleteOptions, StoragePool, VolumeHolder, VolumeLocation } from "../../../storage/pool.ts";
 import { DiskLockedError, fenceEarlierGenerations, rethrowAsWait } from "./pool-access.ts";
 import { findTemplateNvram, groupImageCopies } from "../../../model/image/image.ts";
 import { getKernelCmdline } from "../../../model/vm/root-device.ts";
 import { isHostDisk } from "../../../model/volume/host-disk.ts";
 import { attachHostDisk, type HostDiskOptions } from "./host-disks.ts";
-import { createSwap } from "./swap.ts";
+import { withNewSwap } from "./swap.ts";
 import { describeDisk } from "../../../model/volume/data-loss.ts";
 import { checkNewerFiles } from "./newer-files.ts";
 import { RESCUE_FIRST } from "../../../model/volume/detached-disks.ts";
+import { copyIntoFile, createBlankFile, stampInMark, type VolumeCall } from "../../volume/new-file.ts";
 
 /** Opened pools by name. */
 export type Pools = ReadonlyMap<string, StoragePool>;
@@ -46,12 +38,6 @@ type Rows = Pick<View, "volumes">;
 
 /** Returns the file name of a disk that the VM owns. */
 type NameFile = (disk: DiskDefinition) => string;
-
-export interface VolumeCall extends CallOptions {
-  /** Called for each completed step, with the step names from model/task/definitions.ts. */
-  step?: ((name: string, detail: string) => void) | undefined;
-  progress?: ((progress: JobProgress) => void) | undefined;
-}
 
 export type PrepareOptions = VolumeCall & {
   /** The VM is arriving by live migration. */
@@ -148,13 +134,7 @@ async function prepareVolumes(view: Rows, vm: Vm, pools: Pools, options: Prepare
 
   const nvrams: Pick<Attachments, "firmware" | "tpm"> = {};
   for (const step of plans) {
-    // Recorded before the volume is created, so that a rollback recognizes it wherever this is interrupted.
-    const record = async (stamp: string): Promise<void> => {
-      const mark = await step.pool.marks.read(vmOwner(vm.id), generation);
-      const making = { ...mark?.making, [step.name]: stamp };
-      await step.pool.marks.record(vmOwner(vm.id), generation, { volumes: mark?.volumes ?? [], making });
-    };
-    if (missing.has(step)) await createVolume(step, record, options);
+    if (missing.has(step)) await createVolume(step, holder, options);
     const source = await attachVolume(step, holder, marks.get(step.pool), options);
     const backing = options?.backings?.get(step.disk.target);
     // Only now is it certain that nothing has it open. A disk that is being restored grows at a later start.
@@ -415,34 +395,25 @@ export function diskLostError(vm: Vm, { disk, pool, name }: Pick<DiskPlan, "disk
   );
 }
 
-/** @param record stores the new volume's stamp, and throws if this node's generation is stale */
-async function createVolume(step: DiskPlan, record: (stamp: string) => Promise<void>, options: VolumeCall | undefined): Promise<void> {
+async function createVolume(step: DiskPlan, holder: VolumeHolder, options: VolumeCall | undefined): Promise<void> {
   const { disk, pool, name } = step;
   const at = `${pool.pool.name}/${name}`;
-  const from = disk.source ?? "the NVRAM template";
   if (disk.source !== null && step.source === null) {
     throw conflict("volume-disappeared", `volume ${name} disappeared while it was being prepared`, "wait for the automatic retry");
   }
-  const making: CreateVolumeOptions = {
-    signal: options?.signal,
-    confirm: record,
-    policy: disk.policy,
-    progress: (done, total) => options?.progress?.({ what: `copying ${from} to ${at}`, done, total, unit: "bytes" }),
-  };
+  const { format, policy, sizeBytes } = disk;
+  const target = { file: name, format, policy };
+  const writer = { ...options, confirmAttempt: stampInMark(pool, holder, name) };
   try {
     if (isTpmState(disk)) {
-      const want = { format: disk.format, sizeBytes: disk.sizeBytes };
-      await withNewTpm(options?.signal, (path) => pool.clone({ kind: "file", path, format: "raw" }, name, want, making));
-      options?.step?.(STEPS.diskMade, `${at}, for a new TPM`);
+      await withNewTpm(writer.signal, (path) => copyIntoFile(writer, pool, target, { kind: "file", path, format: "raw" }, { sizeBytes }));
+      writer.step?.(STEPS.diskMade, `${at}, for a new TPM`);
     } else if (step.source !== null) {
-      options?.step?.(STEPS.copyStarted, `${from} to ${at}`);
-      const { allocatedBytes } = await pool.clone(step.source, name, { format: disk.format, sizeBytes: disk.sizeBytes }, making);
-      options?.step?.(STEPS.copyFinished, `${at}, ${formatBytes(allocatedBytes)}`);
-    } else if (disk.sizeBytes !== null) {
-      if (disk.type === "swap") await createSwap(pool, name, disk, making);
-      else await pool.create(name, { format: disk.format, sizeBytes: disk.sizeBytes }, making);
-      options?.step?.(STEPS.diskMade, `${at}, ${formatBytes(disk.sizeBytes)}`);
-    }
+      await copyIntoFile(writer, pool, target, step.source, { what: `${disk.source ?? "the NVRAM template"} to ${at}`, sizeBytes });
+    } else if (sizeBytes !== null && disk.type === "swap") {
+      await withNewSwap(disk, writer.signal, (path) => copyIntoFile(writer, pool, target, { kind: "file", path, format: "raw" }));
+      writer.step?.(STEPS.diskMade, `${at}, ${formatBytes(sizeBytes)}`);
+    } else if (sizeBytes !== null) await createBlankFile(writer, pool, target, sizeBytes);
   } catch (error) {
     // A concurrent run of this step won the race. Its volume can be used.
     if (error instanceof RoostError && error.fault.kind === "exists") return;
@@ -499,6 +470,11 @@ async function attachVolume(
     const who = before === null ? "" : `; previously used by node ${before.nodeId} (generation ${formatGeneration(before.generation)})`;
     throw new DiskLockedError({ kind: "conflict", code: "disk-held", reason: `${error.message}${who}` }, error.hint, { cause: error });
   }
+}
+
+/** Attaches a file that QEMU fills during a live disk move or a live migration. */
+export function attachCopy(pool: StoragePool, { file, format }: Volume, ref: DomainRef, options?: CallOptions): Promise<VolumeLocation> {
+  return pool.attach(file, { format, exclusive: false, holder: { owner: vmOwner(ref.vmId), generation: ref.generation } }, options);
 }
 
 /** Pools with writable volumes of the VM. Only there can a node with an old generation do harm. */

@@ -28,7 +28,7 @@ export async function createMemoryImage(view: Rows, vm: Vm, pools: Pools, option
     await one.delete(file, options);
     await requireSpace(one, sizeBytes ?? 0);
   }
-  await local.create(file, PLACEHOLDER, options);
+  await local.create(file, PLACEHOLDER, { ...options, confirm: null });
   return await local.file(file);
 }
 
@@ -75,7 +75,8 @@ export async function unstageMemoryImages({ volumes }: Rows, vmId: string, pools
 async function copyImage(from: StoragePool, to: StoragePool, file: string): Promise<void> {
   const copy = async (): Promise<void> => {
     if ((await to.stat(file)) !== null || (await from.stat(file)) === null) return;
-    await to.clone(await from.attach(file, { format: "raw", exclusive: false }), file, { format: "raw", sizeBytes: null });
+    const source = await from.attach(file, { format: "raw", exclusive: false });
+    await to.clone(source, file, { format: "raw", sizeBytes: null }, { confirm: null });
   };
   const key = `${to.pool.path ?? to.pool.id}/${file}`;
   if (!copies.has(key))

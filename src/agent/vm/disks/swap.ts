@@ -4,10 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runProgram } from "../../../base/process/run.ts";
 import type { DiskDefinition } from "../../../model/vm/vm.ts";
-import type { CreateVolumeOptions, StoragePool } from "../../../storage/pool.ts";
 
-/** Creates the volume of a swap disk. Its UUID follows from its target, so the guest's fstab still fits after a restore and in a template's VMs. */
-export async function createSwap(pool: StoragePool, name: string, disk: DiskDefinition, options: CreateVolumeOptions): Promise<void> {
+/** Formats a swap disk in a temporary file. Its UUID follows from its target, so the guest's fstab still fits after a restore and in a template's VMs. */
+export async function withNewSwap<T>(disk: DiskDefinition, signal: AbortSignal | undefined, use: (path: string) => Promise<T>): Promise<T> {
   const hash = createHash("sha256").update(`roost swap ${disk.target}`).digest("hex");
   const uuid = hash.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, "$1-$2-8$3-8$4-$5");
   await using dir = await mkdtempDisposable(join(tmpdir(), "roost-swap-"));
@@ -15,7 +14,7 @@ export async function createSwap(pool: StoragePool, name: string, disk: DiskDefi
   const path = join(dir.path, "swap.raw");
   await writeFile(path, "", { mode: 0o600 });
   await truncate(path, disk.sizeBytes ?? 0);
-  const limits = { what: "creating a swap disk", timeoutMs: 30_000, signal: options.signal, package: "util-linux" };
+  const limits = { what: "creating a swap disk", timeoutMs: 30_000, signal, package: "util-linux" };
   await runProgram("mkswap", ["--label", "swap", "--uuid", uuid, path], limits);
-  await pool.clone({ kind: "file", path, format: "raw" }, name, { format: disk.format, sizeBytes: null }, options);
+  return await use(path);
 }
