@@ -322,7 +322,8 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     fencing.cancelFenceAttempt(tx, tx.envelope.origin);
     refuseHostOnlyCommand(tx, command);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, storeUserData(tx, command));
-    const [failure] = settle(tx, REACTIONS);
+    settle(tx, REACTIONS);
+    const [failure] = tx.failures;
     if (isRefusable(type)) {
       requireWithinLimits(tx, command);
       onDestruction(tx, findDestruction(tx, command, result));

@@ -43,10 +43,8 @@ interface Step {
 /** Real chains are a few reactions long. One that never ends would halt every replica. */
 const MAX_DEPTH = 32;
 
-/** @returns what the reactions have thrown */
-export function settle(tx: Transaction, reactions: Reactions): Error[] {
+export function settle(tx: Transaction, reactions: Reactions): void {
   const [taskSteps, otherSteps] = [new Map<string, Step>(), new Map<string, Step>()];
-  const failures: Error[] = [];
 
   function addSteps(depth: number): void {
     for (const { table, key, before } of tx.takeWrites().toSorted(compareRows)) {
@@ -62,8 +60,7 @@ export function settle(tx: Transaction, reactions: Reactions): Error[] {
   function runSteps(steps: Map<string, Step>): void {
     for (const [id, step] of steps) {
       steps.delete(id);
-      const failure = runStep(tx, step);
-      if (failure !== null) failures.push(failure);
+      runStep(tx, step);
       addSteps(step.depth + 1);
       if (steps === otherSteps) runSteps(taskSteps);
     }
@@ -72,7 +69,6 @@ export function settle(tx: Transaction, reactions: Reactions): Error[] {
   addSteps(0);
   runSteps(taskSteps);
   runSteps(otherSteps);
-  return failures;
 }
 
 /** Shorter keys come first, so that tasks are in order of their numbers. */
@@ -81,15 +77,23 @@ function compareRows(a: Pick<Step, "table" | "key">, b: Pick<Step, "table" | "ke
   return a.key.length - b.key.length || Number(a.key > b.key) - Number(a.key < b.key);
 }
 
-function runStep(tx: Transaction, { table, key, before, name, react, depth }: Step): Error | null {
-  const rollBack = tx.savepoint();
-  try {
+function runStep(tx: Transaction, { table, key, before, name, react, depth }: Step): void {
+  isolate(tx, { reaction: name, table, key }, () => {
     assert(depth < MAX_DEPTH, `the reactions to ${table} ${key} do not settle`);
     react(tx, { key, before, after: tx.get(table, key) } as Change<never>);
-    return null;
+  });
+}
+
+/** Runs a reaction, or a part of one that is independent of the rest. Returns false if it has thrown, and was undone and reported. */
+export function isolate(tx: Transaction, what: { reaction: string; table: TableName; key: string }, run: () => void): boolean {
+  const rollBack = tx.savepoint();
+  try {
+    run();
+    return true;
   } catch (thrown) {
     rollBack();
-    return recordBug(tx, thrown, (node) => msg("reaction-failed", { reaction: name, table, key, node }));
+    tx.failures.push(recordBug(tx, thrown, (node) => msg("reaction-failed", { ...what, node })));
+    return false;
   }
 }
 

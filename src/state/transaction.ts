@@ -33,6 +33,8 @@ export class Transaction {
   /** Term of the log entry being applied. */
   readonly term: number;
   readonly events: Event[] = [];
+  /** What its reactions have thrown. */
+  readonly failures: Error[] = [];
   /** The certificate of the applied plan. It is stored in the history, together with the changes. */
   certificate: Certificate | null = null;
   readonly #writes = new Map<string, RowChange>();

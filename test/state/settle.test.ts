@@ -1,13 +1,15 @@
-import t from "tap";
+import t, { type Test } from "tap";
 import { precondition } from "../../src/base/errors.ts";
-import { msg } from "../../src/model/messages/message.ts";
+import { type Message, msg } from "../../src/model/messages/message.ts";
 import { apply } from "../../src/state/apply.ts";
 import { REACTIONS } from "../../src/state/reactions.ts";
 import { nodeRequestId } from "../../src/state/requests/deduplication.ts";
 import { settle } from "../../src/state/settle.ts";
-import { enqueue } from "../../src/state/task/queue.ts";
+import { enqueue, updateTask } from "../../src/state/task/queue.ts";
 import { Transaction } from "../../src/state/transaction.ts";
-import { CommandLog } from "./log.ts";
+import { CommandLog, diskIn, INFO, pool } from "./log.ts";
+import type { Task, TaskAction } from "../../src/model/task/task.ts";
+import { abandonNodeTasks, TASK_HOOKS } from "../../src/state/task/hooks.ts";
 
 const ENVELOPE = { requestId: "", origin: "n1", atMs: 0, actor: "user:test", term: 1 };
 
@@ -44,8 +46,8 @@ t.test("reactions see each transition once, tasks first, and rows in order of th
 t.test("reactions that never settle are cut off", async (t) => {
   const { tx, setFailures } = setUp();
   setFailures("a", 1);
-  const failures = settle(tx, { vms: { count: (_tx, { after }) => setFailures("a", after!.failures + 1) } });
-  t.match(failures, [{ message: /do not settle/ }]);
+  settle(tx, { vms: { count: (_tx, { after }) => setFailures("a", after!.failures + 1) } });
+  t.match(tx.failures, [{ message: /do not settle/ }]);
 });
 
 t.test("a rejected step leaves no rows, events or queued tasks", async (t) => {
@@ -89,4 +91,50 @@ t.test("a reaction that throws is undone and reported, and does not reject a fen
   );
   t.same([outcome.ok, log.vm("v").claim, log.state.vms.has("a"), failure?.message], [true, null, true, "a bug"]);
   t.match(events.find(({ kind }) => kind === "command.failed")?.message, { values: { reaction: "broken", table: "nodes", key: "n2" } });
+});
+
+/** Makes a hook throw for some tasks, after it has done its work. */
+function breakHook(t: Test, action: TaskAction, name: "onEnd" | "onNodeLost", isBroken: (task: Task) => boolean): void {
+  const hooks = TASK_HOOKS[action]!;
+  const broken = (tx: Transaction, task: Task, nodeId: string, why: Message): void => {
+    hooks[name]!(tx, task, nodeId, why);
+    if (isBroken(task)) throw new TypeError("a bug");
+  };
+  TASK_HOOKS[action] = { ...hooks, [name]: broken };
+  t.teardown(() => void (TASK_HOOKS[action] = hooks));
+}
+
+function withDisks(...vmIds: string[]): CommandLog {
+  const log = CommandLog.withNodes(3, { pools: ["from", "to"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` })) });
+  for (const name of ["from", "to"]) log.ok(pool(name, true));
+  for (const id of vmIds) log.running(id, "n2", { disks: [diskIn("from")] });
+  return log;
+}
+
+t.test("a task whose result cannot be put to use fails, and is cleaned up", async (t) => {
+  const log = withDisks("v");
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  breakHook(t, "move-disks", "onEnd", ({ state }) => state === "done");
+  log.ok({ type: "vm.move-disks", vmId: "v", pool: "to" });
+  log.sent("v");
+  const tx = new Transaction(log.state, ENVELOPE, { index: log.state.index + 1, term: 1 });
+  const outcome = { ok: true, result: { copied: ["vda"] } } as const;
+  const { id } = updateTask(tx, log.head("v"), { kind: "answered", path: "0", attempt: 1, outcome, steps: [] });
+  settle(tx, REACTIONS);
+  t.match([tx.get("tasks", id), tx.failures], [{ state: "failed", error: { code: "internal" } }, [{ message: "a bug" }]]);
+  t.equal(tx.requireVm("v").diskMove, undefined);
+  t.same(new Set(tx.rows("volumes").map(({ pool, state }) => `${pool} ${state}`)), new Set(["from ready", "to deleting"]));
+});
+
+t.test("a hook that throws for one task of a lost node does not undo those of the others", async (t) => {
+  const log = withDisks("v", "w");
+  const ids = ["v", "w"].map((sourceId) => {
+    return log.ok({ type: "snapshot.create", id: `s-${sourceId}`, name: "s", kind: "vm", description: "", sourceId }).taskIds![0]!;
+  });
+  breakHook(t, "snapshot", "onNodeLost", ({ object }) => object.id === "w");
+  const tx = new Transaction(log.state, ENVELOPE, { index: log.state.index + 1, term: 1 });
+  tx.putNode({ ...tx.requireNode("n2"), state: "fenced" });
+  settle(tx, { nodes: { abandonNodeTasks } });
+  t.same([ids.map((id) => tx.get("tasks", id)?.state), tx.failures.length], [["failed", "waiting"], 1]);
 });

@@ -35,5 +35,6 @@ export const TASK_MESSAGES = {
   "job-undone": (v: JobValues) => `rolled back ${formatJob(v)} (${JOBS[v.job].undo})`,
   "cancelled-by": (v: { by: string }) => `cancelled by ${v.by}`,
   "invalid-result": (v: { problem: string }) => `the node sent an invalid ${v.problem}`,
+  "result-not-applied": () => "its result could not be applied, because of an internal error",
   "task-cancelled-by": (v: { task: string; actor: string }) => `${v.task} cancelled by ${v.actor}`,
 };

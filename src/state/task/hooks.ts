@@ -16,7 +16,7 @@ import { onStoreTaskEnded } from "../backup/store-tasks.ts";
 import { onExportEnded } from "../cloud/export-image.ts";
 import { discardStagedFiles } from "../import/staged-files.ts";
 import { isNodeLost } from "../node/transitions.ts";
-import type { Change } from "../settle.ts";
+import { type Change, isolate } from "../settle.ts";
 import { abandonCapture, releaseCaptureWaiters } from "../snapshot/captures.ts";
 import type { Transaction } from "../transaction.ts";
 import { discardStaleImage } from "../vm/suspend.ts";
@@ -24,7 +24,7 @@ import { abandonCopy, onCopyChanged, onCopyEnded } from "../volume/copy-result.t
 import { beginDiskSwitch, onColdMigrationEnded, onDiskMoveEnded, onStoppedMoveEnded } from "../volume/disk-transfer.ts";
 import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
-import { findEndedTask } from "./queue.ts";
+import { failDoneTask, findEndedTask } from "./queue.ts";
 import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
 
 interface TaskHooks {
@@ -54,7 +54,7 @@ function copying(afterwards?: (tx: Transaction, task: Task) => void): TaskHooks 
 }
 
 /** The compiler checks that every action is here. Those of `VM_JOBS` only store their result. */
-const TASK_HOOKS: Record<TaskAction, TaskHooks> = {
+export const TASK_HOOKS: Record<TaskAction, TaskHooks> = {
   deploy: NONE,
   recover: NONE,
   shutdown: STOP,
@@ -110,11 +110,20 @@ export function followTask(tx: Transaction, { before, after }: Change<Task>): vo
 
 export function endTask(tx: Transaction, change: Change<Task>): void {
   const task = findEndedTask(change);
-  if (task !== undefined) TASK_HOOKS[task.action].onEnd?.(tx, task);
+  if (task === undefined) return;
+  const { onEnd } = TASK_HOOKS[task.action];
+  const where = { reaction: "onEnd", table: "tasks", key: task.id } as const;
+  if (isolate(tx, where, () => onEnd?.(tx, task)) || task.state !== "done") return;
+  // Its result was not put to use, so it is cleaned up like a task whose node was lost just before it could answer.
+  const failed = failDoneTask(tx, task);
+  isolate(tx, where, () => onEnd?.(tx, failed));
 }
 
 export function abandonNodeTasks(tx: Transaction, { before, after }: Change<Node>): void {
   if (after === undefined || !isNodeLost(after) || after.state === before?.state) return;
   const why = msg("node-in-state", { node: after.name, state: after.state });
-  for (const task of tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null)) TASK_HOOKS[task.action].onNodeLost?.(tx, task, after.id, why);
+  for (const task of tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null)) {
+    const where = { reaction: "onNodeLost", table: "tasks", key: task.id } as const;
+    isolate(tx, where, () => TASK_HOOKS[task.action].onNodeLost?.(tx, task, after.id, why));
+  }
 }

@@ -170,6 +170,14 @@ export function abandonTask(tx: Transaction, task: Task, message: Message, hint:
   tryUpdateTask(tx, task, { kind: "abandoned", error: { code: "lost", message, hint } });
 }
 
+/** The only change to a finished task: the command that has finished it could not put its result to use. */
+export function failDoneTask(tx: Transaction, task: Task): Task {
+  const failed: Task = { ...task, state: "failed", error: { code: "internal", message: msg("result-not-applied"), hint: "" } };
+  tx.put("tasks", task.id, failed);
+  emitTaskChanges(tx, task, failed);
+  return failed;
+}
+
 /** Records that the task carries out the placement that this command decides. */
 export function withDecision(tx: Transaction, task: Task, nodeId: string): Task {
   return { ...task, decision: { index: tx.index, nodeId } };
