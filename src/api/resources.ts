@@ -25,7 +25,7 @@ import {
   type SpecContext,
   validateSpec,
 } from "../model/resource.ts";
-import { RESOURCE_KINDS } from "../model/resources.ts";
+import { listResourceUsers, RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
 import { checkFeatureLevel } from "../state/feature-levels.ts";
 import { findCachedResult, type CallContext, propose, readState } from "./context.ts";
@@ -123,7 +123,7 @@ async function remove(kind: ResourceKind, { name, ifRevision, requestId }: Write
   const key = resourceKey(row);
   const { release } = getHooks(kind);
   // Otherwise the applier refuses the delete.
-  const isDeletable = (): boolean => (ifRevision ?? row.revision) === row.revision && (kind.usedBy?.(row, view) ?? []).length === 0;
+  const isDeletable = (): boolean => (ifRevision ?? row.revision) === row.revision && listResourceUsers(view, kind, row).length === 0;
   if (release !== undefined && context.isDryRun !== true && isDeletable()) await release(row, view, context);
   await propose(context, { type: "resource.delete", kind: kind.name, key, ...(ifRevision !== undefined && { ifRevision }) }, requestId);
   // Its addresses stay leased until its node has withdrawn them, and the caller may want to use them again.

@@ -58,8 +58,14 @@ export function findKind(name: string): ResourceKind | undefined {
   return RESOURCE_KINDS.find((kind) => kind.name === name || kind.plural === name);
 }
 
+/** What keeps a resource from being deleted, such as `VM web1`. */
+export function listResourceUsers(view: View, kind: ResourceKind, row: ResourceRow): string[] {
+  const owned = kind.name === VDC.name ? listVdcResources(view, row.name) : [];
+  return [...new Set([...(kind.usedBy?.(row, view) ?? []), ...owned])].toSorted();
+}
+
 /** The resources that a vdc owns, such as `network backend`. */
-export function listVdcResources(view: View, vdc: string): string[] {
+function listVdcResources(view: View, vdc: string): string[] {
   return RESOURCE_KINDS.filter(isTenantKind).flatMap((kind) =>
     listResources(kind, view).flatMap((row) => (getResourceVdc(kind, row) === vdc ? `${kindNoun(kind)} ${row.name}` : [])),
   );

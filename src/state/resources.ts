@@ -17,7 +17,7 @@ import {
   type ResourceSpec,
   validateSpec,
 } from "../model/resource.ts";
-import { findKind, listVdcResources, type ResourceRows, type ResourceTable } from "../model/resources.ts";
+import { findKind, listResourceUsers, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import { msg } from "../model/messages/message.ts";
 import { forgetStore } from "./backup/store-tasks.ts";
 import { forgetReceiver } from "./cluster/alerts.ts";
@@ -84,8 +84,7 @@ export function deleteResource(tx: Transaction, { kind: name, key, ifRevision }:
   const subject = `${kindNoun(kind)} ${row.name}`;
   if (kind.builtIn?.(tx.state).some((builtIn) => resourceKey(builtIn) === key) === true)
     throw precondition("built-in", `${subject} is built in and cannot be deleted`);
-  const owned = tableName(kind) === "vdcs" ? listVdcResources(tx.state, row.name) : [];
-  const users = [...new Set([...(kind.usedBy?.(row, tx.state) ?? []), ...owned])].toSorted();
+  const users = listResourceUsers(tx.state, kind, row);
   if (users.length > 0) throw precondition("in-use", `${subject} is used by ${formatList(users)}`, "delete those first");
   (ON_DELETE[tableName(kind)] as ((tx: Transaction, row: ResourceRow) => void) | undefined)?.(tx, row);
   return write(tx, kind, row, "deleted");

@@ -34,12 +34,13 @@ import { validateNetwork } from "../network/validate.ts";
 import { vdcExists } from "../access/vdc.ts";
 import { ALL_VDCS, TENANT_PREFIX, findTenantSubnet, getNetworkVdc, listNetworkVdcs } from "../network/tenancy.ts";
 import { VDC_FIELD } from "../resource-fields.ts";
-import { listResources, type ResourceKind, type SpecContext, spellKind } from "../resource.ts";
+import { listResources, type ResourceKind, type SpecContext } from "../resource.ts";
 import { resolveSettings } from "../settings.ts";
 import type { View } from "../view.ts";
-import { DEFAULT_VDC, listDefinitions } from "../vm/vm.ts";
+import { DEFAULT_VDC } from "../vm/vm.ts";
 import { getShownReport } from "../node/report.ts";
 import { listNodes } from "../node/choose.ts";
+import { listNetworkUsers } from "../access/grants.ts";
 
 const NOT_CREATED = "not created yet";
 
@@ -227,16 +228,7 @@ export const NETWORK: ResourceKind<Network, Network__Output, NewNetwork> = {
   },
   summarize: (network) =>
     hasExternalDhcp(network) ? msg("network-with-external-dhcp") : msg("network", { size: network.size, subnet: formatSubnet(network) }),
-  usedBy: ({ id, name, size }, { leases, vms }) =>
-    size === 0
-      ? [...vms.values()]
-          .filter((vm) => listDefinitions(vm).some(({ nics }) => nics.some((nic) => nic.network === name)))
-          .map(({ definition }) => `VM ${definition.name}`)
-      : [...leases.values()]
-          .filter(({ networkId }) => networkId === id)
-          .map(({ vmId, holder }) =>
-            holder === undefined ? `VM ${vms.get(vmId)?.definition.name ?? vmId}` : `${spellKind(holder.kind)} ${holder.name}`,
-          ),
+  usedBy: (network, view) => listNetworkUsers(view, network).map(({ name }) => name),
 };
 
 type Range = Pick<Network, "base" | "size" | "prefix" | "fixed">;
