@@ -85,7 +85,8 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean;
 export function createDrainController(store: Store, effects: { clock: Clock; nodeId: string }): Controller {
   /** The backoff of VMs whose migration failed, in monotonic ms. */
   const pauses = new Map<string, { failures: number; untilMs: number; generation: number; why: string }>();
-  const started = new Map<string, number>();
+  /** The migrations that this leader has started and that have not ended, by VM. */
+  const started = new Map<string, { fromNodeId: string; generation: number }>();
   /** When this leader learned of each drain (monotonic ms). The row's time may be skewed, so each leader restarts the timeout. */
   const known = new Map<string, { beganMs: number; sinceMs: number }>();
   let ownTerm = 0;
@@ -145,9 +146,9 @@ export function createDrainController(store: Store, effects: { clock: Clock; nod
     const view = store.view();
     const nowMs = effects.clock.monotonicMs();
     const steps = planDrain(view, node, drain);
-    for (const [vmId, generation] of started) {
+    for (const [vmId, { fromNodeId, generation }] of started) {
       const vm = view.vms.get(vmId);
-      if (vm?.state === "migrating") continue;
+      if (fromNodeId !== node.id || vm?.state === "migrating") continue;
       started.delete(vmId);
       // The VM still runs on this node. Its row says why.
       if (vm?.claim?.nodeId === node.id && vm.generation >= generation) pause(vm, formatText(vm.reason) || "the migration was aborted");
@@ -165,7 +166,7 @@ export function createDrainController(store: Store, effects: { clock: Clock; nod
       else if (action === "migrate" && move !== null && free > 0) {
         free--;
         const refused = await propose({ type: "vm.migrate", ...move, why: `draining ${node.name}` });
-        if (refused === null) started.set(vm.id, vm.generation + 1);
+        if (refused === null) started.set(vm.id, { fromNodeId: node.id, generation: vm.generation + 1 });
         else pause(vm, refused);
       } else if (action === "restart" && free > 0) {
         free--;
@@ -179,7 +180,9 @@ export function createDrainController(store: Store, effects: { clock: Clock; nod
       if (why !== null) blocked.push({ vmId: edge.id, name: formatEdge(edge), reasons: [why] });
     }
     const isEmpty = steps.length + edges.length === 0 && restarting.length === 0 && (view.claimsByNode.get(node.id)?.size ?? 0) === 0;
-    const done = isEmpty && (drain.done || checkStorageDrained(store.view(), node.id) === null);
+    // A VM leaves the node at the handover, but its guest is paused until the target resumes it.
+    const haveArrived = [...started.values()].every(({ fromNodeId }) => fromNodeId !== node.id);
+    const done = isEmpty && (drain.done || (haveArrived && checkStorageDrained(store.view(), node.id) === null));
     const report = { done, blocked, restarting: [...new Set(restarting)] };
     const before = { done: drain.done, blocked: drain.blocked, restarting: drain.restarting };
     // Record the VMs before they are shut down, so that a later leader starts them again.

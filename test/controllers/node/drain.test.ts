@@ -42,7 +42,7 @@ function cluster(vms: number) {
   const drain = (wish: { limitMs?: number; allowRestart?: boolean } = {}): Promise<void> =>
     say("n1", { type: "node.drain", nodeId: "n1", limitMs: 0, allowRestart: false, parallel: 2, ...wish });
   const moving = (): string[] => [...log.state.vms.values()].filter((row) => row.migration !== undefined).map(({ id }) => id);
-  return { log, store, time, leader, say, vm, moves, fails, drain, moving, node: () => log.state.nodes.get("n1")! };
+  return { log, store, time, leader, say, vm, report, moves, fails, drain, moving, node: () => log.state.nodes.get("n1")! };
 }
 
 t.test("VMs migrate off a host that is shutting down, a few at a time, without leaving it drained", async (t) => {
@@ -61,6 +61,19 @@ t.test("VMs migrate off a host that is shutting down, a few at a time, without l
   await reconcileAll(service, 1);
   t.equal(moving().length, 1);
   t.equal(node().drain, undefined);
+});
+
+t.test("a drain is not done before its last VM is running on the target", async (t) => {
+  const { leader, drain, node, vm, report } = cluster(1);
+  const service = leader();
+  await drain();
+  await reconcileAll(service, 1);
+  await report("v0", { kind: "handed-over", generation: vm("v0").migration!.claim.generation });
+  await reconcileAll(service, 1);
+  t.equal(node().drain?.done, false);
+  await report("v0", { kind: "running" });
+  await reconcileAll(service, 1);
+  t.equal(node().drain?.done, true);
 });
 
 t.test("a VM whose hypervisor does not respond blocks the drain, with a remedy", async (t) => {
