@@ -33,6 +33,7 @@ t.test("the command that repeats a task exists", (t) => {
   for (const action of Object.keys(TASK_DEFINITIONS)) {
     const kind = action.endsWith("-volume") ? "volume" : "vm";
     const command = retryCommand({ action, object: { kind, name: "web" } } as Task);
+    t.notMatch(command ?? "", /[{}]/, action);
     if (command !== null) t.equal(findUnknownWord(command.replace(/^roost /, "")), undefined, action);
   }
   t.end();

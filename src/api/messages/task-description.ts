@@ -9,14 +9,11 @@ import { findStorageWait } from "../../model/ceph/progress.ts";
 import { findCeph } from "../../model/ceph/ceph.ts";
 import { getRoleParams, SERVICE_JOBS } from "../../model/task/service-tasks.ts";
 import { getTaskDisks, type StorageJob } from "../../model/task/storage-tasks.ts";
-import { formatDiskMoveCommand } from "../../model/volume/disk-move.ts";
-import { FINISHED_STATES, type Job, type JobName, type Task, type TaskAction } from "../../model/task/task.ts";
-import { JOBS, STEPS } from "../../model/task/definitions.ts";
+import { FINISHED_STATES, type Job, type Task } from "../../model/task/task.ts";
+import { JOBS, STEPS, TASK_DEFINITIONS } from "../../model/task/definitions.ts";
 import { isStartTask, canStartJob, canUndoJob, findMigrationJob } from "../../model/task/flow.ts";
 import { getJobTarget } from "../../model/task/target.ts";
 import { findBlockingTask } from "../../model/task/conflicts.ts";
-import { mapDeviceJobs } from "../../model/task/device-jobs.ts";
-import { isVmJob, type VmJob } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { listSlotPools, type PoolView } from "../../controllers/task/queue-view.ts";
@@ -51,22 +48,6 @@ export function describeTask(view: View, task: Task, nowMs: number): TaskDescrip
   const followedBy = FINISHED_STATES.has(task.state) ? (findSuccessor(view, task)?.id ?? "") : "";
   return { waits, summary: summarize(view, task, waits, nowMs), advice: listAdvice(view, task, waits, followedBy), followedBy };
 }
-
-/** The effect of rolling back each job. */
-const UNDO_LABELS: Partial<Record<JobName, string>> = {
-  "deploy-role": "members deleted",
-  place: "claim released",
-  configure: "new disks deleted",
-  "power-on": "domain removed",
-  "copy-image": "copy deleted",
-  "create-volume": "volume deleted",
-  "perform-backup": "no backup was kept",
-  "mirror-disks": "original disks still in use",
-  pause: "VM unpaused",
-  unpause: "VM paused again",
-  save: "VM still running",
-  ...mapDeviceJobs((device, operation) => `${device} ${operation === "register" ? "entries removed" : "entries reapplied"}`),
-};
 
 /** The node that an undispatched job would go to. */
 function targetNodeId(view: View, task: Task, job: Job): string | null {
@@ -232,7 +213,7 @@ function summarize(view: View, task: Task, waits: readonly Wait[], nowMs: number
   const undoText = undone
     .toReversed()
     .map(
-      (job) => `${task.object.kind === "service" ? jobLabel(view, job) : job.name} (${UNDO_LABELS[job.name] ?? JOBS[job.name].undo ?? ""})`,
+      (job) => `${task.object.kind === "service" ? jobLabel(view, job) : job.name} (${JOBS[job.name].undone ?? JOBS[job.name].undo ?? ""})`,
     );
   const left = task.jobs.filter((job) => job.state === "undo-waiting" || job.state === "undo-sent");
   const lines: string[] = [];
@@ -312,82 +293,17 @@ function describeRetry(task: Task): string {
   return command === null ? "repeat the request" : `run \`${command}\``;
 }
 
-type RetryCommand = ((name: string, task: Task) => string) | null;
-
-function runAgain(words: string): RetryCommand {
-  return (name) => `roost ${words} ${name}`;
-}
-
-/** An image is stored in volumes, but has commands of its own. */
-function formatVolumeCommand(verb: string, name: string): string {
-  const image = parseImageName(name);
-  return image === null ? `roost volume ${verb} ${name}` : `roost image ${verb} ${image}`;
-}
-
-function formatImportCommand(name: string): string {
-  // Only the disks of templates are imported under such names.
-  if (isGeneratedFileName(name.slice(name.indexOf("/") + 1))) return "roost template upload NAME FILE";
-  return `${formatVolumeCommand("import", name)} ${parseImageName(name) === null ? "FILE" : "SOURCE"}`;
-}
-
-/** Null if no single command retries such a task. */
-const RETRY_COMMANDS: Readonly<Record<Exclude<TaskAction, VmJob>, RetryCommand>> = {
-  deploy: runAgain("vm start"),
-  recover: runAgain("vm start"),
-  shutdown: runAgain("vm stop"),
-  "force-shutdown": runAgain("vm stop --force"),
-  restart: runAgain("vm restart"),
-  "force-restart": runAgain("vm restart --force"),
-  reconfigure: runAgain("vm restart"),
-  pause: runAgain("vm pause"),
-  unpause: runAgain("vm unpause"),
-  suspend: runAgain("vm suspend"),
-  delete: runAgain("vm delete"),
-  migrate: runAgain("vm migrate"),
-  "cold-migrate": (name) => `roost vm migrate ${name} --node NODE`,
-  "move-disks": (name, { targetPool = "" }) => formatDiskMoveCommand(name, targetPool),
-  "live-move-disks": (name, { targetPool = "" }) => formatDiskMoveCommand(name, targetPool),
-  "update-devices": null,
-
-  "create-volume": (name) => formatVolumeCommand("create", name),
-  "resize-volume": (name) => formatVolumeCommand("resize", name),
-  "delete-volume": (name) => formatVolumeCommand("delete", name),
-  "import-volume": formatImportCommand,
-  "export-image": (name) => `roost image export ${parseImageName(name) ?? "NAME"} --cloud CLOUD`,
-  "copy-image": null,
-  snapshot: null,
-  clone: null,
-  rollback: null,
-  restore: null,
-  import: null,
-
-  backup: (name, { connection }) => `roost backup create ${name} --store ${connection}`,
-  "finish-restore": (name) => `roost restore ${name} --resume`,
-  "detach-backup": runAgain("backup detach"),
-  "scan-backups": runAgain("backup store scan"),
-  "collect-garbage": runAgain("backup store gc"),
-  "verify-backups": null,
-  "test-backup": null,
-  "attach-backup": null,
-
-  "deploy-service": () => "roost service apply -f FILE",
-  "update-service": () => "roost service apply -f FILE",
-  "start-service": runAgain("service start"),
-  "stop-service": runAgain("service stop"),
-  "delete-service": runAgain("service delete"),
-  "scale-service": null,
-
-  "init-storage": null,
-  "add-storage-disks": null,
-  "remove-storage-disks": null,
-  "replace-storage-disk": null,
-  "restart-storage": null,
-};
-
 /** The command that retries the task, or null if no single command does. */
-export function retryCommand(task: Task): string | null {
-  const { action, object } = task;
-  return isVmJob(action) ? `roost task start ${action} ${object.name}` : (RETRY_COMMANDS[action]?.(object.name, task) ?? null);
+export function retryCommand({ action, object: { name }, targetPool, connection }: Task): string | null {
+  const { retry } = TASK_DEFINITIONS[action];
+  if (retry === undefined) return null;
+  // Only the disks of templates are imported under such names.
+  if (action === "import-volume" && isGeneratedFileName(name.slice(name.indexOf("/") + 1))) return "roost template upload NAME FILE";
+  // An image is stored in volumes, but has commands of its own.
+  const image = parseImageName(name);
+  const about = image === null ? { kind: "volume", name, source: "FILE" } : { kind: "image", name: image, source: "SOURCE" };
+  const values: Record<string, string> = { ...about, pool: targetPool ?? "", store: connection ?? "" };
+  return `roost ${retry.replaceAll(/\{(\w+)\}/g, (word, key: string) => values[key] ?? word)}`;
 }
 
 /** What a user can do about each kind of wait. `node` is the name of the job's node. */

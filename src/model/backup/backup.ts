@@ -1,11 +1,12 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/backups.md). Pure. */
 import { precondition, type RoostError } from "../../base/errors.ts";
-import { type FieldSchemas, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { type FieldSchemas, oneOf, optional, text } from "../../base/schema.ts";
 import type { Text } from "../messages/message.ts";
 import { indexBackupUsers } from "./dependencies.ts";
 import type { CopyConsistency } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
 import { isValidName } from "../vm/validator.ts";
+import { backupSummaryFields } from "../task/worker-jobs.ts";
 
 /** What the index takes from a manifest. */
 export interface BackupSummary {
@@ -57,13 +58,6 @@ export interface VmBackupStatus {
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
-
-export const backupSummaryFields = {
-  atMs: wholeNumber,
-  consistency: oneOf("stopped", "quiesced", "crash"),
-  sizeBytes: wholeNumber,
-  addedBytes: wholeNumber,
-} satisfies FieldSchemas<BackupSummary>;
 
 export const indexEntryFields = {
   ...backupSummaryFields,

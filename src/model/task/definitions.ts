@@ -1,80 +1,73 @@
-/** The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables. */
-import type { JobRule } from "./flow.ts";
-import { SERVICE_JOBS, SERVICE_TASKS, type ServiceAction } from "./service-tasks.ts";
-import { STORAGE_JOBS, STORAGE_TASKS, type StorageAction } from "./storage-tasks.ts";
-import type { HypervisorJob, Job, JobName, JobTree, TaskAction } from "./task.ts";
-import { mapVmJobs, WORKER_JOBS } from "./worker-jobs.ts";
+/**
+ * The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables, and their keys are the names of
+ * actions and jobs. A job that a worker runs is declared in worker-jobs.ts, with its task if it has one of its own.
+ */
+import type { JobRule, TaskDefinition } from "./flow.ts";
+import { SERVICE_JOBS, SERVICE_TASKS } from "./service-tasks.ts";
+import { STORAGE_JOBS, STORAGE_TASKS } from "./storage-tasks.ts";
+import type { HypervisorJob, Job, JobName, TaskAction } from "./task.ts";
+import { WORKER_JOBS, WORKER_TASKS } from "./worker-jobs.ts";
 
-const job = (name: JobName): JobTree => ({ kind: "job", name });
-const sequence = (...of: JobTree[]): JobTree => ({ kind: "sequence", of });
+const START = ["place", "configure", "power-on"] as const;
+const REPLACE = ["copy-volumes", "switch-volumes"] as const;
 
-const START = sequence(job("place"), job("configure"), job("power-on"));
-const REPLACE = sequence(job("copy-volumes"), job("switch-volumes"));
+export const TASKS = {
+  deploy: { jobs: START, labels: ["start", "Starting", "Started"], retry: "vm start {name}" },
+  /** Restarts the VM elsewhere after its claim ended with a proof. */
+  recover: { jobs: START, labels: ["fail over", "Failing over", "Failed over"], retry: "vm start {name}" },
+  shutdown: { jobs: ["shutdown", "wait-for-power-off"], labels: ["stop", "Stopping", "Stopped"], retry: "vm stop {name}" },
+  "force-shutdown": { jobs: ["power-off"], labels: ["force stop", "Force stopping", "Force stopped"], retry: "vm stop --force {name}" },
+  restart: { jobs: ["reboot"], labels: ["restart", "Restarting", "Restarted"], retry: "vm restart {name}" },
+  "force-restart": {
+    jobs: ["reset"],
+    labels: ["force restart", "Force restarting", "Force restarted"],
+    retry: "vm restart --force {name}",
+  },
+  pause: { jobs: ["pause"], labels: ["pause", "Pausing", "Paused"], retry: "vm pause {name}" },
+  unpause: { jobs: ["unpause"], labels: ["resume", "Resuming", "Resumed"], retry: "vm unpause {name}" },
+  suspend: { jobs: ["save"], labels: ["suspend", "Suspending", "Suspended"], retry: "vm suspend {name}" },
+  delete: { jobs: ["power-off", "unconfigure"], labels: ["delete", "Deleting", "Deleted"], retry: "vm delete {name}" },
+  migrate: { jobs: ["migrate"], labels: ["migrate", "Migrating", "Migrated"], retry: "vm migrate {name}" },
+  /** Hot-plugs or unplugs disks and NICs. */
+  reconfigure: { jobs: ["reconfigure"], labels: ["reconfigure", "Reconfiguring", "Reconfigured"], retry: "vm restart {name}" },
+  /** After a change that needs no hot plug, such as new labels. Its jobs depend on the VM (src/state/task/devices.ts). */
+  "update-devices": { jobs: [], labels: ["update the network rules of", "Updating the network rules of", "Updated the network rules of"] },
+  /** Moves a stopped VM's disks to another pool. */
+  "move-disks": {
+    jobs: ["copy-disks"],
+    labels: ["move the disks of", "Moving the disks of", "Moved the disks of"],
+    retry: "vm move-disks {name} --pool {pool} --wait",
+  },
+  "live-move-disks": {
+    jobs: ["mirror-disks", "switch-disks"],
+    labels: ["move the disks of", "Moving the disks of", "Moved the disks of"],
+    retry: "vm move-disks {name} --pool {pool} --wait",
+  },
+  /** Copies a stopped VM's local disks to another node. */
+  "cold-migrate": { jobs: ["copy-disks"], labels: ["migrate", "Migrating", "Migrated"], retry: "vm migrate {name} --node NODE" },
+  backup: { jobs: ["perform-backup"], labels: ["back up", "Backing up", "Backed up"], retry: "backup create {name} --store {store}" },
+  /** Imports an image file as a volume. */
+  "import-volume": { jobs: ["copy-image"], labels: ["import", "Importing", "Imported"], retry: "{kind} import {name} {source}" },
+  "delete-volume": { jobs: ["remove-volume"], labels: ["delete", "Deleting", "Deleted"], retry: "{kind} delete {name}" },
+  snapshot: { jobs: ["copy-volumes"], labels: ["take a snapshot of", "Taking a snapshot of", "Took a snapshot of"] },
+  clone: { jobs: ["copy-volumes"], labels: ["clone", "Cloning", "Cloned"] },
+  rollback: { jobs: REPLACE, labels: ["roll back", "Rolling back", "Rolled back"] },
+  restore: { jobs: REPLACE, labels: ["restore", "Restoring", "Restored"] },
+  import: { jobs: ["copy-volumes"], labels: ["import", "Importing", "Imported"] },
+  ...WORKER_TASKS,
+  ...STORAGE_TASKS,
+  ...SERVICE_TASKS,
+} as const satisfies Record<string, TaskDefinition>;
 
-const STORAGE = Object.fromEntries(Object.entries(STORAGE_TASKS).map(([action, jobs]) => [action, sequence(...jobs.map(job))]));
+export const TASK_DEFINITIONS: Readonly<Record<TaskAction, TaskDefinition>> = TASKS;
 
-/** Each role of the service gets this job. */
-const SERVICES = Object.fromEntries(Object.entries(SERVICE_TASKS).map(([action, name]) => [action, job(name)]));
-
-export const TASK_DEFINITIONS: Record<TaskAction, JobTree> = {
-  deploy: START,
-  recover: START,
-  shutdown: sequence(job("shutdown"), job("wait-for-power-off")),
-  "force-shutdown": job("power-off"),
-  restart: job("reboot"),
-  "force-restart": job("reset"),
-  pause: job("pause"),
-  unpause: job("unpause"),
-  suspend: job("save"),
-  delete: sequence(job("power-off"), job("unconfigure")),
-  migrate: job("migrate"),
-  reconfigure: job("reconfigure"),
-  "move-disks": job("copy-disks"),
-  "live-move-disks": sequence(job("mirror-disks"), job("switch-disks")),
-  "cold-migrate": job("copy-disks"),
-  // Its jobs depend on the VM, like the device jobs of other tasks (src/state/task/devices.ts).
-  "update-devices": sequence(),
-  backup: job("perform-backup"),
-  "scan-backups": job("scan-backups"),
-  "verify-backups": job("verify-backups"),
-  "collect-garbage": job("collect-garbage"),
-  "import-volume": job("copy-image"),
-  "copy-image": job("copy-image"),
-  "export-image": job("export-image"),
-  "create-volume": job("create-volume"),
-  "resize-volume": job("resize-volume"),
-  "delete-volume": job("remove-volume"),
-  snapshot: job("copy-volumes"),
-  clone: job("copy-volumes"),
-  rollback: REPLACE,
-  restore: REPLACE,
-  import: job("copy-volumes"),
-  "finish-restore": job("finish-restore"),
-  "test-backup": job("test-backup"),
-  "attach-backup": job("attach-backup"),
-  "detach-backup": job("detach-backup"),
-  ...(STORAGE as Record<StorageAction, JobTree>),
-  ...(SERVICES as Record<ServiceAction, JobTree>),
-  ...mapVmJobs(job),
-};
-
-/** Flattens the tree into a new task's jobs, in source order. */
-export function flattenJobs(tree: JobTree): Job[] {
-  const jobs: Job[] = [];
-  appendJobs(tree, "", [], jobs);
-  return jobs;
+export function newTaskJobs(action: TaskAction): Job[] {
+  return chainJobs(TASK_DEFINITIONS[action].jobs.map((name, i) => newJob(String(i), name, [])));
 }
 
-/** @returns the paths of the jobs for which the next one has to wait */
-function appendJobs(tree: JobTree, path: string, after: readonly string[], jobs: Job[]): readonly string[] {
-  if (tree.kind === "job") {
-    const own = path === "" ? "0" : path;
-    jobs.push(newJob(own, tree.name, after));
-    return [own];
-  }
-  const paths = tree.of.map((part, i) => ({ part, at: path === "" ? String(i) : `${path}.${i}` }));
-  if (tree.kind === "concurrent") return paths.flatMap(({ part, at }) => appendJobs(part, at, after, jobs));
-  return paths.reduce((before, { part, at }) => appendJobs(part, at, before, jobs), after);
+/** Makes each job wait for the one before it. */
+export function chainJobs(jobs: readonly Job[]): Job[] {
+  return jobs.map((job, i) => ({ ...job, after: i === 0 ? [] : [jobs[i - 1]!.path] }));
 }
 
 export function newJob(path: string, name: JobName, after: readonly string[]): Job {
@@ -98,89 +91,59 @@ export function newJob(path: string, name: JobName, after: readonly string[]): J
   };
 }
 
+const STATE_CHANGE = {
+  limit: "vm.operationTimeoutMs",
+  undo: null,
+  pool: "compute",
+  takes: "state-change",
+  onFailure: "rollback",
+  repeatable: true,
+} as const;
+const CONFIGURES = { ...STATE_CHANGE, limit: "vm.configureTimeoutMs", takes: "configure" } as const;
+const WAITS = { ...STATE_CHANGE, limit: null, takes: "none" } as const;
+
+/** Jobs on a VM, which the agent's reconciler carries out. */
+export const HYPERVISOR_JOBS = {
+  /** The scheduler chooses a node, and the VM gets its claim there. Never sent to an agent. */
+  place: { ...WAITS, undo: "release the claim", undone: "claim released" },
+  /** Prepares the disks. Its undo deletes only those that this generation created. */
+  configure: { ...CONFIGURES, undo: "delete the new disks", undone: "new disks deleted" },
+  /** Starts the domain paused, confirms the claim and resumes it. */
+  "power-on": { ...STATE_CHANGE, limit: "vm.bootTimeoutMs", undo: "destroy the domain", undone: "domain removed" },
+  /** The guest is asked to power off. */
+  shutdown: STATE_CHANGE,
+  "wait-for-power-off": { ...WAITS, limit: "vm.shutdownTimeoutMs" },
+  "power-off": { ...STATE_CHANGE, onFailure: "retry" },
+  /** Deletes the VM's own disks. */
+  unconfigure: { ...CONFIGURES, onFailure: "retry" },
+  pause: { ...STATE_CHANGE, undo: "unpause", undone: "VM unpaused" },
+  unpause: { ...STATE_CHANGE, undo: "pause", undone: "VM paused again" },
+  /** Writes the guest's memory to a file and ends the domain. The node reports that as a release, not as the job's result. */
+  save: { ...CONFIGURES, limit: "vm.migrateTimeoutMs", undo: "let the guest continue", undone: "VM still running" },
+  /** The guest is asked to reboot. */
+  reboot: { ...STATE_CHANGE, repeatable: false },
+  reset: { ...STATE_CHANGE, repeatable: false },
+  /** It may copy new disks. It has no undo, because whatever could not be hot-plugged takes effect at the next start. */
+  reconfigure: CONFIGURES,
+  /**
+   * Live migration. Never sent to an agent: both nodes act on the VM's row, and this job only records the outcome. It has no undo, because an
+   * aborted migration leaves the VM on its source, and the VM's row tracks any leftovers on the target.
+   */
+  migrate: { ...WAITS, limit: "vm.migrateTimeoutMs" },
+  /** The end of a live disk move. Never sent to an agent: the node acts on the VM's row. */
+  "switch-disks": { ...WAITS, onFailure: "retry" },
+} satisfies Record<string, JobRule>;
+
 export const JOBS: Record<JobName, JobRule> = {
-  place: { limit: null, undo: "release the claim", pool: "compute", takes: "none", onFailure: "rollback", repeatable: true },
-  configure: {
-    limit: "vm.configureTimeoutMs",
-    undo: "delete the new disks",
-    pool: "compute",
-    takes: "configure",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "power-on": {
-    limit: "vm.bootTimeoutMs",
-    undo: "destroy the domain",
-    pool: "compute",
-    takes: "state-change",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  shutdown: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: true },
-  "wait-for-power-off": {
-    limit: "vm.shutdownTimeoutMs",
-    undo: null,
-    pool: "compute",
-    takes: "none",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "power-off": { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "retry", repeatable: true },
-  unconfigure: { limit: "vm.configureTimeoutMs", undo: null, pool: "compute", takes: "configure", onFailure: "retry", repeatable: true },
-  pause: {
-    limit: "vm.operationTimeoutMs",
-    undo: "unpause",
-    pool: "compute",
-    takes: "state-change",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  unpause: {
-    limit: "vm.operationTimeoutMs",
-    undo: "pause",
-    pool: "compute",
-    takes: "state-change",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  save: {
-    limit: "vm.migrateTimeoutMs",
-    undo: "let the guest continue",
-    pool: "compute",
-    takes: "configure",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  reboot: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: false },
-  reset: { limit: "vm.operationTimeoutMs", undo: null, pool: "compute", takes: "state-change", onFailure: "rollback", repeatable: false },
-  reconfigure: {
-    // New disks may be copied.
-    limit: "vm.configureTimeoutMs",
-    // Whatever could not be hot-plugged takes effect at the next start.
-    undo: null,
-    pool: "compute",
-    takes: "configure",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  migrate: {
-    limit: "vm.migrateTimeoutMs",
-    // An aborted migration leaves the VM on its source, and the VM's row tracks any leftovers on the target.
-    undo: null,
-    pool: "compute",
-    takes: "none",
-    onFailure: "rollback",
-    repeatable: true,
-  },
-  "switch-disks": { limit: null, undo: null, pool: "compute", takes: "none", onFailure: "retry", repeatable: true },
-  "switch-volumes": { limit: null, undo: null, pool: null, takes: "none", onFailure: "rollback", repeatable: true },
+  ...HYPERVISOR_JOBS,
+  "switch-volumes": { ...WAITS, pool: null },
   ...WORKER_JOBS,
   ...STORAGE_JOBS,
   ...SERVICE_JOBS,
 };
 
 export function isHypervisorJob(name: JobName): name is HypervisorJob {
-  return Object.hasOwn(JOBS, name) && JOBS[name].pool === "compute";
+  return Object.hasOwn(HYPERVISOR_JOBS, name);
 }
 
 /** Driver-independent names of job steps. `handedOver` is stored by an applier and matched by the API, so do not reword it. */

@@ -35,6 +35,7 @@ export function declareDeviceJob(device: DeviceKind, operation: DeviceOperation)
     device,
     limit: device === "load-balancer" ? "vm.shutdownTimeoutMs" : "vm.operationTimeoutMs",
     undo: UNDOS[operation],
+    undone: `${device} entries ${operation === "register" ? "removed" : "reapplied"}`,
     pool: "device",
     takes: "configure",
     // Only missing rules are a reason not to run a VM, and nothing is a reason not to stop one.

@@ -11,8 +11,8 @@ export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>([
   "migrate",
   "switch-disks",
   "switch-volumes",
-  ...Object.values(STORAGE_TASKS).flat(),
-  ...Object.values(SERVICE_TASKS),
+  ...Object.values(STORAGE_TASKS).flatMap(({ jobs }) => jobs),
+  ...Object.values(SERVICE_TASKS).flatMap(({ jobs }) => jobs),
 ]);
 
 export interface ReadyJob {
@@ -48,7 +48,7 @@ export function canStartJob(task: Task, job: Job): boolean {
 export function canUndoJob(task: Task, job: Job): boolean {
   if (job.state !== "undo-waiting" || task.state !== "rolling-back") return false;
   const later = new Set([job.path]);
-  // Jobs are in the order of the tree, so the ones that follow are later in the list.
+  // Jobs are in order, so the ones that follow are later in the list.
   for (const other of task.jobs) {
     if (!other.after.some((path) => later.has(path))) continue;
     later.add(other.path);
@@ -89,6 +89,8 @@ export interface JobRule {
   limit: SettingKey | null;
   /** What its undo does. Null if it changes nothing or cannot be undone. */
   undo: string | null;
+  /** What its undo has done, if `undo` does not say that well. */
+  undone?: string;
   /** Whose slots it needs: those of the hypervisor, a network device, a backup store or a pool's converter. Null if it needs none. */
   pool: PoolKind | null;
   /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
@@ -103,4 +105,13 @@ export interface JobRule {
   waitsForPools?: true;
   /** For a job in the `device` pool: which device. */
   device?: DeviceKind;
+}
+
+export interface TaskDefinition {
+  /** They run one after the other. */
+  jobs: readonly JobName[];
+  /** For the web UI. The name of the task's object follows. Default: `run ACTION on`. */
+  labels?: readonly [infinitive: string, inProgress: string, done: string];
+  /** The `roost` command that repeats it, if there is one. `retryCommand` fills in the words in braces. */
+  retry?: string;
 }

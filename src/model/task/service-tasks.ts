@@ -6,16 +6,32 @@ import type { JobRule } from "./flow.ts";
 import type { Job } from "./task.ts";
 
 export const SERVICE_TASKS = {
-  "deploy-service": "deploy-role",
-  "update-service": "update-role",
-  "scale-service": "scale-role",
-  "start-service": "start-role",
-  "stop-service": "stop-role",
-  "delete-service": "delete-role",
+  "deploy-service": {
+    jobs: ["deploy-role"],
+    labels: ["deploy service", "Deploying service", "Deployed service"],
+    retry: "service apply -f FILE",
+  },
+  "update-service": {
+    jobs: ["update-role"],
+    labels: ["update service", "Updating service", "Updated service"],
+    retry: "service apply -f FILE",
+  },
+  "scale-service": { jobs: ["scale-role"], labels: ["scale service", "Scaling service", "Scaled service"] },
+  "start-service": {
+    jobs: ["start-role"],
+    labels: ["start service", "Starting service", "Started service"],
+    retry: "service start {name}",
+  },
+  "stop-service": { jobs: ["stop-role"], labels: ["stop service", "Stopping service", "Stopped service"], retry: "service stop {name}" },
+  "delete-service": {
+    jobs: ["delete-role"],
+    labels: ["delete service", "Deleting service", "Deleted service"],
+    retry: "service delete {name}",
+  },
 } as const;
 
 export type ServiceAction = keyof typeof SERVICE_TASKS;
-export type ServiceJob = (typeof SERVICE_TASKS)[ServiceAction];
+export type ServiceJob = (typeof SERVICE_TASKS)[ServiceAction]["jobs"][0];
 
 export interface RoleParams {
   role: string;
@@ -26,7 +42,7 @@ export interface RoleParams {
 const RULE: JobRule = { limit: null, undo: null, pool: null, takes: "none", onFailure: "rollback", repeatable: true };
 
 export const SERVICE_JOBS: Record<ServiceJob, JobRule> = {
-  "deploy-role": { ...RULE, undo: "delete its members" },
+  "deploy-role": { ...RULE, undo: "delete its members", undone: "members deleted" },
   "update-role": RULE,
   "scale-role": RULE,
   "start-role": RULE,

@@ -3,15 +3,21 @@ import type { JobRule } from "./flow.ts";
 import type { Task } from "./task.ts";
 
 export const STORAGE_TASKS = {
-  "init-storage": ["start-monitors", "start-disks", "open-pool"],
-  "add-storage-disks": ["start-disks", "rebalance"],
-  "remove-storage-disks": ["remove-disks", "rebalance"],
-  "replace-storage-disk": ["start-disks", "remove-disks", "rebalance"],
-  "restart-storage": ["start-monitors", "restore-replicas"],
+  "init-storage": {
+    jobs: ["start-monitors", "start-disks", "open-pool"],
+    labels: ["set up storage pool", "Setting up storage pool", "Set up storage pool"],
+  },
+  "add-storage-disks": { jobs: ["start-disks", "rebalance"], labels: ["add", "Adding", "Added"] },
+  "remove-storage-disks": { jobs: ["remove-disks", "rebalance"], labels: ["remove", "Removing", "Removed"] },
+  "replace-storage-disk": { jobs: ["start-disks", "remove-disks", "rebalance"], labels: ["replace", "Replacing", "Replaced"] },
+  "restart-storage": {
+    jobs: ["start-monitors", "restore-replicas"],
+    labels: ["restart storage pool", "Restarting storage pool", "Restarted storage pool"],
+  },
 } as const;
 
 export type StorageAction = keyof typeof STORAGE_TASKS;
-export type StorageJob = (typeof STORAGE_TASKS)[StorageAction][number];
+export type StorageJob = (typeof STORAGE_TASKS)[StorageAction]["jobs"][number];
 
 /** The parameters of every job: ids of disks. */
 export interface StorageTaskDisks {

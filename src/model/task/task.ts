@@ -1,97 +1,24 @@
 /**
- * A task is an operation on one object, stored as a tree of jobs. The replicated state is the queue: the leader's
+ * A task is an operation on one object, stored as jobs that wait for each other. The replicated state is the queue: the leader's
  * orchestrator dispatches jobs, and agents run them and report the results. definitions.ts defines each action and job.
  */
-import type { StoreAction } from "../backup/store.ts";
-import type { CopyAction, VolumeCopy } from "../volume/copy.ts";
+import type { VolumeCopy } from "../volume/copy.ts";
 import { nullable, number, objectSchema, oneOf, optional, text } from "../../base/schema.ts";
 import { getErrorCode, type RoostError } from "../../base/errors.ts";
 import { type Message, quoteError, quoteVerdict, type Text } from "../messages/message.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
-import type { ServiceAction, ServiceJob } from "./service-tasks.ts";
-import type { StorageAction, StorageJob } from "./storage-tasks.ts";
-import type { VmJob, WorkerJob } from "./worker-jobs.ts";
+import type { ServiceJob } from "./service-tasks.ts";
+import type { StorageJob } from "./storage-tasks.ts";
+import type { WorkerJob } from "./worker-jobs.ts";
+import type { HYPERVISOR_JOBS, TASKS } from "./definitions.ts";
 
 /** An operation requested by a user or by the cluster. Each has one definition. */
-export type TaskAction =
-  | "deploy"
-  /** Restarts the VM elsewhere after its claim ended with a proof. */
-  | "recover"
-  | "shutdown"
-  | "force-shutdown"
-  | "restart"
-  | "force-restart"
-  | "pause"
-  | "unpause"
-  | "suspend"
-  | "delete"
-  | "migrate"
-  /** Hot-plugs or unplugs disks and NICs. */
-  | "reconfigure"
-  /** Moves a stopped VM's disks to another pool. */
-  | "move-disks"
-  /** Moves a running VM's disks to another pool. */
-  | "live-move-disks"
-  /** Copies a stopped VM's local disks to another node. */
-  | "cold-migrate"
-  /** Updates a running VM on the network devices after a change that needs no hot plug, such as new labels. */
-  | "update-devices"
-  | "backup"
-  | StoreAction
-  /** Imports an image file as a volume. */
-  | "import-volume"
-  /** Copies an image from one node to another. */
-  | "copy-image"
-  /** Uploads an image to a cloud. */
-  | "export-image"
-  | "create-volume"
-  | "resize-volume"
-  | "delete-volume"
-  | CopyAction
-  /** Fetches the remaining blocks of a live restore. */
-  | "finish-restore"
-  | "test-backup"
-  | "attach-backup"
-  | "detach-backup"
-  | StorageAction
-  | ServiceAction
-  | VmJob;
+export type TaskAction = keyof typeof TASKS;
 
 /** `switch-volumes` puts the copies of a rollback or restore to use. No worker runs it (src/state/volume/switch.ts). */
 export type JobName = "switch-volumes" | HypervisorJob | WorkerJob | StorageJob | ServiceJob;
 
-/** Jobs on a VM, which the agent's reconciler carries out. */
-export type HypervisorJob =
-  /** The scheduler chooses a node and the VM gets its claim there; undone by releasing it. Never sent to an agent. */
-  | "place"
-  /** Prepares the disks; undone by deleting those that this generation created. */
-  | "configure"
-  /** Starts the domain paused, confirms the claim and resumes it; undone by destroying the domain. */
-  | "power-on"
-  /** The guest is asked to power off. */
-  | "shutdown"
-  | "wait-for-power-off"
-  | "power-off"
-  /** Clones and swap are deleted; there is no undo. */
-  | "unconfigure"
-  | "pause"
-  | "unpause"
-  /** Writes the guest's memory to a file and ends the domain. The node reports that as a release, not as the job's result. */
-  | "save"
-  | "reconfigure"
-  /** The guest is asked to reboot. */
-  | "reboot"
-  | "reset"
-  /** The end of a live disk move. Never sent to an agent: the node acts on the VM's row. */
-  | "switch-disks"
-  /** Live migration. Never sent to an agent: both nodes act on the VM's row, and this job only records the outcome. */
-  | "migrate";
-
-/** One job, a sequence or a parallel group, nested to any depth. */
-export type JobTree =
-  | { kind: "job"; name: JobName }
-  | { kind: "sequence"; of: readonly JobTree[] }
-  | { kind: "concurrent"; of: readonly JobTree[] };
+export type HypervisorJob = keyof typeof HYPERVISOR_JOBS;
 
 export type JobState =
   /** For its predecessors, a slot, or its node. */
@@ -132,7 +59,7 @@ export const jobProgressSchema = objectSchema<JobProgress>({
 });
 
 export interface Job {
-  /** Position in the tree: `0`, `1`, `1.0`, or the device of a device job. With the task and attempt, it identifies a dispatch. */
+  /** Its position, as in `0`, or the device of a device job. With the task and attempt, it identifies a dispatch. */
   path: string;
   name: JobName;
   /** Paths of its direct predecessors, stored so that the row can be read without the task's definition. */

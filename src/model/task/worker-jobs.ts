@@ -1,4 +1,7 @@
-/** Declares worker jobs and their schemas. Each needs a handler in src/agent/jobs/handlers.ts; see docs/development/new-job.md. */
+/**
+ * Declares worker jobs and their schemas. Each needs a handler in src/agent/jobs/handlers.ts; see docs/development/new-job.md.
+ * The first page of the web UI loads this file, so it imports only types from other features.
+ */
 import {
   validateSchema,
   type SchemaNode,
@@ -10,11 +13,13 @@ import {
   text,
   type Infer,
   wholeNumber,
+  type FieldSchemas,
+  objectSchema,
 } from "../../base/schema.ts";
-import { backupSummaryFields } from "../backup/backup.ts";
-import { volumeMetadataSchema } from "../volume/volume.ts";
+import type { BackupSummary } from "../backup/backup.ts";
+import type { VolumeMetadata } from "../volume/volume.ts";
 import { declareDeviceJob, mapDeviceJobs } from "./device-jobs.ts";
-import type { JobRule } from "./flow.ts";
+import type { JobRule, TaskDefinition } from "./flow.ts";
 import type { Task } from "./task.ts";
 
 interface JobDeclaration extends JobRule {
@@ -22,6 +27,8 @@ interface JobDeclaration extends JobRule {
   result: SchemaNode;
   /** A worker repeats its jobs after a crash. */
   repeatable: true;
+  /** Makes it a task action too: one of the same name, with only this job. */
+  task?: Omit<TaskDefinition, "jobs">;
 }
 
 const DEFAULTS = {
@@ -38,6 +45,19 @@ const BACKGROUND = { ...DEFAULTS, background: true } as const;
 
 /** Only in a task whose connection is a `conversionQueue`. */
 const CONVERTS = { pool: "conversion", takes: "configure" } as const;
+
+export const backupSummaryFields = {
+  atMs: wholeNumber,
+  consistency: oneOf("stopped", "quiesced", "crash"),
+  sizeBytes: wholeNumber,
+  addedBytes: wholeNumber,
+} satisfies FieldSchemas<BackupSummary>;
+
+const volumeMetadataSchema = objectSchema<VolumeMetadata>({
+  format: nullable(oneOf("raw", "qcow2")),
+  sizeBytes: nullable(wholeNumber),
+  checksum: optional(text),
+});
 
 /** The jobs that an operator can run on a VM with `roost task start`. Each is a task action of its own. */
 export const VM_JOBS = {
@@ -68,6 +88,7 @@ export const WORKER_JOBS = {
     waitsForPools: true,
     limit: "backup.timeoutMs",
     undo: "delete the unfinished backup",
+    undone: "no backup was kept",
     pool: "backup",
     takes: "configure",
     params: object({ backupId: text, storeId: text, schedule: optional(text), description: optional(text) }),
@@ -81,27 +102,42 @@ export const WORKER_JOBS = {
     takes: "configure",
     params: object({ backupIds: optional(list(text)), schedule: optional(text), damaged: optional(oneOf(true)) }),
     result: object({ checkedBytes: wholeNumber }),
+    task: { labels: ["verify backups in", "Verifying backups in", "Verified backups in"] },
   },
   /** These two take no slot, so that they never wait for the backups that are filling the store. */
   "scan-backups": {
     ...DEFAULTS,
     limit: "backup.timeoutMs",
     result: object({ added: wholeNumber, removed: wholeNumber, unreadable: wholeNumber }),
+    task: { labels: ["scan backup store", "Scanning backup store", "Scanned backup store"], retry: "backup store scan {name}" },
   },
-  "collect-garbage": { ...DEFAULTS, limit: "backup.timeoutMs", result: object({ freedBytes: wholeNumber, usedBytes: wholeNumber }) },
+  "collect-garbage": {
+    ...DEFAULTS,
+    limit: "backup.timeoutMs",
+    result: object({ freedBytes: wholeNumber, usedBytes: wholeNumber }),
+    task: {
+      labels: ["free space in backup store", "Freeing space in backup store", "Freed space in backup store"],
+      retry: "backup store gc {name}",
+    },
+  },
+  /** Its own task copies an image from one node to another. */
   "copy-image": {
     ...DEFAULTS,
     ...CONVERTS,
     limit: "volume.importTimeoutMs",
     undo: "delete the copy",
+    undone: "copy deleted",
     result: object({ volume: volumeMetadataSchema }),
+    task: { labels: ["copy", "Copying", "Copied"] },
   },
+  /** Uploads an image to a cloud. */
   "export-image": {
     ...DEFAULTS,
     limit: "volume.importTimeoutMs",
     undo: "delete what was uploaded",
     params: object({ cloudId: text }),
     result: object({ imageId: text }),
+    task: { labels: ["export", "Exporting", "Exported"], retry: "image export {name} --cloud CLOUD" },
   },
   /** `copied`: the targets of the disks, NVRAM and TPM state that had a file. It needs no undo, because separate tasks delete its copies. */
   "copy-disks": { ...DEFAULTS, limit: "volume.importTimeoutMs", result: object({ copied: optional(list(text)) }) },
@@ -119,23 +155,52 @@ export const WORKER_JOBS = {
       missing: optional(list(text)),
     }),
   },
+  /** Fetches the remaining blocks of a live restore. */
   "finish-restore": {
     ...BACKGROUND,
     limit: "volume.importTimeoutMs",
     params: object({ skipDamaged: optional(oneOf(true)) }),
     result: object({ volumeIds: list(text) }),
+    task: { labels: ["finish restoring", "Fetching the data of", "Finished restoring"], retry: "restore {name} --resume" },
   },
   "test-backup": {
     ...BACKGROUND,
     limit: "volume.importTimeoutMs",
     params: object({ pattern: optional(text), timeoutMs: wholeNumber }),
     result: object({ proof: text }),
+    task: { labels: ["test a backup as", "Testing a backup as", "Tested a backup as"] },
   },
-  "attach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
-  "detach-backup": { ...DEFAULTS, limit: "vm.operationTimeoutMs", params: object({ target: text }) },
-  "create-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs", undo: "delete the volume" },
-  "resize-volume": { ...DEFAULTS, limit: "vm.configureTimeoutMs" },
-  "mirror-disks": { ...BACKGROUND, limit: "volume.importTimeoutMs", undo: "stop mirroring", params: object({ pool: text }) },
+  "attach-backup": {
+    ...DEFAULTS,
+    limit: "vm.operationTimeoutMs",
+    params: object({ target: text }),
+    task: { labels: ["attach a backup to", "Attaching a backup to", "Attached a backup to"] },
+  },
+  "detach-backup": {
+    ...DEFAULTS,
+    limit: "vm.operationTimeoutMs",
+    params: object({ target: text }),
+    task: { labels: ["detach a backup from", "Detaching a backup from", "Detached a backup from"], retry: "backup detach {name}" },
+  },
+  "create-volume": {
+    ...DEFAULTS,
+    limit: "vm.configureTimeoutMs",
+    undo: "delete the volume",
+    undone: "volume deleted",
+    task: { labels: ["create", "Creating", "Created"], retry: "{kind} create {name}" },
+  },
+  "resize-volume": {
+    ...DEFAULTS,
+    limit: "vm.configureTimeoutMs",
+    task: { labels: ["resize", "Resizing", "Resized"], retry: "{kind} resize {name}" },
+  },
+  "mirror-disks": {
+    ...BACKGROUND,
+    limit: "volume.importTimeoutMs",
+    undo: "stop mirroring",
+    undone: "original disks still in use",
+    params: object({ pool: text }),
+  },
   /** Part of a VM's deletion. It needs no undo, because it replaces its file in one step. */
   "save-disk": {
     ...DEFAULTS,
@@ -150,6 +215,16 @@ export type VmJob = keyof typeof VM_JOBS;
 export type WorkerJob = keyof typeof WORKER_JOBS;
 export type JobParams<Name extends WorkerJob> = Infer<(typeof WORKER_JOBS)[Name]["params"]>;
 export type JobResult<Name extends WorkerJob> = Infer<(typeof WORKER_JOBS)[Name]["result"]>;
+
+type JobWithTask = { [Name in WorkerJob]: (typeof WORKER_JOBS)[Name] extends { task: object } ? Name : never }[WorkerJob];
+
+/** The tasks that consist of the job of their name. */
+export const WORKER_TASKS = Object.fromEntries(
+  Object.entries<JobDeclaration>(WORKER_JOBS).flatMap(([name, job]) => {
+    const task = isVmJob(name) ? { retry: `task start ${name} {name}`, ...job.task } : job.task;
+    return task === undefined ? [] : [[name, { jobs: [name], ...task }]];
+  }),
+) as unknown as Record<JobWithTask | VmJob, TaskDefinition>;
 
 export function isWorkerJob(name: string): name is WorkerJob {
   return Object.hasOwn(WORKER_JOBS, name);

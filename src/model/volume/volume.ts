@@ -1,6 +1,5 @@
 /** Volumes: the data of disks, each a file of a pool. Pure. */
 import { conflict } from "../../base/errors.ts";
-import { objectSchema, nullable, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
 import { isMessage, msg, type Text } from "../messages/message.ts";
 import type { Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
@@ -96,12 +95,6 @@ export interface Volume {
 
 /** Reported by the node that created the volume. */
 export type VolumeMetadata = Pick<Volume, "format" | "sizeBytes" | "checksum">;
-
-export const volumeMetadataSchema = objectSchema<VolumeMetadata>({
-  format: nullable(oneOf("raw", "qcow2")),
-  sizeBytes: nullable(wholeNumber),
-  checksum: optional(text),
-});
 
 /** The name that definitions use: `POOL/FILE`. */
 export function volumeReference({ pool, file }: Pick<Volume, "pool" | "file">): string {

@@ -26,7 +26,7 @@ export function startServiceTask(tx: Transaction, service: Service, action: Serv
   const jobs = roles.map((role, i): Job => {
     const after = roles.flatMap((other, k) => (waitsFor(role, other) ? String(k) : []));
     const params: RoleParams = { role: role.name, count: counts[role.name] ?? 0 };
-    return { ...newJob(String(i), SERVICE_TASKS[action], after), params };
+    return { ...newJob(String(i), SERVICE_TASKS[action].jobs[0], after), params };
   });
   const task = enqueue(tx, { action, service, jobs, cause: msg("asked") });
   if (earlier !== undefined) {

@@ -1,7 +1,7 @@
 /** Adds the jobs of network devices to a VM's tasks. A VM that uses no device gets none. */
 import { listCloudDevices } from "../../model/cloud/devices.ts";
 import { listDeviceResources, listPresentDevices } from "../../model/network/devices.ts";
-import { JOBS, newJob } from "../../model/task/definitions.ts";
+import { chainJobs, JOBS, newJob } from "../../model/task/definitions.ts";
 import type { DeviceKind, DeviceOperation } from "../../model/task/device-jobs.ts";
 import type { Job, Task, TaskAction } from "../../model/task/task.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -56,6 +56,5 @@ export function withDeviceJobs({ action, jobs }: Pick<Task, "action" | "jobs">, 
     ...newJob(device, `${operation}-${device}`, []),
     attempt: jobs.find(({ path }) => path === device)?.attempt ?? 0,
   }));
-  const sequence = [...first, ...added, ...own.slice(first.length)];
-  return sequence.map((job, i) => ({ ...job, after: i === 0 ? [] : [sequence[i - 1]!.path] }));
+  return chainJobs([...first, ...added, ...own.slice(first.length)]);
 }

@@ -5,10 +5,7 @@
 import { type Message, msg } from "../../model/messages/message.ts";
 import type { Node } from "../../model/node/node.ts";
 import { isCaptureTask } from "../../model/task/conflicts.ts";
-import { SERVICE_TASKS } from "../../model/task/service-tasks.ts";
-import { STORAGE_TASKS } from "../../model/task/storage-tasks.ts";
 import type { Task, TaskAction } from "../../model/task/task.ts";
-import { VM_JOBS } from "../../model/task/worker-jobs.ts";
 import { onAttachmentTaskEnded } from "../backup/attachments.ts";
 import { onBackupEnded } from "../backup/backups.ts";
 import { onPullEnded, onRestoreEnded, onTestEnded } from "../backup/restore.ts";
@@ -28,15 +25,14 @@ import { failDoneTask, findEndedTask } from "./queue.ts";
 import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
 
 interface TaskHooks {
-  /** Called once, when the task has finished in any state. Null: it leaves nothing to do, or its jobs have done it (effects.ts). */
-  onEnd: ((tx: Transaction, task: Task) => void) | null;
+  /** Called once, when the task has finished in any state. */
+  onEnd: (tx: Transaction, task: Task) => void;
   /** Called when the task has changed, including when it has finished. */
   onChange?: (tx: Transaction, task: Task, before: Task) => void;
   /** Called for each unfinished task when any node is fenced or removed. Absent: the task waits for its node, or follows its VM's claim. */
   onNodeLost?: (tx: Transaction, task: Task, nodeId: string, why: Message) => void;
 }
 
-const NONE: TaskHooks = { onEnd: null };
 const STOP: TaskHooks = { onEnd: (tx, { object }) => advanceSwitches(tx, object.id) };
 const STORE: TaskHooks = { onEnd: onStoreTaskEnded };
 
@@ -53,21 +49,12 @@ function copying(afterwards?: (tx: Transaction, task: Task) => void): TaskHooks 
   };
 }
 
-/** The compiler checks that every action is here. Those of `VM_JOBS` only store their result. */
-export const TASK_HOOKS: Record<TaskAction, TaskHooks> = {
-  deploy: NONE,
-  recover: NONE,
+/** An action without an entry only stores its result, or its jobs change the VM (effects.ts). */
+export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   shutdown: STOP,
   "force-shutdown": STOP,
-  restart: NONE,
-  "force-restart": NONE,
-  pause: NONE,
-  unpause: NONE,
   suspend: { onEnd: (tx, { object }) => discardStaleImage(tx, object.id) },
   delete: { onEnd: keepUnsavedVm, onChange: recordSaves, onNodeLost: abandonSave },
-  migrate: NONE,
-  reconfigure: NONE,
-  "update-devices": NONE,
   "move-disks": { onEnd: onStoppedMoveEnded },
   "live-move-disks": { onEnd: onDiskMoveEnded, onChange: beginDiskSwitch },
   "cold-migrate": { onEnd: onColdMigrationEnded },
@@ -84,7 +71,6 @@ export const TASK_HOOKS: Record<TaskAction, TaskHooks> = {
   },
   "copy-image": { onEnd: onVolumeCreationEnded },
   "create-volume": { onEnd: onVolumeCreationEnded },
-  "resize-volume": NONE,
   "delete-volume": { onEnd: onVolumeDeletionEnded },
   "export-image": { onEnd: onExportEnded },
   backup: { onEnd: onBackupEnded },
@@ -95,28 +81,21 @@ export const TASK_HOOKS: Record<TaskAction, TaskHooks> = {
   "test-backup": { onEnd: onTestEnded },
   "attach-backup": { onEnd: onAttachmentTaskEnded },
   "detach-backup": { onEnd: onAttachmentTaskEnded },
-  ...withoutHooks(STORAGE_TASKS),
-  ...withoutHooks(SERVICE_TASKS),
-  ...withoutHooks(VM_JOBS),
 };
 
-function withoutHooks<Action extends TaskAction>(actions: Record<Action, unknown>): Record<Action, TaskHooks> {
-  return Object.fromEntries(Object.keys(actions).map((action) => [action, NONE])) as Record<Action, TaskHooks>;
-}
-
 export function followTask(tx: Transaction, { before, after }: Change<Task>): void {
-  if (before?.endedAtMs === null && after !== undefined) TASK_HOOKS[after.action].onChange?.(tx, after, before);
+  if (before?.endedAtMs === null && after !== undefined) TASK_HOOKS[after.action]?.onChange?.(tx, after, before);
 }
 
 export function endTask(tx: Transaction, change: Change<Task>): void {
   const task = findEndedTask(change);
-  if (task === undefined) return;
-  const { onEnd } = TASK_HOOKS[task.action];
+  const onEnd = task && TASK_HOOKS[task.action]?.onEnd;
+  if (task === undefined || onEnd === undefined) return;
   const where = { reaction: "onEnd", table: "tasks", key: task.id } as const;
-  if (isolate(tx, where, () => onEnd?.(tx, task)) || task.state !== "done") return;
+  if (isolate(tx, where, () => onEnd(tx, task)) || task.state !== "done") return;
   // Its result was not put to use, so it is cleaned up like a task whose node was lost just before it could answer.
   const failed = failDoneTask(tx, task);
-  isolate(tx, where, () => onEnd?.(tx, failed));
+  isolate(tx, where, () => onEnd(tx, failed));
 }
 
 export function abandonNodeTasks(tx: Transaction, { before, after }: Change<Node>): void {
@@ -124,6 +103,6 @@ export function abandonNodeTasks(tx: Transaction, { before, after }: Change<Node
   const why = msg("node-in-state", { node: after.name, state: after.state });
   for (const task of tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null)) {
     const where = { reaction: "onNodeLost", table: "tasks", key: task.id } as const;
-    isolate(tx, where, () => TASK_HOOKS[task.action].onNodeLost?.(tx, task, after.id, why));
+    isolate(tx, where, () => TASK_HOOKS[task.action]?.onNodeLost?.(tx, task, after.id, why));
   }
 }

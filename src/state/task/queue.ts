@@ -3,7 +3,7 @@ import { exhausted, formatNoun, precondition, RoostError } from "../../base/erro
 import { volumeName, type Volume } from "../../model/volume/volume.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
 import type { ServiceSpec } from "../../model/service/service.ts";
-import { flattenJobs, TASK_DEFINITIONS } from "../../model/task/definitions.ts";
+import { newTaskJobs } from "../../model/task/definitions.ts";
 import type { DeviceKind } from "../../model/task/device-jobs.ts";
 import { queueKey } from "../../model/task/conflicts.ts";
 import {
@@ -93,9 +93,7 @@ export function enqueue(
 ): Task {
   const { object, vdc } = toTaskObject(about);
   const { kind, name } = object;
-  const own = ("service" in about ? about.jobs : flattenJobs(TASK_DEFINITIONS[action])).map((job): Job =>
-    params === undefined ? job : { ...job, params },
-  );
+  const own = ("service" in about ? about.jobs : newTaskJobs(action)).map((job): Job => (params === undefined ? job : { ...job, params }));
   const jobs = "vm" in about ? withDeviceJobs({ action, jobs: own }, devices ?? listTaskDevices(tx, action, about.vm)) : own;
   const before = tx.listOpenTasks(queueKey({ object, jobs })).filter((task) => task.cancel === null).length;
   if (before >= TASK_LIMITS.queuedPerObject) {

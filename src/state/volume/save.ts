@@ -5,7 +5,7 @@ import { checkSave, formatSaveHint, listFileRows } from "../../model/volume/save
 import { findPoolByName } from "../../model/pool/pool.ts";
 import { mayHoldData, type Volume, type VolumeMetadata } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { newJob, STEPS } from "../../model/task/definitions.ts";
+import { chainJobs, newJob, STEPS } from "../../model/task/definitions.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
 import { splitReference } from "../../model/vm/validator.ts";
@@ -35,8 +35,7 @@ export function addSaveJobs(tx: Transaction, task: Task, vm: Vm): Task {
     return { ...newJob(disk.target, "save-disk", []), params: { target: disk.target, to: disk.save } };
   });
   if (saves.length === 0) return task;
-  const sequence = task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job));
-  const row = { ...task, jobs: sequence.map((job, i) => ({ ...job, after: i === 0 ? [] : [sequence[i - 1]!.path] })) };
+  const row = { ...task, jobs: chainJobs(task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job))) };
   tx.put("tasks", row.id, row);
   return row;
 }

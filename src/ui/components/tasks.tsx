@@ -7,57 +7,7 @@ import { vms } from "../client/store.ts";
 import { formatTime } from "../format/text.ts";
 import { isPending, pendingReason } from "../view-models/vm-state.ts";
 import { Prose, Since } from "./basics.tsx";
-
-type ActionLabels = readonly [infinitive: string, inProgress: string, done: string];
-
-const ACTION_LABELS: Readonly<Partial<Record<TaskAction, ActionLabels>>> = {
-  deploy: ["start", "Starting", "Started"],
-  recover: ["fail over", "Failing over", "Failed over"],
-  shutdown: ["stop", "Stopping", "Stopped"],
-  "force-shutdown": ["force stop", "Force stopping", "Force stopped"],
-  restart: ["restart", "Restarting", "Restarted"],
-  "force-restart": ["force restart", "Force restarting", "Force restarted"],
-  pause: ["pause", "Pausing", "Paused"],
-  unpause: ["resume", "Resuming", "Resumed"],
-  suspend: ["suspend", "Suspending", "Suspended"],
-  delete: ["delete", "Deleting", "Deleted"],
-  migrate: ["migrate", "Migrating", "Migrated"],
-  reconfigure: ["reconfigure", "Reconfiguring", "Reconfigured"],
-  "update-devices": ["update the network rules of", "Updating the network rules of", "Updated the network rules of"],
-  "move-disks": ["move the disks of", "Moving the disks of", "Moved the disks of"],
-  snapshot: ["take a snapshot of", "Taking a snapshot of", "Took a snapshot of"],
-  clone: ["clone", "Cloning", "Cloned"],
-  rollback: ["roll back", "Rolling back", "Rolled back"],
-  restore: ["restore", "Restoring", "Restored"],
-  import: ["import", "Importing", "Imported"],
-  backup: ["back up", "Backing up", "Backed up"],
-  "scan-backups": ["scan backup store", "Scanning backup store", "Scanned backup store"],
-  "verify-backups": ["verify backups in", "Verifying backups in", "Verified backups in"],
-  "collect-garbage": ["free space in backup store", "Freeing space in backup store", "Freed space in backup store"],
-  "finish-restore": ["finish restoring", "Fetching the data of", "Finished restoring"],
-  "test-backup": ["test a backup as", "Testing a backup as", "Tested a backup as"],
-  "attach-backup": ["attach a backup to", "Attaching a backup to", "Attached a backup to"],
-  "detach-backup": ["detach a backup from", "Detaching a backup from", "Detached a backup from"],
-  "live-move-disks": ["move the disks of", "Moving the disks of", "Moved the disks of"],
-  "cold-migrate": ["migrate", "Migrating", "Migrated"],
-  "init-storage": ["set up storage pool", "Setting up storage pool", "Set up storage pool"],
-  "add-storage-disks": ["add", "Adding", "Added"],
-  "remove-storage-disks": ["remove", "Removing", "Removed"],
-  "replace-storage-disk": ["replace", "Replacing", "Replaced"],
-  "restart-storage": ["restart storage pool", "Restarting storage pool", "Restarted storage pool"],
-  "deploy-service": ["deploy service", "Deploying service", "Deployed service"],
-  "update-service": ["update service", "Updating service", "Updated service"],
-  "scale-service": ["scale service", "Scaling service", "Scaled service"],
-  "start-service": ["start service", "Starting service", "Started service"],
-  "stop-service": ["stop service", "Stopping service", "Stopped service"],
-  "delete-service": ["delete service", "Deleting service", "Deleted service"],
-  "import-volume": ["import", "Importing", "Imported"],
-  "copy-image": ["copy", "Copying", "Copied"],
-  "export-image": ["export", "Exporting", "Exported"],
-  "create-volume": ["create", "Creating", "Created"],
-  "resize-volume": ["resize", "Resizing", "Resized"],
-  "delete-volume": ["delete", "Deleting", "Deleted"],
-};
+import { TASK_DEFINITIONS } from "../../model/task/definitions.ts";
 
 const OPEN_STATES: ReadonlySet<string> = new Set(["waiting", "running", "rolling-back"]);
 
@@ -72,7 +22,7 @@ export function describeTask(task: Task__Output): string {
   const { action, state, targetNode } = task;
   const image = parseImageName(task.objectName);
   const objectName = image === null ? task.objectName : `image ${image}`;
-  const [infinitive, inProgress, done] = ACTION_LABELS[action as TaskAction] ?? [
+  const [infinitive, inProgress, done] = TASK_DEFINITIONS[action as TaskAction]?.labels ?? [
     `run ${action} on`,
     `Running ${action} on`,
     `Ran ${action} on`,

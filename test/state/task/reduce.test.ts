@@ -1,13 +1,13 @@
 /** The reducer against a naive model, over random histories legal and not; and each rule of its own by name. */
 import t from "tap";
 import { seededRandom, type Random } from "../../../src/base/random.ts";
-import { TASK_DEFINITIONS, JOBS, flattenJobs } from "../../../src/model/task/definitions.ts";
+import { JOBS, newJob, newTaskJobs } from "../../../src/model/task/definitions.ts";
 import { findJob, listReadyJobs } from "../../../src/model/task/flow.ts";
 import {
   FINISHED_STATES,
   isDispatched,
   type Job,
-  type JobTree,
+  type JobName,
   type Task,
   type TaskAction,
   type TaskError,
@@ -17,7 +17,23 @@ import { reduce, type TaskEvent } from "../../../src/state/task/reduce.ts";
 
 const BROKEN: TaskError = { code: "broken", message: "it broke", hint: "" };
 
-function task(action: TaskAction, tree: JobTree = TASK_DEFINITIONS[action]): Task {
+/** Jobs that wait for each other in any pattern, as those of a service do. */
+type JobTree = { kind: "job"; name: JobName } | { kind: "sequence" | "concurrent"; of: readonly JobTree[] };
+
+/** @returns the paths of the jobs for which the next one has to wait */
+function appendJobs(jobs: Job[], tree: JobTree, path: string, before: readonly string[]): readonly string[] {
+  if (tree.kind === "job") {
+    jobs.push(newJob(path || "0", tree.name, before));
+    return [path || "0"];
+  }
+  const parts = tree.of.map((part, i) => ({ part, at: path === "" ? String(i) : `${path}.${i}` }));
+  if (tree.kind === "concurrent") return parts.flatMap(({ part, at }) => appendJobs(jobs, part, at, before));
+  return parts.reduce((paths, { part, at }) => appendJobs(jobs, part, at, paths), before);
+}
+
+function task(action: TaskAction, tree?: JobTree): Task {
+  const jobs = tree === undefined ? newTaskJobs(action) : [];
+  if (tree !== undefined) appendJobs(jobs, tree, "", []);
   return {
     id: "t1",
     number: 1,
@@ -33,7 +49,7 @@ function task(action: TaskAction, tree: JobTree = TASK_DEFINITIONS[action]): Tas
     endedRevision: null,
     targetNodeId: null,
     connection: null,
-    jobs: flattenJobs(tree),
+    jobs,
     cancel: null,
     error: null,
   };
@@ -185,7 +201,6 @@ t.test("when the claim ends, a task restarts or ends, depending on its progress"
   t.end();
 });
 
-/** Concurrent and nested, which no action of today is. */
 const TREE: JobTree = {
   kind: "sequence",
   of: [
