@@ -185,7 +185,8 @@ function followVm(tx: Transaction, vm: Vm, before: DiskReplica | null): DiskRepl
   protectPoint(tx, vm, sources, row);
   if (row.point !== null && !canHold(row.point.nodeId)) row.point = null;
   if (row.point === null) for (const key of ["isBehind", "sourceLost"] as const) delete row[key];
-  if (!isStranded(tx, vm, row) || vm.claim !== null || vm.desired.deleted || !isNodeUp(tx, row.point?.nodeId)) delete row.failover;
+  const isDeleted = vm.desired.deleted || tx.get("trash", vm.id) !== undefined;
+  if (!isStranded(tx, vm, row) || vm.claim !== null || isDeleted || !isNodeUp(tx, row.point?.nodeId)) delete row.failover;
   row.disks = sources.map((disk) => planDisk(tx, vm, disk, row));
   if (vm.claim === null) row.stoppedAtMs ??= getStopTime(tx, vm);
   else delete row.stoppedAtMs;

@@ -336,6 +336,14 @@ t.test("a deleted VM", async (t) => {
   t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
 });
 
+t.test("a VM that goes to the trash no longer fails over", async (t) => {
+  const cluster = new Cluster();
+  cluster.fail("n2", 1_000);
+  cluster.log.ok(failOver());
+  cluster.log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
+  t.same([cluster.log.state.trash.size, cluster.replica.failover], [1, undefined]);
+});
+
 t.test("a restored state does not know that the VM has failed over since", async (t) => {
   const cluster = new Cluster();
   const { log } = cluster;
