@@ -11,7 +11,11 @@ import { WORKER_JOBS, WORKER_TASKS } from "./worker-jobs.ts";
 const START = ["place", "configure", "power-on"] as const;
 const REPLACE = ["copy-volumes", "switch-volumes"] as const;
 
-export const TASKS = {
+function declareTasks<Action extends string>(tasks: Record<Action, TaskDefinition>): Readonly<Record<Action, TaskDefinition>> {
+  return tasks;
+}
+
+export const TASK_DEFINITIONS = declareTasks({
   deploy: { jobs: START, labels: ["start", "Starting", "Started"], retry: "vm start {name}" },
   /** Restarts the VM elsewhere after its claim ended with a proof. */
   recover: { jobs: START, labels: ["fail over", "Failing over", "Failed over"], retry: "vm start {name}" },
@@ -57,9 +61,7 @@ export const TASKS = {
   ...WORKER_TASKS,
   ...STORAGE_TASKS,
   ...SERVICE_TASKS,
-} as const satisfies Record<string, TaskDefinition>;
-
-export const TASK_DEFINITIONS: Readonly<Record<TaskAction, TaskDefinition>> = TASKS;
+});
 
 export function newTaskJobs(action: TaskAction): Job[] {
   return chainJobs(TASK_DEFINITIONS[action].jobs.map((name, i) => newJob(String(i), name, [])));

@@ -10,10 +10,10 @@ import type { HistoryEntry } from "../vm/vm.ts";
 import type { ServiceJob } from "./service-tasks.ts";
 import type { StorageJob } from "./storage-tasks.ts";
 import type { WorkerJob } from "./worker-jobs.ts";
-import type { HYPERVISOR_JOBS, TASKS } from "./definitions.ts";
+import type { HYPERVISOR_JOBS, TASK_DEFINITIONS } from "./definitions.ts";
 
 /** An operation requested by a user or by the cluster. Each has one definition. */
-export type TaskAction = keyof typeof TASKS;
+export type TaskAction = keyof typeof TASK_DEFINITIONS;
 
 /** `switch-volumes` puts the copies of a rollback or restore to use. No worker runs it (src/state/volume/switch.ts). */
 export type JobName = "switch-volumes" | HypervisorJob | WorkerJob | StorageJob | ServiceJob;
