@@ -28,7 +28,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/iscsi/gateway.ts": "existsSync mkdir readFile writeFile writeDurably",
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.
-  "agent/migration/local-disks.ts": "mkdtemp rm writeFile",
+  "agent/migration/local-disks.ts": "mkdtempDisposable writeFile",
   "agent/vm/disks/swap.ts": "mkdtempDisposable truncate writeFile runProgram",
   "hypervisor/libvirt/health.ts": "existsSync access mkdtemp rm",
   "hypervisor/libvirt/kvm-probe.ts": "mkdtemp rm writeFile runProgram",

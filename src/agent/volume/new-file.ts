@@ -1,7 +1,7 @@
 /**
  * How data gets into a pool. Whatever is copied, and whoever moves the bytes, the protocol is the same:
  *
- * 1. The cluster names a file that does not exist, in a volume's row. No file that holds data is written to again.
+ * 1. The cluster names a file that does not exist, in a volume's row. So a copy that fails destroys nothing.
  * 2. A node fills it under a temporary name. So a file that has its name is complete, wherever the node was stopped.
  * 3. Just before the file gets its name, the node confirms that it is still wanted. Its cleanup may have run by then, and would not run again.
  * 4. One command puts the files to use. A volume that had other data gets them through `swapFile` (src/state/volume/copy-rows.ts).
@@ -13,12 +13,12 @@
  * The data movers:
  *
  * - The pool's `clone` copies from a file, a network disk or an NBD export: in `copy-volumes` (src/state/volume/copy.ts), `copy-disks`
- *   (src/state/volume/disk-transfer.ts), `copy-image`, `configure`, `save-disk` and a replica's first sync.
+ *   (src/state/volume/disk-transfer.ts), `copy-image`, `configure`, `save-disk`, a replica's first sync and a suspended VM's memory.
  * - The converter (src/storage/import/convert.ts) decodes a foreign image, in `copy-volumes` and `copy-image`.
  * - QEMU mirrors a running VM's disks, in `mirror-disks` and in a live migration. It needs a name to open, so step 2 only creates a blank file,
  *   and step 4 waits until QEMU reports that the file is in sync.
  *
- * Three things do change the file of an existing volume, each in a way that survives a crash. `finish-restore` adds the blocks that an overlay
+ * Three copies do change the file of an existing volume, each in a way that survives a crash. `finish-restore` adds the blocks that an overlay
  * lacks, a replica merges a committed increment, and `save-disk` replaces the file that the user has named in one step.
  */
 import { exhausted, unavailable } from "../../base/errors.ts";

@@ -11,6 +11,7 @@ import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import type { CallOptions, StoragePool } from "../../../storage/pool.ts";
 import { type Pools, requirePool } from "./disks.ts";
+import { copyIntoFile } from "../../volume/new-file.ts";
 
 type Rows = Pick<View, "volumes">;
 
@@ -49,16 +50,16 @@ async function chooseRestorePool(pool: StoragePool): Promise<StoragePool> {
 
 /** Returns the path of the VM's image, or null if it does not exist. */
 export async function findMemoryImage(view: Rows, vm: Vm, pools: Pools, purpose: "inspect" | "restore"): Promise<string | null> {
-  const [{ file }, pool] = requireImageVolume(view, vm, pools);
+  const [{ id, file }, pool] = requireImageVolume(view, vm, pools);
   const local = purpose === "restore" ? await chooseRestorePool(pool) : (pool.staging ?? pool);
-  if (local !== pool) await copyImage(pool, local, file);
+  if (local !== pool) await copyImage(view, pool, local, { id, file });
   return (await local.stat(file)) === null ? null : await local.file(file);
 }
 
 /** Resolves once the complete image is in the VM's pool, where other nodes find it. */
 export async function storeMemoryImage(view: Rows, vm: Vm, pools: Pools): Promise<void> {
-  const [{ file }, pool] = requireImageVolume(view, vm, pools);
-  if (pool.staging !== undefined) await copyImage(pool.staging, pool, file);
+  const [volume, pool] = requireImageVolume(view, vm, pools);
+  if (pool.staging !== undefined) await copyImage(view, pool.staging, pool, volume);
 }
 
 /** Deletes this node's copy of the VM's image, and any whose volume is gone. Never rejects, because the next call tries again. */
@@ -72,11 +73,14 @@ export async function unstageMemoryImages({ volumes }: Rows, vmId: string, pools
 }
 
 /** Does nothing if the target has the image already, or the source does not. */
-async function copyImage(from: StoragePool, to: StoragePool, file: string): Promise<void> {
+async function copyImage(view: Rows, from: StoragePool, to: StoragePool, { id, file }: Pick<Volume, "id" | "file">): Promise<void> {
+  const confirmAttempt = async (): Promise<void> => {
+    if ((view.volumes.get(id)?.state ?? "deleting") === "deleting") throw conflict("memory-image-discarded", `${file} was discarded`);
+  };
   const copy = async (): Promise<void> => {
     if ((await to.stat(file)) !== null || (await from.stat(file)) === null) return;
     const source = await from.attach(file, { format: "raw", exclusive: false });
-    await to.clone(source, file, { format: "raw", sizeBytes: null }, { confirm: null });
+    await copyIntoFile({ confirmAttempt }, to, { file, format: "raw" }, source);
   };
   const key = `${to.pool.path ?? to.pool.id}/${file}`;
   if (!copies.has(key))
