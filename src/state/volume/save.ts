@@ -5,16 +5,17 @@ import { checkSave, formatSaveHint, listFileRows } from "../../model/volume/save
 import { findPoolByName } from "../../model/pool/pool.ts";
 import { mayHoldData, type Volume, type VolumeMetadata } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { newJob, STEPS } from "../../model/task/definitions.ts";
+import { chainJobs, newJob, STEPS } from "../../model/task/definitions.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult } from "../../model/task/worker-jobs.ts";
 import { splitReference } from "../../model/vm/validator.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { joinMessages, type Message, msg } from "../../model/messages/message.ts";
-import { abandonTask, enqueue, tryUpdateTask } from "../task/queue.ts";
+import { abandonTask, tryUpdateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { isRecoverable } from "../vm/transitions.ts";
+import { startDeletion } from "../task/volumes.ts";
 
 const isSave = ({ name }: Job): boolean => name === "save-disk";
 
@@ -34,8 +35,7 @@ export function addSaveJobs(tx: Transaction, task: Task, vm: Vm): Task {
     return { ...newJob(disk.target, "save-disk", []), params: { target: disk.target, to: disk.save } };
   });
   if (saves.length === 0) return task;
-  const sequence = task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job));
-  const row = { ...task, jobs: sequence.map((job, i) => ({ ...job, after: i === 0 ? [] : [sequence[i - 1]!.path] })) };
+  const row = { ...task, jobs: chainJobs(task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job))) };
   tx.put("tasks", row.id, row);
   return row;
 }
@@ -146,7 +146,5 @@ function discardCopy(tx: Transaction, { image: _, ...row }: Volume): void {
     return;
   }
   if (row.nodeId === null || tx.get("nodes", row.nodeId)?.state === "removed") return;
-  const volume: Volume = { ...row, copy: true, state: "deleting", revision: tx.index };
-  tx.put("volumes", volume.id, volume);
-  enqueue(tx, { action: "delete-volume", volume, cause: msg("image-overwritten"), targetNodeId: row.nodeId });
+  startDeletion(tx, { ...row, copy: true }, row.nodeId, msg("image-overwritten"));
 }
