@@ -73,7 +73,11 @@ export class HttpClient {
       const timer = timeoutMs === undefined ? undefined : setTimeout(giveUp, timeoutMs);
       const start = (): void => writeBody(outgoing.setTimeout(silenceMs), [body].flat());
       outgoing.on("response", resolve).on("error", reject).on("timeout", giveUp);
-      outgoing.once("close", () => clearTimeout(timer));
+      outgoing.once("close", () => {
+        clearTimeout(timer);
+        // Node reports nothing else if the server switches protocols.
+        reject(new Error("the connection closed without a response"));
+      });
       outgoing.once("socket", (socket) => {
         if (!(socket instanceof TLSSocket) || this.#verified.has(socket)) return start();
         socket.once("secureConnect", () => {

@@ -62,3 +62,8 @@ await t.test("time and size are limited", async (t) => {
   t.equal(await get(endless.url, { ca: ca.certificatePem }, 4), undefined);
   await t.rejects(get(endless.url, { ca: ca.certificatePem, timeoutMs: 200 }), "the limit includes the body");
 });
+
+await t.test("a server that switches protocols fails the request", async (t) => {
+  const { url } = await serve(t, (_, response) => response.writeHead(101, { connection: "upgrade", upgrade: "other" }).end());
+  await t.rejects(get(url, { fingerprint: sha1 }), /closed without a response/);
+});

@@ -111,7 +111,7 @@ export function createPlacementController(store: Store, effects: PlacementEffect
     leaderOnly: true,
     watches: "all",
     resyncMs: 250,
-    async reconcile({ term }) {
+    async reconcile({ term, signal }) {
       const [noted, thrown] = [changed, failure];
       changed = new Set();
       failure = null;
@@ -135,6 +135,7 @@ export function createPlacementController(store: Store, effects: PlacementEffect
           );
         for (const batch of toBatches(due)) {
           while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
+          signal.throwIfAborted();
           propose(term, kind, filterPending(store.view(), batch));
         }
       }

@@ -66,7 +66,7 @@ export function createTaskController(store: Store, { clock }: { clock: Clock }):
     leaderOnly: true,
     watches: "all",
     resyncMs: 250,
-    async reconcile({ term }) {
+    async reconcile({ term, signal }) {
       const thrown = failure;
       failure = null;
       if (ownTerm !== term) {
@@ -76,6 +76,8 @@ export function createTaskController(store: Store, { clock }: { clock: Clock }):
       ownTerm = term;
       for (;;) {
         while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));
+        // Without a leader, a proposal fails at once. Proposing it again from here would never let a timer or a message run.
+        if (signal.aborted || failure !== null) break;
         const inFlight = [...flying].flatMap(({ sends }) => sends);
         follow(term);
         const sends = orchestrate(store.view(), { ready, inFlight, roundRobin: turns, atMs: clock.monotonicMs(), max: MAX_BATCH });

@@ -2,12 +2,14 @@
 import type { Clock } from "../../base/clock.ts";
 import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
+import { findPoolByName } from "../../model/pool/pool.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { listSharedDisks, listVolumeUsers } from "../../model/volume/volume.ts";
+import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume } from "../../model/volume/volume.ts";
 import { listUnusedDeletedTemplates } from "../../model/snapshot/template.ts";
 import { getTrashTime, hasExpired } from "../../model/vm/trash.ts";
+import type { View } from "../../model/view.ts";
 
 /** Most VMs in one command, and most disks at once. The others follow with the next run. */
 const MAX_BATCH = 50;
@@ -36,12 +38,17 @@ export function createTrashController(store: Store, { clock, log }: { clock: Clo
       const disks = [...view.volumes.values()].filter(
         (volume) => nowMs - (getTrashTime(view, volume) ?? Infinity) >= keepMs && volume.state === "ready",
       );
-      const unused = disks.slice(0, MAX_BATCH).filter((volume) => listVolumeUsers(view, volume).length === 0);
-      // A disk that no node can reach is retried in the next run, and does not block the others.
+      // Disks that cannot be deleted yet must not fill the batch.
+      const unused = disks.filter((volume) => isReachable(view, volume) && listVolumeUsers(view, volume).length === 0).slice(0, MAX_BATCH);
       const skip = logFailure(log, "failed to delete an expired disk; will retry", { level: "debug" });
       await Promise.all(
         unused.map(({ id }) => store.propose({ type: "volume.delete", volumeId: id, expired: true }, { actor: "trash", term }).catch(skip)),
       );
     },
   };
+}
+
+function isReachable(view: View, { nodeId, pool: name }: Volume): boolean {
+  const pool = findPoolByName(view, name);
+  return nodeId !== null || (pool !== undefined && listNodesWithPool(view.nodes.values(), pool).length > 0);
 }

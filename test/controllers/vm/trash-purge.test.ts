@@ -38,4 +38,11 @@ t.test("a disk that was removed from its VM is deleted after its time, unless a 
   };
   t.same(await at(log.nowMs + DAY_MS / 2), []);
   t.same(await at(log.nowMs + DAY_MS), [{ type: "volume.delete", volumeId: vdb.id, expired: true }]);
+
+  const expired = log.state.volumes.get(vdb.id)!;
+  log.state.write({ table: "volumes", key: vdb.id, row: null });
+  log.ok(pool("down", true));
+  for (let i = 0; i < 50; i++) log.state.write({ table: "volumes", key: `v${i}`, row: { ...expired, id: `v${i}`, pool: "down" } });
+  log.state.write({ table: "volumes", key: vdb.id, row: expired });
+  t.match(await at(log.nowMs + DAY_MS), [{ volumeId: vdb.id }], "disks in a pool that no node can reach do not hold it up");
 });
