@@ -1,8 +1,10 @@
 /** Commander's `Command`, extended with actions that call the cluster. */
-import { Command } from "commander";
+import { Command, type Option } from "commander";
 import type { Io } from "./io.ts";
 import { type Format, parseFormat } from "./output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
+import { invalid } from "../base/errors.ts";
+import type { OptionRow } from "../base/text/option-values.ts";
 
 export class RoostCommand extends Command {
   readonly #io: Io;
@@ -21,9 +23,26 @@ export class RoostCommand extends Command {
     return parseFormat(this.optsWithGlobals<GlobalOptions>().output);
   }
 
-  addOptions(options: readonly (readonly [flags: string, description: string])[]): this {
+  /** Commander would keep only the last of several values, and drop the others without a word. */
+  override addOption(option: Option): this {
+    const name = option.attributeName();
+    const rejectSecondValue = (value: string | null): void => {
+      const first: unknown = this.getOptionValue(name);
+      if (this.getOptionValueSource(name) !== "cli" || typeof first !== "string" || first === value) return;
+      throw invalid(option.long ?? name, "takes one value, but was given more than once");
+    };
+    this.on(`option:${option.name()}`, rejectSecondValue);
+    return super.addOption(option);
+  }
+
+  addOptions(options: readonly OptionRow[]): this {
     for (const option of options) this.option(...option);
     return this;
+  }
+
+  /** An option that collects one value each time it is given. Unlike `<value...>`, it does not swallow the arguments after it. */
+  repeatableOption(flags: string, description: string): this {
+    return this.option(flags, description, (value: string, earlier: string[] | undefined) => [...(earlier ?? []), value]);
   }
 
   /** Like `action`, but `run` receives an open session as its first argument. */

@@ -102,8 +102,8 @@ export class DryRun implements ActiveDryRun {
       dryRun: () => (this.#active === null ? null : this),
       out: (text) => (this.#active?.hasOwnPreview === false ? undefined : io.out(text)),
       err: (text) => (this.#isNarration(text) ? undefined : io.err(text)),
-      writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.skip(`write ${path}`)),
-      deleteFile: async (path) => (this.#active === null ? await io.deleteFile(path) : this.skip(`delete ${path}`)),
+      writeFile: async (path, text) => (this.#active === null ? await io.writeFile(path, text) : this.#noteSkipped(`write ${path}`)),
+      deleteFile: async (path) => (this.#active === null ? await io.deleteFile(path) : this.#noteSkipped(`delete ${path}`)),
       createFile: async (path) => (this.#active === null ? await io.createFile(path) : this.#pretendToCreate(path)),
       run: async (command) => (this.#active === null ? await io.run(command) : this.skip(`run ${command[0]}`)),
     };
@@ -211,12 +211,12 @@ export class DryRun implements ActiveDryRun {
     return this.#stop();
   }
 
-  /** Commands create their output file first, so the dry run must go on to the request, which may be refused. */
   #pretendToCreate(path: string): Awaited<ReturnType<Io["createFile"]>> {
     this.#noteSkipped(`write ${path}`);
     return { write: async () => {}, commit: async () => {}, discard: async () => {} };
   }
 
+  /** Unlike after `skip`, the command continues, because its later steps may be refused or change more. */
   #noteSkipped(step: string): void {
     this.#results.push({ response: null, effects: [], losses: [], events: [], skipped: [step] });
   }

@@ -91,7 +91,7 @@ export function guardDryRun(io: Io, client: RpcClient): RpcClient {
 const ANSI_CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
 export type Color = keyof typeof ANSI_CODES;
 
-/** Null if the file does not exist. One that cannot be read is an error, because the command would go on with other settings or keys. */
+/** Null if the file does not exist. One that cannot be read is an error, because the command would continue with other settings or keys. */
 export function readOptionalFile(io: Io, path: string, hint?: string): Promise<string | null> {
   return io.readFile(path).catch((cause: Error) => {
     if (isExpected(cause, ["ENOENT", "ENOTDIR"])) return null;

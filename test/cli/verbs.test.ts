@@ -172,8 +172,19 @@ t.test("contexts can be shown and deleted", async (t) => {
   t.match((await run("context show")).out, /^Name: +lab\nCurrent: +yes\n/);
   t.match(await run("context delete lab ../other --yes"), { code: 3 });
   t.match(await run("context delete lab"), { code: 2 });
-  t.match(await run("context delete lab --dry-run"), { code: 0, out: /^Would delete .*lab\.yaml/ });
+  t.match(await run("context delete lab --dry-run"), { code: 0, out: /^Would delete .*lab\.yaml\nWould delete .*current\n$/ });
   t.ok(host.files.has(`${dir}/lab.yaml`));
   t.match(await run("context delete lab --yes"), { code: 0, out: "lab: deleted\n" });
   t.same([...host.files.keys()], []);
+});
+
+t.test("an option that takes one value cannot be repeated", async (t) => {
+  const host = await cliHost(1);
+  t.teardown(() => host.close());
+  const run = (line: string) => host.run(line.split(" "));
+  t.match(await run("vm create a --disk 1GiB --disk 2GiB"), { code: 2, err: /--disk: takes one value/ });
+  t.match(await run("-o json node list -o yaml"), { code: 2, err: /--output: takes one value/ });
+  t.match(await run("usage report --by vm --by vdc"), { code: 2, err: /--by: takes one value/ });
+  t.match(await run("node set n1 --zone east --zone east --label a=1 --label b=2"), { code: 0 });
+  t.match((await run("node show n1")).out, /a=1,b=2/);
 });

@@ -2,6 +2,9 @@
 import { invalid } from "../errors.ts";
 import { parseDuration } from "../units.ts";
 
+/** An option as its help lists it: `["--node <node>", "Start on this node"]`. */
+export type OptionRow = readonly [flags: string, description: string];
+
 /** @throws RoostError `invalid` */
 export function parseKeyValue(option: string, text: string): [key: string, value: string] {
   const at = text.indexOf("=");

@@ -187,8 +187,7 @@ export class Host {
   #spawn(words: string[]): ChildProcess {
     const [program, ...before] = this.program;
     const [command = "", ...flags] = words;
-    // What comes last counts.
-    const all = [...before, command, "--foreground", "--driver", "simulated", "--guardian", "none", ...flags];
+    const all = [...before, command, "--foreground", ...dropOverridden(["--driver", "simulated", "--guardian", "none", ...flags])];
     const child = spawn(program ?? "", all, {
       env: { ...daemonEnvironment(process.env), ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
       stdio: ["ignore", "pipe", "pipe"],
@@ -210,4 +209,11 @@ export class Host {
       return (await this.roost("--stale", "cluster", "show", "--timeout", "2s")).code === 0;
     });
   }
+}
+
+/** Keeps the last of each flag that a test may override, because roost rejects a repeated one. */
+function dropOverridden(words: readonly string[]): string[] {
+  const isOverridden = (at: number): boolean =>
+    /^--(driver|guardian|listen|name|data)$/.test(words[at] ?? "") && words.lastIndexOf(words[at]!) > at;
+  return words.filter((_word, at) => !isOverridden(at) && !isOverridden(at - 1));
 }

@@ -76,10 +76,7 @@ export function addDiskCommands(disk: RoostCommand): void {
 
 function addDiskOptions(command: RoostCommand): RoostCommand {
   return command
-    .option("--disk <node:device>", "Use this disk, such as n1:/dev/sdb (repeatable)", (one: string, all: string[] | undefined) => [
-      ...(all ?? []),
-      one,
-    ])
+    .repeatableOption("--disk <node:device>", "Use this disk, such as n1:/dev/sdb (repeatable)")
     .option("--wipe", "Erase the named disks even if they contain data")
     .option("--file-size <size>", "Use a file of this size on each node, for labs and trials")
     .option("--dry-run", "Show the disks that would be used and what the hosts lack")

@@ -165,8 +165,6 @@ async function runImport(io: Io, command: RoostCommand, handlers: Handlers, requ
   });
 }
 
-const collect = (value: string, before: string[] = []): string[] => [...before, value];
-
 export function addImport(vm: RoostCommand, io: Io, handlers: Handlers): void {
   const command: RoostCommand = vm
     .command("import <file> [vm...]")
@@ -176,8 +174,8 @@ export function addImport(vm: RoostCommand, io: Io, handlers: Handlers): void {
     )
     .option("--source <name>", "ESXi host or vCenter server to import from, instead of a file")
     .option("--name <name>", "Name for the VM (default: derived from its original name)")
-    .option("--network <from=to>", "Network or bridge for an original network, or for all without FROM=; repeatable", collect)
-    .option("--disk <address=file>", "File with the data of a disk, such as scsi0=disk.raw; repeatable", collect)
+    .repeatableOption("--network <from=to>", "Network or bridge for an original network, or for all without FROM=; repeatable")
+    .repeatableOption("--disk <address=file>", "File with the data of a disk, such as scsi0=disk.raw; repeatable")
     .option("--configuration <id>", "Deployment option of an OVF, such as small")
     .option("--pool <pool>", "Pool to store the disks in")
     .option("--vdc <vdc>", "Vdc that owns the VMs")

@@ -177,10 +177,7 @@ function addMoveDisks(vm: RoostCommand): void {
     .alias("move-disk")
     .description("Move the disks of running or stopped VMs to another pool. The old copies go to the trash.")
     .requiredOption("--pool <pool>", "Target pool; HA requires a shared pool")
-    .option("--disk <disk>", "Move only this disk, such as vdb; can be repeated", (disk, disks: string[] | undefined) => [
-      ...(disks ?? []),
-      disk,
-    ])
+    .repeatableOption("--disk <disk>", "Move only this disk, such as vdb; can be repeated")
     .option(...YES)
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string; disk?: string[] }) => {
