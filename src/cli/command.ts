@@ -5,6 +5,7 @@ import { type Format, parseFormat } from "./output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
 import { invalid } from "../base/errors.ts";
 import type { OptionRow } from "../base/text/option-values.ts";
+import { FieldOption } from "./flag-names.ts";
 
 export class RoostCommand extends Command {
   readonly #io: Io;
@@ -35,8 +36,10 @@ export class RoostCommand extends Command {
     return super.addOption(option);
   }
 
+  /** `OptionValues` is the type of what the action then receives. */
   addOptions(options: readonly OptionRow[]): this {
-    for (const option of options) this.option(...option);
+    for (const [flags, description, field] of options)
+      this.addOption(field === undefined ? this.createOption(flags, description) : new FieldOption(field, flags, description));
     return this;
   }
 

@@ -1,6 +1,12 @@
 /** Help topics that are not commands: `roost help vm-file` and so on. */
 import { listFields } from "../model/resource-fields.ts";
 import { RESOURCE_KINDS } from "../model/resources.ts";
+import { ALL_VM_FIELDS } from "../model/vm/fields.ts";
+
+const FIELD_EXAMPLES = ALL_VM_FIELDS.map(({ key, example, help, default: initial }) => {
+  const comment = `${help[0]?.toLowerCase()}${help.slice(1)}${initial === undefined ? "" : `; default: ${initial}`}`;
+  return `  ${`${key}: ${example}`.padEnd(28)} # ${comment}`;
+});
 
 const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and memory are required.
 
@@ -54,22 +60,13 @@ const VM_FILE = `A VM definition is written in YAML or JSON. Only name, cpus and
     model: host                # or a libvirt CPU model; default: the best one that still allows migration
     features: [avx2]           # run only on nodes with these CPU features
   boot-order: [cdrom, vda]     # default: disks, then CDs
-  clock: local                 # keep the hardware clock in local time, as Windows expects; default: utc
   firmware: uefi-secure        # bios, uefi, or uefi-secure for Secure Boot (roost docs firmware); default: bios
   machine-type: pc-q35-7.2     # or latest; default: the type that the VM last ran with (roost docs updating-vms)
-  sockets: 1                   # CPU sockets; must divide cpus; default: 1
-  threads: 2                   # threads per core; default: 1
-  max-cpus: 8                  # allow adding vCPUs while the VM runs (roost docs vm-hardware)
-  max-memory: 16GiB            # allow adding memory while the VM runs
-  smbios-uuid: 564d1a2b-3c4d-5e6f-7a8b-9c0d1e2f3a4b # the system UUID that the guest sees; default: the VM's ID
   cpu-share: 0.5               # limit all vCPUs to half a CPU; \`cpus: 0.5\` is short for 1 vCPU with this share
   host-devices: [gpu]          # PCI or USB devices to pass through (roost docs host-devices)
   tpm: true                    # add a TPM 2.0, which Windows 11 requires
-  os: windows                  # enable the hypervisor features that Windows expects; default: other
   restart: on-failure          # never, on-failure or always
-  start-order: 1               # after a cluster or node boots, lower numbers start first (roost docs start-order)
-  start-delay: 30s             # how long later VMs wait after this one is running
-  watchdog: true               # add an i6300esb watchdog; a guest that stops resetting it is treated as crashed
+${FIELD_EXAMPLES.join("\n")}
   ha:
     enabled: true              # default: true if all the VM's pools are shared
     priority: 10               # restart priority; higher numbers restart first

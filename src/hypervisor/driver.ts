@@ -18,7 +18,7 @@ import type { DiskAddress, NbdAddress } from "../model/volume/disk.ts";
 import type { DiskIoError } from "../model/volume/io-errors.ts";
 import type { Counters } from "../model/health/usage.ts";
 import type { HotAdd } from "../model/vm/hardware.ts";
-import type { CpuDefinition, DiskLimits, Firmware, NicLimits } from "../model/vm/vm.ts";
+import type { CpuDefinition, DiskLimits, Firmware, NicLimits, VmDefinition } from "../model/vm/vm.ts";
 import type { DetachedDisk } from "../model/volume/detached-disks.ts";
 import type { DiskBackups } from "./backups.ts";
 import type { GuestAgents } from "./guest-agents.ts";
@@ -26,6 +26,7 @@ import type { ProbeResult } from "./libvirt/kvm-probe.ts";
 import type { DiskMirrors } from "./disk-mirrors.ts";
 import type { DeviceGroup } from "../model/node/host-hardware.ts";
 import type { AssignedDevice } from "../model/placement/host-devices.ts";
+import type { VmFieldUsedBy } from "../model/vm/fields.ts";
 
 export interface DriverContext {
   config: NodeConfig;
@@ -350,20 +351,16 @@ export interface DomainRef {
   generation: number;
 }
 
-export interface DomainSpec extends DomainRef {
+/** It also has the fields of the definition that model/vm/fields.ts declares for the hypervisor. */
+export interface DomainSpec extends DomainRef, Pick<VmDefinition, VmFieldUsedBy<"hypervisor">> {
   clusterId: string;
   /** The node that runs it. Absent in old marks, which did not name the node. */
   nodeId?: string;
   /** The VM's display name. The domain's unique name is derived from it. */
   name: string;
   cpus: number;
-  /** Divides `cpus`. Absent: the hypervisor's default, or the topology in `hardware`. */
+  /** Divides `maxCpus`, or else `cpus`. `threads` requires it. Absent: the hypervisor's default, or the topology in `hardware`. */
   sockets?: number;
-  /** Per core. Only with `sockets`. */
-  threads?: number;
-  /** The limits for `hotAdd`. With `maxCpus`, the topology divides that. */
-  maxCpus?: number;
-  maxMemoryMib?: number;
   /** Absent: `vmId`. */
   smbiosUuid?: string;
   /** Absent: the hypervisor's newest, or the one in `hardware`. */
@@ -380,16 +377,10 @@ export interface DomainSpec extends DomainRef {
   nics: NicAttachment[];
   /** What the firmware tries first: targets of disks, or `cdrom`. */
   bootOrder?: readonly string[];
-  /** The guest's hardware clock shows the node's local time; absent: UTC. */
-  clock?: "local";
   /** UEFI firmware. If absent, the guest uses BIOS or boots a kernel directly. */
   firmware?: FirmwareSpec;
   /** The guest has a TPM 2.0 with this raw volume as its state. Absent: none. */
   tpm?: { state: DiskAddress };
-  /** Enables Hyper-V enlightenments and timers. */
-  os?: "windows";
-  /** Adds a watchdog device. If the guest arms it and then stops feeding it, the domain is destroyed. */
-  watchdog?: true;
   /** PCI and USB devices to pass through. */
   hostDevices?: readonly AssignedDevice[];
   /** The guest has a screen, a keyboard and a pointer (`openScreen`). Absent: none. */

@@ -27,6 +27,8 @@ import { type LocateCopy, switchDisks } from "./disks/switch-disks.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 import { applyCaps } from "./device-watcher.ts";
 import { capDisks, findIoCaps } from "../../model/access/io-caps.ts";
+import { pick } from "../../base/pick.ts";
+import { listVmFieldNames } from "../../model/vm/fields.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
 export interface VmVolumes {
@@ -550,7 +552,7 @@ export function buildDomainSpec(
   attachments: Attachments,
   { clusterId, nodeId, view, serialLogPath }: Pick<OperationDeps, "clusterId" | "nodeId" | "view" | "serialLogPath">,
 ): DomainSpec {
-  const { name, cpus, threads, maxCpus, memoryMib, maxMemoryMib, nics } = vm.definition;
+  const { name, cpus, memoryMib, nics } = vm.definition;
   const smbiosUuid = getSystemUuid(vm);
   const [sockets, machineType] = [countSockets(vm), chooseMachineType(view(), vm)];
   return {
@@ -561,18 +563,13 @@ export function buildDomainSpec(
     name,
     cpus,
     ...(sockets === null ? {} : { sockets }),
-    ...(threads !== undefined && { threads }),
-    ...(maxCpus !== undefined && { maxCpus }),
-    ...(maxMemoryMib !== undefined && { maxMemoryMib }),
+    ...pick(vm.definition, listVmFieldNames("hypervisor")),
     ...(smbiosUuid !== vm.id && { smbiosUuid }),
     ...(machineType === null ? {} : { machineType }),
     ...(vm.layout === undefined ? {} : { layout: vm.layout }),
     cpu: vm.definition.cpu ?? null,
     cpuPlacement: computeCpuPlacement(view(), vm, nodeId),
     ...(vm.definition.bootOrder === undefined ? {} : { bootOrder: vm.definition.bootOrder }),
-    ...(vm.definition.clock === undefined ? {} : { clock: vm.definition.clock }),
-    ...(vm.definition.os === undefined ? {} : { os: vm.definition.os }),
-    ...(vm.definition.watchdog === true ? { watchdog: true as const } : {}),
     ...(vm.claim?.hostDevices !== undefined && { hostDevices: vm.claim.hostDevices }),
     memoryMib,
     // A direct kernel boot prints to the serial console. Every other VM needs a display for its firmware and installer.

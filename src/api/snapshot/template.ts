@@ -28,6 +28,8 @@ import { listCreationWarnings, toSharedFields } from "./snapshot.ts";
 import { parseVolumeSource } from "../volume/source.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { pick } from "../../base/pick.ts";
+import { listVmFieldNames } from "../../model/vm/fields.ts";
 
 function listTemplates(view: View): Snapshot[] {
   return [...view.snapshots.values()].filter(({ kind }) => kind === "template").toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -54,6 +56,8 @@ function findCreated(context: CallContext, { ids = [] }: Pick<CommandResult, "id
     : { template: toTemplate(context, view, row), warnings: listCreationWarnings(view, row) };
 }
 
+const TEMPLATE_FIELDS = ["cpus", "memoryMib", "arch", "context", "firmware", "machineType", "tpm", "cpu", "restart"] as const;
+
 /**
  * An archive may come from anyone. Its author must not choose which files, networks, nodes or firewalls the new VMs get, so only these fields are kept.
  */
@@ -63,42 +67,7 @@ function sanitizeDefinition(
   pool: string,
   vdc: string,
 ): { input: DefinitionInput; ignored: string[] } {
-  const {
-    cpus,
-    sockets,
-    threads,
-    maxCpus,
-    maxMemoryMib,
-    memoryMib,
-    arch,
-    context,
-    clock,
-    firmware,
-    machineType,
-    tpm,
-    os,
-    watchdog,
-    cpu,
-    restart,
-  } = received;
-  const hardware = {
-    cpus,
-    sockets,
-    threads,
-    maxCpus,
-    maxMemoryMib,
-    memoryMib,
-    arch,
-    context,
-    clock,
-    firmware,
-    machineType,
-    tpm,
-    os,
-    watchdog,
-    cpu,
-    restart,
-  };
+  const hardware = pick(received, [...TEMPLATE_FIELDS, ...listVmFieldNames("uploaded template")]);
   const own = received.disks.filter(({ source, image, volumeId }) => source + image + volumeId === "");
   // The real size is known once the disk has been imported.
   const disks = own.map(({ target, bus, format, cache, readonly }) => ({ target, bus, format, cache, readonly, pool, sizeBytes: 512 }));

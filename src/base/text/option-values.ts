@@ -3,7 +3,22 @@ import { invalid } from "../errors.ts";
 import { parseDuration } from "../units.ts";
 
 /** An option as its help lists it: `["--node <node>", "Start on this node"]`. */
-export type OptionRow = readonly [flags: string, description: string];
+export type OptionRow = readonly [flags: string, description: string, apiField?: string];
+
+/** What a command line gives for a table of options: `--map-pool <old=new...>` is `mapPool?: string[]`. */
+export type OptionValues<Rows extends readonly OptionRow[]> = {
+  [Row in Rows[number] as OptionName<Row[0]>]?: OptionValue<Row[0]>;
+};
+
+type OptionName<Flags> = Flags extends `${string}--${infer Rest}` ? CamelCase<Rest extends `${infer Name} ${string}` ? Name : Rest> : never;
+type CamelCase<Name> = Name extends `${infer Head}-${infer Tail}` ? `${Head}${Capitalize<CamelCase<Tail> & string>}` : Name;
+type OptionValue<Flags> = Flags extends `${string},...>`
+  ? string
+  : Flags extends `${string}...>`
+    ? string[]
+    : Flags extends `${string}>`
+      ? string
+      : boolean;
 
 /** @throws RoostError `invalid` */
 export function parseKeyValue(option: string, text: string): [key: string, value: string] {

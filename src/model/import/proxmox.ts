@@ -1,7 +1,7 @@
 /** Reads the configuration of a Proxmox VE VM, as in `/etc/pve/qemu-server/100.conf` or in a backup (see qm.conf(5)). */
 import { invalid } from "../../base/errors.ts";
 import { isValidShare } from "../vm/cpu-share.ts";
-import { MAX_HOTPLUG_CPUS } from "../vm/validate-hardware.ts";
+import { MAX_HOTPLUG_CPUS } from "../vm/fields.ts";
 import { validateLabels } from "../vm/validate.ts";
 import type { ForeignController, ForeignDisk, ForeignNic, ForeignVm, ImportNote } from "./foreign-vm.ts";
 import {

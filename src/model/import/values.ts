@@ -1,6 +1,6 @@
 /** Parses the values that all description formats have in common. Anything malformed becomes null. */
 import { ignoring } from "../../base/failures.ts";
-import { MAX_DELAY_MS, MAX_START_ORDER } from "../vm/start-order.ts";
+import { MAX_START_DELAY_MS, MAX_START_ORDER } from "../vm/fields.ts";
 import type { ForeignVm } from "./foreign-vm.ts";
 
 export function parseCount(text: string | undefined): number | null {
@@ -20,7 +20,7 @@ export function parseIops(text: string | undefined): number | null {
 /** Null for an order that roost does not have. */
 export function parseStartup(order: string | undefined, delaySeconds: string | undefined): ForeignVm["settings"] | null {
   const [startOrder, delay] = [parseCount(order) ?? 0, parseCount(delaySeconds ?? "0")];
-  if (startOrder < 1 || startOrder > MAX_START_ORDER || delay === null || delay * 1_000 > MAX_DELAY_MS) return null;
+  if (startOrder < 1 || startOrder > MAX_START_ORDER || delay === null || delay * 1_000 > MAX_START_DELAY_MS) return null;
   return { startOrder, ...(delay > 0 && { startDelay: `${delay}s` }) };
 }
 

@@ -25,6 +25,7 @@ import {
   writeObject,
 } from "../../base/text/input-shape.ts";
 import { CPU_SHARE_RULE, isValidShare, joinCpus, splitCpus } from "./cpu-share.ts";
+import { VM_FIELD_SCHEMAS } from "./fields.ts";
 
 /** A definition as a caller sends it. Absent, null, empty and 0 all mean unset. */
 export type DefinitionInput = VmDefinition;
@@ -129,7 +130,7 @@ function fieldCodec(name: string, { type, rule, keyType }: MessageField): FieldC
   if (name.endsWith("Mib")) return mib;
   if (name.endsWith("Bytes")) return bytes;
   // Few VMs have these, and 0 means unset.
-  if (/^(?:reruns|sockets|startOrder|replicas|threads|maxCpus|slot)$|(?:[iI]ops|Mbps)$/.test(name))
+  if (/^(?:reruns|replicas|slot)$|(?:[iI]ops|Mbps)$/.test(name) || (type === "int32" && name in VM_FIELD_SCHEMAS))
     return { ...integer, write: (count) => (count === 0 ? undefined : count) };
   if (rule === "repeated" && type === "string") return stringList;
   const form = SCALARS[type] ?? object(messageFields(type));

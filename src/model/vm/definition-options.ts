@@ -1,47 +1,55 @@
 /** Changes to single values of a definition, from `roost vm set` and the web UI. */
 import { type DefinitionInput, readDefinition, writeDefinition } from "./definition-format.ts";
-import { applyHardwareOptions, type HardwareOptions } from "./hardware-options.ts";
+import { setDeviceValues } from "./hardware-options.ts";
 import { invalid, throwIfInvalid } from "../../base/errors.ts";
-import { parseIntOption, parseKeyValue } from "../../base/text/option-values.ts";
+import { type OptionValues, parseIntOption, parseKeyValue } from "../../base/text/option-values.ts";
 import { formatBytesExact, parseBytes } from "../../base/units.ts";
 import { parseCpusOption } from "./cpu-share.ts";
-import { MAX_START_ORDER } from "./start-order.ts";
 import { isHostDisk } from "../volume/host-disk.ts";
+import { readVmFieldOptions, type VmFieldOptions } from "./fields.ts";
 
-export interface SetOptions extends HardwareOptions {
-  name?: string;
-  cpus?: string;
-  cpuShare?: string;
-  hostDevice?: string[];
-  sockets?: string;
-  machineType?: string;
-  memory?: string;
-  description?: string;
-  diskSize?: string[];
-  addDisk?: string[];
-  addSwap?: string;
-  addFloppy?: string;
-  save?: string[];
-  attachVolume?: string[];
-  removeDisk?: string[];
-  cdrom?: string;
-  bootOrder?: string;
-  addNic?: string[];
-  removeNic?: string[];
-  allowedAddresses?: string[];
-  label?: string[];
-  removeLabel?: string[];
-  ha?: string;
-  priority?: string;
-  startOrder?: string;
-  startDelay?: string;
-  maxLoss?: string;
-  replicaNode?: string;
-  cloud?: string[];
-  restart?: string;
-  rerun?: boolean;
-  plan?: boolean;
-}
+export const REPLICA_OPTIONS = [
+  ["--max-loss <duration|off>", "Replicate local disks to a second node, and let a failover lose this much, such as 5m"],
+  ["--replica-node <node|auto>", "Node that holds the replica (default: chosen automatically)"],
+] as const;
+
+/** The flags of `roost vm set`, besides those that fields.ts declares. */
+export const SET_OPTIONS = [
+  ["--memory <size>", "Memory size, such as 2GiB"],
+  ["--cpus <n>", "Number of virtual CPUs; a fraction such as 0.5 limits their CPU time"],
+  ["--cpu-share <cpus>", "Limit the CPU time of all vCPUs together without changing their number; `none` removes the limit"],
+  ["--host-device <name...>", "Replace the GPUs or other devices that are passed through; `none` removes them"],
+  ["--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, and `keep` pins it"],
+  ["--disk-size <disk=size...>", "Grow disks, such as vda=20GiB or vda=+5GiB"],
+  ["--add-disk <size...>", "Add empty disks, such as 20GiB or POOL/20GiB (default: the first disk's pool), or a host block device in /dev"],
+  ["--add-swap <size>", "Add a swap disk, such as 2GiB or POOL/2GiB"],
+  ["--add-floppy <image>", "Add a floppy drive with a copy of an image or POOL/FILE, or with a `blank` floppy"],
+  ["--save <disk=file...>", "Copy disks to POOL/FILE when the VM is deleted; `yes` overwrites the source, and `no` turns it off"],
+  ["--attach-volume <volume...>", "Attach existing volumes by name, ID or POOL/FILE; they are kept when the VM is deleted"],
+  ["--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash"],
+  ["--set-disk <[disk,]key=value...>", "Change the bus or I/O limits, such as vda,iops=500,bandwidth=100MiB; `none` clears a value"],
+  ["--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it"],
+  ["--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)"],
+  ["--add-nic <network...>", "Add a NIC on each of these networks"],
+  ["--set-nic <[nic,]key=value...>", "Change the model, slot or limits, such as inbound-mbps=100,outbound-mbps=50"],
+  ["--remove-nic <address...>", "Remove NICs by IP address, MAC address or network"],
+  ["--allowed-addresses <[nic=]cidrs...>", "Let a NIC also send from these comma-separated ranges, as a router does; `none` clears them"],
+  ["--label <key=value...>", "Add or change labels"],
+  ["--remove-label <key...>", "Remove labels"],
+  [
+    "--ha <on|off|auto>",
+    "Restart the VM on another node if its node fails; `auto` enables this if all the VM's disks are shared or replicated",
+  ],
+  ["--priority <n>", "HA restart priority; VMs with higher values restart first"],
+  ...REPLICA_OPTIONS,
+  ["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, `any` or `none`"],
+  ["--restart <when>", "Restart policy: never, on-failure or always"],
+  ["--description <text>", "Free-form description"],
+  ["--name <name>", "Rename the VM"],
+  ["--rerun", "Run cloud-init again at the next start; this creates new SSH host keys"],
+] as const;
+
+export type SetOptions = OptionValues<typeof SET_OPTIONS> & VmFieldOptions;
 
 /** Applies the options in manifest form, so that they are parsed and validated the same way. */
 export function applySetOptions(
@@ -58,13 +66,14 @@ export function applySetOptions(
     plain["cpu-share"] = options.cpuShare === "none" ? 0 : parseCpusOption("--cpu-share", options.cpuShare);
   }
   if (options.hostDevice !== undefined) plain["host-devices"] = options.hostDevice.filter((device) => device !== "none");
-  if (options.sockets !== undefined) plain["sockets"] = parseIntOption("--sockets", options.sockets, 1, 512);
   if (options.machineType !== undefined) plain["machine-type"] = options.machineType === "keep" ? "" : options.machineType;
   if (memory !== undefined) plain["memory"] = memory;
   if (description !== undefined) plain["description"] = description;
   if (options.cloud !== undefined) plain["clouds"] = options.cloud.filter((cloud) => cloud !== "none");
   if (restart !== undefined) plain["restart"] = restart;
-  Object.assign(plain, readStartOptions(options));
+  // Without an order, a delay has no meaning.
+  if (options.startOrder === "none" || options.startOrder === "") plain["start-delay"] = "";
+  Object.assign(plain, readVmFieldOptions(options, "vm set"));
   if (options.bootOrder !== undefined) plain["boot-order"] = options.bootOrder === "default" ? [] : options.bootOrder.split(",");
   for (const text of diskSize) {
     const [target, size] = parseKeyValue("--disk-size", text);
@@ -82,7 +91,8 @@ export function applySetOptions(
     plain["context"] = { ...(plain["context"] as Plain), reruns: (definition.context?.reruns ?? 0) + 1 };
   }
   changeDevices(plain, options, runningDisks);
-  applyHardwareOptions(plain, options);
+  for (const text of options.setDisk ?? []) setDeviceValues(plain, "disks", text);
+  for (const text of options.setNic ?? []) setDeviceValues(plain, "nics", text);
   const gone = new Set(removeLabel);
   const labels = Object.entries((plain["labels"] ?? {}) as Record<string, string>).filter(([key]) => !gone.has(key));
   plain["labels"] = Object.fromEntries([...labels, ...label.map((text) => parseKeyValue("--label", text))]);
@@ -97,16 +107,6 @@ export function applySetOptions(
   const { input, violations } = readDefinition(plain);
   throwIfInvalid(violations, "nothing was changed");
   return input;
-}
-
-/** Returns the keys of the definition that the options set. Without an order, a delay has no meaning. */
-export function readStartOptions({ startOrder, startDelay }: Pick<SetOptions, "startOrder" | "startDelay">): Plain {
-  return {
-    ...(startOrder === "none" && { "start-order": 0, "start-delay": "" }),
-    ...(startOrder !== undefined &&
-      startOrder !== "none" && { "start-order": parseIntOption("--start-order", startOrder, 1, MAX_START_ORDER) }),
-    ...(startDelay !== undefined && { "start-delay": startDelay }),
-  };
 }
 
 /** Returns the keys of `ha` that the options set. */

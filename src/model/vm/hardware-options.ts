@@ -1,24 +1,7 @@
-/** The flags for CPU topology, hot-add maximums and single values of disks and NICs, and the text that shows those values. */
+/** The flags for single values of disks and NICs, and the text that shows those values. */
 import { invalid } from "../../base/errors.ts";
-import { parseIntOption } from "../../base/text/option-values.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Disk__Output, Nic__Output } from "../../gen/roost/v1/vm.ts";
-
-export interface HardwareOptions {
-  threads?: string;
-  maxCpus?: string;
-  maxMemory?: string;
-  smbiosUuid?: string;
-  setDisk?: string[];
-  setNic?: string[];
-}
-
-export const HARDWARE_OPTIONS = [
-  ["--threads <n>", "Threads per CPU core (default: 1)"],
-  ["--max-cpus <n>", "Allow adding vCPUs to the running VM, up to this number"],
-  ["--max-memory <size>", "Allow adding memory to the running VM, up to this size"],
-  ["--smbios-uuid <uuid>", "System UUID that the guest sees (default: the VM's ID)"],
-] as const;
 
 type Plain = Record<string, unknown>;
 
@@ -37,28 +20,8 @@ const DEVICES = {
   },
 };
 
-/** Returns the manifest keys that the options set. `none` unsets a value. */
-export function readHardwareOptions({ threads, maxCpus, maxMemory, smbiosUuid }: HardwareOptions): Plain {
-  return {
-    ...(threads !== undefined && { threads: parseIntOption("--threads", threads, 1, 8) }),
-    ...(maxCpus !== undefined && { "max-cpus": isNone(maxCpus) ? undefined : parseIntOption("--max-cpus", maxCpus, 1, 512) }),
-    ...(maxMemory !== undefined && { "max-memory": isNone(maxMemory) ? undefined : maxMemory }),
-    ...(smbiosUuid !== undefined && { "smbios-uuid": isNone(smbiosUuid) ? "" : smbiosUuid }),
-  };
-}
-
-function isNone(text: string): boolean {
-  return text === "none" || text === "";
-}
-
-export function applyHardwareOptions(plain: Plain, options: HardwareOptions): void {
-  for (const [key, value] of Object.entries(readHardwareOptions(options))) setValue(plain, key, value);
-  for (const text of options.setDisk ?? []) setDeviceValues(plain, "disks", text);
-  for (const text of options.setNic ?? []) setDeviceValues(plain, "nics", text);
-}
-
 /** `vda,iops=500,bandwidth=none`. The name may be left out if the VM has only one such device. */
-function setDeviceValues(plain: Plain, kind: keyof typeof DEVICES, text: string): void {
+export function setDeviceValues(plain: Plain, kind: keyof typeof DEVICES, text: string): void {
   const { option, names, keys, limits } = DEVICES[kind];
   const parts = text.split(",");
   const name = parts[0]?.includes("=") === true ? undefined : parts.shift();
@@ -76,17 +39,9 @@ function setDeviceValues(plain: Plain, kind: keyof typeof DEVICES, text: string)
     if (value === undefined || ![...keys, ...limits].includes(key))
       throw invalid(option, `expected KEY=VALUE with one of ${[...keys, ...limits].join(", ")}, not ${JSON.stringify(part)}`);
     const isCount = /^\d+$/.test(value) && !key.endsWith("bandwidth");
-    setValue(
-      limits.includes(key) ? ((device["limits"] ??= {}) as Plain) : device,
-      key,
-      isNone(value) ? undefined : isCount ? Number(value) : value,
-    );
+    const holder = limits.includes(key) ? ((device["limits"] ??= {}) as Plain) : device;
+    holder[key] = value === "none" || value === "" ? undefined : isCount ? Number(value) : value;
   }
-}
-
-function setValue(plain: Plain, key: string, value: unknown): void {
-  if (value === undefined) Reflect.deleteProperty(plain, key);
-  else plain[key] = value;
 }
 
 /** Such as `limited to 500 IOPS and 100 MiB/s read`. Empty without limits. */

@@ -1,20 +1,9 @@
 /** The order in which VMs start after a boot of the cluster or of their node. See docs/design/import.md. */
 import { formatList } from "../../base/text/words.ts";
-import { formatDurationExact, parseDuration } from "../../base/units.ts";
+import { parseDuration } from "../../base/units.ts";
 import type { StartGroup } from "../cluster/cluster.ts";
 import type { View } from "../view.ts";
-import type { Validator } from "./validator.ts";
 import type { Vm, VmDefinition } from "./vm.ts";
-
-export const MAX_START_ORDER = 1_000;
-export const MAX_DELAY_MS = 30 * 60_000;
-
-export function validateStartDelay(value: string, key: string, errors: Validator): string | undefined {
-  const parsed = parseDuration(value || "0s");
-  if (parsed.ok && parsed.value <= MAX_DELAY_MS) return parsed.value === 0 ? undefined : formatDurationExact(parsed.value);
-  errors.add(key, `expected a duration of at most ${formatDurationExact(MAX_DELAY_MS)}, such as 30s`);
-  return undefined;
-}
 
 export function getStartDelayMs({ startDelay = "0s" }: VmDefinition): number {
   const parsed = parseDuration(startDelay);

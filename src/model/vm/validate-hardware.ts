@@ -6,8 +6,6 @@ import { isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
 import { quote, type Validator } from "./validator.ts";
 import type { DiskDefinition, NicDefinition, VmDefinition } from "./vm.ts";
 
-/** More vCPUs need interrupt remapping, which roost's machines lack. */
-export const MAX_HOTPLUG_CPUS = 255;
 /** PCIe has 13 bits for the physical slot number. */
 const MAX_SLOT = 8_191;
 const LIMIT_RANGES = {
@@ -18,13 +16,6 @@ const LIMIT_RANGES = {
 
 type DiskInput = ReceivedDefinition["disks"][number];
 type NicInput = ReceivedDefinition["nics"][number];
-
-export function validateSmbiosUuid(value: string, key: string, errors: Validator): string | undefined {
-  if (value === "") return undefined;
-  if (!/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(value))
-    errors.add(key, `expected a UUID such as 564d1a2b-3c4d-5e6f-7a8b-9c0d1e2f3a4b, not ${quote(value)}`);
-  return value.toLowerCase();
-}
 
 export function validateDiskLimits({ limits, bus, device }: DiskInput, field: string, errors: Validator): Pick<DiskDefinition, "limits"> {
   const set = validateLimits(limits, `${field}.limits`, errors);

@@ -16,13 +16,13 @@ import { applyAllowedAddresses, DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.
 import type { BootDefinition, ContextDefinition, CpuDefinition, HaDefinition, VmDefinition } from "./vm.ts";
 import { CPU_SHARE_RULE, isValidShare } from "./cpu-share.ts";
 import { validateDisks } from "./validate-disks.ts";
-import { MAX_HOTPLUG_CPUS, validateHardware, validateSmbiosUuid } from "./validate-hardware.ts";
+import { validateHardware } from "./validate-hardware.ts";
 import { nicsOrDefault, validateNics } from "./validate-nics.ts";
 import { type DefinitionContext, quote, Validator } from "./validator.ts";
-import { MAX_START_ORDER, validateStartDelay } from "./start-order.ts";
 import { normalizeMaxLoss } from "./max-loss.ts";
 import { validateRoot } from "./root-device.ts";
 import { MAX_INLINE_USER_DATA } from "./stored-user-data.ts";
+import { ALL_VM_FIELDS, MIN_MEMORY_MIB, type VmFieldName } from "./fields.ts";
 
 /** `partial` has the valid fields and placeholders for the rest. Use it only to find more violations. */
 export type DefinitionResult = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
@@ -31,7 +31,6 @@ const ARCHS = ["x86_64", "aarch64", "riscv64", "ppc64le", "s390x"] as const;
 
 /** Such as `Skylake-Server-noTSX-IBRS`, `sse4.1`, `xsaveerptr`. */
 const CPU_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$/;
-const MIN_MEMORY_MIB = 16;
 const MAX_CMDLINE = 2_048;
 const MAX_PRIORITY = 1_000;
 const MAX_HOST_DEVICES = 16;
@@ -50,31 +49,12 @@ interface FieldRule<Field extends keyof VmDefinition> {
   live: boolean | ((running: VmDefinition[Field], wanted: VmDefinition[Field]) => VmDefinition[Field]);
 }
 
-/** Every field of a definition. The compiler requires an entry for each field of the API message. */
-const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]: FieldRule<Field> } = {
+/** The fields that fields.ts does not declare. The compiler requires an entry for each such field of the API message. */
+const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics" | VmFieldName>]: FieldRule<Field> } = {
   name: { live: true, check: (value, key, errors) => errors.name(key, value) },
   description: { live: true, check: validateDescription },
   cpus: { live: false, check: (value, key, errors) => errors.integer(key, value, 1, VM_LIMITS.cpus, "a number of CPUs") },
   cpuShare: { live: true, check: validateCpuShare },
-  sockets: {
-    live: false,
-    check: (value, key, errors) => (value === 0 ? undefined : errors.integer(key, value, 1, VM_LIMITS.cpus, "a number of sockets")),
-  },
-  threads: {
-    live: false,
-    check: (value, key, errors) =>
-      value === 0 || value === 1 ? undefined : errors.integer(key, value, 1, 8, "a number of threads per core"),
-  },
-  maxCpus: {
-    live: false,
-    check: (value, key, errors) => (value === 0 ? undefined : errors.integer(key, value, 1, MAX_HOTPLUG_CPUS, "a number of CPUs")),
-  },
-  maxMemoryMib: {
-    live: false,
-    check: (value, key, errors) =>
-      value === 0 ? undefined : errors.integer(key, value, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
-  },
-  smbiosUuid: { live: false, check: validateSmbiosUuid },
   memoryMib: {
     live: false,
     check: (value, key, errors) => errors.integer(key, value, MIN_MEMORY_MIB, VM_LIMITS.memoryMib, "an amount of memory in MiB"),
@@ -98,10 +78,6 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   },
   cpu: { live: false, check: validateCpu },
   bootOrder: { live: false, check: (value) => (value.length === 0 ? undefined : [...new Set(value)]) },
-  clock: {
-    live: false,
-    check: (value, key, errors) => (errors.choice(key, value, VM_CHOICES.clock, "utc") === "local" ? "local" : undefined),
-  },
   firmware: {
     live: false,
     check: (value, key, errors) => {
@@ -111,17 +87,7 @@ const FIELDS: { readonly [Field in Exclude<keyof ReceivedDefinition, "noNics">]:
   },
   machineType: { live: false, check: (value) => (value === "" ? undefined : value) },
   tpm: { live: false, check: (value) => value || undefined },
-  os: {
-    live: false,
-    check: (value, key, errors) => (errors.choice(key, value, VM_CHOICES.os, "other") === "windows" ? "windows" : undefined),
-  },
-  watchdog: { live: false, check: (value) => value || undefined },
   restart: { live: true, check: (value, key, errors) => errors.choice(key, value, VM_CHOICES.restart, "on-failure") },
-  startOrder: {
-    live: true,
-    check: (value, key, errors) => (value === 0 ? undefined : errors.integer(key, value, 1, MAX_START_ORDER, "a start order")),
-  },
-  startDelay: { live: true, check: validateStartDelay },
   // The node's keeper relies on whether the VM has a deadline, so that is fixed until the VM stops there.
   ha: { live: ({ enabled, onQuorumLoss }, wanted) => ({ ...wanted, enabled, onQuorumLoss }), check: validateHa },
   protected: { live: true, check: (value) => value || undefined },
@@ -132,7 +98,13 @@ interface AnyRule {
   live: boolean | ((...values: never[]) => unknown);
 }
 
-const RULES: readonly (readonly [field: string, rule: AnyRule])[] = Object.entries(FIELDS);
+const RULES: readonly (readonly [field: string, rule: AnyRule])[] = [
+  ...Object.entries(FIELDS),
+  ...ALL_VM_FIELDS.map(({ name, type, live }) => {
+    const check = (value: unknown, key: string, errors: Validator): unknown => (value ? type.check(value, key, errors) : undefined);
+    return [name, { live: live === true, check }] as const;
+  }),
+];
 
 /** Collects all violations, so that the user sees them at once. Field names are manifest keys. */
 export function validateDefinition(input: ReceivedDefinition, context: DefinitionContext): DefinitionResult {
@@ -145,7 +117,7 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
     const kept = check(...([value[field as keyof ReceivedDefinition], toYamlKey(field), errors, context] as never[]));
     if (kept !== undefined) row[field] = kept;
   }
-  // FIELDS has a rule for each field, which returns what the row has there.
+  // RULES has a rule for each field, which returns what the row has there.
   const definition = row as unknown as VmDefinition;
   validateHardware(definition, errors);
   validateMachine(definition, errors);

@@ -5,6 +5,7 @@ import { type checkRank, formatExpressionError } from "../expression/check.ts";
 import type { Pool } from "../pool/pool.ts";
 import type { Volume } from "../volume/volume.ts";
 import { VM_LIMITS } from "./vm.ts";
+import { formatDurationExact, parseDuration } from "../../base/units.ts";
 
 export interface DefinitionContext {
   /** Id of the new VM, from which unspecified MAC addresses are derived. */
@@ -77,6 +78,19 @@ export class Validator {
     const found = choices.find((choice) => choice === value);
     if (found === undefined) this.add(field, `expected one of ${choices.join(", ")}, not ${quote(value)}${didYouMean(value, choices)}`);
     return found ?? (initial as T);
+  }
+
+  uuid(field: string, value: string): string {
+    if (!isUuid(value.toLowerCase())) this.add(field, `expected a UUID such as 564d1a2b-3c4d-5e6f-7a8b-9c0d1e2f3a4b, not ${quote(value)}`);
+    return value.toLowerCase();
+  }
+
+  /** Returns its usual spelling. Undefined if it is zero or invalid. */
+  duration(field: string, value: string, maxMs: number): string | undefined {
+    const parsed = parseDuration(value);
+    if (parsed.ok && parsed.value <= maxMs) return parsed.value === 0 ? undefined : formatDurationExact(parsed.value);
+    this.add(field, `expected a duration of at most ${formatDurationExact(maxMs)}, such as 30s`);
+    return undefined;
   }
 
   reference(field: string, value: string): string {

@@ -15,6 +15,7 @@ import type { DiskIoError } from "../volume/io-errors.ts";
 import type { DiskMove, DiskTransfer } from "../volume/disk-transfer.ts";
 import type { AssignedDevice } from "../placement/host-devices.ts";
 import { countCpus } from "./cpu-share.ts";
+import { MAX_CPUS, MAX_MEMORY_MIB, VM_FIELD_SCHEMAS } from "./fields.ts";
 
 /** The allowed values. Where the default is fixed, it comes first. */
 export const VM_CHOICES = {
@@ -27,9 +28,7 @@ export const VM_CHOICES = {
   nicModel: ["virtio", "e1000", "e1000e", "vmxnet3"],
   onQuorumLoss: ["freeze", "kill", "keep"],
   numa: ["any", "one"],
-  clock: ["utc", "local"],
   firmware: ["bios", "uefi", "uefi-secure"],
-  os: ["other", "windows"],
 } as const;
 
 export const DEFAULT_VDC = "default";
@@ -166,17 +165,7 @@ export const vmDefinitionSchema = object({
   cpus: wholeNumber,
   /** The CPU time that the vCPUs may use together, in CPUs. Absent: no limit. */
   cpuShare: optional(number),
-  /** CPU sockets, among which the vCPUs are divided as cores. Absent: see `Vm.singleSocket`. */
-  sockets: optional(wholeNumber),
-  /** Per core. Absent: 1. */
-  threads: optional(wholeNumber),
-  /** How far `cpus` can be raised while the VM runs. It takes no capacity. */
-  maxCpus: optional(wholeNumber),
   memoryMib: wholeNumber,
-  /** The same for `memoryMib`. */
-  maxMemoryMib: optional(wholeNumber),
-  /** Absent: the VM's id. */
-  smbiosUuid: optional(text),
   /** CPU architecture as in `uname -m`. */
   arch: text,
   /** Direct boot; null boots from the first disk. */
@@ -202,23 +191,14 @@ export const vmDefinitionSchema = object({
   cpu: optional(nullable(cpu)),
   /** What the firmware tries first: targets of disks, or `cdrom`. Absent: the disks, then the CDs. */
   bootOrder: optional(list(text)),
-  /** The guest's hardware clock shows the node's local time. Absent: UTC. */
-  clock: optional(oneOf("local")),
   /** `uefi-secure` enables secure boot. Absent: BIOS. */
   firmware: optional(oneOf("uefi", "uefi-secure")),
   /** A versioned machine type, or `latest`. Absent: the VM keeps the one that it last ran with. */
   machineType: optional(text),
   /** The guest has a TPM 2.0. Absent: no. */
   tpm: optional(oneOf(true)),
-  /** Enables Hyper-V enlightenments for Windows guests. */
-  os: optional(oneOf("windows")),
-  /** The guest has a watchdog device. If the guest stops feeding it, the guest has crashed. Absent: no. */
-  watchdog: optional(oneOf(true)),
   restart: oneOf(...VM_CHOICES.restart),
-  /** After a boot of the cluster or its node, lower numbers start first. Absent: last. */
-  startOrder: optional(wholeNumber),
-  /** A duration such as `30s`, for which later VMs wait once this one is running. */
-  startDelay: optional(text),
+  ...VM_FIELD_SCHEMAS,
   ha,
   /** Deletion protection. */
   protected: optional(oneOf(true)),
@@ -507,8 +487,8 @@ export interface Failover {
 /** Limits for what a user can write. Violations name them. */
 export const VM_LIMITS = {
   nameLength: 63,
-  cpus: 512,
-  memoryMib: 16 * 1024 * 1024,
+  cpus: MAX_CPUS,
+  memoryMib: MAX_MEMORY_MIB,
   disks: 32,
   nics: 16,
   labels: 64,

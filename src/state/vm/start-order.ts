@@ -1,11 +1,12 @@
 /** Maintains the cluster's start queue. controllers/vm/start-order.ts decides when a VM has had its turn. */
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { StartGroup } from "../../model/cluster/cluster.ts";
-import { findAwaitedGroup, MAX_START_ORDER } from "../../model/vm/start-order.ts";
+import { findAwaitedGroup } from "../../model/vm/start-order.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { MAX_START_ORDER } from "../../model/vm/fields.ts";
 
 /** Queues VMs that are about to start together. Each vdc has its own order, so a tenant cannot delay another. */
 export function queueStarts(tx: Transaction, vms: readonly Vm[]): void {

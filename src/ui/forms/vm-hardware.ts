@@ -25,7 +25,7 @@ import {
   withGib,
 } from "../view-models/vm-hardware.ts";
 import { choices, type Form, type FormField } from "./form.ts";
-import { updateForm, type VmChange } from "./vm-update.ts";
+import { buildVmFieldInputs, updateForm, type VmChange } from "./vm-update.ts";
 import { joinCpus } from "../../model/vm/cpu-share.ts";
 import { precondition } from "../../base/errors.ts";
 import { isGranted } from "../../model/access/grant-list.ts";
@@ -36,7 +36,7 @@ const HOT_ADD =
 const SAVE = { verb: "Save changes", edits: true } as const;
 
 export function changeCpus(vm: Vm): Form {
-  const { cpus, cpuShare, sockets, threads, maxCpus } = getNextDefinition(vm);
+  const { cpus, cpuShare } = getNextDefinition(vm);
   const count = joinCpus({ cpus, cpuShare });
   const fields: Record<string, FormField> = {
     cpus: {
@@ -47,15 +47,13 @@ export function changeCpus(vm: Vm): Form {
     },
     ...(count === cpus &&
       cpuShare > 0 && { cpuShare: { label: "CPU share", value: String(cpuShare), isNeeded: true, faults: /cpu-share/ } }),
-    sockets: { label: "Sockets", value: String(sockets || 1), isNeeded: true },
-    threads: { label: "Threads per core", value: String(threads || 1), isNeeded: true },
-    maxCpus: { label: "Maximum vCPUs", value: String(maxCpus || ""), placeholder: "No hot-add", faults: /max.cpus/ },
+    ...buildVmFieldInputs(vm, "cpus"),
   };
   return updateForm(vm, { title: `Edit CPUs for ${vm.name}`, about: HOT_ADD, ...SAVE, fields }, (_values, changed) => changed);
 }
 
 export function changeMemory(vm: Vm): Form {
-  const { memoryMib, maxMemoryMib } = getNextDefinition(vm);
+  const { memoryMib } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     memory: {
       label: "Memory",
@@ -64,7 +62,7 @@ export function changeMemory(vm: Vm): Form {
       help: "For example, 512MiB or 4GiB",
       faults: /^memory/,
     },
-    maxMemory: { label: "Maximum memory", value: formatSize(maxMemoryMib * 2 ** 20), placeholder: "No hot-add", faults: /max.memory/ },
+    ...buildVmFieldInputs(vm, "memory"),
   };
   return updateForm(vm, { title: `Edit memory for ${vm.name}`, about: HOT_ADD, ...SAVE, fields }, (_values, changed) => changed);
 }
@@ -74,21 +72,16 @@ function formatSize(bytes = 0): string {
 }
 
 export function changeFirmware(vm: Vm): Form {
-  const { firmware, tpm, smbiosUuid } = getNextDefinition(vm);
+  const { firmware, tpm } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     firmware: { label: "Firmware", value: firmware || "bios", options: FIRMWARES, isWide: true },
     tpm: { label: "TPM 2.0", value: String(tpm), isCheckbox: true },
-    smbiosUuid: {
-      label: "SMBIOS UUID",
-      value: smbiosUuid,
-      placeholder: smbiosUuid === "" ? vm.systemUuid : vm.id,
-      faults: /smbios/,
-      isWide: true,
-    },
+    ...buildVmFieldInputs(vm, "machine"),
   };
   const about = `An installed guest may no longer boot after you switch between BIOS and UEFI. ${AFTER_RESTART}`;
-  return updateForm(vm, { title: `Edit firmware for ${vm.name}`, about, ...SAVE, fields }, (values) => ({
-    replace: { firmware: values["firmware"] ?? "", tpm: values["tpm"] === "true", smbiosUuid: values["smbiosUuid"] ?? "" },
+  return updateForm(vm, { title: `Edit firmware for ${vm.name}`, about, ...SAVE, fields }, ({ firmware = "", tpm }, changed) => ({
+    ...changed,
+    replace: { firmware, tpm: tpm === "true" },
   }));
 }
 

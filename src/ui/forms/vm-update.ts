@@ -1,19 +1,33 @@
 /** Builds the forms that update a VM's definition. */
 import type { UpdateVmResponse__Output } from "../../gen/roost/v1/vm.ts";
 import { describeChanges, desiredDefinition } from "../../model/vm/definition-diff.ts";
-import type { DefinitionInput } from "../../model/vm/definition-format.ts";
+import { type DefinitionInput, writeDefinition } from "../../model/vm/definition-format.ts";
 import { applySetOptions, type SetOptions } from "../../model/vm/definition-options.ts";
 import type { Vm } from "../client/store.ts";
 import { definitionYaml } from "../format/definition.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
-import type { Form } from "./form.ts";
+import { choices, type Form, type FormField } from "./form.ts";
+import { listVmFields, type VmFieldTopic } from "../../model/vm/fields.ts";
+import { capitalize } from "../../base/text/words.ts";
 
 const APPLY_COMMAND = "roost vm apply --file -";
 
 type Values = Record<string, string>;
 
-/** The flags of `roost vm set`, or for a change that has none, the fields to replace. */
-export type VmChange = SetOptions | { replace: DefinitionInput };
+/** The flags of `roost vm set`, and the fields to replace for a change that has no flag. */
+export type VmChange = SetOptions & { replace?: DefinitionInput };
+
+/** The inputs of the declared fields (src/model/vm/fields.ts). Their values are those of the flags. */
+export function buildVmFieldInputs(vm: Vm, topic: VmFieldTopic): Record<string, FormField> {
+  const current = writeDefinition(desiredDefinition(vm));
+  const fields = listVmFields("form").filter((field) => field.topic === topic);
+  const inputs = fields.map(({ key, option, label, help, type, default: initial = "" }): [string, FormField] => {
+    const value = (current[key] === true ? "on" : current[key]) as string | number | undefined;
+    const input = type.choices === undefined ? { placeholder: capitalize(initial) } : { options: choices(type.choices) };
+    return [option, { label, help, value: String(value || (type.choices?.[0] ?? "")), faults: new RegExp(key), ...input }];
+  });
+  return Object.fromEntries(inputs);
+}
 
 /** @param toChange `changed` has only the edited values, which keeps the equivalent command short */
 export function updateForm(
@@ -26,15 +40,15 @@ export function updateForm(
       values,
       Object.fromEntries(Object.entries(values).filter(([key, value]) => value !== (parts.fields[key]?.value ?? "").trim())),
     );
-  const apply = (change: VmChange): DefinitionInput =>
-    "replace" in change ? { ...desiredDefinition(vm), ...change.replace } : applySetOptions(desiredDefinition(vm), change);
+  const apply = (change: VmChange): DefinitionInput => applySetOptions({ ...desiredDefinition(vm), ...change.replace }, change);
   return {
     ...parts,
     call: (values) => ({ method: "PUT", path: `/vms/${vm.id}`, body: { definition: apply(getChange(values)), revision: vm.revision } }),
     command(values) {
       const change = getChange(values);
-      if ("replace" in change) return withInput(APPLY_COMMAND, definitionYaml(apply(change)));
-      return formatCommand(["vm", "set", vm.name], { ...change, yes: change.removeDisk !== undefined });
+      const { replace, ...flags } = change;
+      if (replace !== undefined) return withInput(APPLY_COMMAND, definitionYaml(apply(change)));
+      return formatCommand(["vm", "set", vm.name], { ...flags, yes: flags.removeDisk !== undefined });
     },
     yaml(values) {
       const change = getChange(values);

@@ -7,11 +7,11 @@ import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 import { listVmLabels } from "../view-models/labels.ts";
 import { getNextDefinition, isCd, RESTART_POLICIES } from "../view-models/vm-hardware.ts";
 import { choices, diffPairs, form, type Form, type FormField, listPairs } from "./form.ts";
-import { updateForm } from "./vm-update.ts";
+import { buildVmFieldInputs, updateForm } from "./vm-update.ts";
 import { formatReplicaAge } from "../../model/replica/status.ts";
 
 export function changeVm(vm: Vm): Form {
-  const { ha, startOrder, startDelay, labels, description, restart, clouds } = getNextDefinition(vm);
+  const { ha, labels, description, restart, clouds } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     name: { label: "Name", value: vm.name, isNeeded: true },
     restart: { label: "Automatic restart", value: restart || "on-failure", options: RESTART_POLICIES },
@@ -26,20 +26,7 @@ export function changeVm(vm: Vm): Form {
       value: String(ha?.priority ?? 0),
       help: "After a node failure, VMs with a higher number restart first",
     },
-    startOrder: {
-      label: "Start order",
-      value: startOrder === 0 ? "" : String(startOrder),
-      placeholder: "Last",
-      help: "After a cluster or node boots, lower numbers start first",
-      faults: /start-order/,
-    },
-    startDelay: {
-      label: "Start delay",
-      value: startDelay,
-      placeholder: "None",
-      help: "How long later VMs wait, such as 30s",
-      faults: /start-delay/,
-    },
+    ...buildVmFieldInputs(vm, "start"),
     maxLoss: {
       label: "Maximum data loss",
       value: ha?.maxLoss ?? "",
@@ -67,8 +54,6 @@ export function changeVm(vm: Vm): Form {
   const parts = { title: `Edit ${vm.name}`, about, verb: "Save changes", edits: true, fields } as const;
   return updateForm(vm, parts, (_values, { labels: text, cloud, ...rest }) => {
     const plain = { ...rest, ...(cloud !== undefined && { cloud: cloud.match(/[^\s,]+/g) ?? ["none"] }) } as typeof rest;
-    if (plain["startOrder"] === "") plain["startOrder"] = "none";
-    if (plain["startDelay"] === "") plain["startDelay"] = "0s";
     if (plain["maxLoss"] === "") plain["maxLoss"] = "off";
     if (plain["replicaNode"] === "") plain["replicaNode"] = "auto";
     if (text === undefined) return plain;

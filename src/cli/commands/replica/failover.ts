@@ -1,18 +1,8 @@
-/** `roost vm failover`, and the flags that turn on replication. */
+/** `roost vm failover`. */
 import { formatReplicaAge } from "../../../model/replica/status.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { getVm } from "../vm/select.ts";
-
-export const START_OPTIONS = [
-  ["--start-order <n|none>", "After a cluster or node boots, lower numbers start first"],
-  ["--start-delay <duration>", "How long later VMs wait after this one is running"],
-] as const;
-
-export const REPLICA_OPTIONS = [
-  ["--max-loss <duration|off>", "Replicate local disks to a second node, and let a failover lose this much, such as 5m"],
-  ["--replica-node <node|auto>", "Node that holds the replica (default: chosen automatically)"],
-] as const;
 
 export function addFailoverCommand(vm: RoostCommand): void {
   vm.command("failover <vm>")

@@ -1,25 +1,25 @@
 /** Builds a VM definition from the flags of `roost vm create`. */
-import { HARDWARE_OPTIONS, type HardwareOptions, readHardwareOptions } from "../../../model/vm/hardware-options.ts";
 import { getObject } from "../../client/objects.ts";
-import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "../volume/policy-options.ts";
-import { parseDiskSize, readReplicaOptions, readStartOptions, toFloppy } from "../../../model/vm/definition-options.ts";
+import { POLICY_OPTIONS, readPolicyOptions } from "../volume/policy-options.ts";
+import { parseDiskSize, readReplicaOptions, REPLICA_OPTIONS, toFloppy } from "../../../model/vm/definition-options.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatBytesExact } from "../../../base/units.ts";
 import { WINDOWS_PRESET } from "../../../model/vm/hardware.ts";
-import { parseIntOption, parseKeyValue } from "../../../base/text/option-values.ts";
+import { type OptionValues, parseKeyValue } from "../../../base/text/option-values.ts";
 import type { Session } from "../../client/session.ts";
 import { parseCpusOption } from "../../../model/vm/cpu-share.ts";
-import { REPLICA_OPTIONS, START_OPTIONS } from "../replica/failover.ts";
+import { listVmFields, readVmFieldOptions, toVmFieldOption, type VmFieldOptions } from "../../../model/vm/fields.ts";
+
+const FIELDS = listVmFields("vm create");
 
 /** Heading → flags and their help. None of these can be combined with `--file`. */
-export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [flags: string, description: string])[]>> = {
+export const DEFINITION_OPTIONS = {
   Hardware: [
     ["--image <image>", "Image to create the disk from (see `roost image list`)"],
     ["--cdrom <image...>", "ISO images to attach; without --image, the VM gets an empty disk and boots from the first ISO"],
     ["--cpus <n>", "Number of virtual CPUs; a fraction such as 0.5 limits their CPU time (default: 2)"],
-    ["--sockets <n>", "Number of CPU sockets; --cpus must be a multiple of this number (default: 1)"],
     ["--memory <size>", "Memory size (default: 2GiB)"],
-    ...HARDWARE_OPTIONS,
+    ...FIELDS.filter(({ topic }) => topic !== "start").map(toVmFieldOption),
     ["--disk <size>", "Disk size (default: 20GiB, or the image's size if larger)"],
     ["--swap <size>", "Add a swap disk of this size"],
     ["--floppy <image>", "Add a floppy drive with a copy of an image or POOL/FILE"],
@@ -35,42 +35,16 @@ export const DEFINITION_OPTIONS: Readonly<Record<string, readonly (readonly [fla
   ],
   "Storage policy": POLICY_OPTIONS,
   Replication: REPLICA_OPTIONS,
-  "Start order": START_OPTIONS,
+  "Start order": FIELDS.filter(({ topic }) => topic === "start").map(toVmFieldOption),
   Placement: [["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"]],
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
   ],
   "Cloud-init": [["--user <name>", "User to create in the guest (default: the image's default user)"]],
-};
+} as const;
 
-export interface NewVmOptions extends PolicyOptions, HardwareOptions {
-  image?: string;
-  cdrom?: string[];
-  os?: string;
-  cpus?: string;
-  hostDevice?: string[];
-  sockets?: string;
-  memory?: string;
-  disk?: string;
-  swap?: string;
-  floppy?: string;
-  save?: string;
-  pool?: string;
-  network?: string[];
-  ip?: string;
-  firmware?: string;
-  secureBoot?: true;
-  tpm?: true;
-  user?: string;
-  label?: string[];
-  vdc?: string;
-  cloud?: string[];
-  maxLoss?: string;
-  startOrder?: string;
-  startDelay?: string;
-  replicaNode?: string;
-}
+export type NewVmOptions = OptionValues<(typeof DEFINITION_OPTIONS)[keyof typeof DEFINITION_OPTIONS]> & VmFieldOptions;
 
 const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
 
@@ -106,7 +80,7 @@ export function overridesFromFlags(name: string, options: NewVmOptions): Record<
 }
 
 function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics?: object[]; [key: string]: unknown } {
-  const { cdrom = [], os, cpus, sockets, memory, disk, pool, network = [], ip, tpm, user, label = [], vdc } = options;
+  const { cdrom = [], os, cpus, memory, disk, pool, network = [], ip, tpm, user, label = [], vdc } = options;
   const firmware = chooseFirmware(options);
   const first = { ...(pool === undefined ? {} : { pool }), ...(disk === undefined ? {} : { size: parseDiskSize("--disk", disk) }) };
   const cds = cdrom.map((one) => ({ ...(one.includes("/") ? { source: one } : { image: one }), device: "cdrom" }));
@@ -121,9 +95,8 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     name,
     ...(cpus === undefined ? {} : { cpus: parseCpusOption("cpus", cpus) }),
     ...(options.hostDevice === undefined ? {} : { "host-devices": options.hostDevice }),
-    ...(sockets === undefined ? {} : { sockets: parseIntOption("sockets", sockets, 1, 10_000) }),
     ...(memory === undefined ? {} : { memory }),
-    ...readHardwareOptions(options),
+    ...readVmFieldOptions(options, "vm create"),
     disks: [{ ...first, ...readPolicyOptions(options), ...(save !== undefined && { save }) }, ...others, ...cds],
     ...(nics.length > 0 || network.length > 0 ? { nics: nics.map((nic, i) => (i === 0 && ip !== undefined ? { ...nic, ip } : nic)) } : {}),
     ...(os === undefined ? {} : { os }),
@@ -132,7 +105,6 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     ...(user === undefined ? {} : { context: { user } }),
     ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => parseKeyValue("--label", text))) }),
     ...(vdc === undefined ? {} : { vdc }),
-    ...readStartOptions(options),
     ...(options.cloud === undefined ? {} : { clouds: options.cloud }),
     ...((options.maxLoss ?? options.replicaNode) === undefined ? {} : { ha: readReplicaOptions(options) }),
   };

@@ -50,10 +50,7 @@ export function addCreateCommand(vm: RoostCommand): void {
     .description(
       "Create and start a VM from an image, a template, a snapshot or an ISO, or create VMs from a file of definitions (see `roost help vm-file`).",
     );
-  for (const [heading, options] of Object.entries(DEFINITION_OPTIONS)) {
-    create.optionsGroup(`${heading} options:`);
-    for (const [flags, description] of options) create.option(flags, description);
-  }
+  for (const [heading, options] of Object.entries(DEFINITION_OPTIONS)) create.optionsGroup(`${heading} options:`).addOptions(options);
   create
     .option("--ssh-key <file...>", "Files with SSH public keys to authorize")
     .option(

@@ -1,11 +1,10 @@
 /** `roost vm set`, `edit` and `apply`: three ways to change a VM's definition (docs/how-to/updating-vms.md). */
 import { isOwnDiskMessage } from "../../../model/volume/own-disk.ts";
-import { HARDWARE_OPTIONS } from "../../../model/vm/hardware-options.ts";
 import { type DefinitionInput, writeDefinition } from "../../../model/vm/definition-format.ts";
 import { asRoostError, invalid, precondition, type Violation } from "../../../base/errors.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { describeChanges, desiredDefinition } from "../../../model/vm/definition-diff.ts";
-import { type SetOptions, applySetOptions } from "../../../model/vm/definition-options.ts";
+import { applySetOptions, SET_OPTIONS, type SetOptions } from "../../../model/vm/definition-options.ts";
 import { guestDiskPath } from "../../../model/volume/disk.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
@@ -20,8 +19,8 @@ import { followStarts, locateViolations, readInput, getViolations } from "./crea
 import { formatDisk } from "./lifecycle.ts";
 import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from "./select.ts";
 import { listPlannedWarnings } from "../../output/vm-status.ts";
-import { REPLICA_OPTIONS, START_OPTIONS } from "../replica/failover.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
+import { listVmFields, toVmFieldOption } from "../../../model/vm/fields.ts";
 
 /** How often `vm set` tries when it loses a race with another update. */
 const MAX_ATTEMPTS = 50;
@@ -41,50 +40,8 @@ interface ApplyOptions extends ConfirmFlags {
 export function addVmChanges(vm: RoostCommand): void {
   addBatchCommand(vm, "set")
     .description("Change the settings of VMs. Some changes take effect after the next `roost vm restart`.")
-    .option("--memory <size>", "Memory size, such as 2GiB")
-    .option("--cpus <n>", "Number of virtual CPUs; a fraction such as 0.5 limits their CPU time")
-    .option("--cpu-share <cpus>", "Limit the CPU time of all vCPUs together without changing their number; `none` removes the limit")
-    .option("--host-device <name...>", "Replace the GPUs or other devices that are passed through; `none` removes them")
-    .option("--sockets <n>", "Number of CPU sockets; must divide the CPU count")
-    .addOptions(HARDWARE_OPTIONS)
-    .option("--machine-type <type>", "QEMU machine type, such as pc-i440fx-7.2; `latest` upgrades it at every start, and `keep` pins it")
-    .option("--disk-size <disk=size...>", "Grow disks, such as vda=20GiB or vda=+5GiB")
-    .option(
-      "--add-disk <size...>",
-      "Add empty disks, such as 20GiB or POOL/20GiB (default: the first disk's pool), or a host block device in /dev",
-    )
-    .option("--add-swap <size>", "Add a swap disk, such as 2GiB or POOL/2GiB")
-    .option("--add-floppy <image>", "Add a floppy drive with a copy of an image or POOL/FILE, or with a `blank` floppy")
-    .option("--save <disk=file...>", "Copy disks to POOL/FILE when the VM is deleted; `yes` overwrites the source, and `no` turns it off")
-    .option("--attach-volume <volume...>", "Attach existing volumes by name, ID or POOL/FILE; they are kept when the VM is deleted")
-    .option("--remove-disk <disk...>", "Remove disks, such as vdb, and move them to the trash")
-    .option(
-      "--set-disk <[disk,]key=value...>",
-      "Change the bus or I/O limits, such as vda,iops=500,bandwidth=100MiB; `none` clears a value",
-    )
-    .option("--cdrom <image>", "Insert an image or POOL/FILE into the CD drive; `none` ejects it")
-    .option("--boot-order <disks>", "Boot order, such as cdrom or vdb,vda (default: disks, then CDs)")
-    .option("--add-nic <network...>", "Add a NIC on each of these networks")
-    .option("--set-nic <[nic,]key=value...>", "Change the model, slot or limits, such as inbound-mbps=100,outbound-mbps=50")
-    .option("--remove-nic <address...>", "Remove NICs by IP address, MAC address or network")
-    .option(
-      "--allowed-addresses <[nic=]cidrs...>",
-      "Let a NIC also send from these comma-separated ranges, as a router does; `none` clears them",
-    )
-    .option("--label <key=value...>", "Add or change labels")
-    .option("--remove-label <key...>", "Remove labels")
-    .option(
-      "--ha <on|off|auto>",
-      "Restart the VM on another node if its node fails; `auto` enables this if all the VM's disks are shared or replicated",
-    )
-    .option("--priority <n>", "HA restart priority; VMs with higher values restart first")
-    .addOptions(REPLICA_OPTIONS)
-    .addOptions(START_OPTIONS)
-    .option("--cloud <cloud...>", "Clouds in which the VM may run if no host fits, `any` or `none`")
-    .option("--restart <when>", "Restart policy: never, on-failure or always")
-    .option("--description <text>", "Free-form description")
-    .option("--name <name>", "Rename the VM")
-    .option("--rerun", "Run cloud-init again at the next start; this creates new SSH host keys")
+    .addOptions(SET_OPTIONS)
+    .addOptions(listVmFields("vm set").map(toVmFieldOption))
     .option("--dry-run", "Show what would change without changing it")
     .option(...YES)
     .sessionAction((session, names: string[], options: SetOptions & ConfirmFlags) => setVms(session, names, options));

@@ -40,6 +40,7 @@ import { formatInstance } from "../../../model/cloud/format.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import { isHostDisk } from "../../../model/volume/host-disk.ts";
+import { listVmFields } from "../../../model/vm/fields.ts";
 
 export const colorVmState = statePainter({ running: "green", failed: "red", unknown: "red", recovering: "yellow", pending: "yellow" });
 
@@ -224,14 +225,14 @@ function formatVm(io: Io, vm: VmWithUsage, rules: NetworkRules): string {
       ["Rank", definition?.rank ?? ""],
       ["Policies", vm.policies.join(", ")],
       ["Memory", formatMib(definition?.memoryMib ?? 0)],
-      ["Threads per core", String(definition?.threads || "")],
-      ["Maximum CPUs", String(definition?.maxCpus || "")],
-      ["Maximum memory", definition?.maxMemoryMib ? formatMib(definition.maxMemoryMib) : ""],
+      ...listVmFields("vm show").map(({ name, label, type }): [string, string] => [
+        label,
+        definition?.[name] ? type.format(definition[name]) : "",
+      ]),
       ["Machine type", vm.machineType],
       ["SMBIOS UUID", vm.systemUuid === vm.id ? "" : vm.systemUuid],
       ["Firmware", definition?.firmware ?? ""],
       ["TPM", definition?.tpm === true ? "yes" : ""],
-      ["OS", definition?.os ?? ""],
       ["Usage", formatUsage(vm.usage)],
       ["Labels", formatPairs(definition?.labels ?? {})],
       ["Failures", vm.failures === 0 ? "" : String(vm.failures)],

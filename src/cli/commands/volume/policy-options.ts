@@ -1,5 +1,5 @@
 /** The flags that choose a new volume's storage policy. */
-import { parseIntOption } from "../../../base/text/option-values.ts";
+import { type OptionValues, parseIntOption } from "../../../base/text/option-values.ts";
 import type { StoragePolicy } from "../../../gen/roost/v1/vm.ts";
 
 export const POLICY_OPTIONS = [
@@ -8,17 +8,13 @@ export const POLICY_OPTIONS = [
   ["--zones <zone,...>", "In the cluster storage, the zones to spread the copies over"],
 ] as const;
 
-export interface PolicyOptions {
-  replicas?: string;
-  thick?: true;
-  zones?: string;
-}
+export type PolicyOptions = OptionValues<typeof POLICY_OPTIONS>;
 
 /** Returns nothing if none of the flags is set. */
 export function readPolicyOptions({ replicas, thick, zones }: PolicyOptions): { policy?: StoragePolicy } {
   const policy = {
     ...(replicas !== undefined && { replicas: parseIntOption("--replicas", replicas, 2, 5) }),
-    ...(thick !== undefined && { thick }),
+    ...(thick === true && { thick }),
     ...(zones !== undefined && { zones: zones.split(",") }),
   };
   return Object.keys(policy).length === 0 ? {} : { policy };
