@@ -1,7 +1,7 @@
 /** Exit codes (docs/reference/cli-json.md), and how errors are printed. */
 import { asRoostError, describeError, type ErrorInfo, getErrorCode, type RoostError } from "../base/errors.ts";
 import { sanitizeLines } from "../base/text/sanitize.ts";
-import { colorize, type Io } from "./io.ts";
+import { type Io, printNote } from "./io.ts";
 
 export const EXIT = {
   ok: 0,
@@ -50,20 +50,17 @@ export function toExitCode(error: RoostError): number {
 /** Prints the error and its hint, and returns the exit code. `subject` names the item that failed in a batch. */
 export function printError(io: Io, thrown: unknown, subject?: string): number {
   const error = asRoostError(thrown);
-  const head = colorize(io, "red", "error:", "err");
-  const who = subject === undefined ? "" : ` ${subject}:`;
+  const who = subject === undefined ? "" : `${subject}: `;
   const fault = withFlagNames(io, error.fault);
   if (fault.kind === "invalid" && fault.violations.length > 1) {
-    io.err(`${head}${who} ${fault.violations.length} validation errors\n`);
+    printNote(io, "error", `${who}${fault.violations.length} validation errors`);
     for (const { field, message } of fault.violations) io.err(`  ${sanitizeLines(field === "" ? message : `${field}: ${message}`)}\n`);
   } else {
-    io.err(`${head}${who} ${sanitizeLines(describeError(fault))}\n`);
+    printNote(io, "error", who + sanitizeLines(describeError(fault)));
   }
-  if (error.hint !== undefined) io.err(`${colorize(io, "cyan", "hint:", "err")} ${sanitizeLines(error.hint)}\n`);
+  if (error.hint !== undefined) printNote(io, "hint", sanitizeLines(error.hint));
   if (fault.kind === "precondition" && fault.acceptLoss !== undefined)
-    io.err(
-      `${colorize(io, "cyan", "hint:", "err")} to accept this loss, repeat the command with \`--accept-loss ${sanitizeLines(fault.acceptLoss)}\`\n`,
-    );
+    printNote(io, "hint", `to accept this loss, repeat the command with \`--accept-loss ${sanitizeLines(fault.acceptLoss)}\``);
   if (io.isStructured?.() === true) io.err(`code: ${sanitizeLines(getErrorCode(fault))}\n`);
   return toExitCode(error);
 }

@@ -105,6 +105,27 @@ export function colorize(io: Io, color: Color, text: string, where: "out" | "err
   return on ? `\u001b[${ANSI_CODES[color]}m${text}\u001b[0m` : text;
 }
 
+const NOTE_COLORS = { error: "red", warning: "yellow", hint: "cyan" } as const;
+
+/** Prints `warning: TEXT` to standard error. */
+export function printNote(io: Io, kind: keyof typeof NOTE_COLORS, text: string): void {
+  io.err(`${colorize(io, NOTE_COLORS[kind], `${kind}:`, "err")} ${text}\n`);
+}
+
+/** @param subject the item of a batch that they are about */
+export function printWarnings(io: Io, warnings: readonly string[], subject?: string): void {
+  for (const warning of warnings) printNote(io, "warning", subject === undefined ? warning : `${subject}: ${warning}`);
+}
+
+/** For progress reports. Returns a function that prints a line to standard error, unless it repeats the last one. */
+export function printChanges(io: Io): (line: string) => void {
+  let last = "";
+  return (line) => {
+    if (line !== last) io.err(`${line}\n`);
+    last = line;
+  };
+}
+
 /** Returns a function that colors the given states and leaves others plain. */
 export function statePainter(colours: Readonly<Record<string, Color>>): (io: Io, state: string) => string {
   return (io, state) => (colours[state] === undefined ? state : colorize(io, colours[state], state));

@@ -15,13 +15,13 @@ import {
 import { listFields, type NamedField, parseField, type Values } from "../model/resource-fields.ts";
 import type { RoostCommand } from "./command.ts";
 import { describeHits } from "./commands/network/firewall.ts";
-import { readInput } from "./commands/vm/create.ts";
 import { FieldOption } from "./flag-names.ts";
 import { confirm, YES } from "./input/confirm.ts";
-import { type Io, colorize } from "./io.ts";
+import { type Io, printWarnings } from "./io.ts";
 import { formatTime } from "./output/time.ts";
-import { type Column, formatFields, isHumanFormat, printValue } from "./output/format.ts";
+import { type Column, formatFields } from "./output/format.ts";
 import { forEachItem, findAll, type Session, showEach, withSession } from "./client/session.ts";
+import { readInput } from "./input/definition-file.ts";
 
 export interface WriteResult {
   resource: ResourceMessage;
@@ -197,21 +197,16 @@ async function set(session: Session, kind: ResourceKind, name: string, options: 
 
 /** Creates or updates a resource and prints the result. */
 export async function save(session: Session, kind: ResourceKind, verb: "Create" | "Update", request: Values, done?: string): Promise<void> {
-  const { io, format } = session;
+  const { io, isStructured } = session;
   const { resource, warnings } = await writeResource(session, kind, verb, request);
   const secret = verb === "Create" ? kind.shownOnce?.(resource) : null;
   const status = `${resource.name}: ${done ?? (verb === "Create" ? "created" : "updated")}\n`;
-  if (isHumanFormat(format)) io.out(secret?.isFile === true ? secret.value : status);
-  else await printValue(io, format, session.json(apiNames(kind).type)(resource));
+  await session.printResult(apiNames(kind).type, resource, secret?.isFile === true ? secret.value : status);
   printWarnings(io, warnings);
   if (!secret) return;
   // Structured output already contains the secret.
-  if (isHumanFormat(format) && secret.isFile !== true) io.out(`\n${secret.label}: ${secret.value}\n\n`);
+  if (!isStructured && secret.isFile !== true) io.out(`\n${secret.label}: ${secret.value}\n\n`);
   printWarnings(io, [secret.warning]);
-}
-
-export function printWarnings(io: Io, warnings: readonly string[]): void {
-  for (const warning of warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${warning}\n`);
 }
 
 export async function deleteResources(

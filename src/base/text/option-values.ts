@@ -27,6 +27,15 @@ export function parseKeyValue(option: string, text: string): [key: string, value
   return [text.slice(0, at), text.slice(at + 1)];
 }
 
+export function parseKeyValues(option: string, texts: readonly string[] = []): Record<string, string> {
+  return Object.fromEntries(texts.map((text) => parseKeyValue(option, text)));
+}
+
+/** `n1, n2`. Empty for an option that was not given. */
+export function splitList(text = ""): string[] {
+  return text.split(/[\s,]+/).filter((word) => word !== "");
+}
+
 export function formatPairs(pairs: Readonly<Record<string, string | number>>, separator = ","): string {
   return Object.entries(pairs)
     .map(([key, value]) => `${key}=${value}`)
@@ -34,11 +43,11 @@ export function formatPairs(pairs: Readonly<Record<string, string | number>>, se
 }
 
 /** @throws RoostError `invalid` for anything but a whole number within the bounds. */
-export function parseIntOption(option: string, text: string, min: number, max: number): number {
+export function parseIntOption(option: string, text: string, min: number, max = Infinity): number {
   const value = Number(text);
-  if (text.trim() === "" || !Number.isSafeInteger(value) || value < min || value > max)
-    throw invalid(option, `expected a whole number from ${min} to ${max}, not ${JSON.stringify(text)}`);
-  return value;
+  if (text.trim() !== "" && Number.isSafeInteger(value) && value >= min && value <= max) return value;
+  const range = max === Infinity ? `of at least ${min}` : `from ${min} to ${max}`;
+  throw invalid(option, `expected a whole number ${range}, not ${JSON.stringify(text)}`);
 }
 
 /** An empty text stands for the first choice. @throws RoostError `invalid` */
@@ -49,8 +58,9 @@ export function parseChoice<const T extends string>(option: string, text: string
 }
 
 /** Returns milliseconds, and 0 for an option that was not given. @throws RoostError `invalid` */
-export function parseDurationOption(option: string, text: string | undefined): number {
-  const parsed = parseDuration(text ?? "0s");
-  if (!parsed.ok) throw invalid(option, `expected ${parsed.expected}`);
-  return parsed.value;
+export function parseDurationOption(option: string, text: string | undefined, minMs = 0): number {
+  if (text === undefined) return 0;
+  const parsed = parseDuration(text);
+  if (parsed.ok && parsed.value >= minMs) return parsed.value;
+  throw invalid(option, `expected a duration such as 30s or 5m, not ${JSON.stringify(text)}`);
 }

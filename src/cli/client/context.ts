@@ -5,7 +5,7 @@ import type { CallLimits, RpcClient } from "../../base/rpc/client.ts";
 import { CONFIG_RULES, socketPath } from "../../model/node/config.ts";
 import { formatDuration } from "../../base/units.ts";
 import { isFresh, renewForCurrentCa, refreshContext } from "./context-refresh.ts";
-import { guardDryRun, type Io, readOptionalFile } from "../io.ts";
+import { guardDryRun, type Io, printNote, readOptionalFile } from "../io.ts";
 import { withCaMismatchHint } from "./ca-mismatch.ts";
 import { toYaml } from "../output/format.ts";
 
@@ -128,7 +128,8 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
 async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
   const path = chosen.includes("/") ? chosen : `${contextsDir(io)}/${chosen}.yaml`;
   const context = await readContext(io, path);
-  if (io.isWorldReadable(path)) io.err(`warning: other users on this machine can read the key in ${path}; run \`chmod 600 ${path}\`\n`);
+  if (io.isWorldReadable(path))
+    printNote(io, "warning", `other users on this machine can read the key in ${path}; run \`chmod 600 ${path}\``);
   const { endpoints, ca, cert, key, voters } = context;
   const token = given ?? context.token;
   if (token === undefined && (cert === undefined || key === undefined))
@@ -171,7 +172,7 @@ async function warnIfExpiring(io: Io, context: ContextFile, path: string): Promi
     );
   }
   if (leftMs > EXPIRY_WARNING_MS) return;
-  io.err(`warning: the certificate in ${path} expires in ${formatDuration(leftMs)}; renew it before then with \`${issue}\`\n`);
+  printNote(io, "warning", `the certificate in ${path} expires in ${formatDuration(leftMs)}; renew it before then with \`${issue}\``);
 }
 
 function absolute(path: string): string {

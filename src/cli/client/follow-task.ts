@@ -3,10 +3,11 @@ import { asRoostError, RoostError } from "../../base/errors.ts";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { isDryRun, colorize } from "../io.ts";
+import { colorize, isDryRun, printNote } from "../io.ts";
 import type { Session } from "./session.ts";
 import { formatSpeed, formatTaskLine } from "../output/task.ts";
 import { sleep } from "../../base/async/timeout.ts";
+import type { Request, ResponseOut, ServiceName, StreamMethod } from "../../base/rpc/rpc.ts";
 
 export const WAIT = ["-w, --wait", "Wait until the operation finishes (see --timeout)"] as const;
 
@@ -31,10 +32,7 @@ export async function followTask(session: Session, task: { id: string; name: str
   const speed = new TransferRate();
   for (;;) {
     let ended: Task__Output | null = null;
-    const follow = { task: id };
-    for await (const { task: now } of watchWithRetry(session, deadlineMs, (limits) =>
-      session.client.watch("TaskService", "WatchTask", follow, limits),
-    )) {
+    for await (const { task: now } of watchWithRetry(session, deadlineMs, "TaskService", "WatchTask", { task: id })) {
       if (now === null) continue;
       const doing = formatTaskLine(io, now);
       const line = `${now.id} ${now.action}: ${doing}`;
@@ -58,11 +56,13 @@ export async function followTask(session: Session, task: { id: string; name: str
     }
     if (ended.state === goal) return;
     const how = OUTCOMES[ended.state] ?? `is ${ended.state}`;
-    io.err(
-      `${colorize(io, "red", "error:", "err")} task ${ended.id} (${ended.action} ${task.name}) ${how}${ended.error === null ? "" : `: ${ended.error.message}`}\n`,
+    printNote(
+      io,
+      "error",
+      `task ${ended.id} (${ended.action} ${task.name}) ${how}${ended.error === null ? "" : `: ${ended.error.message}`}`,
     );
     const todo = ended.error === null || ended.error.hint === "" ? "" : `${ended.error.hint}; `;
-    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}see \`roost task show ${ended.id}\` for details\n`);
+    printNote(io, "hint", `${todo}see \`roost task show ${ended.id}\` for details`);
     throw new Exit(EXIT.goal);
   }
   throw new RoostError(
@@ -74,14 +74,14 @@ export async function followTask(session: Session, task: { id: string; name: str
 const RETRY_MS = 500;
 
 /** Reopens the stream until `deadlineMs` on the `io.nowMs()` clock. Throws `Exit` if interrupted. */
-export async function* watchWithRetry<T>(
-  { io }: Session,
+export async function* watchWithRetry<S extends ServiceName, M extends StreamMethod<S>>(
+  { io, client }: Session,
   deadlineMs: number,
-  open: (limits: { signal: AbortSignal; timeoutMs: number }) => AsyncIterable<T>,
-): AsyncGenerator<T> {
+  ...call: [service: S, method: M, request: Request<S, M>]
+): AsyncGenerator<ResponseOut<S, M>> {
   while (io.nowMs() < deadlineMs) {
     try {
-      yield* open({ signal: io.signal, timeoutMs: deadlineMs - io.nowMs() });
+      yield* client.watch(...call, { signal: io.signal, timeoutMs: deadlineMs - io.nowMs() });
     } catch (error) {
       const { fault } = asRoostError(error);
       if (fault.kind !== "timeout" && fault.kind !== "unavailable") throw error;

@@ -4,6 +4,8 @@ import { capitalize } from "../../base/text/words.ts";
 import type { ApiKind, ApiObjects, ApiRequest } from "../../model/api-objects.ts";
 import type { Values } from "../../model/resource-fields.ts";
 import { type Session, showEach } from "./session.ts";
+import type { RoostCommand } from "../command.ts";
+import type { Column } from "../output/format.ts";
 
 type Reader = Pick<Session, "call" | "consistency">;
 
@@ -35,6 +37,25 @@ export function listObjects<Kind extends ApiKind>(
     ...(await callMethod(reader, kind, `List${capitalize(kind)}s`, { ...filter, consistency: reader.consistency, pageToken })),
   });
   return fetchAllPages(fetchPage, (page) => page[`${kind}s`] as ApiObjects[Kind][]);
+}
+
+/** Adds `roost KIND list` and `roost KIND show`, for a kind whose list has no filters. */
+export function addReadCommands<Kind extends ApiKind>(
+  group: RoostCommand,
+  kind: Kind,
+  columns: Column<ApiObjects[Kind]>[],
+  format: (object: ApiObjects[Kind]) => string,
+): void {
+  group
+    .command("list")
+    .alias("ls")
+    .description(`List ${kind}s`)
+    .sessionAction(async (session) => session.printList(capitalize(kind), await listObjects(session, kind), columns));
+  group
+    .command(`show <${kind}...>`)
+    .alias("info")
+    .description(`Show the details of ${kind}s`)
+    .sessionAction((session, names: string[]) => showObjects(session, kind, names, format));
 }
 
 /** Implements `roost KIND show`. */

@@ -1,12 +1,10 @@
 /** What client commands share: global options, a connection, and running an action on several items. */
 import type { Command } from "commander";
-import { invalid } from "../../base/errors.ts";
 import { rejectShortPrefix } from "../../base/ids.ts";
 import type { jsonEncoder } from "../../base/rpc/json.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 import { isReadMethod } from "../../base/rpc/method-rules.ts";
 import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
-import { parseDuration } from "../../base/units.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import { connect, refreshIfStale, resolveTarget } from "./context.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
@@ -14,6 +12,7 @@ import { guardDryRun, type Io, isDryRun } from "../io.ts";
 import { type Column, type Format, isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
 import { sanitizingClient } from "./sanitizing-client.ts";
 import { consentingClient } from "./consent.ts";
+import { parseDurationOption } from "../../base/text/option-values.ts";
 
 export interface GlobalOptions {
   output: string;
@@ -39,6 +38,8 @@ export interface Session {
   isStructured: boolean;
   /** Prints a value as JSON, or as YAML if that is the format. */
   print: (value: unknown) => Promise<void>;
+  /** Prints an API message, such as a `Vm`, as JSON or YAML. In the other formats, prints `text` instead. */
+  printResult: (type: Parameters<typeof jsonEncoder>[0], message: object, text: string) => Promise<void>;
   /** Prints API messages of one type, such as `Vm`, as a table or an array. */
   printList: <T extends object>(type: Parameters<typeof jsonEncoder>[0], rows: T[], columns: Column<T>[]) => Promise<void>;
   /** The encoder for `-o json` and `-o yaml` of an API message, such as `Vm`. */
@@ -62,13 +63,7 @@ export async function withSession(
 ): Promise<void> {
   const options = command.optsWithGlobals<GlobalOptions>();
   const format = parseFormat(options.output);
-  let timeoutMs: number | null = null;
-  if (options.timeout !== undefined) {
-    const parsed = parseDuration(options.timeout);
-    if (!parsed.ok || parsed.value === 0)
-      throw invalid("--timeout", `expected a duration such as 30s or 5m, not ${JSON.stringify(options.timeout)}`);
-    timeoutMs = parsed.value;
-  }
+  const timeoutMs = options.timeout === undefined ? null : parseDurationOption("--timeout", options.timeout, 1);
   const target = await resolveTarget(io, options);
   const voters = votersOnly ? target.file?.context.voters : undefined;
   const client = await connect(voters === undefined ? target : { ...target, nodes: voters });
@@ -84,6 +79,8 @@ export async function withSession(
       format,
       isStructured: !isHumanFormat(format),
       print: (value) => printValue(io, format === "yaml" ? "yaml" : "json", value),
+      printResult: async (type, message, text) =>
+        isHumanFormat(format) ? io.out(text) : await printValue(io, format, json(type)(message)),
       printList: (type, rows, columns) => printList(io, format, rows, columns, json(type)),
       json,
       consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",

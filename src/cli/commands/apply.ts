@@ -9,14 +9,14 @@ import { readServiceFile } from "../../model/service/service-file.ts";
 import { listObjects } from "../client/objects.ts";
 import type { RoostCommand } from "../command.ts";
 import { confirm, YES } from "../input/confirm.ts";
-import { type DefinitionFile, isTemplateText, parseFile, parseTemplateFile, splitField } from "../input/definition-file.ts";
-import { type Io, isDryRun } from "../io.ts";
+import { type DefinitionFile, isTemplateText, parseFile, parseTemplateFile, readInput, splitField } from "../input/definition-file.ts";
+import { type Io, isDryRun, printWarnings } from "../io.ts";
 import { isHumanFormat, printValue, toYaml } from "../output/format.ts";
-import { listResources, printWarnings, writeResource } from "../resource.ts";
+import { listResources, writeResource } from "../resource.ts";
 import { followTask, WAIT } from "../client/follow-task.ts";
 import { type Session, withSession } from "../client/session.ts";
 import { planVmChanges, REMOVE_DISKS_QUESTION } from "./vm/update.ts";
-import { locateViolations, readInput, getViolations } from "./vm/create.ts";
+import { locateViolations, getViolations } from "./vm/create.ts";
 import { exportService } from "./service/service.ts";
 import { fetchUserData, listAllVms } from "./vm/select.ts";
 

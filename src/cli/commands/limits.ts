@@ -38,8 +38,7 @@ export function addLimitCommands(program: RoostCommand, io: Io): void {
     .description("Show a task's position in the queue, the jobs ahead of it and the estimated wait.")
     .sessionAction(async (session, task: string) => {
       const answer = await session.call("LimitService", "ExplainLimits", { task, consistency: session.consistency });
-      if (session.isStructured) return session.print(session.json("ExplainLimitsResponse")(answer));
-      io.out(formatExplanation(io, answer));
+      await session.printResult("ExplainLimitsResponse", answer, formatExplanation(io, answer));
     });
 }
 

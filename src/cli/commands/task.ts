@@ -1,6 +1,5 @@
 /** roost task and roost vm tasks. */
 import { invalid } from "../../base/errors.ts";
-import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { Task__Output } from "../../gen/roost/v1/task.ts";
 import { listParams, mapVmJobs } from "../../model/task/worker-jobs.ts";
 import { getObject, showObjects } from "../client/objects.ts";
@@ -13,6 +12,7 @@ import { findAll, forEachRow, type Session } from "../client/session.ts";
 import { colorTaskState, formatElapsed, formatTaskLine, formatTask, elapsedMs } from "../output/task.ts";
 import { confirm, YES } from "../input/confirm.ts";
 import { formatCount } from "../../base/text/words.ts";
+import { parseIntOption, parseKeyValues } from "../../base/text/option-values.ts";
 
 const DEFAULT_LIMIT = 50;
 
@@ -69,9 +69,7 @@ interface ListOptions {
 }
 
 async function printTasks(session: Session, options: ListOptions): Promise<void> {
-  const limit = Number(options.limit ?? DEFAULT_LIMIT);
-  if (!Number.isSafeInteger(limit) || limit < 1)
-    throw invalid("--limit", `expected a positive integer, not ${JSON.stringify(options.limit)}`);
+  const limit = options.limit === undefined ? DEFAULT_LIMIT : parseIntOption("--limit", options.limit, 1);
   const states = [...(options.state ?? []), ...(options.open === true ? ["open"] : [])];
   const tasks = await listTasks(session, { vm: options.vm ?? "", node: options.node ?? "", states }, limit);
   await session.printList("Task", tasks, columns(session.io));
@@ -147,7 +145,7 @@ export function addTaskCommands(program: RoostCommand, io: Io): void {
     .option("-w, --wait", "Wait for the job and print its result")
     .addHelpText("after", `\nJobs:\n${Object.values(jobs).join("\n")}`)
     .sessionAction(async (session, job: string, vm: string, pairs: string[], options: { wait?: boolean }) => {
-      const request = { vm, job, params: Object.fromEntries(pairs.map((pair) => parseKeyValue("params", pair))) };
+      const request = { vm, job, params: parseKeyValues("params", pairs) };
       let { task: started } = await session.call("TaskService", "StartTask", request);
       if (started === null) return;
       if (options.wait === true) {

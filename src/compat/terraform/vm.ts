@@ -157,9 +157,8 @@ async function detach(session: Session, { id, name }: Volume__Output): Promise<v
 
 /** A virtual network assigns its addresses at once. On a LAN, they come from its DHCP server or from the guest agent. */
 async function waitForAddresses(session: Session, { id, name }: Vm__Output): Promise<void> {
-  const { io, client, waitMs } = session;
-  const changes = watchWithRetry(session, io.nowMs() + waitMs, (limits) => client.watch("VmService", "WatchVm", { vm: id }, limits));
-  for await (const { vm } of changes) {
+  const { io, waitMs } = session;
+  for await (const { vm } of watchWithRetry(session, io.nowMs() + waitMs, "VmService", "WatchVm", { vm: id })) {
     if (vm?.desired !== "on") return;
     const usable = vm.addresses.filter(({ ip }) => !ip.includes(":") && !ip.startsWith("169.254."));
     if (vm.state === "running" && vm.definition?.nics.every((nic) => usable.some(({ mac }) => mac === nic.mac))) return;

@@ -1,13 +1,14 @@
 /** roost audit log. */
 import { sleep } from "../../../base/async/timeout.ts";
 import type { AuditEntry__Output } from "../../../gen/roost/v1/audit.ts";
-import { asRoostError, invalid, isRetryable } from "../../../base/errors.ts";
+import { asRoostError, isRetryable } from "../../../base/errors.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { type Io, colorize } from "../../io.ts";
+import { type Io, printNote } from "../../io.ts";
 import { parseTime, formatTime } from "../../output/time.ts";
 import { type Column, isHumanFormat, printLine } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
+import { parseIntOption } from "../../../base/text/option-values.ts";
 
 const FOLLOW_MS = 2_000;
 const DEFAULT_LIMIT = 100;
@@ -39,7 +40,7 @@ async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: S
   for (const { node, reason } of unreachableNodes) {
     if (known.has(node)) continue;
     known.add(node);
-    io.err(`${colorize(io, "yellow", "warning:", "err")} logins and rejected requests on node ${node} are not included: ${reason}\n`);
+    printNote(io, "warning", `logins and rejected requests on node ${node} are not included: ${reason}`);
   }
   return entries;
 }
@@ -56,8 +57,7 @@ export function addAuditLog(audit: RoostCommand, io: Io): void {
     .option("--limit <n>", `Number of recent entries to show (default: ${DEFAULT_LIMIT}, maximum: 1000)`)
     .option("-f, --follow", "Stream new entries until interrupted")
     .sessionAction(async (session, options: { user?: string; since?: string; limit?: string; follow?: boolean }) => {
-      const limit = Number(options.limit ?? DEFAULT_LIMIT);
-      if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
+      const limit = options.limit === undefined ? DEFAULT_LIMIT : parseIntOption("--limit", options.limit, 1);
       const sinceMs = options.since === undefined ? 0 : parseTime("--since", options.since, io.nowMs());
       const wanted = { user: options.user ?? "", sinceMs, limit };
       const warnedNodes = new Set<string>();

@@ -67,11 +67,7 @@ export function addContextCommands(program: RoostCommand, io: Io, listDir: (path
       const { keyPem, requestPem } = await createKeyAndRequest();
       const caller = await session.call("UserService", "GetCaller", {});
       const user = options.user ?? (caller.name.startsWith("root@") ? "admin" : caller.name);
-      const answer = await session.call("ClusterService", "IssueCertificate", {
-        user,
-        certificateRequest: requestPem,
-        ttlMs,
-      });
+      const answer = await session.call("ClusterService", "IssueCertificate", { user, certificateRequest: requestPem, ttlMs });
       const text = await serializeContext({
         name: caller.clusterName === "" ? caller.clusterId : caller.clusterName,
         endpoints: options.endpoint ?? answer.endpoints,

@@ -3,9 +3,10 @@ import { invalid } from "../../../base/errors.ts";
 import type { Provider__Output } from "../../../gen/roost/v1/user.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import type { Io } from "../../io.ts";
-import { formatFields, printValue } from "../../output/format.ts";
+import { formatFields } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
 import { confirm, YES } from "../../input/confirm.ts";
+import { readInput } from "../../input/definition-file.ts";
 
 interface SetFlags {
   issuer: string;
@@ -27,8 +28,8 @@ function readRule(text: string): Provider__Output["rules"][number] {
   return { claim, value, role, vdc };
 }
 
-async function show({ io, format, json }: Session, provider: Provider__Output | null): Promise<void> {
-  if (format === "json" || format === "yaml") return await printValue(io, format, provider && json("Provider")(provider));
+async function show({ io, isStructured, print, json }: Session, provider: Provider__Output | null): Promise<void> {
+  if (isStructured) return await print(provider && json("Provider")(provider));
   if (provider === null) return io.out("No identity provider is configured. See `roost user provider set --help`.\n");
   const rules = provider.rules.map(({ claim, value, role, vdc }): [string, string] => [
     `${claim}=${value}`,
@@ -76,7 +77,7 @@ Example:
     )
     .sessionAction(async (session, flags: SetFlags) => {
       const { issuer, clientId, secretFile, scope = "", nameClaim = "", grant } = flags;
-      const secret = secretFile === undefined ? "" : secretFile === "-" ? await io.readStdin() : await io.readFile(secretFile);
+      const secret = secretFile === undefined ? "" : (await readInput(session, secretFile)).text;
       const provider = { issuer, clientId, scope, nameClaim, rules: grant.map(readRule) };
       const request = { provider, clientSecret: secret.trim() };
       await show(session, (await session.call("UserService", "SetProvider", request)).provider);

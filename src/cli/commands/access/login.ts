@@ -17,7 +17,6 @@ import type { GlobalOptions } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
-import { isHumanFormat, printValue } from "../../output/format.ts";
 
 /** What is needed to verify a cluster before sending it a password. */
 type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters">;
@@ -202,9 +201,9 @@ export function addUiCommand(program: RoostCommand, io: Io): void {
     .command("ui")
     .description("Print a single-use link that opens the web UI and logs you in. It works even without quorum.")
     .option("--print", "Print only the link")
-    .sessionAction(async ({ call, format }, { print = false }: { print?: boolean }) => {
-      const { url, expiresAtMs } = await call("UserService", "CreateLoginLink", {});
-      if (!isHumanFormat(format)) return await printValue(io, format, { url, expiresAtMs });
+    .sessionAction(async (session, { print = false }: { print?: boolean }) => {
+      const { url, expiresAtMs } = await session.call("UserService", "CreateLoginLink", {});
+      if (session.isStructured) return await session.print({ url, expiresAtMs });
       if (!print) io.err("Open this single-use link within one minute:\n");
       io.out(`${url}\n`);
     });

@@ -4,12 +4,12 @@ import { parseDurationOption } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import { formatExpiry } from "../../../base/units.ts";
 import type { Grants__Output, User__Output, UserToken__Output } from "../../../gen/roost/v1/user.ts";
-import { getObject } from "../../client/objects.ts";
+import { getObject, listObjects } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { serializeContext } from "../../client/context.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printNote } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { type Column, formatFields, formatTable, printValue } from "../../output/format.ts";
+import { type Column, formatColumns, formatFields } from "../../output/format.ts";
 import { addProviderCommands } from "./identity-provider.ts";
 import { addPasswordCommand } from "./login.ts";
 import { addTotpCommands } from "./two-factor.ts";
@@ -63,23 +63,16 @@ function tokenColumns(nowMs: number): Column<UserToken__Output>[] {
 }
 
 function formatUser(user: User__Output, nowMs: number): string {
-  const columns = tokenColumns(nowMs);
-  return (
-    formatFields([
-      ["User", user.name],
-      ["ID", user.id],
-      ["Description", user.description],
-      ["Two-factor", user.hasTotp ? `enabled, ${formatCount(user.recoveryCodesLeft, "recovery code")} left` : ""],
-      ["Roles", formatGrants(user.grants) || "none"],
-      ["Created", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
-    ]) +
-    (user.tokens.length === 0
-      ? ""
-      : `\n${formatTable(
-          columns.map(({ header }) => (header === "NAME" ? "TOKEN" : header)),
-          user.tokens.map((token) => columns.map(({ cell }) => cell(token))),
-        )}`)
-  );
+  const columns = tokenColumns(nowMs).map((column) => (column.header === "NAME" ? { ...column, header: "TOKEN" } : column));
+  const fields = formatFields([
+    ["User", user.name],
+    ["ID", user.id],
+    ["Description", user.description],
+    ["Two-factor", user.hasTotp ? `enabled, ${formatCount(user.recoveryCodesLeft, "recovery code")} left` : ""],
+    ["Roles", formatGrants(user.grants) || "none"],
+    ["Created", `${formatTime(user.createdAtMs)} by ${user.createdBy}`],
+  ]);
+  return user.tokens.length === 0 ? fields : `${fields}\n${formatColumns(user.tokens, columns)}`;
 }
 
 /** Shows the caller, who need not be a user: root on a node, or any certificate holder before the first user exists. */
@@ -108,18 +101,14 @@ export function addUserCommands(program: RoostCommand, io: Io): void {
     .command("list")
     .alias("ls")
     .description("List users and their roles")
-    .sessionAction(async ({ call, printList }) => {
-      const { users } = await call("UserService", "ListUsers", {});
-      await printList("User", users, COLUMNS);
-    });
+    .sessionAction(async (session) => session.printList("User", await listObjects(session, "user"), COLUMNS));
   user
     .command("show [name]")
     .description("Show a user's roles and tokens, or your own")
     .sessionAction(async (session, name: string | undefined) => {
       if (name === undefined) return showCaller(session);
       const found = await getObject(session, "user", name);
-      if (session.isStructured) return session.print(session.json("User")(found));
-      io.out(formatUser(found, io.nowMs()));
+      await session.printResult("User", found, formatUser(found, io.nowMs()));
     });
   user
     .command("create <name>")
@@ -143,14 +132,12 @@ Examples:
   roost context create --user olga --out olga.yaml    # credentials for olga
 `,
     )
-    .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
+    .sessionAction(async ({ call, printResult }, name: string, options: RoleFlags & { description?: string }) => {
       const request = { name, description: options.description ?? "", grants: parseGrants(options) };
       const { user: created } = await call("UserService", "CreateUser", request);
       if (created === null) return;
-      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(created));
-      io.out(
-        `${name}: created (${formatGrants(created.grants) || "no role"}). Give them access with \`roost user password ${name}\` or \`roost context create --user ${name} --out FILE\`.\n`,
-      );
+      const next = `Give them access with \`roost user password ${name}\` or \`roost context create --user ${name} --out FILE\`.`;
+      await printResult("User", created, `${name}: created (${formatGrants(created.grants) || "no role"}). ${next}\n`);
     });
   user
     .command("set <name>")
@@ -158,18 +145,12 @@ Examples:
     .option(`${ROLE[0]}`, `${ROLE[1]}; use none to remove the role`)
     .option(`${VDC[0]}`, `${VDC[1]}; use NAME=none to remove the role`)
     .option("--description <text>", "Description, such as the user's full name")
-    .sessionAction(async ({ call, format, json }, name: string, options: RoleFlags & { description?: string }) => {
+    .sessionAction(async ({ call, printResult }, name: string, options: RoleFlags & { description?: string }) => {
       const { description } = options;
       if (options.role === undefined && options.vdc === undefined && description === undefined)
         throw invalid("", "expected at least one of `--role`, `--vdc` or `--description`");
-      const { user: after } = await call("UserService", "UpdateUser", {
-        user: name,
-        grants: parseGrants(options),
-        ...(description === undefined ? {} : { description }),
-      });
-      if (after === null) return;
-      if (format === "json" || format === "yaml") return printValue(io, format, json("User")(after));
-      io.out(`${name}: ${formatGrants(after.grants) || "no role"}\n`);
+      const { user: after } = await call("UserService", "UpdateUser", { user: name, grants: parseGrants(options), description });
+      if (after !== null) await printResult("User", after, `${name}: ${formatGrants(after.grants) || "no role"}\n`);
     });
   user
     .command("revoke <name...>")
@@ -229,13 +210,7 @@ Example (a job that can only restart the VMs of one vdc):
       const { call } = session;
       const ttlMs = parseDurationOption("--ttl", options.ttl);
       const file = options.out === undefined ? null : await io.createFile(options.out);
-      const request = {
-        user: options.user ?? "",
-        name,
-        grants: parseGrants(options),
-        allowedMethods: options.only ?? [],
-        ttlMs,
-      };
+      const request = { user: options.user, name, grants: parseGrants(options), allowedMethods: options.only, ttlMs };
       const created = await call("UserService", "CreateUserToken", request);
       if (file !== null) {
         const { clusterName } = await call("UserService", "GetCaller", {});
@@ -261,7 +236,7 @@ Example (a job that can only restart the VMs of one vdc):
       }
       if (file !== null) return;
       if (io.isWorldReadable(null))
-        io.err("warning: the output file is world-readable, so other users on this machine can use this token\n");
+        printNote(io, "warning", "the output file is world-readable, so other users on this machine can use this token");
       io.out(`${created.token}\n`);
     });
   token

@@ -10,12 +10,11 @@ import { getObject, listObjects, showObjects } from "../../client/objects.ts";
 import { findAll, forEachItem, forEachRow, type Session } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { type Io, isDryRun, statePainter } from "../../io.ts";
+import { type Io, isDryRun, printWarnings, statePainter } from "../../io.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
 import { addBatchCommand, isBySelector, type Selection, selectVms } from "../vm/select.ts";
 import { addTestAndAttach } from "./test-attach.ts";
-import { printWarnings } from "../../resource.ts";
 import { KEY_FILE, readKey } from "../../input/secrets.ts";
 
 const STORE = ["--store <name>", "Backup store, if there are several"] as const;
@@ -85,8 +84,7 @@ export function addBackupStoreVerbs(group: RoostCommand): void {
       .sessionAction(async (session, store: string, { wait = false }: { wait?: boolean }) => {
         const response = await session.call("BackupService", method, { store });
         const outcome = await followStoreTask(session, { id: response.taskId, name: store }, wait);
-        if (session.isStructured) await session.print(session.json(`${method}Response`)(response));
-        else session.io.out(`${store}: ${outcome}\n`);
+        await session.printResult(`${method}Response`, response, `${store}: ${outcome}\n`);
       });
   addStoreKeyVerbs(group);
   add("scan", "ScanBackupStore", "Update the list of backups from a store's contents");
@@ -115,15 +113,8 @@ async function create(
   const started: { vm: string; backupId: string; taskId: string; warnings: string[] }[] = [];
   try {
     await forEachRow(io, vms, async ({ id, name }) => {
-      const { backupId, taskId, warnings } = await session.call("BackupService", "CreateBackup", {
-        vm: id,
-        store,
-        description,
-      });
-      printWarnings(
-        io,
-        warnings.map((warning) => `${name}: ${warning}`),
-      );
+      const { backupId, taskId, warnings } = await session.call("BackupService", "CreateBackup", { vm: id, store, description });
+      printWarnings(io, warnings, name);
       if (wait) await followTask(session, { id: taskId, name });
       started.push({ vm: name, backupId, taskId, warnings });
       if (session.isStructured) return;
@@ -262,7 +253,6 @@ export function addStoreKeyVerbs(group: RoostCommand): void {
       const key = (await readKey(session.io, file, "Encryption key")).trim();
       if (key === "") throw invalid("key", "is required");
       const { backupStore } = await session.call("ResourceService", "UpdateBackupStore", { name, key });
-      if (session.isStructured) return session.print(session.json("BackupStore")(backupStore!));
-      session.io.out(`${name}: the key is correct\n`);
+      await session.printResult("BackupStore", backupStore!, `${name}: the key is correct\n`);
     }, VOTERS_ONLY);
 }

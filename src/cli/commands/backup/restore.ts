@@ -1,7 +1,6 @@
 /** `roost restore`. */
 import { invalid, notFound, precondition } from "../../../base/errors.ts";
 import { settled } from "../../../base/failures.ts";
-import { parseKeyValue } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import type { Backup__Output, RestoreBackupRequest, RestoreBackupResponse__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
@@ -10,35 +9,36 @@ import { followTask, WAIT } from "../../client/follow-task.ts";
 import { listObjects } from "../../client/objects.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
-import { FieldOption } from "../../flag-names.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { printWarnings } from "../../resource.ts";
 import { findVm, listAllVms } from "../vm/select.ts";
 import { describeRestart, printUndo } from "../snapshot/snapshot.ts";
 import { confirmCall } from "../../client/consent.ts";
+import { type OptionValues, parseKeyValues } from "../../../base/text/option-values.ts";
 
-interface Options {
-  backup?: string;
-  as?: string;
-  disk?: string[];
-  asVolume?: string;
-  pool?: string;
-  node?: string;
-  start?: boolean;
-  live?: boolean;
-  force?: boolean;
-  mapPool?: string[];
-  mapNetwork?: string[];
-  skipMissing?: boolean;
-  all?: boolean;
-  store?: string;
-  resume?: boolean;
-  skipDamaged?: boolean;
-  yes?: boolean;
-  wait?: boolean;
-}
+const OPTIONS = [
+  ["--backup <id>", "Restore this backup instead of the newest"],
+  ["--as <name>", "Restore it as a new VM, and leave the original alone", "name"],
+  ["--disk <disk...>", "Restore only these disks, such as vda"],
+  ["--as-volume <name>", "With --disk, restore the disk as a new volume", "volume"],
+  ["--pool <pool>", "Put all restored disks in this pool"],
+  ["--node <node>", "Restore on this node"],
+  ["--start", "Start the VM afterwards; a VM that was running is started again anyway"],
+  ["--force", "With --disk, force stop a running VM instead of shutting it down"],
+  ["--live", "Start the VM at once, and fetch its data in the background"],
+  ["--map-pool <old=new...>", "Use another pool in place of one in the backup", "pool_map"],
+  ["--map-network <old=new...>", "Use another network, bridge:NAME or none for a NIC", "network_map"],
+  ["--skip-missing", "Leave out disks that the backup does not contain"],
+  ["--all", "Restore every VM in the store that does not exist, and wait"],
+  ["--store <store>", "Use only the backups in this store"],
+  ["--resume", "Retry fetching the data of a live restore now"],
+  ["--skip-damaged", "With --resume, use zeros in place of damaged data"],
+  YES,
+  WAIT,
+] as const;
+
+type Options = OptionValues<typeof OPTIONS>;
 
 const LIST_HINT = "list the backups with `roost backup list`";
 /** More would only compete for the store's bandwidth. */
@@ -52,24 +52,7 @@ export function addRestoreCommand(program: RoostCommand): void {
     .description(
       "Restore a VM from its newest backup. If the VM exists, it is restarted once the data is copied, and what is replaced goes to the trash (see `roost docs restore`).",
     )
-    .option("--backup <id>", "Restore this backup instead of the newest")
-    .addOption(new FieldOption("name", "--as <name>", "Restore it as a new VM, and leave the original alone"))
-    .option("--disk <disk...>", "Restore only these disks, such as vda")
-    .addOption(new FieldOption("volume", "--as-volume <name>", "With --disk, restore the disk as a new volume"))
-    .option("--pool <pool>", "Put all restored disks in this pool")
-    .option("--node <node>", "Restore on this node")
-    .option("--start", "Start the VM afterwards; a VM that was running is started again anyway")
-    .option("--force", "With --disk, force stop a running VM instead of shutting it down")
-    .option("--live", "Start the VM at once, and fetch its data in the background")
-    .addOption(new FieldOption("pool_map", "--map-pool <old=new...>", "Use another pool in place of one in the backup"))
-    .addOption(new FieldOption("network_map", "--map-network <old=new...>", "Use another network, bridge:NAME or none for a NIC"))
-    .option("--skip-missing", "Leave out disks that the backup does not contain")
-    .option("--all", "Restore every VM in the store that does not exist, and wait")
-    .option("--store <store>", "Use only the backups in this store")
-    .option("--resume", "Retry fetching the data of a live restore now")
-    .option("--skip-damaged", "With --resume, use zeros in place of damaged data")
-    .option(...YES)
-    .option(...WAIT)
+    .addOptions(OPTIONS)
     .addHelpText(
       "after",
       `
@@ -88,10 +71,8 @@ Examples:
 }
 
 function toRequest(options: Options): RestoreBackupRequest {
-  const { as: name = "", disk: disks = [], asVolume: volume = "", pool = "", node = "" } = options;
-  const { start = false, live = false, force = false, skipMissing = false, mapPool = [], mapNetwork = [] } = options;
-  const poolMap = Object.fromEntries(mapPool.map((pair) => parseKeyValue("--map-pool", pair)));
-  const networkMap = Object.fromEntries(mapNetwork.map((pair) => parseKeyValue("--map-network", pair)));
+  const { as: name, disk: disks, asVolume: volume, pool, node, start, live, force, skipMissing } = options;
+  const [poolMap, networkMap] = [parseKeyValues("--map-pool", options.mapPool), parseKeyValues("--map-network", options.mapNetwork)];
   return { name, disks, volume, pool, node, start, live, force, skipMissing, poolMap, networkMap };
 }
 

@@ -1,18 +1,20 @@
 /** `roost backup test`, `attach` and `detach`. */
-import { parseDurationOption } from "../../../base/text/option-values.ts";
+import { type OptionValues, parseDurationOption } from "../../../base/text/option-values.ts";
 import { BOOT_TIMEOUT_MS } from "../../../model/backup/boot-test.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { isDryRun } from "../../io.ts";
 
-interface TestOptions {
-  pattern?: string;
-  bootTimeout?: string;
-  pool?: string;
-  node?: string;
-  wait?: boolean;
-}
+const TEST_OPTIONS = [
+  ["--pattern <text>", "Wait for this text on the serial console instead"],
+  ["--boot-timeout <duration>", "How long the guest may take to boot (default: 10m)"],
+  ["--pool <pool>", "Keep what the copy writes in this pool"],
+  ["--node <node>", "Run the copy on this node"],
+  WAIT,
+] as const;
+
+type TestOptions = OptionValues<typeof TEST_OPTIONS>;
 
 export function addTestAndAttach(backup: RoostCommand): void {
   backup
@@ -21,11 +23,7 @@ export function addTestAndAttach(backup: RoostCommand): void {
     .description(
       "Boot a temporary copy of a backup without a network, and record whether its guest agent responds or it shows a login prompt. A VM's name stands for its newest backup.",
     )
-    .option("--pattern <text>", "Wait for this text on the serial console instead")
-    .option("--boot-timeout <duration>", "How long the guest may take to boot (default: 10m)")
-    .option("--pool <pool>", "Keep what the copy writes in this pool")
-    .option("--node <node>", "Run the copy on this node")
-    .option(...WAIT)
+    .addOptions(TEST_OPTIONS)
     .sessionAction(test);
 
   backup
@@ -65,13 +63,7 @@ async function test(session: Session, names: string[], { pattern = "", bootTimeo
   const responses: object[] = [];
   try {
     await forEachItem(io, names, async (name) => {
-      const response = await call("BackupService", "TestBackup", {
-        backup: name,
-        pattern,
-        bootTimeoutMs,
-        pool,
-        node,
-      });
+      const response = await call("BackupService", "TestBackup", { backup: name, pattern, bootTimeoutMs, pool, node });
       const { task, backupId } = response;
       responses.push(session.json("TestBackupResponse")(response));
       if (wait) await followTask({ ...session, waitMs: session.waitMs + bootTimeoutMs }, { id: task, name });

@@ -8,7 +8,7 @@ import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { colorize, isDryRun } from "../../io.ts";
+import { isDryRun, printNote } from "../../io.ts";
 import { type Column, formatColumns } from "../../output/format.ts";
 
 interface DiskOptions {
@@ -58,7 +58,7 @@ export function addDiskCommands(disk: RoostCommand): void {
       const { disks, problems } = await call("StorageService", "ListHostDisks", { node: node ?? "" });
       const columns = [...COLUMNS, { header: "STABLE PATH", cell: ({ stablePath }: HostDisk__Output) => stablePath, wide: true }];
       await printList("HostDisk", available ? disks.filter(({ state }) => state === "available") : disks, columns);
-      for (const problem of problems) io.err(`${colorize(io, "yellow", "warning:", "err")} ${problem.node}: ${problem.message}\n`);
+      for (const problem of problems) printNote(io, "warning", `${problem.node}: ${problem.message}`);
     });
 
   addDiskOptions(disk.command("add [node] [device...]"))
@@ -135,9 +135,7 @@ function printPlan({ io, isStructured }: Session, { disks, skipped, problems }: 
   if (!isStructured && disks.length > 0) io.out(`Disks to use:\n${formatColumns(disks, COLUMNS)}\n`);
   if (!isStructured && skipped.length > 0) io.out(`Not used:\n${formatColumns(skipped, COLUMNS)}\n`);
   for (const { node, message, hint, blocking } of problems) {
-    const label = blocking ? colorize(io, "red", "error:", "err") : colorize(io, "yellow", "warning:", "err");
-    io.err(
-      `${label} ${node === "" ? "" : `${node}: `}${message}\n${hint === "" ? "" : `${colorize(io, "cyan", "hint:", "err")} ${hint}\n`}`,
-    );
+    printNote(io, blocking ? "error" : "warning", node === "" ? message : `${node}: ${message}`);
+    if (hint !== "") printNote(io, "hint", hint);
   }
 }

@@ -51,14 +51,8 @@ export function addDiskRemovalCommands(disk: RoostCommand): void {
         ...(device === "" ? [] : [`${device} will be formatted${wipe ? ", and any data on it will be lost" : ""}.`]),
       ];
       await confirm(io, effects, "Replace the disk?", yes);
-      const request = { node, disk: old, device, wipe };
-      await report(
-        session,
-        node,
-        await session.call("StorageService", "ReplaceStorageDisk", request),
-        wait,
-        wait ? "replaced" : "replacing",
-      );
+      const response = await session.call("StorageService", "ReplaceStorageDisk", { node, disk: old, device, wipe });
+      await report(session, node, response, wait, wait ? "replaced" : "replacing");
     });
 }
 

@@ -1,6 +1,5 @@
 /** roost alert, and the receiver commands beyond the standard ones. */
 import { invalid } from "../../../base/errors.ts";
-import { parseDuration } from "../../../base/units.ts";
 import type { Alert__Output } from "../../../gen/roost/v1/alert.ts";
 import type { RoostCommand } from "../../command.ts";
 import { type Io, colorize } from "../../io.ts";
@@ -8,6 +7,7 @@ import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import { showRows } from "../../show-rows.ts";
+import { parseDurationOption } from "../../../base/text/option-values.ts";
 
 function alertColumns(io: Io): Column<Alert__Output>[] {
   return [
@@ -20,12 +20,6 @@ function alertColumns(io: Io): Column<Alert__Output>[] {
     { header: "NOTIFIED", cell: ({ notified }) => notified.join(",") },
     { header: "ID", cell: ({ id }) => id, wide: true },
   ];
-}
-
-function parseDurationFlag(flag: string, text: string): number {
-  const parsed = parseDuration(text);
-  if (!parsed.ok) throw invalid(flag, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
-  return parsed.value;
 }
 
 export function addAlertCommands(program: RoostCommand, io: Io): void {
@@ -71,11 +65,7 @@ export function addReceiverVerbs(group: RoostCommand, io: Io): void {
   const pause = async ({ call }: Session, names: string[], pauseMs: number): Promise<void> =>
     await forEachItem(io, names, async (name) => {
       const { receiver } = await call("AlertService", "PauseReceiver", { name, pauseMs });
-      io.out(
-        pauseMs === 0
-          ? `${name}: notifications resumed\n`
-          : `${name}: notifications paused until ${formatTime(receiver?.pausedUntilMs ?? 0)}\n`,
-      );
+      io.out(`${name}: notifications ${pauseMs === 0 ? "resumed" : `paused until ${formatTime(receiver?.pausedUntilMs ?? 0)}`}\n`);
     });
   group
     .command("pause <receiver...>")
@@ -83,7 +73,7 @@ export function addReceiverVerbs(group: RoostCommand, io: Io): void {
     .description("Pause notifications. When the pause ends, the receiver is notified of any alerts that are still active.")
     .requiredOption("--for <duration>", "How long to pause, such as 2h")
     .sessionAction((session, names: string[], options: { for: string }) => {
-      const pauseMs = parseDurationFlag("--for", options.for);
+      const pauseMs = parseDurationOption("--for", options.for);
       if (pauseMs === 0) throw invalid("--for", "must be greater than 0", "to resume notifications, run `roost receiver resume`");
       return pause(session, names, pauseMs);
     });

@@ -1,13 +1,13 @@
 /** roost cluster, token, settings. */
-import { invalid, notFound } from "../../../base/errors.ts";
-import { parseDurationOption } from "../../../base/text/option-values.ts";
+import { notFound } from "../../../base/errors.ts";
+import { parseDurationOption, parseIntOption } from "../../../base/text/option-values.ts";
 import { formatCount, formatList } from "../../../base/text/words.ts";
 import { formatExpiry, formatBytes, formatDuration, formatSetting } from "../../../base/units.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
 import type { Setting__Output, Token__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { RoostCommand } from "../../command.ts";
-import { colorize, type Io } from "../../io.ts";
+import { colorize, type Io, printNote, printWarnings } from "../../io.ts";
 import type { Handlers } from "../../handlers.ts";
 import { addStateCommands } from "./state.ts";
 import { findAll, forEachRow, type Session } from "../../client/session.ts";
@@ -106,16 +106,8 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     .addHelpText("after", "\nExamples:\n  roost token create\n  roost token create --uses 3 --ttl 1d --zone east\n")
     .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
       const ttlMs = parseDurationOption("--ttl", options.ttl);
-      const uses = options.uses === undefined ? 0 : Number(options.uses);
-      // The API treats 0 as "use the default", so reject an explicit 0 here.
-      if (options.uses !== undefined && !(Number.isSafeInteger(uses) && uses > 0))
-        throw invalid("--uses", `expected a positive integer, not ${JSON.stringify(options.uses)}`);
-      const answer = await session.call("ClusterService", "CreateToken", {
-        ttlMs,
-        uses,
-        zone: options.zone ?? "",
-        ...(options.voter === undefined ? {} : { voter: options.voter }),
-      });
+      const uses = options.uses === undefined ? 0 : parseIntOption("--uses", options.uses, 1);
+      const answer = await session.call("ClusterService", "CreateToken", { ttlMs, uses, zone: options.zone, voter: options.voter });
       if (session.isStructured) return session.print(session.json("CreateTokenResponse")(answer));
       // Notes go to stderr, so that $(roost token create) captures only the token.
       const info = answer.info;
@@ -129,9 +121,9 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
             "The cluster has enough voters, so a node that joins with this token will not vote. To let it vote, create a token with `--voter`.\n",
           );
       }
-      for (const warning of answer.warnings) io.err(`warning: ${warning}\n`);
+      printWarnings(io, answer.warnings);
       if (io.isWorldReadable(null))
-        io.err("warning: the output file is world-readable, so other users on this machine can join the cluster with this token\n");
+        printNote(io, "warning", "the output file is world-readable, so other users on this machine can join the cluster with this token");
       io.out(`${answer.token}\n`);
     });
   token
@@ -248,8 +240,7 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
         ? formatSetting(key, setting?.value ?? "")
         : `${setting?.vdcs[wish.vdc] ?? `${setting?.value ?? ""} (inherited from the cluster)`} in vdc ${wish.vdc}`;
     io.out(`${key}: ${now}\n`);
-    if (setting !== null && setting.ignoredReason !== "")
-      io.err(`${colorize(io, "yellow", "warning:", "err")} this setting has no effect: ${setting.ignoredReason}\n`);
+    if (setting !== null && setting.ignoredReason !== "") printNote(io, "warning", `this setting has no effect: ${setting.ignoredReason}`);
   };
   settings
     .command("set <key> <value>")
@@ -295,15 +286,8 @@ export function addSettingsCommands(program: RoostCommand, io: Io): void {
     .sessionAction(async (session, key: string) => {
       const rows = await all(session);
       const row = rows.find((setting) => setting.key === key);
-      if (row === undefined)
-        throw notFound(
-          "setting",
-          key,
-          `list settings with \`roost settings list\`${didYouMean(
-            key,
-            rows.map((setting) => setting.key),
-          )}`,
-        );
+      const keys = rows.map((setting) => setting.key);
+      if (row === undefined) throw notFound("setting", key, `list settings with \`roost settings list\`${didYouMean(key, keys)}`);
       if (session.isStructured) return session.print(session.json("Setting")(row));
       io.out(
         `${row.description}\n\n${formatFields([

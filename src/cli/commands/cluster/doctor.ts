@@ -7,7 +7,7 @@ import { resolveTarget } from "../../client/context.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { colorize, type Io } from "../../io.ts";
+import { colorize, type Io, printNote } from "../../io.ts";
 import { printValue } from "../../output/format.ts";
 import { type GlobalOptions, type Session, withSession } from "../../client/session.ts";
 
@@ -41,7 +41,7 @@ export function addDoctorCommand(program: RoostCommand, io: Io, handlers: Handle
           await session.print(session.json("DiagnoseResponse")(answer));
         } else {
           for (const finding of findings) io.out(formatFinding(io, finding));
-          for (const { message, hint } of answer.hints) io.err(`${colorize(io, "cyan", "hint:", "err")} ${message}; ${hint}\n`);
+          for (const { message, hint } of answer.hints) printNote(io, "hint", `${message}; ${hint}`);
           for (const { node, reason } of unreachableNodes)
             io.err(`${colorize(io, "yellow", "could not inspect", "err")} ${node}: ${reason}\n`);
           io.out(`${formatFound(findings.length)}; checked ${checkedNodes.length === 0 ? "no nodes" : checkedNodes.join(", ")}

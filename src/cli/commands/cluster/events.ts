@@ -8,8 +8,9 @@ import { connectWithFailover } from "../../client/context.ts";
 import { sanitizingClient } from "../../client/sanitizing-client.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { printLine, printValue } from "../../output/format.ts";
+import { printLine } from "../../output/format.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
+import { parseIntOption } from "../../../base/text/option-values.ts";
 
 const RETRY_MS = 500;
 /** How long to keep reconnecting: another node may take over, or this one may regain quorum. */
@@ -48,19 +49,14 @@ export function addEventCommands(program: RoostCommand, io: Io): void {
           if (subscription !== "" && ack)
             await client.call("SubscriptionService", "AcknowledgeEvents", { subscription, revision }, session.limits);
         };
-        const reader = { fromRevision: parseRevision("--from", from), subscription, onEvent: tell, onPrinted: printed };
+        const reader = { fromRevision: parseIntOption("--from", from, 0), subscription, onEvent: tell, onPrinted: printed };
         let upTo = 0;
         if (options.follow === true) await followEvents(session, command.optsWithGlobals<GlobalOptions>(), reader);
         else upTo = await readEvents(session, reader);
-        if (structured && !isLines) await printValue(io, session.format === "yaml" ? "yaml" : "json", rows);
+        if (structured && !isLines) await session.print(rows);
         if (upTo > 0) await printed(session.client, upTo);
       },
     );
-}
-
-function parseRevision(field: string, text: string): number {
-  if (!/^\d{1,15}$/.test(text)) throw invalid(field, `expected a revision number, not ${JSON.stringify(text)}`);
-  return Number(text);
 }
 
 interface Reader {
@@ -142,6 +138,6 @@ export function addSubscriptionVerbs(group: RoostCommand): void {
     .summary("Acknowledge events up to a revision")
     .description("Acknowledge all events up to this revision. Read later events with `roost events --subscription NAME`.")
     .sessionAction(async ({ call }, subscription: string, text: string) => {
-      await call("SubscriptionService", "AcknowledgeEvents", { subscription, revision: parseRevision("revision", text) });
+      await call("SubscriptionService", "AcknowledgeEvents", { subscription, revision: parseIntOption("revision", text, 0) });
     });
 }

@@ -6,6 +6,7 @@ import type { CaRotation__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Session } from "../../client/session.ts";
+import { printChanges } from "../../io.ts";
 
 const POLL_MS = 500;
 
@@ -87,12 +88,10 @@ async function follow(
 ): Promise<CaRotation__Output | null> {
   io.dryRun?.()?.skip("wait for the nodes to get new certificates");
   const endMs = io.nowMs() + waitMs;
-  let lastPrinted = "";
+  const report = printChanges(io);
   for (let change = first; ;) {
     if (change === null || holds(change) || io.signal.aborted || io.nowMs() > endMs) return change;
-    const text = `the CA is ${formatCaRotation(change)}`;
-    if (text !== lastPrinted) io.err(`${text}\n`);
-    lastPrinted = text;
+    report(`the CA is ${formatCaRotation(change)}`);
     await sleep(POLL_MS);
     change = (await call("ClusterService", "GetCluster", {})).caRotation;
   }

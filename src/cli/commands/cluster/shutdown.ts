@@ -5,7 +5,7 @@ import { formatCount, formatList } from "../../../base/text/words.ts";
 import type { ClusterShutdown__Output } from "../../../gen/roost/v1/cluster.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printChanges } from "../../io.ts";
 import type { Session } from "../../client/session.ts";
 import { sleep } from "../../../base/async/timeout.ts";
 import { WAIT } from "../../client/follow-task.ts";
@@ -90,12 +90,10 @@ export function formatShutdown(shutdown: ClusterShutdown__Output | null): string
 
 /** The serving agent stops too, so losing the connection means that the shutdown is complete. */
 async function waitForShutdown({ io, call }: Session, first: ClusterShutdown__Output | null): Promise<void> {
-  let lastPrinted = "";
+  const report = printChanges(io);
   for (let shutdown = first; shutdown !== null && !io.signal.aborted;) {
-    const text = formatShutdown(shutdown);
     if (shutdown.phase === "off") break;
-    if (text !== lastPrinted) io.err(`${text}\n`);
-    lastPrinted = text;
+    report(formatShutdown(shutdown));
     await sleep(POLL_MS, io.signal);
     if (io.signal.aborted) break;
     try {

@@ -1,7 +1,6 @@
 /** roost state backup and restore; roost cluster verify, recover and rejoin. */
 import { Option } from "commander";
 import { CONFIG_RULES, type ConfigKey } from "../../../model/node/config.ts";
-import { invalid } from "../../../base/errors.ts";
 import { STATE_BACKUP_MAGIC, FrameReader } from "../../../base/files/framed-file.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { formatCount } from "../../../base/text/words.ts";
@@ -9,9 +8,11 @@ import type { RecoverReport, RejoinReport, RestoreReport } from "../../../model/
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
-import { type Io, colorize } from "../../io.ts";
+import { colorize, type Io, printNote } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { formatFields, formatTable, printValue } from "../../output/format.ts";
+import { pick } from "../../../base/pick.ts";
+import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
 
 /** Allows for a large state over a slow link. */
 const BACKUP_TIMEOUT_MS = 600_000;
@@ -58,7 +59,11 @@ function addVerify(cluster: RoostCommand, io: Io): void {
           `\n${formatCount(rows, "row")} in ${formatCount(answer.tables.length, "table")} at revision ${answer.revision}: ${differs ? colorize(io, "red", "the nodes differ") : "identical on all nodes that responded"}\n`,
         );
         if (differs)
-          io.err("hint: remove each node that differs and add it back with `roost join`; keep its data directory for a bug report\n");
+          printNote(
+            io,
+            "hint",
+            "remove each node that differs and add it back with `roost join`; keep its data directory for a bug report",
+          );
       }
       if (differs) throw new Exit(EXIT.failed);
     });
@@ -105,6 +110,8 @@ function addStateBackup(state: RoostCommand, io: Io): void {
     });
 }
 
+type RestoreOptions = Partial<Record<ConfigKey | "as" | "recoveryKeyFile" | "off" | "generation", string>> & { yes?: boolean };
+
 function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
   const restore = state
     .command("restore <file>")
@@ -119,34 +126,18 @@ function addRestore(state: RoostCommand, io: Io, handlers: Handlers): void {
     )
     .option("-y, --yes", "Apply the changes instead of previewing them");
   for (const key of NODE_OPTION_KEYS) restore.addOption(new Option(CONFIG_RULES[key].flag, CONFIG_RULES[key].about));
-  restore.action(async (file: string, options: Record<string, unknown>, command: RoostCommand) => {
-    const flags: Partial<Record<ConfigKey, string>> = {};
-    for (const key of NODE_OPTION_KEYS) {
-      const value = options[key];
-      if (typeof value === "string") flags[key] = value;
-    }
-    const generation = options["generation"] === undefined ? null : Number(options["generation"]);
-    if (generation !== null && !(Number.isSafeInteger(generation) && generation > 1))
-      throw invalid("--generation", "expected an integer greater than the backup's generation");
-    const as = options["as"];
-    const answer = await handlers.restore({
-      file,
-      flags,
-      as: typeof as === "string" ? as : null,
-      off: splitNames(options["off"]),
-      recoveryKeyFile: optionalPath(options["recoveryKeyFile"]),
-      generation,
-      yes: options["yes"] === true,
-    });
+  restore.action(async (file: string, options: RestoreOptions, command: RoostCommand) => {
+    const { as = null, recoveryKeyFile = null, yes = false } = options;
+    const generation = options.generation === undefined ? null : parseIntOption("--generation", options.generation, 2);
+    const flags = pick(options, NODE_OPTION_KEYS);
+    const answer = await handlers.restore({ file, flags, as, off: splitList(options.off), recoveryKeyFile, generation, yes });
     await printResult(io, command, answer, formatRestore(answer));
   });
 }
 
 const RECOVERY_KEY = "Read the recovery key from this file, or - for standard input (needed if this host cannot decrypt the secrets)";
 
-function optionalPath(option: unknown): string | null {
-  return typeof option === "string" ? option : null;
-}
+type RecoverOptions = Pick<RestoreOptions, "data" | "off" | "recoveryKeyFile" | "yes"> & { acceptLoss?: boolean };
 
 function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
   cluster
@@ -160,22 +151,11 @@ function addRecover(cluster: RoostCommand, io: Io, handlers: Handlers): void {
     .option("--accept-loss", "Continue even if another surviving node has newer data, or this node cannot decrypt the secrets")
     .option("--recovery-key-file <file>", RECOVERY_KEY)
     .option("-y, --yes", "Apply the changes instead of previewing them")
-    .action(
-      async (
-        options: { data?: string; off?: string; yes?: boolean; acceptLoss?: boolean; recoveryKeyFile?: string },
-        command: RoostCommand,
-      ) => {
-        const { yes = false, acceptLoss = false } = options;
-        const answer = await handlers.recover({
-          dataDir: dataDir(io, options.data),
-          off: splitNames(options.off),
-          yes,
-          acceptLoss,
-          recoveryKeyFile: optionalPath(options.recoveryKeyFile),
-        });
-        await printResult(io, command, answer, formatRecover(answer));
-      },
-    );
+    .action(async (options: RecoverOptions, command: RoostCommand) => {
+      const { data, off, yes = false, acceptLoss = false, recoveryKeyFile = null } = options;
+      const answer = await handlers.recover({ dataDir: dataDir(io, data), off: splitList(off), yes, acceptLoss, recoveryKeyFile });
+      await printResult(io, command, answer, formatRecover(answer));
+    });
 }
 
 function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
@@ -197,10 +177,6 @@ function addRejoin(cluster: RoostCommand, io: Io, handlers: Handlers): void {
 
 function dataDir(io: Io, flag: string | undefined): string {
   return flag ?? io.env["ROOST_DATA"] ?? CONFIG_RULES.data.initial;
-}
-
-function splitNames(text: unknown): string[] {
-  return typeof text === "string" && text !== "" ? text.split(",").map((name) => name.trim()) : [];
 }
 
 async function printResult(io: Io, command: RoostCommand, answer: object, text: string): Promise<void> {

@@ -56,8 +56,7 @@ Examples:
 
 async function printStatus(session: Session): Promise<void> {
   const status = await session.call("StatusService", "GetStatus", { consistency: session.consistency });
-  if (session.isStructured) await session.print(session.json("GetStatusResponse")(status));
-  else session.io.out(formatStatus(session.io, status));
+  await session.printResult("GetStatusResponse", status, formatStatus(session.io, status));
   if (!status.hasQuorum) throw new Exit(EXIT.unavailable);
   if (status.health === "error") throw new Exit(EXIT.failed);
 }

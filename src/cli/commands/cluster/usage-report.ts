@@ -4,7 +4,7 @@ import type { UsageReportRow__Output } from "../../../gen/roost/v1/pricing.ts";
 import { formatUsageCsv, HOUR_COLUMNS, HOUR_KEYS, listOwnerKeys, OWNER_COLUMNS } from "../../../model/pricing/format.ts";
 import { formatCost } from "../../../model/pricing/money.ts";
 import type { RoostCommand } from "../../command.ts";
-import { type Column, formatColumns, isHumanFormat, printValue } from "../../output/format.ts";
+import { type Column, formatColumns } from "../../output/format.ts";
 
 interface ReportOptions {
   by: string;
@@ -28,10 +28,10 @@ export function addUsageCommands(program: RoostCommand): void {
     .option("--vdc <name>", "Show only this vdc")
     .option("--csv", "Print CSV")
     .sessionAction(async (session, { by, month = "", from = month, to = month, vdc = "", csv }: ReportOptions) => {
-      const { io, format, consistency } = session;
+      const { io, consistency } = session;
       const report = await session.call("PricingService", "GetUsageReport", { consistency, by, from, to, vdc });
       if (csv === true) return io.out(formatUsageCsv(report));
-      if (!isHumanFormat(format)) return await printValue(io, format, session.json("GetUsageReportResponse")(report));
+      if (session.isStructured) return await session.print(session.json("GetUsageReportResponse")(report));
       const period = report.from === report.to ? `in ${report.to}` : `from ${report.from} to ${report.to}`;
       if (report.rows.length === 0) return io.err(`No usage was recorded ${period}.\n`);
       const columns: Column<UsageReportRow__Output>[] = [

@@ -1,8 +1,8 @@
 /** roost node fence and roost node fencing. */
 import { invalid, notFound, RoostError } from "../../../base/errors.ts";
-import { parseDurationOption } from "../../../base/text/option-values.ts";
+import { parseDurationOption, parseIntOption, parseKeyValues } from "../../../base/text/option-values.ts";
 import { formatDurationExact } from "../../../base/units.ts";
-import type { NodeFencing__Output, TestedFenceDevice__Output, WatchNodeResponse__Output } from "../../../gen/roost/v1/node.ts";
+import type { NodeFencing__Output, TestedFenceDevice__Output } from "../../../gen/roost/v1/node.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { colorize, type Io } from "../../io.ts";
@@ -11,41 +11,29 @@ import { type Column, formatColumns, printList } from "../../output/format.ts";
 import { type Session, showEach } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
 import { confirm, YES } from "../../input/confirm.ts";
+import { readInput } from "../../input/definition-file.ts";
 
 interface SetOptions {
   agent: string;
   option?: string[];
   secretFile?: string;
   device?: string;
-  level?: string;
+  level: string;
   timeLimit?: string;
   unchecked?: boolean;
 }
 
 /** Reads `k=v` pairs; `k=@FILE` reads the value from a file. */
-async function readPairs(io: Io, texts: readonly string[]): Promise<Record<string, string>> {
-  const found: Record<string, string> = {};
-  for (const text of texts) {
-    const at = text.indexOf("=");
-    if (at < 1) throw invalid("--option", `expected key=value or key=@FILE, not ${JSON.stringify(text)}`);
-    const value = text.slice(at + 1);
-    found[text.slice(0, at)] = value.startsWith("@") ? await readText(io, value.slice(1)) : value;
-  }
-  return found;
-}
-
-async function readText(io: Io, path: string): Promise<string> {
-  try {
-    return path === "-" ? await io.readStdin() : await io.readFile(path);
-  } catch (error) {
-    throw new RoostError({ kind: "not-found", what: "file", name: path }, undefined, { cause: error });
-  }
+async function readPairs(io: Io, texts?: readonly string[]): Promise<Record<string, string>> {
+  const pairs = parseKeyValues("--option", texts);
+  for (const [key, value] of Object.entries(pairs)) if (value.startsWith("@")) pairs[key] = (await readInput({ io }, value.slice(1))).text;
+  return pairs;
 }
 
 /** Reads `key=value` lines, skipping blank lines and comments. Errors never quote a line, because it may hold a secret. */
 async function readSecrets(io: Io, path: string): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
-  for (const [i, line] of (await readText(io, path)).split(/\r?\n/).entries()) {
+  for (const [i, line] of (await readInput({ io }, path)).text.split(/\r?\n/).entries()) {
     if (line.trim() === "" || line.startsWith("#")) continue;
     const at = line.indexOf("=");
     if (at < 1) throw invalid("--secret-file", `line ${i + 1} of ${path} is not in key=value format, such as password=…`);
@@ -110,9 +98,7 @@ async function followAttempt(session: Session, node: string, attempt: number): P
     io.err(`${colorize(io, "dim", `+${((io.nowMs() - startMs) / 1000).toFixed(1)}s`, "err")} ${node}: ${text}\n`);
   let lastPrinted = 0;
   let executor = "";
-  const open = (limits: { signal: AbortSignal; timeoutMs: number }): AsyncIterable<WatchNodeResponse__Output> =>
-    session.client.watch("NodeService", "WatchNode", { node }, limits);
-  for await (const { fencing } of watchWithRetry(session, startMs + session.waitMs, open)) {
+  for await (const { fencing } of watchWithRetry(session, startMs + session.waitMs, "NodeService", "WatchNode", { node })) {
     const now = fencing?.attempt ?? null;
     if (now === null || now.id !== attempt) {
       io.err(`${node}: a new fencing attempt has started, or the node's fence devices were deleted\n`);
@@ -158,8 +144,7 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
       const { node: row } = await session.call("NodeService", "GetNode", { node: nodeName, consistency: session.consistency });
       if (request.confirmed && row?.state !== "fenced")
         io.err(`${nodeName} is still responding, so it will stop its own VMs. Each one restarts elsewhere as soon as it has stopped.\n`);
-      if (session.isStructured) return session.print(session.json("FenceNodeResponse")({ ...answer, node: row }));
-      io.out(`${nodeName}: ${row?.state ?? ""}\n`);
+      await session.printResult("FenceNodeResponse", { ...answer, node: row }, `${nodeName}: ${row?.state ?? ""}\n`);
     });
 
   const fencing = node.command("fencing").description("Manage the fence devices that power off nodes");
@@ -204,13 +189,11 @@ export function addFencingCommands(node: RoostCommand, io: Io): void {
     )
     .sessionAction(async (session, name: string, options: SetOptions) => {
       const timeoutMs = parseDurationOption("--time-limit", options.timeLimit);
-      const level = Number(options.level);
-      if (!Number.isInteger(level)) throw invalid("--level", "expected a positive integer");
       const device = {
-        name: options.device ?? "",
-        level,
+        name: options.device,
+        level: parseIntOption("--level", options.level, 0),
         agent: options.agent,
-        options: await readPairs(io, options.option ?? []),
+        options: await readPairs(io, options.option),
         secrets: options.secretFile === undefined ? {} : await readSecrets(io, options.secretFile),
         timeoutMs,
       };

@@ -9,6 +9,7 @@ import { FieldOption } from "../../flag-names.ts";
 import { type Color, colorize, type Io } from "../../io.ts";
 import { formatFields, formatTable } from "../../output/format.ts";
 import { formatTimeline } from "../../output/failover-timeline.ts";
+import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
 
 const COLORS: Record<string, Color> = { protected: "green", idle: "green", partial: "yellow", unproven: "yellow" };
 const MAX_LISTED = 10;
@@ -38,9 +39,8 @@ function addShow(ha: RoostCommand, io: Io): void {
       "\nExamples:\n  roost ha show\n  roost ha show web\n  roost ha show --tolerate 2\n  roost ha show --disable n3    # check before you disable n3\n",
     )
     .sessionAction(async (session, names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }) => {
-      const nodes = options.tolerate === undefined ? {} : { nodes: parseCount("--tolerate", options.tolerate) };
-      const zones = options.zones === undefined ? {} : { zones: options.zones };
-      const request = { ...nodes, ...zones, disabled: splitList(options.disable), consistency: session.consistency };
+      const nodes = options.tolerate === undefined ? undefined : parseIntOption("--tolerate", options.tolerate, 0, 3);
+      const request = { nodes, zones: options.zones, disabled: splitList(options.disable), consistency: session.consistency };
       const answer = await session.call("HaService", "GetHa", request);
       const shown = answer.failovers.filter(
         (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),
@@ -78,15 +78,6 @@ function addForecast(ha: RoostCommand, io: Io): void {
         isOverview ? formatOverview(forecasts) + formatOutage(networkOutage) : forecasts.map((one) => formatForecast(io, one)).join("\n"),
       );
     });
-}
-
-function splitList(text: string | undefined): string[] {
-  return (text ?? "").split(",").filter((word) => word !== "");
-}
-
-function parseCount(option: string, text: string): number {
-  if (!/^\d$/.test(text)) throw invalid(option, `expected a number from 0 to 3, not ${JSON.stringify(text)}`);
-  return Number(text);
 }
 
 function formatStatus(io: Io, answer: GetHaResponse__Output): string {

@@ -22,8 +22,7 @@ export function addAuditCommands(program: RoostCommand, io: Io): void {
       const fromMs = options.from === undefined ? 0 : parseTime("--from", options.from, io.nowMs());
       const toMs = options.to === undefined ? 0 : parseTime("--to", options.to, io.nowMs());
       const answer = await session.call("AuditService", "AuditRuns", { vms, fromMs, toMs });
-      if (session.isStructured) await session.print(session.json("AuditRunsResponse")(answer));
-      else io.out(formatAudit(io, answer));
+      await session.printResult("AuditRunsResponse", answer, formatAudit(io, answer));
       if (answer.overlaps > 0) throw new Exit(EXIT.failed);
     });
 }

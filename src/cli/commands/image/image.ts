@@ -5,7 +5,7 @@ import { deriveImageName, EXPORT_FORMATS, KNOWN_IMAGES } from "../../../model/im
 import { formatBytes } from "../../../base/units.ts";
 import type { Image__Output } from "../../../gen/roost/v1/image.ts";
 import { addActionCommands } from "../../actions.ts";
-import { getObject, listObjects, showObjects } from "../../client/objects.ts";
+import { addReadCommands, getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { downloadImage, saveDownload } from "../../client/download.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
@@ -15,6 +15,7 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
 import { type UploadResult, uploadFile, uploadStream } from "../../client/upload.ts";
+import type { OptionValues } from "../../../base/text/option-values.ts";
 
 const COLUMNS: Column<Image__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -72,15 +73,17 @@ function withChecksum(uploaded: UploadResult, checksum: string): UploadResult {
   return checksum === "" ? uploaded : { ...uploaded, checksum };
 }
 
-interface ImportOptions {
-  checksum?: string;
-  pool?: string;
-  node?: string;
-  fromVm?: string;
-  fromVolume?: string;
-  forAll?: boolean;
-  wait?: boolean;
-}
+const IMPORT_OPTIONS = [
+  ["--from-vm <vm>", "Create the image from the first disk of a stopped VM"],
+  ["--from-volume <volume>", "Create the image from a volume"],
+  ["--for-all", "With --from-vm or --from-volume, share the image with all vdcs"],
+  ["--checksum <hex>", "Expected SHA-256 or SHA-512 checksum"],
+  ["--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)'],
+  ["--node <node>", "Node that downloads the image or has the file (default: upload the file from this machine)"],
+  WAIT,
+] as const;
+
+type ImportOptions = OptionValues<typeof IMPORT_OPTIONS>;
 
 async function captureImage(session: Session, name: string, source: string | undefined, options: ImportOptions): Promise<void> {
   const { io, call } = session;
@@ -119,17 +122,7 @@ async function exportToFile(session: Session, name: string, path: string | undef
 export function addImageCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const image = program.command("image").description("Import and manage the images that VMs are created from. See `roost docs images`.");
 
-  image
-    .command("list")
-    .alias("ls")
-    .description("List images and the VMs that use them")
-    .sessionAction(async (session) => session.printList("Image", await listObjects(session, "image"), COLUMNS));
-
-  image
-    .command("show <image...>")
-    .alias("info")
-    .description("Show the details of images")
-    .sessionAction((session, names: string[]) => showObjects(session, "image", names, formatImage));
+  addReadCommands(image, "image", COLUMNS, formatImage);
 
   image
     .command("import <name> [source]")
@@ -138,13 +131,7 @@ export function addImageCommands(program: RoostCommand, io: Io, handlers: Handle
     .description(
       `Import an image from an HTTPS URL, a file, standard input (-) or the built-in catalog: ${[...KNOWN_IMAGES.keys()].join(", ")}. Images in vmdk, vhdx, vhd or vdi format are converted, and xz, gz and zst files are unpacked. Plugins can add other URL schemes.`,
     )
-    .option("--from-vm <vm>", "Create the image from the first disk of a stopped VM")
-    .option("--from-volume <volume>", "Create the image from a volume")
-    .option("--for-all", "With --from-vm or --from-volume, share the image with all vdcs")
-    .option("--checksum <hex>", "Expected SHA-256 or SHA-512 checksum")
-    .option("--pool <pool>", 'Pool to store the image in (default: the pool named "default", or the only pool)')
-    .option("--node <node>", "Node that downloads the image or has the file (default: upload the file from this machine)")
-    .option(...WAIT)
+    .addOptions(IMPORT_OPTIONS)
     .addHelpText(
       "after",
       `

@@ -51,11 +51,8 @@ export function addLeaseCommands(program: RoostCommand): void {
     .sessionAction(async (session, network: string | undefined) => {
       const leases = await listLeases(session, network);
       const hasIpv6 = leases.some(({ ip6 }) => ip6 !== "");
-      await session.printList(
-        "Lease",
-        leases,
-        LEASE_COLUMNS.filter(({ header }) => hasIpv6 || header !== "IPV6"),
-      );
+      const columns = LEASE_COLUMNS.filter(({ header }) => hasIpv6 || header !== "IPV6");
+      await session.printList("Lease", leases, columns);
     });
   lease
     .command("show <address...>")

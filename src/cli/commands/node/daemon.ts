@@ -13,19 +13,20 @@ import {
   SAVED_KEYS,
   savedOptionsPath,
 } from "../../../model/node/config.ts";
-import { asRoostError, invalid, notFound, precondition, RoostError } from "../../../base/errors.ts";
+import { asRoostError, notFound, precondition, RoostError } from "../../../base/errors.ts";
 import { formatList } from "../../../base/text/words.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
-import { formatDuration, parseDuration } from "../../../base/units.ts";
+import { formatDuration } from "../../../base/units.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { DaemonOptions, Handlers } from "../../handlers.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { type Io, readOptionalFile } from "../../io.ts";
+import { type Io, printNote, readOptionalFile } from "../../io.ts";
 import { readToken, TOKEN_HELP } from "../../input/secrets.ts";
-import { formatFields, printList, printValue } from "../../output/format.ts";
+import { type Column, formatFields, printList, printValue } from "../../output/format.ts";
 import { type GlobalOptions, withSession } from "../../client/session.ts";
 import { SKIP_STORAGE_WAIT, waitForStorage } from "./storage-wait.ts";
+import { parseDurationOption } from "../../../base/text/option-values.ts";
 
 const SAVED_OPTIONS_HELP = `
 These options are saved in the data directory and reused on later starts:
@@ -118,8 +119,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
     .option("--all", "Also stop the keeper, the process that guards HA VMs (not allowed while HA VMs are running on this node)")
     .option(...SKIP_STORAGE_WAIT)
     .action((options: { data?: string; park?: string | boolean; all?: boolean; force?: boolean }, command: RoostCommand) => {
-      const park = typeof options.park === "string" ? parseDuration(options.park) : null;
-      if (park !== null && !park.ok) throw invalid("--park", `expected ${park.expected}`);
+      const parkMs = typeof options.park === "string" ? parseDurationOption("--park", options.park) : 0;
       const { context, socket, data } = command.optsWithGlobals<GlobalOptions>();
       if (socket === undefined && data === undefined && (context !== undefined || (io.env["ROOST_CONTEXT"] ?? "") !== "")) {
         // Over the network, "this node" would be whichever node responds first.
@@ -129,7 +129,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
       return withSession(io, command, async (session) => {
         const withoutParking = options.park === false;
         if (!withoutParking && options.force !== true) await waitForStorage(session);
-        const request = { parkMs: park?.value ?? 0, withoutParking, all: options.all === true };
+        const request = { parkMs, withoutParking, all: options.all === true };
         const { parkedMs, losesQuorum, haVms } = await session.call("NodeService", "StopAgent", request).catch(async (thrown: unknown) => {
           const { NO_AGENT_HINT } = await import("../../../base/rpc/client.ts");
           const { fault, hint } = asRoostError(thrown);
@@ -140,8 +140,10 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
             : thrown;
         });
         if (losesQuorum)
-          io.err(
-            "warning: the cluster is losing quorum; until a voter returns, the cluster will be read-only, and HA VMs on other nodes will stop when their claims expire\n",
+          printNote(
+            io,
+            "warning",
+            "the cluster is losing quorum; until a voter returns, the cluster will be read-only, and HA VMs on other nodes will stop when their claims expire",
           );
         io.out(
           parkedMs === 0
@@ -175,7 +177,7 @@ export function addDaemonCommands(program: RoostCommand, io: Io, handlers: Handl
 function readNodeFile(io: Io, path: string): Promise<string | null> {
   return readOptionalFile(io, path).catch((error: Error) => {
     if (!isExpected(error.cause, "EACCES")) throw error;
-    io.err(`warning: the values in ${path} are not shown, because you may not read it; run this command as root\n`);
+    printNote(io, "warning", `the values in ${path} are not shown, because you may not read it; run this command as root`);
     return null;
   });
 }
@@ -231,20 +233,15 @@ async function printConfig(io: Io, key: string | undefined, command: RoostComman
   const format = command.outputFormat();
   const [only] = rows;
   if (key === undefined || only === undefined) {
-    return printList(
-      io,
-      format,
-      rows,
-      [
-        { header: "KEY", cell: (row) => fileKey(row.key) },
-        { header: "VALUE", cell: (row) => row.value },
-        { header: "SOURCE", cell: (row) => row.source },
-        { header: "ENVIRONMENT", cell: (row) => row.environment },
-        { header: "FLAG", cell: (row) => row.flag },
-        { header: "DESCRIPTION", cell: (row) => row.about, wide: true },
-      ],
-      (row) => row,
-    );
+    const columns: Column<(typeof rows)[number]>[] = [
+      { header: "KEY", cell: (row) => fileKey(row.key) },
+      { header: "VALUE", cell: (row) => row.value },
+      { header: "SOURCE", cell: (row) => row.source },
+      { header: "ENVIRONMENT", cell: (row) => row.environment },
+      { header: "FLAG", cell: (row) => row.flag },
+      { header: "DESCRIPTION", cell: (row) => row.about, wide: true },
+    ];
+    return printList(io, format, rows, columns, (row) => row);
   }
   if (format === "json" || format === "yaml") return printValue(io, format, only);
   io.out(

@@ -1,14 +1,12 @@
 /** roost node drain and undrain. */
 import { Option } from "commander";
-import { invalid } from "../../../base/errors.ts";
 import { formatCount, formatList } from "../../../base/text/words.ts";
-import { formatDuration, parseDuration } from "../../../base/units.ts";
-import type { DrainNodeResponse__Output, Drain__Output } from "../../../gen/roost/v1/node.ts";
+import { formatDuration } from "../../../base/units.ts";
+import type { Drain__Output, DrainNodeResponse__Output, DrainStep__Output } from "../../../gen/roost/v1/node.ts";
 import { getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { colorize, type Io } from "../../io.ts";
-import { printWarnings } from "../../resource.ts";
+import { printChanges, printNote, printWarnings } from "../../io.ts";
 import { listDrainWarnings } from "../../../model/node/drain-warnings.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
@@ -16,12 +14,14 @@ import { formatNodeState } from "../../../model/node/node.ts";
 import { addNodeBatchCommand, changeNodes, selectNodes } from "./select.ts";
 import type { Selection } from "../vm/select.ts";
 import { formatCopyEstimate } from "../../../model/pool/pool.ts";
+import type { Column } from "../../output/format.ts";
+import { parseDurationOption, parseIntOption } from "../../../base/text/option-values.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
   deadline?: string;
   allowRestart?: boolean;
-  parallel?: string;
+  parallel: string;
   abort?: boolean;
   wait?: boolean;
   watch?: boolean;
@@ -32,7 +32,7 @@ async function undrain(session: Session, names: string[], selection: Selection =
   await changeNodes(session, nodes, (id) => session.call("NodeService", "UndrainNode", { node: id }));
 }
 
-export function addDrainCommands(node: RoostCommand, io: Io): void {
+export function addDrainCommands(node: RoostCommand): void {
   node
     .command("drain <node>")
     .summary("Migrate all VMs off a node for maintenance")
@@ -47,20 +47,20 @@ export function addDrainCommands(node: RoostCommand, io: Io): void {
     .addHelpText("after", "\nExamples:\n  roost node drain n2 --dry-run\n  roost node drain n2 --wait\n  roost node undrain n2\n")
     .sessionAction(async (session, name: string, options: DrainOptions) => {
       if (options.abort === true) return await undrain(session, [name]);
-      const limit = options.deadline === undefined ? null : parseDuration(options.deadline);
-      if (limit?.ok === false) throw invalid("--deadline", `expected a duration such as 10m, not ${JSON.stringify(options.deadline)}`);
-      const parallel = Number(options.parallel);
-      if (!Number.isInteger(parallel) || parallel < 1) throw invalid("--parallel", "expected a positive integer");
-      const { allowRestart = false } = options;
-      const request = { node: name, limitMs: limit?.ok === true ? limit.value : 0, allowRestart, parallel };
+      const limitMs = parseDurationOption("--deadline", options.deadline);
+      const request = {
+        node: name,
+        limitMs,
+        allowRestart: options.allowRestart,
+        parallel: parseIntOption("--parallel", options.parallel, 1),
+      };
       const answer = await session.call("NodeService", "DrainNode", request);
       if (options.dryRun === true) return await printSteps(session, answer);
       const waits = options.wait === true || options.watch === true;
       if (waits) await waitForDrained(session, name);
       const now = waits ? await getObject(session, "node", name) : answer.node;
       if (now === null) return;
-      if (session.isStructured) return await session.print(session.json("Node")(now));
-      io.out(`${now.name}: ${formatNodeState(now.state)}\n`);
+      await session.printResult("Node", now, `${now.name}: ${formatNodeState(now.state)}\n`);
     });
   addNodeBatchCommand(node, "undrain")
     .description("Cancel a drain and return nodes to service")
@@ -74,20 +74,15 @@ export function formatDrain(drain: Drain__Output, nowMs: number): string {
   return [drain.done ? `complete, ${by}` : `${by}${limit}`, ...blocked].join("; ");
 }
 
+const STEP_COLUMNS: Column<DrainStep__Output>[] = [
+  { header: "VM", cell: (step) => step.vm },
+  { header: "ACTION", cell: (step) => step.action },
+  { header: "TO", cell: (step) => step.to },
+  { header: "REASON", cell: ({ reasons, diskBytes }) => (diskBytes > 0 ? `copies ${formatCopyEstimate(diskBytes)}` : reasons.join("; ")) },
+];
+
 async function printSteps(session: Session, { steps, edges }: DrainNodeResponse__Output): Promise<void> {
-  await session.printList(
-    "DrainStep",
-    [...steps],
-    [
-      { header: "VM", cell: (step) => step.vm },
-      { header: "ACTION", cell: (step) => step.action },
-      { header: "TO", cell: (step) => step.to },
-      {
-        header: "REASON",
-        cell: ({ reasons, diskBytes }) => (diskBytes > 0 ? `copies ${formatCopyEstimate(diskBytes)}` : reasons.join("; ")),
-      },
-    ],
-  );
+  await session.printList("DrainStep", steps, STEP_COLUMNS);
   printWarnings(session.io, listDrainWarnings(steps, edges));
 }
 
@@ -95,30 +90,24 @@ async function printSteps(session: Session, { steps, edges }: DrainNodeResponse_
 async function waitForDrained(session: Session, name: string): Promise<void> {
   const { io } = session;
   const deadlineMs = io.nowMs() + session.waitMs;
-  let lastPrinted = "";
-  for await (const { node } of watchWithRetry(session, deadlineMs, (limits) =>
-    session.client.watch("NodeService", "WatchNode", { node: name }, limits),
-  )) {
+  const report = printChanges(io);
+  for await (const { node } of watchWithRetry(session, deadlineMs, "NodeService", "WatchNode", { node: name })) {
     if (node === null) continue;
     if (node.drain === null) {
-      io.err(`${colorize(io, "red", "error:", "err")} the drain of ${name} was cancelled: ${node.stateReason}\n`);
+      printNote(io, "error", `the drain of ${name} was cancelled: ${node.stateReason}`);
       throw new Exit(EXIT.goal);
     }
     if (node.drain.done) return;
     const blocked = node.drain.blocked.map(({ vm, reasons }) => `\n  ${vm} cannot migrate: ${reasons.join("; ")}`).join("");
     const storage = node.storageWait === "" ? "" : `\n  waiting for storage: ${node.storageWait}`;
-    const line = `${name}: ${formatCount(node.vms, "VM")} left${blocked}${storage}`;
-    if (line !== lastPrinted) io.err(`${line}\n`);
-    lastPrinted = line;
+    report(`${name}: ${formatCount(node.vms, "VM")} left${blocked}${storage}`);
     const stay = node.drain.blocked.filter(({ permanent }) => permanent).map(({ vm }) => vm);
     if (stay.length === 0 || stay.length < node.vms) continue;
-    io.err(
-      `${colorize(io, "red", "error:", "err")} the drain cannot finish: the local files of ${formatList(stay)} cannot be copied from ${name}\n`,
-    );
+    printNote(io, "error", `the drain cannot finish: the local files of ${formatList(stay)} cannot be copied from ${name}`);
     const todo = `move the disks as shown above, or run \`roost vm stop ${stay.join(" ")}\`; the drain stays active until you run \`roost node undrain ${name}\``;
-    io.err(`${colorize(io, "cyan", "hint:", "err")} ${todo}\n`);
+    printNote(io, "hint", todo);
     throw new Exit(EXIT.goal);
   }
-  io.err(`${colorize(io, "red", "error:", "err")} timed out waiting for ${name} to drain; the drain continues\n`);
+  printNote(io, "error", `timed out waiting for ${name} to drain; the drain continues`);
   throw new Exit(EXIT.goal);
 }

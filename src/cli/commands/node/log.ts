@@ -1,11 +1,11 @@
 /** roost log: the agent and keeper log of any node. */
-import { invalid } from "../../../base/errors.ts";
 import { sanitize } from "../../../base/text/sanitize.ts";
 import type { RoostCommand } from "../../command.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { printLine } from "../../output/format.ts";
 import type { GlobalOptions } from "../../client/session.ts";
+import { parseIntOption } from "../../../base/text/option-values.ts";
 
 export function addLogCommand(program: RoostCommand, io: Io): void {
   program
@@ -16,16 +16,11 @@ export function addLogCommand(program: RoostCommand, io: Io): void {
     .option("-f, --follow", "Stream new lines until interrupted")
     .addHelpText("after", "\nExample:\n  roost log --node n3 -f\n")
     .sessionAction(async (session, options: { node?: string; lines?: string; follow?: boolean }, command: RoostCommand) => {
-      const lines = Number(options.lines ?? 0);
-      if (!Number.isInteger(lines) || lines < 0) throw invalid("--lines", `expected a number, not ${JSON.stringify(options.lines)}`);
+      const lines = parseIntOption("--lines", options.lines ?? "0", 0);
       const follow = options.follow === true;
       const timeoutMs = follow || command.optsWithGlobals<GlobalOptions>().timeout === undefined ? {} : session.limits;
-      const stream = session.client.watch(
-        "NodeService",
-        "WatchLog",
-        { node: options.node ?? "", lines, follow },
-        { signal: io.signal, ...timeoutMs },
-      );
+      const request = { node: options.node, lines, follow };
+      const stream = session.client.watch("NodeService", "WatchLog", request, { signal: io.signal, ...timeoutMs });
       for await (const { timeMs, level, text } of stream) {
         if (session.format === "json") printLine(io, { timeMs, level, text });
         else

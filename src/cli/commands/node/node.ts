@@ -2,15 +2,15 @@
 import { invalid, RoostError } from "../../../base/errors.ts";
 import { rejectShortPrefix } from "../../../base/ids.ts";
 import { formatBytes, formatDuration, formatExpiry, formatMib } from "../../../base/units.ts";
-import type { Node__Output, PoolStatus__Output } from "../../../gen/roost/v1/node.ts";
+import type { Node__Output, PoolStatus__Output, UpdateNodeRequest } from "../../../gen/roost/v1/node.ts";
 import type { Usage__Output } from "../../../gen/roost/v1/usage.ts";
 import { getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Handlers } from "../../handlers.ts";
-import { type Color, colorize, type Io } from "../../io.ts";
+import { type Color, colorize, type Io, printNote, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { type Column, formatFields, isHumanFormat, printValue } from "../../output/format.ts";
+import { type Column, formatFields } from "../../output/format.ts";
 import { type GlobalOptions, type Session, showEach } from "../../client/session.ts";
 import { fetchUsage, formatUsage } from "../../output/usage.ts";
 import { addDrainCommands, formatDrain } from "./drain.ts";
@@ -162,7 +162,11 @@ async function warnAboutTolerance(session: Session): Promise<void> {
   const { call, consistency, io } = session;
   const { verdict, tolerate, tolerateZones, unsurvivable } = await call("HaService", "GetHa", { consistency });
   if (verdict === "protected" || (tolerate === 0 && !tolerateZones)) return;
-  io.err(`warning: HA is now ${verdict}${unsurvivable[0] === undefined ? "" : `: ${unsurvivable[0].text}`}; see \`roost ha show\`\n`);
+  printNote(
+    io,
+    "warning",
+    `HA is now ${verdict}${unsurvivable[0] === undefined ? "" : `: ${unsurvivable[0].text}`}; see \`roost ha show\``,
+  );
 }
 
 /** `rack=r1` sets a label and `rack-` removes it. */
@@ -224,31 +228,19 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
       await changeNodes(session, nodes, (id) => session.call("NodeService", "EnableNode", { node: id }));
     });
   addDiscover(node);
-  addDrainCommands(node, io);
+  addDrainCommands(node);
   addSetCommands(node);
   addReaddress(node, io, handlers);
   addDelete(node, io);
   addFencingCommands(node, io);
 }
 
-interface NodeEdit {
-  setLabels?: Record<string, string>;
-  removeLabels?: string[];
-  zone?: string;
-  partition?: string;
-  voter?: boolean;
-}
-
 type SetOptions = Selection & { label?: string[]; zone?: string; partition?: string; voter?: boolean; address?: string };
 
-async function editNodes(session: Session, names: string[], edit: NodeEdit, selection: Selection = {}): Promise<void> {
+async function editNodes(session: Session, names: string[], edit: UpdateNodeRequest, selection: Selection = {}): Promise<void> {
   const nodes = await selectNodes(session, names, selection);
-  await changeNodes(
-    session,
-    nodes,
-    (id) => session.call("NodeService", "UpdateNode", { node: id, ...edit }),
-    () => "updated",
-  );
+  const update = (id: string) => session.call("NodeService", "UpdateNode", { ...edit, node: id });
+  await changeNodes(session, nodes, update, () => "updated");
 }
 
 function addSetCommands(node: RoostCommand): void {
@@ -266,12 +258,7 @@ function addSetCommands(node: RoostCommand): void {
       const { label, zone, partition, voter, address } = options;
       if (address !== undefined && (names.length !== 1 || isBySelector(options)))
         throw invalid("--address", "requires exactly one node name");
-      const edit = {
-        ...parseLabelEdits(label ?? []),
-        ...(zone === undefined ? {} : { zone }),
-        ...(partition === undefined ? {} : { partition }),
-        ...(voter === undefined ? {} : { voter }),
-      };
+      const edit = { ...parseLabelEdits(label ?? []), zone, partition, voter };
       const isEdit = label !== undefined || zone !== undefined || partition !== undefined || voter !== undefined;
       if (address === undefined || isEdit) await editNodes(session, names, edit, options);
       if (address !== undefined) await readdressNode(session, command.optsWithGlobals<GlobalOptions>(), names[0] ?? "", address);
@@ -321,9 +308,7 @@ function addDelete(node: RoostCommand, io: Io): void {
 
 async function waitForRemoval(session: Session, { id, name }: Node__Output): Promise<Node__Output> {
   const deadlineMs = session.io.nowMs() + session.waitMs;
-  for await (const { node } of watchWithRetry(session, deadlineMs, (limits) =>
-    session.client.watch("NodeService", "WatchNode", { node: id }, limits),
-  ))
+  for await (const { node } of watchWithRetry(session, deadlineMs, "NodeService", "WatchNode", { node: id }))
     if (node?.state === "removed") return node;
   throw new RoostError(
     { kind: "timeout", what: `removing node ${name}`, afterMs: session.waitMs },
@@ -352,15 +337,14 @@ export function addDiscover(node: RoostCommand): void {
     .description(
       "List a host's hypervisor, unmanaged VMs, devices and storage, each with the command that puts it to use. By default, the node that serves the request.",
     )
-    .sessionAction(async ({ call, io, format, json }, name: string | undefined) => {
+    .sessionAction(async ({ call, io, printResult }, name: string | undefined) => {
       const found = await call("DiscoveryService", "DescribeHost", { node: name ?? "" });
-      for (const problem of found.problems) io.err(`warning: ${problem}\n`);
-      if (!isHumanFormat(format)) return await printValue(io, format, json("DescribeHostResponse")(found));
+      printWarnings(io, found.problems);
       const sections = Object.entries(HOST_RESOURCE_HEADINGS).map(([kind, heading]) => {
         const entries = found.resources.filter((resource) => resource.kind === kind).map(formatResource);
         return entries.length === 0 ? `${heading}: none\n` : `${heading}:\n${entries.join("")}`;
       });
-      io.out([`Node ${found.node}\n`, ...sections].join("\n"));
+      await printResult("DescribeHostResponse", found, [`Node ${found.node}\n`, ...sections].join("\n"));
     });
 }
 

@@ -5,7 +5,7 @@ import { ignore } from "../../../base/failures.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
 import type { Node__Output } from "../../../gen/roost/v1/node.ts";
 import type { Session } from "../../client/session.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printChanges } from "../../io.ts";
 
 export const SKIP_STORAGE_WAIT = ["--force", "Do not wait until the cluster storage can spare the node"] as const;
 
@@ -21,7 +21,7 @@ export async function waitForStorage({ io, limits, waitMs, client: own }: Sessio
     return (await client.call("NodeService", "GetNode", { node: read?.nodeId ?? "", consistency }, limits)).node;
   };
   const endMs = io.nowMs() + waitMs;
-  let lastPrinted = "";
+  const report = printChanges(io);
   // Not a timeout: a node that is only slow would then stop unchecked.
   const first = await fetchNode().catch(ignore(["unavailable", "denied", "not-found", "precondition"], null));
   for (let node = first; node !== null && node.storageWait !== ""; node = await fetchNode()) {
@@ -29,8 +29,7 @@ export async function waitForStorage({ io, limits, waitMs, client: own }: Sessio
       const hint = "check `roost storage show`, wait longer with `--timeout`, or pass `--force`, which may block the I/O of VMs";
       throw precondition("storage-at-risk", `${node.name} cannot stop now: ${node.storageWait}`, hint);
     }
-    if (node.storageWait !== lastPrinted) io.err(`${node.name}: waiting for storage: ${node.storageWait}\n`);
-    lastPrinted = node.storageWait;
+    report(`${node.name}: waiting for storage: ${node.storageWait}`);
     await sleep(POLL_MS);
   }
 }

@@ -14,11 +14,12 @@ import { followTask } from "../../client/follow-task.ts";
 import { fetchHosts, fetchNetworks, fetchVms, findObject, type Termination, terminateVm } from "../../client/opennebula.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
 import { confirm } from "../../input/confirm.ts";
-import { type DefinitionFile, parseTemplateFile } from "../../input/definition-file.ts";
-import { deleteResources, printWarnings, writeResource } from "../../resource.ts";
-import { followStarts, getViolations, locateViolations, readInput } from "../vm/create.ts";
+import { type DefinitionFile, parseTemplateFile, readInput } from "../../input/definition-file.ts";
+import { deleteResources, writeResource } from "../../resource.ts";
+import { followStarts, getViolations, locateViolations } from "../vm/create.ts";
 import { describeVm } from "../vm/select.ts";
 import { showVms } from "../vm/vm.ts";
+import { printWarnings } from "../../io.ts";
 
 interface Options {
   hold?: boolean;
@@ -164,8 +165,7 @@ export async function createNetwork(session: Session, path: string): Promise<voi
   const { name, text } = await readInput(session, path);
   const file = await parseTemplateFile(session, name, text, { kind: "network", read: (fields) => readManifest(kind, fields) });
   const { resource, warnings } = await createFrom(file, name, (input) => writeResource(session, kind, "Create", input), kind);
-  if (session.isStructured) await session.print(session.json("Network")(resource));
-  else session.io.out(`ID: ${toNumericId(resource)}\n`);
+  await session.printResult("Network", resource, `ID: ${toNumericId(resource)}\n`);
   printWarnings(session.io, warnings);
 }
 

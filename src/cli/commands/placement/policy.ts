@@ -6,12 +6,13 @@ import type { ResourceKind } from "../../../model/resource.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { type Io, colorize } from "../../io.ts";
-import { type Column, isHumanFormat, printValue } from "../../output/format.ts";
+import type { Column } from "../../output/format.ts";
 import { getResource, save } from "../../resource.ts";
 import { forEachRow, findAll, type Session } from "../../client/session.ts";
 import { parseManifest } from "../apply.ts";
-import { locateViolations, readInput, getViolations } from "../vm/create.ts";
+import { locateViolations, getViolations } from "../vm/create.ts";
 import { showRows } from "../../show-rows.ts";
+import { readInput } from "../../input/definition-file.ts";
 
 export function addPolicyVerbs(group: RoostCommand, io: Io, kind: ResourceKind): void {
   for (const verb of ["enable", "disable"]) {
@@ -56,8 +57,8 @@ async function lintFile(session: Session, names: string[], path: string, kind: R
   });
 }
 
-async function printReport({ io, format, json }: Session, report: LintPoliciesResponse__Output): Promise<void> {
-  if (!isHumanFormat(format)) return await printValue(io, format, json("LintPoliciesResponse")(report));
+async function printReport({ io, isStructured, print, json }: Session, report: LintPoliciesResponse__Output): Promise<void> {
+  if (isStructured) return await print(json("LintPoliciesResponse")(report));
   const { findings, violations, complete } = report;
   for (const { severity, code, message, policies, vms } of findings) {
     io.out(`${colorize(io, severity === "error" ? "red" : "yellow", `${severity} ${code}`)}: ${message}\n`);
@@ -114,7 +115,7 @@ export function addZoneCommands(program: RoostCommand, io: Io): void {
     .description("Set a zone's role to primary, secondary or none. VMs are scheduled in primary zones until those zones are full.")
     .sessionAction(async (session, name: string, role: string) => {
       const answer = await session.call("PolicyService", "SetZone", { zone: name, role });
-      if (!isHumanFormat(session.format)) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
+      if (session.isStructured) return session.print(answer.zone === null ? null : session.json("Zone")(answer.zone));
       io.out(`${name}: ${answer.zone === null || answer.zone.role === "" ? "no role" : answer.zone.role}\n`);
     });
 }

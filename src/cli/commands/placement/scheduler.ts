@@ -10,16 +10,16 @@ import type {
 } from "../../../gen/roost/v1/scheduler.ts";
 import type { PendingReason__Output } from "../../../gen/roost/v1/vm.ts";
 import type { RoostCommand } from "../../command.ts";
-import { FieldOption } from "../../flag-names.ts";
 import type { Handlers, OfflineResult } from "../../handlers.ts";
 import { colorize, type Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { formatFields, formatTable, printValue } from "../../output/format.ts";
 import { type Session, withSession } from "../../client/session.ts";
-import { parseVmFile } from "../../input/definition-file.ts";
+import { parseVmFile, readInput } from "../../input/definition-file.ts";
 import { addRebalanceLimits, type RebalanceFlags, rebalanceLimits } from "./rebalance.ts";
 import type { RoleExplanation__Output } from "../../../gen/roost/v1/autoscale.ts";
 import { formatDemand } from "../../../model/service/scaling.ts";
+import { type OptionValues, parseIntOption, parseKeyValues } from "../../../base/text/option-values.ts";
 
 export function addSchedulerCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   addExplain(program, io);
@@ -48,7 +48,7 @@ function addExplain(program: RoostCommand, io: Io): void {
       const isForVm = options.whyNot !== undefined || options.revision !== undefined;
       if (options.service === true && isForVm) throw invalid("--service", "cannot be combined with `--why-not` or `--revision`");
       if (options.service === true) return await explainService(session, vm);
-      const revision = parseCount("--revision", options.revision ?? "0");
+      const revision = parseIntOption("--revision", options.revision ?? "0", 0);
       const whyNot = options.whyNot ?? "";
       const request = { vm, revision, whyNot, consistency: session.consistency };
       const answer = await session.call("SchedulerService", "ExplainVm", request).catch(async (thrown: unknown) => {
@@ -56,8 +56,7 @@ function addExplain(program: RoostCommand, io: Io): void {
         await explainService(session, vm).catch((other: unknown) => Promise.reject(isNotFound(other) ? thrown : other));
       });
       if (answer === undefined) return;
-      if (session.isStructured) return session.print(session.json("ExplainVmResponse")(answer));
-      io.out(whyNot === "" ? formatExplanation(io, answer) : formatWhyNot(answer.whyNot));
+      await session.printResult("ExplainVmResponse", answer, whyNot === "" ? formatExplanation(io, answer) : formatWhyNot(answer.whyNot));
     });
 }
 
@@ -90,10 +89,18 @@ Examples:
     .sessionAction(async (session, script: string, options: { file?: string }) => {
       const definitions = options.file === undefined ? [] : await readDefinitions(session, options.file);
       const answer = await session.call("SchedulerService", "WhatIf", { script, definitions, consistency: session.consistency });
-      if (session.isStructured) return session.print(session.json("WhatIfResponse")(answer));
-      io.out(formatWhatIf(io, answer));
+      await session.printResult("WhatIfResponse", answer, formatWhatIf(io, answer));
     });
 }
+
+const REPLAY_OPTIONS = [
+  ["--from <revision>", "First revision (default: the oldest retained)"],
+  ["--to <revision>", "Last revision (default: the latest)"],
+  ["--set <key=value...>", "Override a setting for the replay", "settings"],
+  ["--cluster <file>", "Replay from a plan file; requires --request unless the file was exported with --history"],
+  ["--request <file>", "With --cluster, replay this request file instead of the history"],
+  ["--answer <file>", "With --request, compare against this output of `roost scheduler plan -o json`"],
+] as const;
 
 function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   scheduler
@@ -111,40 +118,22 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   scheduler
     .command("replay")
     .description("Replay recorded decisions and show differences")
-    .option("--from <revision>", "First revision (default: the oldest retained)")
-    .option("--to <revision>", "Last revision (default: the latest)")
-    .addOption(new FieldOption("settings", "--set <key=value...>", "Override a setting for the replay"))
-    .option("--cluster <file>", "Replay from a plan file; requires --request unless the file was exported with --history")
-    .option("--request <file>", "With --cluster, replay this request file instead of the history")
-    .option("--answer <file>", "With --request, compare against this output of `roost scheduler plan -o json`")
+    .addOptions(REPLAY_OPTIONS)
     .addHelpText("after", "\nExamples:\n  roost scheduler replay\n  roost scheduler replay --set scheduler.scoring=consolidate\n")
-    .action(async (options: ReplayFlags, command: RoostCommand) => {
-      const settings = parseSettings(options.set ?? []);
-      const from = parseCount("--from", options.from ?? "0");
-      const to = options.to === undefined ? null : parseCount("--to", options.to);
+    .action(async (options: OptionValues<typeof REPLAY_OPTIONS>, command: RoostCommand) => {
+      const settings = parseKeyValues("--set", options.set);
+      const from = parseIntOption("--from", options.from ?? "0", 0);
+      const to = options.to === undefined ? null : parseIntOption("--to", options.to, 0);
       const { cluster, request = null, answer = null } = options;
       if (cluster !== undefined) {
         if (request !== null && Object.keys(settings).length > 0)
           throw invalid("--set", "cannot be combined with `--request`", "put the settings in the plan file instead");
-        const files = { cluster, request };
-        return printOffline(
-          io,
-          command,
-          await handlers.schedulerReplay(files, { answer, from, to: to ?? Number.MAX_SAFE_INTEGER, settings }),
-        );
+        const replay = { answer, from, to: to ?? Number.MAX_SAFE_INTEGER, settings };
+        return printOffline(io, command, await handlers.schedulerReplay({ cluster, request }, replay));
       }
       if (request !== null || answer !== null) throw invalid(request === null ? "--answer" : "--request", "requires `--cluster`");
       await withSession(io, command, (session) => replayLive(session, { from, to: to ?? 0, settings }));
     });
-}
-
-interface ReplayFlags {
-  from?: string;
-  to?: string;
-  set?: string[];
-  cluster?: string;
-  request?: string;
-  answer?: string;
 }
 
 async function replayLive(session: Session, asked: { from: number; to: number; settings: Record<string, string> }): Promise<void> {
@@ -152,33 +141,28 @@ async function replayLive(session: Session, asked: { from: number; to: number; s
   const request = { fromRevision: asked.from, toRevision: asked.to, settings: asked.settings, consistency: session.consistency };
   const answer = await session.call("SchedulerService", "ReplayPlans", request);
   const { plans, oldestRevision } = answer;
-  const rows = plans.map(({ placedOnReplay, differences, ...plan }) => ({
-    ...plan,
-    placedAgain: placedOnReplay < 0 ? null : placedOnReplay,
-    differences: differences.map(({ vm, before, after, reasons }) => ({ vm, before: before || null, after: after || null, reasons })),
-  }));
   if (session.isStructured) return session.print(session.json("ReplayPlansResponse")(answer));
   io.out(
     formatTable(
       ["REVISION", "TIME", "KIND", "VMS", "PLACED", "REPLAYED", "IDENTICAL", "DIFFERENCES"],
-      rows.map((row) => [
+      plans.map((row) => [
         String(row.revision),
         formatTime(row.atMs),
         row.kind,
         String(row.vms),
         String(row.placed),
-        row.placedAgain === null ? "history expired" : String(row.placedAgain),
+        row.placedOnReplay < 0 ? "history expired" : String(row.placedOnReplay),
         row.identical ? "yes" : "no",
         row.differences.length > 0
-          ? row.differences.map(({ vm, before, after }) => `${vm}: ${before ?? "no node"} → ${after ?? "no node"}`).join(", ")
-          : row.identical || row.placedAgain === null
+          ? row.differences.map(({ vm, before, after }) => `${vm}: ${before || "no node"} → ${after || "no node"}`).join(", ")
+          : row.identical || row.placedOnReplay < 0
             ? ""
             : "same nodes, different scores",
       ]),
       ["VMS", "PLACED"],
     ),
   );
-  if (rows.length === 0) io.err(`No decisions are recorded in this range. The history starts at revision ${oldestRevision}.\n`);
+  if (plans.length === 0) io.err(`No decisions are recorded in this range. The history starts at revision ${oldestRevision}.\n`);
 }
 
 function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
@@ -226,27 +210,11 @@ async function printOffline(io: Io, command: RoostCommand, answer: OfflineResult
 }
 
 async function readDefinitions(session: Session, path: string): Promise<Awaited<ReturnType<typeof parseVmFile>>["definitions"]> {
-  const text = path === "-" ? await session.io.readStdin() : await session.io.readFile(path);
-  const file = await parseVmFile(session, path === "-" ? "stdin" : path, text);
+  const { name, text } = await readInput(session, path);
+  const file = await parseVmFile(session, name, text);
   if (file.faults.length === 0) return file.definitions;
   const violations = file.faults.map(({ index, field, message }) => ({ field: `${file.locate(index, field).text} ${field}`, message }));
   throw new RoostError({ kind: "invalid", violations });
-}
-
-function parseCount(option: string, text: string): number {
-  const value = Number(text);
-  if (!/^\d+$/.test(text) || !Number.isSafeInteger(value)) throw invalid(option, `expected a revision number, not ${JSON.stringify(text)}`);
-  return value;
-}
-
-function parseSettings(pairs: readonly string[]): Record<string, string> {
-  const settings: Record<string, string> = {};
-  for (const pair of pairs) {
-    const equals = pair.indexOf("=");
-    if (equals < 1) throw invalid("--set", `expected KEY=VALUE, not ${JSON.stringify(pair)}`);
-    settings[pair.slice(0, equals)] = pair.slice(equals + 1);
-  }
-  return settings;
 }
 
 function formatScore(score: number | undefined): string {

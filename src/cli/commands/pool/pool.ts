@@ -2,15 +2,14 @@
 import { listPoolProblems } from "../../../model/resources/pool.ts";
 import type { RoostCommand } from "../../command.ts";
 import type { Io } from "../../io.ts";
-import { isHumanFormat, printValue } from "../../output/format.ts";
 
 export function addPoolVerbs(group: RoostCommand, io: Io): void {
   group
     .command("drivers")
     .description("List storage drivers and their settings")
-    .sessionAction(async ({ call, format, json }) => {
+    .sessionAction(async ({ call, isStructured, print, json }) => {
       const { drivers } = await call("PoolService", "ListPoolDrivers", {});
-      if (!isHumanFormat(format)) return printValue(io, format, drivers.map(json("PoolDriver")));
+      if (isStructured) return print(drivers.map(json("PoolDriver")));
       for (const driver of drivers) {
         io.out(`${driver.name}: ${driver.about}\n`);
         for (const { name, about, optional, secret } of driver.settings) {

@@ -13,16 +13,15 @@ import { readServiceFile, writeServiceFile } from "../../../model/service/servic
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { addActionCommands, runOnEach } from "../../actions.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { listObjects, showObjects } from "../../client/objects.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { parseFile } from "../../input/definition-file.ts";
-import { isDryRun } from "../../io.ts";
+import { parseFile, readInput } from "../../input/definition-file.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 import { type Column, formatFields, formatTable, toYaml } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
-import { printWarnings } from "../../resource.ts";
-import { getViolations, locateViolations, readInput } from "../vm/create.ts";
+import { getViolations, locateViolations } from "../vm/create.ts";
+import { addReadCommands } from "../../client/objects.ts";
 
 const FILE = { list: "services", name: "service", hint: "see `roost docs service-file` for an example", read: readServiceFile };
 const SHOWN_SCALINGS = 5;
@@ -146,17 +145,7 @@ export function addServiceCommands(program: RoostCommand): void {
     .option(...WAIT)
     .sessionAction(apply);
 
-  service
-    .command("list")
-    .alias("ls")
-    .description("List services")
-    .sessionAction(async (session) => session.printList("Service", await listObjects(session, "service"), COLUMNS));
-
-  service
-    .command("show <service...>")
-    .alias("info")
-    .description("Show the roles and members of services")
-    .sessionAction((session, names: string[]) => showObjects(session, "service", names, formatService));
+  addReadCommands(service, "service", COLUMNS, formatService);
 
   service
     .command("export <service>")

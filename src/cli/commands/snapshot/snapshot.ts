@@ -9,10 +9,9 @@ import { getObject, listObjects } from "../../client/objects.ts";
 import { findAll, forEachRow, type Session, showEach } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
-import { printWarnings } from "../../resource.ts";
 import { confirmCall } from "../../client/consent.ts";
 import { findVm } from "../vm/select.ts";
 

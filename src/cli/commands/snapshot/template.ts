@@ -5,13 +5,12 @@ import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { addActionCommands } from "../../actions.ts";
 import { saveDownload } from "../../client/download.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { getObject, listObjects, showObjects } from "../../client/objects.ts";
+import { addReadCommands, getObject } from "../../client/objects.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
-import { printWarnings } from "../../resource.ts";
 import { listContentFields } from "./snapshot.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
 
@@ -59,17 +58,7 @@ export function addTemplateCommands(program: RoostCommand): void {
     .command("template")
     .description("Manage templates, which hold the disks and configuration for new VMs. See `roost docs templates`.");
 
-  template
-    .command("list")
-    .alias("ls")
-    .description("List templates")
-    .sessionAction(async (session) => session.printList("Template", await listObjects(session, "template"), COLUMNS));
-
-  template
-    .command("show <template...>")
-    .alias("info")
-    .description("Show the details of templates")
-    .sessionAction((session, names: string[]) => showObjects(session, "template", names, formatTemplate));
+  addReadCommands(template, "template", COLUMNS, formatTemplate);
 
   template
     .command("create <name>")

@@ -5,7 +5,7 @@ import { listNodes } from "../node/select.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
-import { printList, printValue } from "../../output/format.ts";
+import { type Column, printList } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
 import { isResponsive } from "../../../model/node/node.ts";
 
@@ -20,20 +20,15 @@ interface UnmanagedRow {
 
 /** @param node limits the list to this node; empty for all nodes */
 export async function printUnmanaged(session: Session, node: string): Promise<void> {
-  await printList(
-    session.io,
-    session.format,
-    await fetchUnmanaged(session, node),
-    [
-      { header: "NAME", cell: (vm) => vm.name },
-      { header: "STATE", cell: (vm) => (vm.state === "off" ? "stopped" : vm.state) },
-      { header: "NODE", cell: (vm) => vm.node },
-      { header: "CPUS", cell: (vm) => String(vm.cpus), right: true },
-      { header: "MEMORY", cell: (vm) => formatMib(vm.memoryMib), right: true },
-      { header: "ID", cell: (vm) => vm.id, wide: true },
-    ],
-    (vm) => vm,
-  );
+  const columns: Column<UnmanagedRow>[] = [
+    { header: "NAME", cell: (vm) => vm.name },
+    { header: "STATE", cell: (vm) => (vm.state === "off" ? "stopped" : vm.state) },
+    { header: "NODE", cell: (vm) => vm.node },
+    { header: "CPUS", cell: (vm) => String(vm.cpus), right: true },
+    { header: "MEMORY", cell: (vm) => formatMib(vm.memoryMib), right: true },
+    { header: "ID", cell: (vm) => vm.id, wide: true },
+  ];
+  await printList(session.io, session.format, await fetchUnmanaged(session, node), columns, (vm) => vm);
 }
 
 async function fetchUnmanaged(session: Session, only: string): Promise<UnmanagedRow[]> {
@@ -69,7 +64,7 @@ until roost first starts the VM, and then removed.
 `,
     )
     .sessionAction(async (session, domain: string, options: { node?: string; name?: string; dryRun?: boolean; yes?: boolean }) => {
-      const { call, format } = session;
+      const { call } = session;
       const node = options.node ?? (await findDomainNode(session, domain));
       const request = { node, domain, name: options.name ?? "" };
       const planned = await call("VmService", "AdoptVm", { ...request, dryRun: true });
@@ -81,7 +76,7 @@ until roost first starts the VM, and then removed.
       const losses = planned.notes.map((note) => `${name}: ${note}`);
       await confirm(io, losses, `Adopt ${name}?`, options.yes === true);
       const { vm: made } = await call("VmService", "AdoptVm", request);
-      if (made !== null && (format === "json" || format === "yaml")) return await printValue(io, format, session.json("Vm")(made));
+      if (made !== null && session.isStructured) return await session.print(session.json("Vm")(made));
       io.out(`${name}: adopted from ${node}; start it with \`roost vm start ${name}\`\n`);
     });
 }

@@ -2,13 +2,14 @@
 import { Option } from "commander";
 import { SharedIterator } from "../../../base/async/handover.ts";
 import { sleep } from "../../../base/async/timeout.ts";
-import { asRoostError, invalid } from "../../../base/errors.ts";
+import { asRoostError } from "../../../base/errors.ts";
 import { openLocalPort } from "../../client/local-port.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { printError } from "../../exit.ts";
 import type { Io } from "../../io.ts";
 import { getVm } from "./select.ts";
+import { parseIntOption } from "../../../base/text/option-values.ts";
 
 /** Ctrl-], as in telnet and virsh. */
 const ESCAPE_KEY = 0x1d;
@@ -115,12 +116,11 @@ export function addVncCommand(vm: RoostCommand): void {
 
 async function showScreen(session: Session, name: string, wanted: string | undefined): Promise<void> {
   const { io, client } = session;
-  if (wanted !== undefined && !/^[1-9]\d{0,4}$/.test(wanted))
-    throw invalid("--port", `expected a port number such as 5901, not ${JSON.stringify(wanted)}`);
+  const port = wanted === undefined ? 0 : parseIntOption("--port", wanted, 1, 65_535);
   const { id } = await getVm(session, name);
   const target = { vm: id, kind: "vnc" };
   await probeScreen(session, target);
-  const options = { port: Number(wanted ?? 0), signal: io.signal, failed: (error: Error) => void printError(io, error, name) };
+  const options = { port, signal: io.signal, failed: (error: Error) => void printError(io, error, name) };
   const local = await openLocalPort(client, target, options);
   try {
     const hasDesktop = (io.env["DISPLAY"] ?? io.env["WAYLAND_DISPLAY"] ?? "") !== "";

@@ -5,7 +5,7 @@ import { parseDiskSize, readReplicaOptions, REPLICA_OPTIONS, toFloppy } from "..
 import { invalid } from "../../../base/errors.ts";
 import { formatBytesExact } from "../../../base/units.ts";
 import { WINDOWS_PRESET } from "../../../model/vm/hardware.ts";
-import { type OptionValues, parseKeyValue } from "../../../base/text/option-values.ts";
+import { type OptionValues, parseKeyValues } from "../../../base/text/option-values.ts";
 import type { Session } from "../../client/session.ts";
 import { parseCpusOption } from "../../../model/vm/cpu-share.ts";
 import { listVmFields, readVmFieldOptions, toVmFieldOption, type VmFieldOptions } from "../../../model/vm/fields.ts";
@@ -103,7 +103,7 @@ function readFlags(name: string, options: NewVmOptions): { disks: object[]; nics
     ...(firmware === undefined ? {} : { firmware }),
     ...(tpm === undefined ? {} : { tpm }),
     ...(user === undefined ? {} : { context: { user } }),
-    ...(label.length === 0 ? {} : { labels: Object.fromEntries(label.map((text) => parseKeyValue("--label", text))) }),
+    ...(label.length === 0 ? {} : { labels: parseKeyValues("--label", label) }),
     ...(vdc === undefined ? {} : { vdc }),
     ...(options.cloud === undefined ? {} : { clouds: options.cloud }),
     ...((options.maxLoss ?? options.replicaNode) === undefined ? {} : { ha: readReplicaOptions(options) }),

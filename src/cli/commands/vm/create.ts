@@ -2,41 +2,44 @@
 import { readFile, stat } from "node:fs/promises";
 import { Option } from "commander";
 import { type DefinitionInput, readDefinition } from "../../../model/vm/definition-format.ts";
-import { invalid, notFound, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
+import { invalid, RoostError, throwIfInvalid, type Violation } from "../../../base/errors.ts";
 import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import { validateGuestPassword } from "../../../model/vm/cloud-init.ts";
 import { formatMib } from "../../../base/units.ts";
 import type { CreateVmResponse__Output, Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { formatVmStatus, listPlannedWarnings } from "../../output/vm-status.ts";
-import { colorize } from "../../io.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { RoostCommand } from "../../command.ts";
 import { readNewPassword } from "../../input/secrets.ts";
 import { DEFINITION_OPTIONS, definitionFromFlags, overridesFromFlags, type NewVmOptions } from "./create-options.ts";
-import { formatFields, formatTable, printValue } from "../../output/format.ts";
+import { formatFields, formatTable } from "../../output/format.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
-import { type DefinitionFile, type FilePosition, parseVmFile, splitField } from "../../input/definition-file.ts";
-import { parseIntOption } from "../../../base/text/option-values.ts";
+import { type DefinitionFile, type FilePosition, parseVmFile, readInput, splitField } from "../../input/definition-file.ts";
+import { type OptionValues, parseIntOption } from "../../../base/text/option-values.ts";
 import { VM_LIMITS } from "../../../model/vm/vm.ts";
 import { formatEstimate } from "../../../model/pricing/format.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
 import { encodeUserData } from "../../../model/vm/user-data.ts";
 import { findVm } from "./select.ts";
+import { printNote, printWarnings } from "../../io.ts";
 
-export interface CreateOptions extends NewVmOptions {
-  template?: string;
-  fromSnapshot?: string;
+const OPTIONS = [
+  ["--template <template>", "Template to create the VM from; other options override it"],
+  ["--from-snapshot <vm/name>", "Snapshot to create the VM from, as VM/NAME or an ID"],
+  ["--count <n>", "Create this many VMs, named NAME-1, NAME-2 and so on"],
+  ["-f, --file <file>", "YAML, JSON or an OpenNebula template; - reads standard input"],
+  ["--node <node>", "Start on this node; the VM can still migrate or fail over later"],
+  ["--force", "With --node, override `prefer` policies"],
+  ["--stopped", "Create the VM without starting it"],
+  ["--hold", "Keep the VM pending until you run `roost vm start`"],
+  ["--dry-run", "Validate the VM and show where it would run, without creating it"],
+  ["-w, --wait", "Wait until the VM is running, then show how to log in"],
+] as const;
+
+export interface CreateOptions extends NewVmOptions, OptionValues<typeof OPTIONS> {
   /** Set by `roost vm clone`. */
   fromVm?: string;
-  count?: string;
-  file?: string;
-  node?: string;
-  hold?: boolean;
-  stopped?: boolean;
-  dryRun?: boolean;
-  wait?: boolean;
-  force?: boolean;
   sshKey?: string[];
   password?: string | true;
   userData?: string;
@@ -59,16 +62,7 @@ export function addCreateCommand(vm: RoostCommand): void {
     )
     .option("--user-data <file>", "File with user data, such as cloud-config or Ignition; - reads standard input")
     .optionsGroup("Options:")
-    .option("--template <template>", "Template to create the VM from; other options override it")
-    .option("--from-snapshot <vm/name>", "Snapshot to create the VM from, as VM/NAME or an ID")
-    .option("--count <n>", "Create this many VMs, named NAME-1, NAME-2 and so on")
-    .option("-f, --file <file>", "YAML, JSON or an OpenNebula template; - reads standard input")
-    .option("--node <node>", "Start on this node; the VM can still migrate or fail over later")
-    .option("--force", "With --node, override `prefer` policies")
-    .option("--stopped", "Create the VM without starting it")
-    .option("--hold", "Keep the VM pending until you run `roost vm start`")
-    .option("--dry-run", "Validate the VM and show where it would run, without creating it")
-    .option("-w, --wait", "Wait until the VM is running, then show how to log in")
+    .addOptions(OPTIONS)
     .addHelpText(
       "after",
       `
@@ -88,16 +82,9 @@ export async function createVms(session: Session, vmName: string | undefined, op
   const context = await readContextFlags(session, options);
   const explain = (violations: Violation[]): RoostError =>
     vmName === undefined ? locateViolations(file, name, violations, HINT) : mergeFlagViolations(file, violations);
-  const request = {
-    definitions: file.definitions.map((definition) => withContext(definition, context)),
-    node: options.node ?? "",
-    hold: options.hold ?? false,
-    stopped: options.stopped ?? false,
-    force: options.force ?? false,
-    template: options.template ?? "",
-    fromSnapshot: options.fromSnapshot ?? "",
-    fromVm: options.fromVm ?? "",
-  };
+  const { node, hold, stopped, force, template, fromSnapshot, fromVm } = options;
+  const definitions = file.definitions.map((definition) => withContext(definition, context));
+  const request = { definitions, node, hold, stopped, force, template, fromSnapshot, fromVm };
   const create = (dryRun: boolean): ReturnType<typeof client.call<"VmService", "CreateVm">> =>
     call("VmService", "CreateVm", { ...request, dryRun });
 
@@ -113,39 +100,37 @@ export async function createVms(session: Session, vmName: string | undefined, op
     const violations = getViolations(error);
     throw violations === null ? error : explain(violations);
   });
-  const structured = session.format === "json" || session.format === "yaml" ? session.format : null;
   if (options.dryRun === true) {
-    if (structured !== null) return printValue(io, structured, answer.vms.map(session.json("Vm")));
+    if (session.isStructured) return session.print(answer.vms.map(session.json("Vm")));
     io.out(planTable(answer.vms));
     if (answer.cost !== null) io.out(`${formatEstimate(answer.cost)}\n`);
-    const warning = colorize(io, "yellow", "warning:", "err");
     for (const vm of answer.vms) {
       if (vm.pendingReasons.length > 0)
-        io.err(`${warning} ${vm.name} would stay pending: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}\n`);
-      for (const text of listPlannedWarnings(vm)) io.err(`${warning} ${text}\n`);
+        printNote(io, "warning", `${vm.name} would stay pending: ${vm.pendingReasons.map(({ detail }) => detail).join("; ")}`);
+      printWarnings(io, listPlannedWarnings(vm));
     }
-    for (const text of [...answer.warnings, ...answer.skippedChecks]) io.err(`${warning} ${text}\n`);
+    printWarnings(io, [...answer.warnings, ...answer.skippedChecks]);
     io.err(`Dry run: ${formatCount(answer.vms.length, "VM")} would be created.\n`);
     return;
   }
-  for (const text of answer.warnings) io.err(`${colorize(io, "yellow", "warning:", "err")} ${text}\n`);
+  printWarnings(io, answer.warnings);
   const taskOf = new Map(answer.vms.map((vm, i) => [vm.id, answer.tasks[i] ?? ""]));
-  if (structured === null) {
+  if (!session.isStructured) {
     for (const vm of answer.vms) {
       const task = taskOf.get(vm.id) ?? "";
       io.out(`${vm.name}: created (ID ${vm.id}${task === "" ? "" : `, task ${task}`})\n`);
     }
   }
   // A held or stopped VM has no start to wait for.
-  const isCopied = request.fromSnapshot !== "" || request.fromVm !== "";
-  const waits = options.wait === true && (isCopied || (options.hold !== true && options.stopped !== true));
+  const isCopied = Boolean(fromSnapshot || fromVm);
+  const waits = options.wait === true && (isCopied || (hold !== true && stopped !== true));
   let vms = answer.vms;
   try {
     if (waits) await followStarts(session, answer);
   } finally {
     // A clone whose copy has failed is gone.
     if (waits) vms = (await Promise.all(vms.map(({ id }) => findVm(session, id)))).filter((vm) => vm !== null);
-    if (structured !== null) await printValue(io, structured, vms.map(session.json("Vm")));
+    if (session.isStructured) await session.print(vms.map(session.json("Vm")));
     else if (waits) for (const vm of vms) io.out(`${vm.name}: ${formatVmStatus(vm)}\n${formatLoginHelp(vm)}`);
   }
 }
@@ -259,22 +244,6 @@ function withContext(definition: DefinitionInput, flags: ContextFlags): Definiti
   if (Object.keys(flags).length === 0) return definition;
   const sshKeys = [...(definition.context?.sshKeys ?? []), ...(flags.sshKeys ?? [])];
   return { ...definition, context: { ...definition.context, ...flags, sshKeys } };
-}
-
-/** Reads a file, or standard input for `-`. `name` is for messages. */
-export async function readInput(
-  session: Session,
-  path: string,
-  ifMissing = "check the path, or pass `-` to read standard input",
-): Promise<{ name: string; text: string }> {
-  if (path === "-") return { name: "stdin", text: await session.io.readStdin() };
-  try {
-    return { name: path, text: await session.io.readFile(path) };
-  } catch (error) {
-    const code = (error as NodeJS.ErrnoException).code;
-    if (code === "ENOENT") throw notFound("file", path, ifMissing);
-    throw new RoostError({ kind: "internal", reason: `cannot read ${path}: ${code ?? String(error)}` });
-  }
 }
 
 export function getViolations(error: unknown): Violation[] | null {

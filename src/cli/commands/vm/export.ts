@@ -4,10 +4,10 @@ import { invalid, unavailable } from "../../../base/errors.ts";
 import { saveDownload } from "../../client/download.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { TransferProgress } from "../../output/transfer-progress.ts";
-import { colorize } from "../../io.ts";
 import { printValue, toYaml } from "../../output/format.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import { getVm } from "./select.ts";
+import { printNote } from "../../io.ts";
 
 export async function exportOva(session: Session, [name = "", ...others]: string[], path: string): Promise<void> {
   const { io, client } = session;
@@ -15,9 +15,7 @@ export async function exportOva(session: Session, [name = "", ...others]: string
   const { id, definition } = await getVm(session, name);
   for (const { target, source, clone, device } of definition?.disks ?? [])
     if (device !== "disk" || (source !== "" && clone === false))
-      io.err(
-        `${colorize(io, "yellow", "warning:", "err")} ${target} (${source}) is left out, because it is not one of the VM's own hard disks\n`,
-      );
+      printNote(io, "warning", `${target} (${source}) is left out, because it is not one of the VM's own hard disks`);
   await saveDownload(io, name, path, async (write) => {
     const progress = new TransferProgress(io, name, "received");
     let [received, total] = [0, 0];
@@ -52,9 +50,7 @@ export async function exportVms(session: Session, names: string[]): Promise<void
       const keys = listRedactedKeys(definition);
       if (keys.length === 0) return;
       const where = `vdc ${definition.vdc === "" ? "default" : definition.vdc}`;
-      io.err(
-        `${colorize(io, "yellow", "warning:", "err")} ${name} is exported without ${keys.join(", ")}, which only operators of ${where} can see\n`,
-      );
+      printNote(io, "warning", `${name} is exported without ${keys.join(", ")}, which only operators of ${where} can see`);
     });
   } finally {
     // The VMs that exist are printed, even if others are missing.

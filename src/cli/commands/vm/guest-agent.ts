@@ -1,6 +1,5 @@
 /** Commands that need the guest agent: passwords, SSH keys, and freezing file systems (docs/how-to/guests.md). */
 import { invalid } from "../../../base/errors.ts";
-import { parseDuration } from "../../../base/units.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import type { Io } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
@@ -8,6 +7,7 @@ import type { Session } from "../../client/session.ts";
 import { readNewPassword } from "../../input/secrets.ts";
 import { readKeys } from "./create.ts";
 import { defaultAccount } from "./ssh.ts";
+import { parseDurationOption } from "../../../base/text/option-values.ts";
 
 const LOGIN = ["-l, --login <user>", "Guest user (default: the one that `roost vm ssh` uses)"] as const;
 
@@ -37,9 +37,8 @@ export function addGuestCommands(vm: RoostCommand, io: Io): void {
     .description("Freeze the file systems of a VM, using its guest agent, so that you can take a consistent storage snapshot.")
     .option("--for <duration>", "Thaw automatically after this duration (at most 10m)", "30s")
     .sessionAction(async ({ call }, name: string, options: { for: string }) => {
-      const time = parseDuration(options.for);
-      if (!time.ok || time.value <= 0) throw invalid("--for", `expected a duration such as 30s, not ${JSON.stringify(options.for)}`);
-      const { untilMs } = await call("GuestService", "QuiesceVm", { vm: name, durationMs: time.value });
+      const durationMs = parseDurationOption("--for", options.for, 1);
+      const { untilMs } = await call("GuestService", "QuiesceVm", { vm: name, durationMs });
       io.out(`${name}: file systems frozen until ${formatTime(untilMs)}; thaw them earlier with \`roost vm unquiesce ${name}\`\n`);
     });
 

@@ -11,7 +11,7 @@ import { uploadFile } from "../../client/upload.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import type { Handlers } from "../../handlers.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printWarnings } from "../../io.ts";
 import { type Format, isHumanFormat, printValue } from "../../output/format.ts";
 
 interface ImportOptions {
@@ -67,7 +67,7 @@ function formatPlan(plan: ImportPlan__Output, sections: readonly (keyof typeof P
 }
 
 async function printResponse(io: Io, format: Format, response: ImportVmResponse__Output, text: string): Promise<void> {
-  for (const warning of response.warnings) io.err(`warning: ${warning}\n`);
+  printWarnings(io, response.warnings);
   if (isHumanFormat(format)) return io.out(text);
   const { jsonEncoder } = await import("../../../base/rpc/json.ts");
   await printValue(io, format, jsonEncoder("ImportVmResponse")(response));

@@ -71,10 +71,8 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
     .option("--force", "With --node, override `prefer` policies; `must` policies still apply")
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions) => {
-      const { node = "", force = false } = options;
-      await forEachVm(session, await selectVms(session, names, options), options, (id) =>
-        session.call("VmService", "StartVm", { vm: id, node, force }),
-      );
+      const start = (id: string) => session.call("VmService", "StartVm", { vm: id, node: options.node, force: options.force });
+      await forEachVm(session, await selectVms(session, names, options), options, start);
     });
 
   addPowerVerbs(vm);
@@ -89,13 +87,8 @@ export function addVmVerbs(vm: RoostCommand, io: Io): void {
     addBatchCommand(vm, protects ? "protect" : "unprotect")
       .description(`Turn ${state} deletion protection`)
       .sessionAction(async (session, names: string[], options: Selection) => {
-        await forEachVm(
-          session,
-          await selectVms(session, names, options),
-          {},
-          (id) => session.call("VmService", "ProtectVm", { vm: id, protected: protects }),
-          () => `deletion protection is ${state}`,
-        );
+        const protect = (id: string) => session.call("VmService", "ProtectVm", { vm: id, protected: protects });
+        await forEachVm(session, await selectVms(session, names, options), {}, protect, () => `deletion protection is ${state}`);
       });
   }
 }
@@ -182,13 +175,9 @@ function addMoveDisks(vm: RoostCommand): void {
     .option(...WAIT)
     .sessionAction(async (session, names: string[], options: VerbOptions & { pool: string; disk?: string[] }) => {
       const { pool, disk: disks = [] } = options;
-      await forEachVm(
-        session,
-        await selectVms(session, names, options, { confirmVerb: "Move the disks of" }),
-        options,
-        (id) => session.call("VmService", "MoveDisks", { vm: id, pool, disks }),
-        (moved) => formatDiskMove(moved, pool, disks),
-      );
+      const vms = await selectVms(session, names, options, { confirmVerb: "Move the disks of" });
+      const move = (id: string) => session.call("VmService", "MoveDisks", { vm: id, pool, disks });
+      await forEachVm(session, vms, options, move, (moved) => formatDiskMove(moved, pool, disks));
     });
 }
 
@@ -219,13 +208,8 @@ function addDelete(vm: RoostCommand, io: Io): void {
       const question = `Delete ${listed.length === 1 ? "this VM" : formatCount(listed.length, "VM")}?`;
       const outlook = keepVolumes ? "The volumes will be kept." : describeUndo(listed, now);
       await confirm(io, listed.map(describeDataLoss), `${question} ${outlook}`, yes);
-      await forEachVm(
-        session,
-        vms,
-        options,
-        (id) => session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes }),
-        ({ state }) => (state === "deleted" ? "deleted" : "deleting"),
-      );
+      const remove = (id: string) => session.call("VmService", "DeleteVm", { vm: id, now, keepVolumes });
+      await forEachVm(session, vms, options, remove, ({ state }) => (state === "deleted" ? "deleted" : "deleting"));
     });
 }
 

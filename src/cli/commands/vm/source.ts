@@ -6,7 +6,7 @@ import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
-import { formatTable, isHumanFormat, printValue } from "../../output/format.ts";
+import { formatTable } from "../../output/format.ts";
 
 export function addSourceVerbs(group: RoostCommand, io: Io): void {
   group
@@ -14,9 +14,8 @@ export function addSourceVerbs(group: RoostCommand, io: Io): void {
     .description("List the hosts, datastores and VMs of a source")
     .sessionAction(async (session, name: string) => {
       const inventory = await session.call("SourceService", "InspectSource", { name });
-      if (!isHumanFormat(session.format)) return await printValue(io, session.format, session.json("InspectSourceResponse")(inventory));
-      io.out(formatInventory(inventory));
-      if (inventory.vms.length > 0) io.err(`\nImport VMs with \`roost vm import --source ${name} VM...\`.\n`);
+      await session.printResult("InspectSourceResponse", inventory, formatInventory(inventory));
+      if (!session.isStructured && inventory.vms.length > 0) io.err(`\nImport VMs with \`roost vm import --source ${name} VM...\`.\n`);
     });
   group
     .command("start <source> <vm...>")

@@ -11,22 +11,23 @@ import { type GuestLogin, isCloudInitRunning, parseRerunLogin, parseGuestLogin, 
 import { type Io, readOptionalFile } from "../../io.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
 import { getVm } from "./select.ts";
+import type { OptionValues } from "../../../base/text/option-values.ts";
 
 const SSH_PORT = 22;
 const RETRY_MS = 1_000;
 
-interface SshOptions {
-  login?: string;
-  identity?: string;
-  now?: true;
-}
+const SSH_OPTIONS = [
+  ["-l, --login <user>", "User to log in as (default: the VM's cloud-init user)"],
+  ["-i, --identity <file>", "Private key file (default: chosen by ssh)"],
+  ["--now", "Do not wait for cloud-init to finish"],
+] as const;
+
+type SshOptions = OptionValues<typeof SSH_OPTIONS>;
 
 export function addSshCommands(vm: RoostCommand): void {
   vm.command("ssh <vm> [command...]")
     .description("Log in to a VM over SSH, or run a command in it: `roost vm ssh web1 -- uptime`. Waits for the VM to finish booting.")
-    .option("-l, --login <user>", "User to log in as (default: the VM's cloud-init user)")
-    .option("-i, --identity <file>", "Private key file (default: chosen by ssh)")
-    .option("--now", "Do not wait for cloud-init to finish")
+    .addOptions(SSH_OPTIONS)
     .sessionAction(async (session, target: string, words: string[], given: SshOptions, command: RoostCommand) => {
       const [, login = given.login, name = target] = /^(.+)@(.+)$/.exec(target) ?? [];
       const options = login === undefined ? given : { ...given, login };

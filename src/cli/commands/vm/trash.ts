@@ -7,11 +7,10 @@ import { listObjects } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { type Column, printValue } from "../../output/format.ts";
+import type { Column } from "../../output/format.ts";
 import { formatElapsed } from "../../output/task.ts";
-import { printWarnings } from "../../resource.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
@@ -165,12 +164,11 @@ export function addUndelete(vm: RoostCommand, io: Io): void {
   vm.command("undelete <vm>")
     .description("Restore a deleted VM from the trash, with its definition, disks and addresses. The VM is left stopped.")
     .option("--name <name>", "New name, if another VM now uses the original name")
-    .sessionAction(async ({ call, format, json }, text: string, { name = "" }: { name?: string }) => {
+    .sessionAction(async ({ call, printResult }, text: string, { name = "" }: { name?: string }) => {
       const answer = await call("VmService", "UndeleteVm", { vm: text, name });
       const row = answer.vm;
       if (row === null) return;
       printWarnings(io, answer.warnings);
-      if (format === "json" || format === "yaml") return printValue(io, format, json("Vm")(row));
-      io.out(`${row.name}: restored and ${row.state}; start it with \`roost vm start ${row.name}\`\n`);
+      await printResult("Vm", row, `${row.name}: restored and ${row.state}; start it with \`roost vm start ${row.name}\`\n`);
     });
 }

@@ -8,14 +8,13 @@ import { applySetOptions, SET_OPTIONS, type SetOptions } from "../../../model/vm
 import { guestDiskPath } from "../../../model/volume/disk.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { type DefinitionFile, parseVmFile, splitField } from "../../input/definition-file.ts";
+import { type DefinitionFile, parseVmFile, readInput, splitField } from "../../input/definition-file.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
-import { type Draft, type Io } from "../../io.ts";
+import { type Draft, type Io, printWarnings } from "../../io.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { printValue, toYaml } from "../../output/format.ts";
-import { printWarnings } from "../../resource.ts";
+import { toYaml } from "../../output/format.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
-import { followStarts, locateViolations, readInput, getViolations } from "./create.ts";
+import { followStarts, locateViolations, getViolations } from "./create.ts";
 import { formatDisk } from "./lifecycle.ts";
 import { addBatchCommand, getVm, listAllVms, type Selection, selectVms } from "./select.ts";
 import { listPlannedWarnings } from "../../output/vm-status.ts";
@@ -183,18 +182,13 @@ class Results {
   }
 
   async print(names: readonly string[]): Promise<void> {
-    const { io, format, json } = this.#session;
+    const { io, isStructured, print, json } = this.#session;
     printWarnings(io, this.#warnings);
     const rows = names.flatMap((name) => {
       const row = this.#rows.get(name);
       return row === undefined ? [] : [{ name, ...row }];
     });
-    if (format === "json" || format === "yaml")
-      return await printValue(
-        io,
-        format,
-        rows.map(({ vm }) => json("Vm")(vm)),
-      );
+    if (isStructured) return await print(rows.map(({ vm }) => json("Vm")(vm)));
     for (const { name, text } of rows) io.out(`${name}: ${text}\n`);
     if (this.#newCost !== null) io.out(`${formatEstimate(this.#newCost)} for the new VMs\n`);
     const waiting = rows.filter(({ vm, result }) => result === "updated" && vm.restartPendingFields.length > 0).map(({ vm }) => vm.name);

@@ -285,15 +285,8 @@ export function addVmCommands(program: RoostCommand, io: Io, handlers: Handlers)
         const vms = await listAllVms(session, { labels, node: options.node ?? "", withHa: true });
         const shown = session.format === "wide" ? await withUsage(session, vms, []) : vms;
         const hasBackups = vms.some(({ lastBackupAtMs }) => lastBackupAtMs !== 0);
-        await session.printList(
-          "Vm",
-          shown,
-          columns(
-            io,
-            hasBackups,
-            vms.some(({ replica }) => replica !== null),
-          ),
-        );
+        const hasReplicas = vms.some(({ replica }) => replica !== null);
+        await session.printList("Vm", shown, columns(io, hasBackups, hasReplicas));
       },
     );
 

@@ -1,7 +1,7 @@
 /** roost volume. */
 import { formatStoragePolicy } from "../../../model/pool/storage-policy.ts";
 import { type ActionCall, addActionCommands, callAction } from "../../actions.ts";
-import { getObject, listObjects, showObjects } from "../../client/objects.ts";
+import { addReadCommands, getObject } from "../../client/objects.ts";
 import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "./policy-options.ts";
 import { resolve } from "node:path";
 import { formatBytes } from "../../../base/units.ts";
@@ -54,16 +54,7 @@ function formatVolume(volume: Volume__Output): string {
 export function addVolumeCommands(program: RoostCommand, io: Io): void {
   const volume = program.command("volume").description("Manage VM disks and other volumes in storage pools. See `roost docs volumes`.");
 
-  volume
-    .command("list")
-    .alias("ls")
-    .description("List volumes and the VMs that use them")
-    .sessionAction(async (session) => session.printList("Volume", await listObjects(session, "volume"), COLUMNS));
-
-  volume
-    .command("show <volume...>")
-    .description("Show the details of volumes")
-    .sessionAction((session, names: string[]) => showObjects(session, "volume", names, formatVolume));
+  addReadCommands(volume, "volume", COLUMNS, formatVolume);
 
   volume
     .command("import <pool/name> <source>")
@@ -107,8 +98,7 @@ async function report(
   const waits = wait && taskId !== "" && !isDryRun(session.io);
   if (waits) await followTask(session, { id: taskId, name: before.name });
   const volume = waits ? await getObject(session, "volume", before.id) : before;
-  if (session.isStructured) return await session.print(session.json("Volume")(volume));
-  session.io.out(`${volume.name}: ${describe(volume)}\n`);
+  await session.printResult("Volume", volume, `${volume.name}: ${describe(volume)}\n`);
 }
 
 async function runAction(session: Session, call: ActionCall<"volume">): Promise<void> {
@@ -132,16 +122,8 @@ function addChanges(volume: RoostCommand): void {
     .option("--vdc <vdc>", "Virtual datacenter that owns the volume")
     .addOptions(POLICY_OPTIONS)
     .sessionAction(async (session, name: string, options: Flags<"size" | "pool" | "node" | "format" | "vdc"> & PolicyOptions) => {
-      const { size = "", pool = "", node = "", format = "", vdc = "" } = options;
-      const request = {
-        name,
-        sizeBytes: parseDiskBytes("--size", size),
-        pool,
-        node,
-        format,
-        vdc,
-        ...readPolicyOptions(options),
-      };
+      const { size = "", pool, node, format, vdc } = options;
+      const request = { name, sizeBytes: parseDiskBytes("--size", size), pool, node, format, vdc, ...readPolicyOptions(options) };
       await report(session, await session.call("VolumeService", "CreateVolume", request), true, (row) => `created in pool ${row.pool}`);
     });
 
