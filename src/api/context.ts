@@ -269,6 +269,16 @@ export async function readState(context: CallContext, consistency: Consistency):
   return { view, info: { revision: view.index, nodeId: context.nodeId, linearizable: true, ageMs: 0 } };
 }
 
+/** The usual way to serve a `Get…` or `List…` method: reads with the consistency of the request, and says in the response how fresh that was. */
+export function serveRead<Request extends { consistency: Consistency }, Response extends object>(
+  respond: (view: View, request: Request, context: CallContext) => Response | Promise<Response>,
+): (request: Request, context: CallContext) => Promise<Response> {
+  return async (request, context) => {
+    const { view, info } = await readState(context, request.consistency);
+    return { ...(await respond(view, request, context)), read: info };
+  };
+}
+
 /**
  * Returns the original result of a retried request, or null if the request is new. Call this before validating against the current state,
  * which the first attempt has already changed. A client that lost the response retries on the next node.

@@ -9,7 +9,7 @@ import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
-import { type CallContext, proposeOnce, readState } from "../context.ts";
+import { type CallContext, proposeOnce, readState, serveRead } from "../context.ts";
 import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
@@ -69,21 +69,17 @@ function maintainStore(
 }
 
 export const backupService: ServiceMethods<"BackupService", CallContext> = {
-  async ListBackups(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListBackups: serveRead((view, request) => {
     const storeId = request.store === "" ? null : chooseStore(view, request.store).id;
     const backups = (request.vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, request.vm)).filter(
       (backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || backup.damaged !== undefined),
     );
     const { rows, nextPageToken } = paginateBackups(backups, request);
     const uses = indexBackupUses(view);
-    return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken, read: info };
-  },
+    return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken };
+  }),
 
-  async GetBackup(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { backup: toBackup(view, findBackup(view, request.backup)), read: info };
-  },
+  GetBackup: serveRead((view, request) => ({ backup: toBackup(view, findBackup(view, request.backup)) })),
 
   async CreateBackup({ vm, store, description, requestId }, context) {
     const { id: backupId, taskId } = await proposeOnce(context, requestId, (view) => ({

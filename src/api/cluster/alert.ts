@@ -8,21 +8,19 @@ import { storageFindings } from "../../model/health/ceph.ts";
 import { receiverSecretPath } from "../../model/cluster/keyring.ts";
 import { RECEIVER } from "../../model/resources/receiver.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type CallContext, propose, readState, serveRead } from "../context.ts";
 import { toFinding } from "./doctor.ts";
 
 const MAX_PAUSE_MS = 365 * 86_400_000;
 
 export const alertService: ServiceMethods<"AlertService", CallContext> = {
-  async ListAlerts(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListAlerts: serveRead((view, request, context) => {
     const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
     const findings = storageFindings(view, context.nowMs());
     return {
       alerts: alerts.toSorted((a, b) => b.beganAtMs - a.beganAtMs || (a.id < b.id ? -1 : 1)).map((alert) => toAlert(view, alert, findings)),
-      read: info,
     };
-  },
+  }),
 
   async TestReceiver({ name }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

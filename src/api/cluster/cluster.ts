@@ -1,5 +1,5 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
-import { denied, invalid, notFound, precondition, RoostError, throwIfInvalid, unavailable, type Violation } from "../../base/errors.ts";
+import { conflict, denied, invalid, notFound, precondition, throwIfInvalid, unavailable, type Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import {
@@ -54,7 +54,7 @@ import { powerMethods, toShutdown } from "./shutdown.ts";
 import { listEndpoints } from "../lookup.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { certificateSubject, computeExpiryMs } from "../auth/user-admin.ts";
-import { type CallContext, propose, proposeOnce, readState, timeLeftMs } from "../context.ts";
+import { type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
 import { nodeName, toFailover, toLimit, toSetting, toToken } from "../messages/convert.ts";
 import { toEvent } from "../messages/events.ts";
@@ -330,14 +330,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     );
     const made = result.ids?.[0] ?? id;
     if (made !== id) {
-      throw new RoostError(
-        {
-          kind: "conflict",
-          code: "secret-already-shown",
-          reason: `this request already created token ${made}, and its secret is shown only once`,
-        },
-        `revoke the token with \`roost token delete ${made}\`, then create a new one`,
-      );
+      const hint = `revoke the token with \`roost token delete ${made}\`, then create a new one`;
+      throw conflict("secret-already-shown", `this request already created token ${made}, and its secret is shown only once`, hint);
     }
     const after = context.store.view();
     const token = formatToken({
@@ -396,8 +390,8 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     const violation = vdc === "" ? null : validateVdcSetting(parsed.key, vdc);
     if (violation !== null) throw invalid(violation.field, violation.message);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const conflict = vdc === "" ? findSettingsConflict({ ...requireCluster(view).settings, [parsed.key]: parsed.value }) : null;
-    if (conflict !== null) throw precondition("settings-conflict", conflict, "change the other setting first");
+    const clash = vdc === "" ? findSettingsConflict({ ...requireCluster(view).settings, [parsed.key]: parsed.value }) : null;
+    if (clash !== null) throw precondition("settings-conflict", clash, "change the other setting first");
     requireTolerable(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value }, parsed.key);
     if (vdc === "") requireClaimTiming(view, { ...requireCluster(view).settings, [parsed.key]: parsed.value });
     // The other settings always have a stored value, so resetting one stores the current default.
@@ -466,12 +460,11 @@ export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
     }
   },
 
-  async ListFailovers(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListFailovers: serveRead((view) => {
     const settings = resolveSettings(view.cluster);
     const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
-    return { failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)), read: info };
-  },
+    return { failovers: failovers.toSorted((a, b) => (a.proofMs ?? 0) - (b.proofMs ?? 0)) };
+  }),
 };
 
 /** Finds `openSession.libvirt` for `libvirt.openSession`, to tell the user how it is written; null for any other key. */

@@ -8,7 +8,7 @@ import type { Datacenter, DatacenterRef__Output } from "../../gen/roost/v1/datac
 import type { Cloud } from "../../model/cloud/cloud.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type CallContext, serveRead } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { statusService } from "./status.ts";
 
@@ -24,10 +24,7 @@ interface Contact {
 const contacts = new WeakMap<Cloud, Contact>();
 
 export const datacenterService: ServiceMethods<"DatacenterService", CallContext> = {
-  async ListDatacenters({ consistency }, context) {
-    const { view, info } = await readState(context, consistency);
-    return { datacenters: listDatacenters(view), read: info };
-  },
+  ListDatacenters: serveRead((view) => ({ datacenters: listDatacenters(view) })),
 
   async GetDatacenter({ datacenter, consistency }, context) {
     const view = context.store.view();

@@ -9,11 +9,10 @@ import { fromMicros } from "../../model/pricing/money.ts";
 import { getCurrency } from "../../model/pricing/rates.ts";
 import { formatMonth } from "../../controllers/pricing/metering.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type CallContext, serveRead } from "../context.ts";
 
 export const pricingService: ServiceMethods<"PricingService", CallContext> = {
-  async GetUsageReport(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetUsageReport: serveRead((view, request, context) => {
     const to = requireMonth("to", request.to || formatMonth(context.nowMs()));
     const from = requireMonth("from", request.from || to);
     if (from > to) throw invalid("from", `expected a month that is not after ${to}`);
@@ -25,8 +24,8 @@ export const pricingService: ServiceMethods<"PricingService", CallContext> = {
     // A deleted vdc still has its usage.
     if (request.vdc !== "" && rows.length === 0 && !vdcExists(view, request.vdc)) throw notFound("vdc", request.vdc);
     const total = rows.reduce(addTotals, { vdc: "", service: "", vm: "", ...NO_USAGE });
-    return { from, to, by, currency: getCurrency(view.cluster?.settings), rows: rows.map(toRow), total: toRow(total), read: info };
-  },
+    return { from, to, by, currency: getCurrency(view.cluster?.settings), rows: rows.map(toRow), total: toRow(total) };
+  }),
 };
 
 function requireMonth(field: string, text: string): string {

@@ -10,7 +10,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { formatText } from "../../model/messages/format.ts";
 import type { FenceDevice__Output, NodeFencing as NodeFencingMessage } from "../../gen/roost/v1/node.ts";
-import { type CallContext, propose, proposeOnce, readState, timeLeftMs } from "../context.ts";
+import { type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 
 type Methods = "SetFencing" | "UnsetFencing" | "ListFencing" | "TestFencing";
@@ -34,13 +34,12 @@ export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Me
   UnsetFencing: ({ node, device, requestId }, context) =>
     proposeOnce(context, requestId, (view) => ({ type: "fencing.unset", nodeId: findNode(view, node).id, device: device || null })),
 
-  async ListFencing(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListFencing: serveRead((view, request) => {
     const only = request.node === "" ? null : findNode(view, request.node).id;
     const rows = [...view.fencing.values()].filter(({ nodeId }) => only === null || nodeId === only);
     const peerIdOf = (row: Fencing): number => view.nodes.get(row.nodeId)?.peerId ?? 0;
-    return { nodes: rows.toSorted((a, b) => peerIdOf(a) - peerIdOf(b)).map((row) => toFencing(view, row)), read: info };
-  },
+    return { nodes: rows.toSorted((a, b) => peerIdOf(a) - peerIdOf(b)).map((row) => toFencing(view, row)) };
+  }),
 
   async TestFencing(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -111,12 +110,12 @@ function checkSameMachine(node: Node, power: "on" | "off"): string | null {
 
 function fromMessage(message: FenceDevice__Output | null): FenceDevice {
   return {
-    name: message?.name === undefined || message.name === "" ? defaultDeviceName(message?.agent ?? "") : message.name,
-    level: message?.level === undefined || message.level === 0 ? 1 : message.level,
+    name: message?.name || defaultDeviceName(message?.agent ?? ""),
+    level: message?.level || 1,
     agent: message?.agent ?? "",
     options: sortKeys(message?.options ?? {}),
     secrets: sortKeys(message?.secrets ?? {}),
-    timeoutMs: message?.timeoutMs === undefined || message.timeoutMs === 0 ? FENCING_LIMITS.timeoutDefaultMs : message.timeoutMs,
+    timeoutMs: message?.timeoutMs || FENCING_LIMITS.timeoutDefaultMs,
   };
 }
 

@@ -25,7 +25,7 @@ import { type Forecast, forecastFailure } from "../../controllers/ha/forecast.ts
 import { evaluateClusterHa } from "../../controllers/ha/verdict.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import type { HaForecast, HaOutageOutcome, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type CallContext, readState, serveRead } from "../context.ts";
 import { nodeName, toFailover } from "../messages/convert.ts";
 import { findNode } from "../lookup.ts";
 import { runPacedOnce } from "../time-slicing.ts";
@@ -101,8 +101,7 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     });
   },
 
-  async ForecastHa(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ForecastHa: serveRead(async (view, request, context) => {
     const named = request.nodes.map((name) => findNode(view, name));
     if (request.together && named.length === 0) throw invalid("nodes", "expected the names of the nodes that fail together");
     if (request.zone !== "" && named.length > 0)
@@ -121,8 +120,8 @@ export const haService: ServiceMethods<"HaService", CallContext> = {
     for (const { lost, zone } of listScenarios(view, request.zone, named, request.together)) {
       forecasts.push(await runPacedOnce(context, () => answer(lost, zone)));
     }
-    return { forecasts, networkOutage: await runPacedOnce(context, () => listOutageOutcomes(view)), read: info };
-  },
+    return { forecasts, networkOutage: await runPacedOnce(context, () => listOutageOutcomes(view)) };
+  }),
 };
 
 interface FailureScenario {

@@ -27,7 +27,7 @@ import type { Command } from "../../state/commands.ts";
 import type { PublishedImage } from "../../storage/images/cloud-images.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, nodeCaller, propose, proposeOnce, readState, timeLeftMs } from "../context.ts";
+import { type CallContext, nodeCaller, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "../volume/source.ts";
@@ -202,18 +202,16 @@ function actOnImage(
 }
 
 export const imageService: ServiceMethods<"ImageService", CallContext> = {
-  async ListImages(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListImages: serveRead((view) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
-    return { images: images.map(([name, copies]) => toImage(view, name, copies)), read: info };
-  },
+    return { images: images.map(([name, copies]) => toImage(view, name, copies)) };
+  }),
 
-  async GetImage(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetImage: serveRead((view, request) => {
     const copies = findImage(view, request.image);
     const [upload = ""] = copies.flatMap(({ source }) => parseUploadSource(source)?.name ?? []);
-    return { image: toImage(view, request.image, copies), read: info, upload };
-  },
+    return { image: toImage(view, request.image, copies), upload };
+  }),
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
     validateImageName("name", name);

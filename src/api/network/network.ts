@@ -2,7 +2,7 @@
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { toIpv6 } from "../../model/network/network.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type CallContext, readState, serveRead } from "../context.ts";
 import { listObservedLeases } from "../../model/network/vm-addresses.ts";
 import { findNetwork, findVm, paginateByKey } from "../lookup.ts";
 import { notFound } from "../../base/errors.ts";
@@ -18,8 +18,7 @@ import type { View } from "../../model/view.ts";
 import { generateKeys } from "../../network/wireguard.ts";
 
 export const networkService: ServiceMethods<"NetworkService", CallContext> = {
-  async ListLeases(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListLeases: serveRead((view, request) => {
     const only = request.network === "" ? null : findNetwork(view, request.network).id;
     const observed = new Set([...view.networks.values()].flatMap((network) => listObservedLeases(view, network)));
     const all = [...view.leases.values(), ...observed].filter(({ networkId }) => only === null || networkId === only);
@@ -37,8 +36,8 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
         observed: observed.has(lease),
       };
     });
-    return { leases, nextPageToken, read: info };
-  },
+    return { leases, nextPageToken };
+  }),
 };
 
 /** Hit counters, which each node keeps for itself, and connection tests. */

@@ -16,7 +16,7 @@ import type { Command } from "../../state/commands.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
 import { requireUserCaller } from "../auth/user-admin.ts";
 import { actorName } from "../auth/authenticate.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type CallContext, propose, readState, serveRead } from "../context.ts";
 import { toNode } from "../messages/convert.ts";
 import { findNode, paginate, type Purpose } from "../lookup.ts";
 import { describeConnectionLoss } from "../../model/edge/nat.ts";
@@ -83,12 +83,11 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     return { nodes: part.rows.map((node) => toNode(view, node, usage, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
   },
 
-  async GetNode(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetNode: serveRead((view, request, context) => {
     const node = findNode(view, request.node);
     const message = toNode(view, node, computeUsage(view), context.store.leadership().leaderNodeId, true);
-    return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) }, read: info };
-  },
+    return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) } };
+  }),
 
   async *WatchNode(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

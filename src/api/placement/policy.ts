@@ -7,7 +7,7 @@ import { listZones } from "../../model/placement/policy-validation.ts";
 import { parsePolicy } from "../../model/resources/policy.ts";
 import type { View } from "../../model/view.ts";
 import { type Finding, lint } from "../../scheduler/policy-lint.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type CallContext, propose, readState, serveRead } from "../context.ts";
 import { findPolicy } from "../lookup.ts";
 import { listPolicyViolations } from "../resource-hooks.ts";
 import { newSpecContext } from "../resources.ts";
@@ -52,10 +52,7 @@ export const policyService: ServiceMethods<"PolicyService", CallContext> = {
     };
   },
 
-  async ListZones(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { zones: [...listZones(view)].toSorted().map((name) => toZone(view, name)), read: info };
-  },
+  ListZones: serveRead((view) => ({ zones: [...listZones(view)].toSorted().map((name) => toZone(view, name)) })),
 
   async SetZone(request, context) {
     const role = ROLES.find((one) => one === request.role) ?? null;

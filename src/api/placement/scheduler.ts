@@ -14,7 +14,7 @@ import { whatIfInSteps } from "../../controllers/placement/what-if.ts";
 import { whyNotInSteps } from "../../controllers/placement/why-not.ts";
 import { rebalance } from "../../scheduler/rebalance.ts";
 import { oldestHistoryIndex } from "../../state/history.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type CallContext, readState, serveRead } from "../context.ts";
 import { toDecision, toRebalance, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../messages/scheduler.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, asState } from "../lookup.ts";
@@ -23,8 +23,7 @@ import { parseSettings } from "../../model/parse-settings.ts";
 import { explainClouds } from "../../model/cloud/bursting.ts";
 
 export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
-  async ExplainVm(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ExplainVm: serveRead(async (view, request, context) => {
     const state = asState(view);
     const vm = findVm(view, request.vm);
     if (request.revision < 0) throw invalid("revision", "expected 0 or a revision number");
@@ -42,19 +41,17 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       problem: answer.problem ?? "",
       verdictsNow: (answer.now?.verdicts ?? []).map(toVerdict),
       whyNot: request.whyNot === "" ? [] : (await runPaced(context, whyNotInSteps(state, vm.id, node))).map(toWhyNot),
-      read: info,
     };
-  },
+  }),
 
-  async ReplayPlans(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ReplayPlans: serveRead(async (view, request, context) => {
     const state = asState(view);
     const { fromRevision: from, toRevision: to } = request;
     if (from < 0 || to < 0) throw invalid("from_revision", "expected 0 or a revision number");
     const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
-    return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state), read: info };
-  },
+    return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state) };
+  }),
 
   async WhatIf(request, context) {
     const statements = parseWhatIf(request.script);
@@ -89,8 +86,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };
   },
 
-  async ExportPlanFile(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })), read: info };
-  },
+  ExportPlanFile: serveRead(async (view, request, context) => ({
+    text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })),
+  })),
 };

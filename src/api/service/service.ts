@@ -12,7 +12,7 @@ import type { CommandResult } from "../../state/outcome.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
 import { inferVdc } from "../auth/vdc-scope.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState } from "../context.ts";
+import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { toService, toServiceDefinition } from "../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
@@ -59,22 +59,19 @@ export const serviceService: ServiceMethods<"ServiceService", CallContext> = {
     return { ...respond(context, definition.name, result), change: outcome, warnings: built?.warnings ?? [], losses: built?.losses ?? [] };
   },
 
-  async ListServices(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListServices: serveRead((view, _request, context) => {
     const rows = [...view.services.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    return { services: rows.map((service) => toService(view, service, context.identity, context.nowMs())), read: info };
-  },
+    return { services: rows.map((service) => toService(view, service, context.identity, context.nowMs())) };
+  }),
 
-  async GetService(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetService: serveRead((view, request, context) => {
     const row = findService(view, request.service);
     const { identity } = context;
     return {
       service: toService(view, row, identity, context.nowMs()),
       definition: expandUserData(view, toServiceDefinition(view, row, identity)),
-      read: info,
     };
-  },
+  }),
 
   ScaleService(request, context) {
     const { counts } = request;

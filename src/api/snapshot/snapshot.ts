@@ -8,7 +8,7 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { describeOmittedDisks, findSourceName, type Snapshot } from "../../model/snapshot/snapshot.ts";
 import { type Volume, volumeNodeId } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, proposeOnce, readState } from "../context.ts";
+import { type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { findVm, findVolume, paginateByKey, tryFindVolume } from "../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../messages/convert.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
@@ -119,21 +119,19 @@ export function listCreationWarnings(view: View, row: Snapshot): string[] {
 }
 
 export const snapshotService: ServiceMethods<"SnapshotService", CallContext> = {
-  async ListSnapshots({ vm, volume, consistency, ...page }, context) {
+  ListSnapshots: serveRead((view, { vm, volume, ...page }, context) => {
     if (vm !== "" && volume !== "") throw invalid("volume", "expected either a VM or a volume");
-    const { view, info } = await readState(context, consistency);
     const all =
       vm === "" && volume === ""
         ? [...view.snapshots.values()].filter(({ kind }) => kind !== "template")
         : listSourceSnapshots(view, vm === "" ? "volume" : "vm", vm || volume);
     const { rows, nextPageToken } = paginateByKey(all, ({ createdAtMs, id }) => `${String(createdAtMs).padStart(16, "0")} ${id}`, page);
-    return { snapshots: rows.map((row) => toSnapshot(context, view, row)), nextPageToken, read: info };
-  },
+    return { snapshots: rows.map((row) => toSnapshot(context, view, row)), nextPageToken };
+  }),
 
-  async GetSnapshot({ snapshot, volume, consistency }, context) {
-    const { view, info } = await readState(context, consistency);
-    return { snapshot: toSnapshot(context, view, findSnapshot(view, snapshot, volume)), read: info };
-  },
+  GetSnapshot: serveRead((view, { snapshot, volume }, context) => ({
+    snapshot: toSnapshot(context, view, findSnapshot(view, snapshot, volume)),
+  })),
 
   async CreateSnapshot({ name, vm, volume, description, requestId }, context) {
     if ((vm === "") === (volume === "")) throw invalid("volume", "expected either a VM or a volume");

@@ -19,7 +19,7 @@ import type { Command } from "../../state/commands.ts";
 import type { CommandResult } from "../../state/outcome.ts";
 import { requireCreatable } from "../../state/snapshot/snapshots.ts";
 import { serveActions } from "../actions.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState } from "../context.ts";
+import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { asState, findVm } from "../lookup.ts";
 import type { VmCandidate } from "../vm/admission.ts";
 import { validateAll } from "../vm/candidates.ts";
@@ -111,16 +111,14 @@ function actOnTemplate(
 }
 
 export const templateService: ServiceMethods<"TemplateService", CallContext> = {
-  async ListTemplates({ consistency }, context) {
-    const { view, info } = await readState(context, consistency);
+  ListTemplates: serveRead((view, _request, context) => {
     const images = groupImageCopies(view);
-    return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)), read: info };
-  },
+    return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)) };
+  }),
 
-  async GetTemplate({ template, consistency }, context) {
-    const { view, info } = await readState(context, consistency);
-    return { template: expandUserData(view, toTemplate(context, view, findTemplate(view, template))), read: info };
-  },
+  GetTemplate: serveRead((view, { template }, context) => ({
+    template: expandUserData(view, toTemplate(context, view, findTemplate(view, template))),
+  })),
 
   async CreateTemplate({ name, vm, description, requestId }, context) {
     const result = await proposeOnce(context, requestId, (view) => {

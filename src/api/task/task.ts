@@ -8,7 +8,7 @@ import { FINISHED_STATES, isTaskId, type Task, type TaskState } from "../../mode
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import { explainLimits, listSlotPools, type PoolView } from "../../controllers/task/queue-view.ts";
-import { type CallContext, propose, proposeOnce, readState } from "../context.ts";
+import { type CallContext, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
 import type { Change } from "../../cluster/store.ts";
 import { toTask, toTaskWithSubtasks } from "../messages/task.ts";
@@ -59,8 +59,7 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
 }
 
 export const taskService: ServiceMethods<"TaskService", CallContext> = {
-  async ListTasks(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListTasks: serveRead((view, request, context) => {
     const states = parseStates(request.states);
     const vmId = request.vm === "" ? null : resolveVmId(view, request.vm);
     const nodeId = request.node === "" ? null : findNode(view, request.node).id;
@@ -73,13 +72,10 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     // Newest first. Numbers decrease from page to page, so new tasks do not shift later pages.
     const part = paginate(rows, (task) => -task.number, request);
     const nowMs = context.nowMs();
-    return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken, read: info };
-  },
+    return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken };
+  }),
 
-  async GetTask(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { task: toTaskWithSubtasks(view, findTask(view, request.task), context.nowMs()), read: info };
-  },
+  GetTask: serveRead((view, request, context) => ({ task: toTaskWithSubtasks(view, findTask(view, request.task), context.nowMs()) })),
 
   async StartTask({ vm, job, params, requestId }, context) {
     const { taskId } = await proposeOnce(context, requestId, (view) => {
@@ -131,16 +127,14 @@ function latestTask(context: CallContext, task: Task): TaskMessage {
 const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
 
 export const limitService: ServiceMethods<"LimitService", CallContext> = {
-  async ListLimits(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListLimits: serveRead((view, _request, context) => {
     // Sorted by display name, not by the IDs in the keys.
     const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");
     const pools = listSlotPools(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
-    return { pools: pools.map(toPool), read: info };
-  },
+    return { pools: pools.map(toPool) };
+  }),
 
-  async ExplainLimits(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ExplainLimits: serveRead((view, request, context) => {
     const task = findTask(view, request.task);
     const nowMs = context.nowMs();
     const jobs = explainLimits(view, task, nowMs).map(({ why, place, ...job }) => ({
@@ -149,8 +143,8 @@ export const limitService: ServiceMethods<"LimitService", CallContext> = {
       queuePosition: place,
       pool: job.pool === null ? null : toPool(job.pool),
     }));
-    return { task: toTask(view, task, nowMs), jobs, read: info };
-  },
+    return { task: toTask(view, task, nowMs), jobs };
+  }),
 };
 
 function toPool({ why, ...pool }: PoolView): LimitPool {

@@ -9,7 +9,7 @@ import type { TrashedVm } from "../../model/vm/trash.ts";
 import { volumeReference } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { type CallContext, findCachedResult, propose, readState, serveRead } from "../context.ts";
 import { toVm, resolveNodeNames } from "../messages/convert.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
@@ -66,11 +66,10 @@ export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "Undel
     return { vm: toVm(after, row, context.identity), warnings: listIdentityChanges(view.trash.get(id)?.vm ?? row, row) };
   },
 
-  async ListTrash(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListTrash: serveRead((view) => {
     const rows = [...view.trash.values()].toSorted((a, b) => a.atMs - b.atMs);
-    return { vms: rows.map((row) => toTrashed(view, row)), read: info };
-  },
+    return { vms: rows.map((row) => toTrashed(view, row)) };
+  }),
 
   async EmptyTrash({ vms, snapshots, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -15,7 +15,7 @@ import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Outpu
 import type { CommandResult } from "../../state/outcome.ts";
 import { serveActions } from "../actions.ts";
 import { actorName } from "../auth/authenticate.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState } from "../context.ts";
+import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { nodeName, toDefinition, toHistory, toVm, toCloudInstance } from "../messages/convert.ts";
 import { precheckDisks, planCreate } from "./create-dry-run.ts";
 import { asState, findDeletion, findNode, findVm, paginate, type Purpose } from "../lookup.ts";
@@ -41,6 +41,7 @@ import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { formatPendingReasons, formatText } from "../../model/messages/format.ts";
+import { parseKeyValue } from "../../base/text/option-values.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -248,14 +249,6 @@ async function dryRunCreate(
   return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaRegressions(context, view, state) };
 }
 
-function parseLabels(texts: string[]): [string, string][] {
-  return texts.map((text, i) => {
-    const at = text.indexOf("=");
-    if (at < 1) throw invalid(`labels[${i}]`, `expected key=value, not ${JSON.stringify(text)}`);
-    return [text.slice(0, at), text.slice(at + 1)];
-  });
-}
-
 export const vmService: ServiceMethods<"VmService", CallContext> = {
   async CreateVm(received, context) {
     const overrides = await applyPassword(received, context);
@@ -322,7 +315,7 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
 
   async ListVms(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const wanted = parseLabels(request.labels);
+    const wanted = request.labels.map((text, i) => parseKeyValue(`labels[${i}]`, text));
     const nodeId = request.node === "" ? null : findNode(view, request.node).id;
     const all = request.ids.length === 0 ? [...view.vms.values()] : [...new Set(request.ids)].flatMap((id) => view.vms.get(id) ?? []);
     let rows = all.filter((vm) => vm.state !== "deleted");
@@ -333,22 +326,19 @@ export const vmService: ServiceMethods<"VmService", CallContext> = {
     return { vms: request.withHa === true ? await addHaVerdicts(context, view, vms) : vms, nextPageToken: part.nextPageToken, read: info };
   },
 
-  async GetVm(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetVm: serveRead(async (view, request, context) => {
     const vm = findVm(view, request.vm);
     const message = { ...expandUserData(view, toVm(view, vm, context.identity)), waitingFor: describeVmWait(view, vm, context.nowMs()) };
-    return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message, read: info };
-  },
+    return { vm: request.withHa === true ? (await addHaVerdicts(context, view, [message]))[0]! : message };
+  }),
 
-  async GetVmHistory(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetVmHistory: serveRead((view, request) => {
     const isThere = view.vmIdByName.has(request.vm) || view.vms.has(request.vm);
     const deletion = isThere ? undefined : findDeletion(view, request.vm);
-    if (deletion !== undefined)
-      return { vmId: deletion.object.id, deleted: true, history: toHistory(view, deletion.vmHistory), read: info };
+    if (deletion !== undefined) return { vmId: deletion.object.id, deleted: true, history: toHistory(view, deletion.vmHistory) };
     const vm = findVm(view, request.vm);
-    return { vmId: vm.id, deleted: false, history: toHistory(view, vm.history), read: info };
-  },
+    return { vmId: vm.id, deleted: false, history: toHistory(view, vm.history) };
+  }),
 
   UpdateVm: changeVm,
   StartVm: (request, context) => actOnVm(context, request, (vm, view) => planStart(view, vm, "start", request)),

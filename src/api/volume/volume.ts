@@ -23,7 +23,7 @@ import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkVolumeName, parseVolumeReference } from "../../storage/names.ts";
 import { serveActions } from "../actions.ts";
-import { type CallContext, proposeOnce, readState } from "../context.ts";
+import { type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey, type Purpose } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "./source.ts";
@@ -109,16 +109,12 @@ function actOnVolume(
 }
 
 export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
-  async ListVolumes(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ListVolumes: serveRead((view, request) => {
     const { rows, nextPageToken } = paginateByKey(listVolumes(view), (volume) => `${volumeName(volume)} ${volume.id}`, request);
-    return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken, read: info };
-  },
+    return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken };
+  }),
 
-  async GetVolume(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { volume: toVolume(view, findVolume(view, request.volume)), read: info };
-  },
+  GetVolume: serveRead((view, request) => ({ volume: toVolume(view, findVolume(view, request.volume)) })),
 
   CreateVolume: ({ name, sizeBytes, pool: poolName, node, format, vdc, policy, requestId }, context) =>
     changeVolume(context, requestId, (view) => {
