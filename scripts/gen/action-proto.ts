@@ -12,6 +12,7 @@ type Declared = Pick<NamedAction<ActionKind>, "kind" | "method" | "description" 
 /** What the API returns for an action on each kind. */
 const RESPONSES: Readonly<Record<ActionKind, string>> = {
   image: "  repeated string task_ids = 1;\n",
+  node: "  Node node = 1;\n",
   service: "  Service service = 1;\n  string task = 2;\n",
   template: "  repeated string task_ids = 1;\n",
   vm: "  Vm vm = 1;\n  string task = 2;\n",

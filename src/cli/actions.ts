@@ -19,7 +19,7 @@ export interface ActionCall<Kind extends ActionKind> {
   options: { yes?: boolean; wait?: boolean };
 }
 
-/** What the commands of one kind have in common. By default, each takes several names and has `--wait`. */
+/** How a command names its objects, and how it runs. By default, it takes several names and has `--wait`. */
 interface CommandStyle<Kind extends ActionKind> {
   /** Adds the command, with the argument that names its objects. */
   addCommand?: (verb: string) => RoostCommand;
@@ -27,9 +27,13 @@ interface CommandStyle<Kind extends ActionKind> {
   run?: (session: Session, call: ActionCall<Kind>) => Promise<void>;
 }
 
-export function addActionCommands<Kind extends ActionKind>(group: RoostCommand, kind: Kind, style: CommandStyle<Kind> = {}): void {
-  const { addCommand = (verb) => group.command(`${verb} <${kind}...>`), run = runOnEach } = style;
+export function addActionCommands<Kind extends ActionKind>(
+  group: RoostCommand,
+  kind: Kind,
+  chooseStyle: (action: NamedAction<Kind>) => CommandStyle<Kind> = () => ({}),
+): void {
   for (const action of listActions(kind)) {
+    const { addCommand = (verb) => group.command(`${verb} <${kind}...>`), alwaysWaits, run = runOnEach } = chooseStyle(action);
     const command = addCommand(action.verb).description(action.description);
     if (action.alias !== undefined) command.alias(action.alias);
     if (action.summary !== undefined) command.summary(action.summary);
@@ -39,7 +43,7 @@ export function addActionCommands<Kind extends ActionKind>(group: RoostCommand, 
       else command.option(flag, help);
     }
     if (action.confirm !== undefined || action.selection?.confirms === true) command.option(...YES);
-    if (style.alwaysWaits !== true) command.option(...WAIT);
+    if (alwaysWaits !== true) command.option(...WAIT);
     command.sessionAction(async (session, names: string | string[]) =>
       run(session, { action, names: [names].flat(), input: await readInput(session, action, command), options: command.opts() }),
     );
@@ -91,11 +95,11 @@ export async function runOnEach<Kind extends ActionKind>(
   const losses = found.flatMap(({ object }) => action.confirm?.(object, input) ?? []);
   await confirm(io, losses, `${capitalize(action.verb)}?`, yes);
   await forEachRow(io, found, async ({ id, name, object }) => {
-    const response = (await callAction(session, call, id)) as { task?: string; taskIds?: string[] };
-    const taskIds = response.taskIds ?? (response.task ? [response.task] : []);
+    const response = (await callAction(session, call, id)) as { task?: string; taskId?: string; taskIds?: string[] };
+    const taskIds = response.taskIds ?? [response.task || response.taskId || []].flat();
     for (const taskId of wait ? taskIds : []) await followTask(session, { id: taskId, name });
     if (session.isStructured && toJson !== undefined) return await session.print(toJson(name, taskIds));
     const progress = wait || taskIds.length === 0 ? undefined : action.reportProgress?.(taskIds);
-    io.out(`${name}: ${progress ?? action.report?.(object, input) ?? "done"}\n`);
+    io.out(`${name}: ${progress ?? action.report?.(object, input, taskIds) ?? "done"}\n`);
   });
 }

@@ -131,7 +131,7 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     EXTRA_VERBS[kind.name]?.(group, io, kind);
   }
   if (needs("storage")) addStorageCommands(program, io, listDir);
-  if (needs("volume")) addVolumeCommands(program, io);
+  if (needs("volume")) addVolumeCommands(program);
   if (needs("image")) addImageCommands(program, io, handlers);
   if (needs("snapshot")) addSnapshotCommands(program);
   if (needs("template")) addTemplateCommands(program);

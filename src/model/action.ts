@@ -15,10 +15,12 @@ import type { Service } from "./service/service.ts";
 import type { Snapshot } from "./snapshot/snapshot.ts";
 import type { Vm, VmState } from "./vm/vm.ts";
 import type { Volume } from "./volume/volume.ts";
+import type { Node } from "./node/node.ts";
 
 /** The kinds that have actions, with what the API finds by name. */
 interface Rows {
   image: { name: string };
+  node: Node;
   service: Service;
   template: Snapshot;
   vm: Vm;
@@ -55,12 +57,15 @@ export interface Action<Kind extends ActionKind, Request> {
   /** The type of its command, if that refers to nothing but this object. Any other command needs an entry in command-scopes.ts. */
   ownCommand?: CommandName;
 
-  /** For VMs that are selected with `-l` or `--all`: the states that it applies to, and whether the CLI lists them and asks first. */
-  selection?: { states?: readonly VmState[]; confirms?: true };
+  /**
+   * For objects that are selected with `-l` or `--all`. The action applies to the VMs in these `states`, and to the nodes that pass `where`.
+   * `confirms`: the CLI lists the VMs and asks first.
+   */
+  selection?: { states?: readonly VmState[]; where?: (object: ApiObjects[Kind]) => boolean; confirms?: true };
   /** What the CLI prints before it asks for confirmation. */
   confirm?: (object: ApiObjects[Kind], request: Partial<Request>) => string;
-  /** What the CLI prints once it is done. The command for a VM prints the VM's state instead. */
-  report?: (object: ApiObjects[Kind], request: Request) => string;
+  /** What the CLI prints once it is done. The command for a VM or a node prints its state instead. */
+  report?: (object: ApiObjects[Kind], request: Request, taskIds: readonly string[]) => string;
   /** What the CLI prints if it does not wait for the tasks. Defaults to `report`. */
   reportProgress?: (taskIds: readonly string[]) => string;
   /** Replaces parts of the default form, which has the verb as its title, the description, and a field for each input. */
@@ -77,21 +82,37 @@ export interface Input {
   required?: true;
 }
 
-/** Finds the other objects that a request names. @throws RoostError `not-found` */
+/** What a command may need besides the object and the request. */
 export interface Lookup {
+  /** @throws RoostError `not-found` */
   findVm: (name: string) => Vm;
+  /** The caller, as events name them. */
+  actor: string;
 }
 
 export interface FormTexts<Request> {
   title?: string;
   about?: string;
   verb?: string;
-  /** The inputs to show. `picks: "vms"` offers the VMs in the object's vdc. */
-  fields?: { [Name in keyof Request]?: { label: string; value?: string; placeholder?: string; help?: string; picks?: "vms" } };
+  /** The inputs to show. */
+  fields?: { [Name in keyof Request]?: InputTexts };
   advanced?: readonly string[];
   /** The fields show current values, so one of them must change. */
   edits?: true;
   redirectTo?: () => string;
+  /** What the dry run shows, if its events do not say it well. */
+  plan?: () => string[];
+}
+
+export interface InputTexts {
+  label: string;
+  value?: string;
+  placeholder?: string;
+  help?: string;
+  /** Makes it a select: labels by value. */
+  options?: Record<string, string>;
+  /** Offers the VMs in the object's vdc. */
+  picks?: "vms";
 }
 
 /** For `reportProgress`. @param doing `starting` */

@@ -7,9 +7,11 @@ import { SERVICE_ACTIONS } from "./service/actions.ts";
 import { TEMPLATE_ACTIONS } from "./snapshot/actions.ts";
 import { VM_ACTIONS } from "./vm/actions.ts";
 import { VOLUME_ACTIONS } from "./volume/actions.ts";
+import { NODE_ACTIONS } from "./node/actions.ts";
 
 export const ACTIONS = {
   image: IMAGE_ACTIONS,
+  node: NODE_ACTIONS,
   service: SERVICE_ACTIONS,
   template: TEMPLATE_ACTIONS,
   vm: VM_ACTIONS,

@@ -451,8 +451,8 @@ const CASES: Record<string, Case> = {
     would: /n2/,
     shows: "rack=r1",
   },
-  disableNode: { at: "/nodes/n3", press: ["Disable node"], would: /n3/, shows: "Enable node" },
-  enableNode: {
+  "actionForm DisableNode": { at: "/nodes/n3", press: ["Disable node"], would: /n3/, shows: "Enable node" },
+  "actionForm EnableNode": {
     async before() {
       await must("roost node disable n1 n2");
       await cluster.create({ large: 7_000 });
@@ -473,7 +473,7 @@ const CASES: Record<string, Case> = {
     would: /large would stop/,
   },
   drainNode: { at: "/nodes/n2", press: ["Drain n2"], would: /migrate/, shows: "Return n2 to service" },
-  undrainNode: {
+  "actionForm UndrainNode": {
     before: () => must(`roost vm create --file - <<END\n{name: second, cpus: 1, memory: 1GiB, requirements: 'name = "n2"'}\nEND`),
     at: "/vms/second?tab=where",
     press: ["Return n2 to service"],

@@ -27,7 +27,7 @@ export const VOLUME_CASES: Record<string, Case> = {
   },
   "actionForm AttachVolume": { at: "/volumes", press: ["Actions for logs", "Attach"], row: "logs", fill: { vm: "guest" }, would: /guest/ },
   "actionForm DetachVolume": { at: "/volumes", press: ["Actions for logs", "Detach"], row: "logs", would: /guest/ },
-  deleteVolume: { at: "/volumes", press: ["Actions for spare", "Delete"], row: "spare", would: /spare/, shows: "in trash" },
+  "actionForm DeleteVolume": { at: "/volumes", press: ["Actions for spare", "Delete"], row: "spare", would: /spare/, shows: "in trash" },
   undeleteVolume: { at: "/volumes", press: ["Actions for spare", "Restore"], row: "spare", would: /spare/ },
   "actionForm SuspendVm": { at: "/vms/guest", press: ["More", "Suspend to disk"], would: /guest/ },
 };

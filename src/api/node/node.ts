@@ -1,6 +1,6 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
 import { listClaimedVms } from "../../model/vm/vm.ts";
-import { MAX_PARK_MS, PARK_MS, checkSafeToStop } from "../../model/node/node.ts";
+import { checkSafeToStop, MAX_PARK_MS, type Node, PARK_MS } from "../../model/node/node.ts";
 import { invalid, precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -29,21 +29,23 @@ import { logMethods } from "./log.ts";
 import { upgradeMethods } from "./upgrade.ts";
 import { sumLocalDiskBytes } from "../../model/volume/disk-transfer.ts";
 import { formatEdge, listNodeEdges } from "../../model/edge/edge.ts";
+import { serveActions } from "../actions.ts";
+import { NODE_ACTIONS } from "../../model/node/actions.ts";
 
 const DEFAULT_DRAIN_PARALLEL = 2;
 /** If another node must become a voter first, Raft needs about a second. */
 const REMOVAL_WAIT_MS = 8_000;
 
 /** Finds the node, proposes the command, and returns the node as it is then. */
-async function changeNode(
+async function actOnNode(
   context: CallContext,
   { node: name, requestId }: { node: string; requestId: string },
-  command: (nodeId: string) => Command,
+  toCommand: (node: Node, view: View) => Command,
   purpose: Purpose = "use",
 ): Promise<{ node: NodeMessage }> {
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const node = findNode(view, name, purpose);
-  await propose(context, command(node.id), requestId);
+  await propose(context, toCommand(node, view), requestId);
   const after = context.store.view();
   return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
 }
@@ -115,8 +117,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     }
   },
 
-  DisableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: false })),
-  EnableNode: (request, context) => changeNode(context, request, (nodeId) => ({ type: "node.enable", nodeId, enabled: true })),
+  ...serveActions(NODE_ACTIONS, actOnNode),
 
   async UpdateNode(request, context) {
     const twice = request.removeLabels.find((key) => Object.hasOwn(request.setLabels, key));
@@ -132,7 +133,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       requireStrongAuth(requireUserCaller(context), "allowing a node to vote", "recent");
     }
     const edit = { labels, zone, partition, ...(voter === null ? {} : { voter }) };
-    return await changeNode(context, request, (nodeId) => ({ type: "node.edit", nodeId, ...edit }));
+    return await actOnNode(context, request, ({ id }) => ({ type: "node.edit", nodeId: id, ...edit }));
   },
 
   async DrainNode(request, context) {
@@ -152,40 +153,18 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       .flatMap((edge) => (edge.kind === "floating-ip" ? [] : formatEdge(edge)))
       .toSorted();
     const parallel = request.parallel === 0 ? DEFAULT_DRAIN_PARALLEL : request.parallel;
-    const answer = await changeNode(context, request, (nodeId) => ({
-      type: "node.drain",
-      nodeId,
-      limitMs,
-      allowRestart,
-      parallel,
-    }));
+    const answer = await actOnNode(context, request, ({ id }) => ({ type: "node.drain", nodeId: id, limitMs, allowRestart, parallel }));
     return { ...answer, steps, edges };
   },
-  UndrainNode: (request, context) =>
-    changeNode(context, request, (nodeId) => ({
-      type: "node.undrain",
-      nodeId,
-      why: `cancelled by ${actorName(context.identity)}`,
-    })),
 
   async FenceNode(request, context) {
     const user = actorName(context.identity);
-    if (request.confirmed) {
-      const { node } = await changeNode(
-        context,
-        request,
-        (nodeId) => ({ type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user } }),
-        "destroy",
-      );
-      return { node, attempt: 0 };
-    }
-    const { node } = await changeNode(
-      context,
-      request,
-      (nodeId) => ({ type: "fence.begin", nodeId, why: `requested by ${user}`, auto: false }),
-      "destroy",
-    );
-    return { node, attempt: context.store.view().fencing.get(node.id ?? "")?.attempt?.id ?? 0 };
+    const toCommand = ({ id: nodeId }: Node): Command =>
+      request.confirmed
+        ? { type: "node.fence", nodeId, proof: { kind: "operator", nodeId, user } }
+        : { type: "fence.begin", nodeId, why: `requested by ${user}`, auto: false };
+    const { node } = await actOnNode(context, request, toCommand, "destroy");
+    return { node, attempt: request.confirmed ? 0 : (context.store.view().fencing.get(node.id ?? "")?.attempt?.id ?? 0) };
   },
 
   async RemoveNode(request, context) {
@@ -197,15 +176,11 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     const found = findNode(view, request.node, "destroy");
     const nodeId = found.id;
     const proof = request.confirmed ? { kind: "operator" as const, nodeId, user } : null;
-    const { taskIds: [taskId = ""] = [] } = await propose(
-      context,
-      { type: "node.remove", nodeId, dead: request.dead, proof },
-      request.requestId,
-    );
+    const { taskIds } = await propose(context, { type: "node.remove", nodeId, dead: request.dead, proof }, request.requestId);
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
     const node = toNode(after, after.nodes.get(nodeId) ?? found, computeUsage(after), context.store.leadership().leaderNodeId);
-    return { node, taskId };
+    return { node, taskId: taskIds?.[0] ?? "" };
   },
 
   async InspectNode({ onlyVmId }, context) {

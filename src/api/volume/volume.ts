@@ -149,15 +149,6 @@ export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
 
   ...serveActions(VOLUME_ACTIONS, actOnVolume),
 
-  async DeleteVolume({ volume, now, requestId }, context) {
-    const { taskId } = await changeVolume(context, requestId, (view) => {
-      const { id: volumeId, image, role } = findVolume(view, volume, "destroy");
-      const isPermanent = now || image !== undefined || role.kind === "in-place";
-      return isPermanent ? { type: "volume.delete", volumeId } : { type: "volume.trash", volumeId };
-    });
-    return { taskId };
-  },
-
   async UndeleteVolume({ volume: text, name, requestId }, context) {
     const { volume } = await changeVolume(context, requestId, (view) => {
       // Another volume may have taken the name since.

@@ -3,6 +3,7 @@ import { parseChoice } from "../../base/text/option-values.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import type { Actions } from "../action.ts";
+import { IMAGE_PREFIX } from "../image/catalog.ts";
 
 export const VOLUME_ACTIONS = {
   UpdateVolume: {
@@ -107,6 +108,33 @@ export const VOLUME_ACTIONS = {
       about: `Unmount disk ${target} in the guest first. The data is not deleted, and you can attach the volume again later.`,
       verb: "Detach volume",
     }),
+  },
+  DeleteVolume: {
+    verb: "delete",
+    alias: "rm",
+    summary: "Delete unused volumes",
+    description: "Delete unused volumes. They stay in the trash for a while, so that `roost volume undelete` can restore them.",
+    route: "DELETE /volumes/{volume}",
+    permission: "operator",
+    input: { now: { type: "boolean", flag: "--now", help: "Delete the data immediately, even if the volume is already in the trash" } },
+    risk: "destroys",
+    command: ({ id: volumeId, image, role }, { now }) =>
+      now || image !== undefined || role.kind === "in-place" ? { type: "volume.delete", volumeId } : { type: "volume.trash", volumeId },
+    confirm: ({ name, file }, { now }) =>
+      now === true || file.startsWith(IMAGE_PREFIX)
+        ? `Volume ${name} and its data will be deleted permanently.`
+        : `Volume ${name} will be moved to the trash, and deleted when its retention period expires.`,
+    report: ({ id }, _request, taskIds) =>
+      taskIds.length === 0 ? `in the trash; free its space with \`roost volume delete ${id} --now\`` : "deleted",
+    reportProgress: (taskIds) => `deleting (${taskIds.join(", ")})`,
+    form({ sizeBytes }, { now }) {
+      const size = sizeBytes === 0 ? "" : ` (${formatBytes(sizeBytes)})`;
+      if (now === true) return { about: `This permanently deletes the volume${size} and all its data. It cannot be undone.`, fields: {} };
+      return {
+        about: "You can restore a volume from the trash until its retention period expires.",
+        fields: { now: { label: "Volume", options: { false: "Move to the trash", true: "Delete permanently" } } },
+      };
+    },
   },
 } satisfies Actions<"volume">;
 

@@ -1,6 +1,6 @@
 /** The form of every declared action (src/model/action.ts). */
 import { capitalize } from "../../base/text/words.ts";
-import type { ActionKind, FormTexts } from "../../model/action.ts";
+import type { ActionKind, InputTexts } from "../../model/action.ts";
 import { type ActionMethod, getAction, getRisk, type NamedInput } from "../../model/actions.ts";
 import type { ApiObjects } from "../../model/api-objects.ts";
 import type { Values } from "../../model/resource-fields.ts";
@@ -11,8 +11,6 @@ import { withGib } from "../view-models/vm-hardware.ts";
 import { choices, type Form, type FormField, matchField, toVolumeArgument } from "./form.ts";
 
 type Texts = Record<string, string>;
-type FieldTexts = NonNullable<NonNullable<FormTexts<Values>["fields"]>[string]>;
-
 /** @param given inputs that the button decides, such as `force` */
 export function actionForm<Kind extends ActionKind>(
   kind: Kind,
@@ -56,12 +54,13 @@ function readValue({ type }: NamedInput, text: string): string | boolean {
   return type === "bytes" ? withGib(text) : text;
 }
 
-function toFormField(input: NamedInput, object: object, texts: FieldTexts = { label: input.help ?? capitalize(input.key) }): FormField {
+function toFormField(input: NamedInput, object: object, texts: InputTexts = { label: input.help ?? capitalize(input.key) }): FormField {
   const { picks, ...field } = texts;
   return {
     faults: matchField(input.key),
     ...((input.isArgument || input.required === true) && { isNeeded: true }),
-    ...(input.type === "boolean" && { isCheckbox: true, value: "false" }),
+    ...(input.type === "boolean" && field.options === undefined && { isCheckbox: true, value: "false" }),
+    ...(field.options !== undefined && { isWide: true }),
     ...(picks === "vms" && { options: listVmChoices(Reflect.get(object, "vdc")), isWide: true }),
     ...field,
   };

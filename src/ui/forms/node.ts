@@ -10,7 +10,7 @@ import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
-import { diffPairs, form, type Form, listPairs, confirmForm } from "./form.ts";
+import { diffPairs, form, type Form, listPairs } from "./form.ts";
 
 export function addNode(): Form {
   return form({
@@ -72,16 +72,6 @@ export function changeNode(node: Node): Form {
   });
 }
 
-export function enableNode(name: string): Form {
-  const call = { method: "POST", path: `/nodes/${name}/enable`, body: {} };
-  return confirmForm(`Enable ${name}`, "The node will accept new VMs again. Pending VMs may start on it.", call, ["node", "enable", name]);
-}
-
-export function disableNode(name: string): Form {
-  const call = { method: "POST", path: `/nodes/${name}/disable`, body: {} };
-  return confirmForm(`Disable ${name}`, "The node stops accepting new VMs. Its current VMs keep running.", call, ["node", "disable", name]);
-}
-
 export function drainNode(name: string, allowRestart: boolean): Form {
   const options = { wait: "Leave them running on this node", restart: "Shut them down and restart them on other nodes" };
   return form({
@@ -97,15 +87,6 @@ export function drainNode(name: string, allowRestart: boolean): Form {
       ...listDrainWarnings(steps, edges).map((warning) => `${warning}.`),
     ],
   });
-}
-
-export function undrainNode(name: string): Form {
-  const call = { method: "POST", path: `/nodes/${name}/undrain`, body: {} };
-  const about = "The node accepts VMs again. VMs that were migrated away do not move back.";
-  return {
-    ...confirmForm(`Return ${name} to service`, about, call, ["node", "undrain", name]),
-    plan: () => [`${name} would accept VMs again.`],
-  };
 }
 
 export async function fenceNode({ id, name }: Node): Promise<Form> {

@@ -11,7 +11,7 @@ import { actionForm } from "./action.ts";
 import { cancelTask, changeSetting } from "./cluster.ts";
 import { addStorageDisk, initStorage, replaceStorageDisk } from "./ceph.ts";
 import { type Form, listPairs } from "./form.ts";
-import { addNode, changeNode, enableNode, fenceNode, undrainNode } from "./node.ts";
+import { addNode, changeNode, fenceNode } from "./node.ts";
 import { deleteResource, setPolicyEnabled } from "./resource.ts";
 import { createPool } from "./pool.ts";
 import { emptyTrash, migrateVm, startVm } from "./vm-lifecycle.ts";
@@ -48,8 +48,8 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     vmOpener("memory" in remedy.options ? changeMemory : "cpus" in remedy.options ? changeCpus : changeVm)(name, remedy),
   "vm replace-disk": vmOpener(replaceDisk),
   "node fence": nodeOpener(fenceNode),
-  "node enable": enableNode,
-  "node undrain": undrainNode,
+  "node enable": nodeOpener((node) => actionForm("node", "EnableNode", node)),
+  "node undrain": nodeOpener((node) => actionForm("node", "UndrainNode", node)),
   // If a key is repeated, the last value wins.
   "node set": nodeOpener((node, { options }) => ({
     ...changeNode(node),

@@ -1,5 +1,4 @@
 /** Forms for the volumes page. */
-import { formatBytes } from "../../base/units.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { parseDiskBytes } from "../../model/vm/definition-options.ts";
@@ -7,7 +6,7 @@ import { read } from "../client/api.ts";
 import { findOperatedVdc, nodes, vms } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { withGib } from "../view-models/vm-hardware.ts";
-import { type Call, choices, deleteForm, form, type Form, type FormField, toVolumeArgument } from "./form.ts";
+import { type Call, choices, form, type Form, type FormField, toVolumeArgument } from "./form.ts";
 
 const CLUSTER_STORAGE_ONLY = "Only in the cluster storage";
 
@@ -70,24 +69,6 @@ export async function cloneVolume(volume: Volume__Output): Promise<Form> {
     fields: { name: { label: "Name of the copy", isNeeded: true }, pool: await buildPoolField(volume.pool) },
     call: (values) => post(volume, "clone", values),
     command: ({ name, pool }) => formatCommand(["volume", "clone", toVolumeArgument(volume), name], { pool }),
-  });
-}
-
-export function deleteVolume(volume: Volume__Output): Form {
-  const { id, name, sizeBytes, state } = volume;
-  const words = ["volume", "delete", toVolumeArgument(volume)];
-  if (state === "trash") {
-    const about = `This permanently deletes the volume${sizeBytes === 0 ? "" : ` (${formatBytes(sizeBytes)})`} and all its data. It cannot be undone.`;
-    return deleteForm(name, about, `/volumes/${id}?now=true`, [...words, "--now"]);
-  }
-  return form({
-    title: `Delete ${name}`,
-    about: "You can restore a volume from the trash until its retention period expires.",
-    verb: `Delete ${name}`,
-    isFinal: true,
-    fields: { data: { label: "Volume", options: { trash: "Move to the trash", now: "Delete permanently" }, isWide: true } },
-    call: ({ data }) => ({ method: "DELETE", path: `/volumes/${id}${data === "now" ? "?now=true" : ""}` }),
-    command: ({ data }) => formatCommand(words, { now: data === "now" }),
   });
 }
 

@@ -45,7 +45,7 @@ function VolumeActions({ volume }: { volume: Volume__Output }): JSX.Element | nu
       {state === "trash" ? (
         <>
           {item("Restore", null, (forms) => forms.undeleteVolume(volume))}
-          {item("Delete permanently", null, (forms) => forms.deleteVolume(volume))}
+          {item("Delete permanently", null, (forms) => forms.actionForm("volume", "DeleteVolume", volume, { now: true }))}
         </>
       ) : (
         <>
@@ -56,7 +56,7 @@ function VolumeActions({ volume }: { volume: Volume__Output }): JSX.Element | nu
           {item("Clone", unlessReady, (forms) => forms.cloneVolume(volume))}
           {item("Rename", null, (forms) => forms.actionForm("volume", "UpdateVolume", volume))}
           <hr />
-          {item("Delete", unlessUnused, (forms) => forms.deleteVolume(volume))}
+          {item("Delete", unlessUnused, (forms) => forms.actionForm("volume", "DeleteVolume", volume))}
         </>
       )}
     </Menu>

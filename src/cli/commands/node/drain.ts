@@ -1,4 +1,4 @@
-/** roost node drain and undrain. */
+/** roost node drain. */
 import { Option } from "commander";
 import { formatCount, formatList } from "../../../base/text/words.ts";
 import { formatDuration } from "../../../base/units.ts";
@@ -11,11 +11,11 @@ import { listDrainWarnings } from "../../../model/node/drain-warnings.ts";
 import type { Session } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
-import { addNodeBatchCommand, changeNodes, selectNodes } from "./select.ts";
-import type { Selection } from "../vm/select.ts";
+import { runNodeAction } from "./select.ts";
 import { formatCopyEstimate } from "../../../model/pool/pool.ts";
 import type { Column } from "../../output/format.ts";
 import { parseDurationOption, parseIntOption } from "../../../base/text/option-values.ts";
+import { getAction } from "../../../model/actions.ts";
 
 interface DrainOptions {
   dryRun?: boolean;
@@ -27,12 +27,7 @@ interface DrainOptions {
   watch?: boolean;
 }
 
-async function undrain(session: Session, names: string[], selection: Selection = {}): Promise<void> {
-  const nodes = await selectNodes(session, names, selection, ({ drain }) => drain !== null);
-  await changeNodes(session, nodes, (id) => session.call("NodeService", "UndrainNode", { node: id }));
-}
-
-export function addDrainCommands(node: RoostCommand): void {
+export function addDrainCommand(node: RoostCommand): void {
   node
     .command("drain <node>")
     .summary("Migrate all VMs off a node for maintenance")
@@ -46,7 +41,8 @@ export function addDrainCommands(node: RoostCommand): void {
     .addOption(new Option("--watch", "Same as --wait").hideHelp())
     .addHelpText("after", "\nExamples:\n  roost node drain n2 --dry-run\n  roost node drain n2 --wait\n  roost node undrain n2\n")
     .sessionAction(async (session, name: string, options: DrainOptions) => {
-      if (options.abort === true) return await undrain(session, [name]);
+      if (options.abort === true)
+        return await runNodeAction(session, { action: getAction("node", "UndrainNode"), names: [name], input: {}, options: {} });
       const limitMs = parseDurationOption("--deadline", options.deadline);
       const request = {
         node: name,
@@ -62,9 +58,6 @@ export function addDrainCommands(node: RoostCommand): void {
       if (now === null) return;
       await session.printResult("Node", now, `${now.name}: ${formatNodeState(now.state)}\n`);
     });
-  addNodeBatchCommand(node, "undrain")
-    .description("Cancel a drain and return nodes to service")
-    .sessionAction((session, names: string[], selection: Selection) => undrain(session, names, selection));
 }
 
 export function formatDrain(drain: Drain__Output, nowMs: number): string {

@@ -13,18 +13,19 @@ import { formatTime } from "../../output/time.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { type GlobalOptions, type Session, showEach } from "../../client/session.ts";
 import { fetchUsage, formatUsage } from "../../output/usage.ts";
-import { addDrainCommands, formatDrain } from "./drain.ts";
+import { addDrainCommand, formatDrain } from "./drain.ts";
 import { addFencingCommands } from "../ha/fencing.ts";
 import { addReaddress, readdressNode } from "./readdress.ts";
 import { formatNodeState, isResponsive } from "../../../model/node/node.ts";
 import { formatPairs } from "../../../base/text/option-values.ts";
 import { formatCount } from "../../../base/text/words.ts";
-import { addNodeBatchCommand, changeNodes, listNodes, NODE_SELECTOR, selectNodes } from "./select.ts";
+import { addNodeBatchCommand, changeNodes, listNodes, NODE_SELECTOR, runNodeAction, selectNodes } from "./select.ts";
 import { followTask, WAIT, watchWithRetry } from "../../client/follow-task.ts";
 import { isBySelector, type Selection } from "../vm/select.ts";
 import { formatDeviceGroup } from "../../../model/resources/host-device.ts";
 import type { HostResource__Output } from "../../../gen/roost/v1/discovery.ts";
 import { HOST_RESOURCE_HEADINGS } from "../../../model/node/discovery.ts";
+import { addActionCommands } from "../../actions.ts";
 
 function isParked(io: Io, node: Node__Output): boolean {
   return node.parkedUntilMs > io.nowMs();
@@ -212,23 +213,16 @@ export function addNodeCommands(program: RoostCommand, io: Io, handlers: Handler
       }),
     );
 
-  addNodeBatchCommand(node, "disable")
-    .summary("Stop scheduling new VMs on nodes")
-    .description("Stop scheduling new VMs on nodes. Running VMs are not affected.")
-    .sessionAction(async (session, names: string[], selection: Selection) => {
-      const nodes = await selectNodes(session, names, selection);
-      await changeNodes(session, nodes, (id) => session.call("NodeService", "DisableNode", { node: id }));
-      await warnAboutTolerance(session);
-    });
-  addNodeBatchCommand(node, "enable")
-    .description("Resume scheduling VMs on nodes")
-    .sessionAction(async (session, names: string[], selection: Selection) => {
-      // A selector must not end another operator's drain.
-      const nodes = await selectNodes(session, names, selection, ({ drain }) => drain === null);
-      await changeNodes(session, nodes, (id) => session.call("NodeService", "EnableNode", { node: id }));
-    });
+  addActionCommands(node, "node", () => ({
+    addCommand: (verb) => addNodeBatchCommand(node, verb),
+    alwaysWaits: true,
+    async run(session, call) {
+      await runNodeAction(session, call);
+      if (call.action.method === "DisableNode") await warnAboutTolerance(session);
+    },
+  }));
   addDiscover(node);
-  addDrainCommands(node);
+  addDrainCommand(node);
   addSetCommands(node);
   addReaddress(node, io, handlers);
   addDelete(node, io);

@@ -8,6 +8,7 @@ import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit, printError } from "../../exit.ts";
 import type { Selection } from "../vm/select.ts";
 import { formatNodeState } from "../../../model/node/node.ts";
+import { type ActionCall, callAction } from "../../actions.ts";
 
 export const NODE_SELECTOR = ["-l, --selector <key=value...>", "Select the nodes that have all these labels"] as const;
 
@@ -44,6 +45,11 @@ export async function selectNodes(
   if (nodes.length > 0) return nodes.filter(applies);
   printError(session.io, invalid("", `no nodes match ${selector.join(" ")}`));
   throw new Exit(EXIT.notFound);
+}
+
+export async function runNodeAction(session: Session, call: ActionCall<"node">): Promise<void> {
+  const nodes = await selectNodes(session, call.names, call.options, call.action.selection?.where);
+  await changeNodes(session, nodes, async (id) => (await callAction(session, call, id)) as { node: Node__Output | null });
 }
 
 /** Applies `change` to each node and prints the new states. */

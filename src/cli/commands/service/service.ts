@@ -166,7 +166,7 @@ export function addServiceCommands(program: RoostCommand): void {
       await report(session, name, (await session.call("ServiceService", "ScaleService", request)).task, ["scaling", "scaled"], flags);
     });
 
-  addActionCommands(service, "service", {
+  addActionCommands(service, "service", () => ({
     run: (session, call) => runOnEach(session, call, (name, [task = ""]) => ({ service: name, task })),
-  });
+  }));
 }

@@ -110,7 +110,7 @@ const FORCE_COMMANDS = [
 ] as const;
 
 function addPowerVerbs(vm: RoostCommand): void {
-  addActionCommands(vm, "vm", { addCommand: (verb) => addBatchCommand(vm, verb), run: runAction });
+  addActionCommands(vm, "vm", () => ({ addCommand: (verb) => addBatchCommand(vm, verb), run: runAction }));
 
   for (const [name, method] of FORCE_COMMANDS) {
     const action = getAction("vm", method);

@@ -6,15 +6,13 @@ import { POLICY_OPTIONS, type PolicyOptions, readPolicyOptions } from "./policy-
 import { resolve } from "node:path";
 import { formatBytes } from "../../../base/units.ts";
 import type { Volume__Output } from "../../../gen/roost/v1/volume.ts";
-import { IMAGE_PREFIX } from "../../../model/image/catalog.ts";
 import { parseDiskBytes } from "../../../model/vm/definition-options.ts";
 import type { RoostCommand } from "../../command.ts";
-import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { type Io, isDryRun } from "../../io.ts";
+import { isDryRun } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { type Column, formatFields } from "../../output/format.ts";
-import { findAll, forEachRow, type Session } from "../../client/session.ts";
+import type { Session } from "../../client/session.ts";
 
 const COLUMNS: Column<Volume__Output>[] = [
   { header: "NAME", cell: (row) => row.name },
@@ -51,7 +49,7 @@ function formatVolume(volume: Volume__Output): string {
   ]);
 }
 
-export function addVolumeCommands(program: RoostCommand, io: Io): void {
+export function addVolumeCommands(program: RoostCommand): void {
   const volume = program.command("volume").description("Manage VM disks and other volumes in storage pools. See `roost docs volumes`.");
 
   addReadCommands(volume, "volume", COLUMNS, formatVolume);
@@ -74,11 +72,10 @@ export function addVolumeCommands(program: RoostCommand, io: Io): void {
         const row = await getObject(session, "volume", answer.volume?.id ?? name);
         return session.print(session.json("ImportVolumeResponse")({ ...answer, volume: row }));
       }
-      io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${answer.taskId}\``}\n`);
+      session.io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${answer.taskId}\``}\n`);
     });
 
   addChanges(volume);
-  addDelete(volume, io);
 }
 
 interface VolumeResponse {
@@ -105,12 +102,12 @@ async function runAction(session: Session, call: ActionCall<"volume">): Promise<
   const { action, input, names } = call;
   const [name = ""] = names;
   const response = (await callAction(session, call, name)) as unknown as VolumeResponse;
-  await report(session, response, true, (volume) => action.report?.(volume, { ...input, volume: name }) ?? "done");
+  await report(session, response, true, (volume) => action.report?.(volume, { ...input, volume: name }, []) ?? "done");
 }
 
 type Flags<Name extends string> = Partial<Record<Name, string>>;
 
-/** These commands take a moment, and the next step usually depends on them, so they always wait. Only `clone` copies data. */
+/** These commands take a moment, and the next step usually depends on them, so they always wait. Only `clone` and `delete` take longer. */
 function addChanges(volume: RoostCommand): void {
   volume
     .command("create <name>")
@@ -127,7 +124,9 @@ function addChanges(volume: RoostCommand): void {
       await report(session, await session.call("VolumeService", "CreateVolume", request), true, (row) => `created in pool ${row.pool}`);
     });
 
-  addActionCommands(volume, "volume", { addCommand: (verb) => volume.command(`${verb} <volume>`), alwaysWaits: true, run: runAction });
+  addActionCommands(volume, "volume", ({ verb }) =>
+    verb === "delete" ? {} : { addCommand: () => volume.command(`${verb} <volume>`), alwaysWaits: true, run: runAction },
+  );
 
   volume
     .command("clone <volume> <name>")
@@ -145,32 +144,6 @@ function addChanges(volume: RoostCommand): void {
       await report(session, answer, wait, () =>
         wait ? `cloned from ${text}` : `cloning; follow it with \`roost task watch ${answer.taskId}\``,
       );
-    });
-}
-
-function addDelete(volume: RoostCommand, io: Io): void {
-  volume
-    .command("delete <volume...>")
-    .alias("rm")
-    .summary("Delete unused volumes")
-    .description("Delete unused volumes. They stay in the trash for a while, so that `roost volume undelete` can restore them.")
-    .option("--now", "Delete the data immediately, even if the volume is already in the trash")
-    .option(...YES)
-    .option(...WAIT)
-    .sessionAction(async (session, names: string[], options: { now?: boolean; yes?: boolean; wait?: boolean }) => {
-      const { now = false, yes = false, wait = false } = options;
-      const volumes = await findAll(io, names, { what: "volume", find: (name) => getObject(session, "volume", name), destroys: true });
-      const describeLoss = ({ name, file }: Volume__Output): string =>
-        now || file.startsWith(IMAGE_PREFIX)
-          ? `Volume ${name} and its data will be deleted permanently.`
-          : `Volume ${name} will be moved to the trash, and deleted when its retention period expires.`;
-      await confirm(io, volumes.map(describeLoss), "Delete?", yes);
-      await forEachRow(io, volumes, async ({ id, name }) => {
-        const { taskId } = await session.call("VolumeService", "DeleteVolume", { volume: id, now });
-        if (taskId === "") return io.out(`${name}: in the trash; free its space with \`roost volume delete ${id} --now\`\n`);
-        if (wait) await followTask(session, { id: taskId, name });
-        io.out(`${name}: ${wait ? "deleted" : `deleting (${taskId})`}\n`);
-      });
     });
 
   volume

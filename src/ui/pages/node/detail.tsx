@@ -98,12 +98,12 @@ function NodeActions({ node }: { node: Node }): JSX.Element {
         Edit node
       </FormButton>
       {node.state === "disabled" && (
-        <FormButton role="admin" form={(forms) => forms.enableNode(node.name)}>
+        <FormButton role="admin" form={(forms) => forms.actionForm("node", "EnableNode", node)}>
           Enable node
         </FormButton>
       )}
       {node.state === "ready" && (
-        <FormButton role="admin" form={(forms) => forms.disableNode(node.name)}>
+        <FormButton role="admin" form={(forms) => forms.actionForm("node", "DisableNode", node)}>
           Disable node
         </FormButton>
       )}
@@ -264,7 +264,7 @@ function DrainPlan({ node }: { node: Node }): JSX.Element {
           </p>
         ))}
         <div class="acts">
-          <FormButton kind="main" role="admin" form={(forms) => forms.undrainNode(node.name)}>
+          <FormButton kind="main" role="admin" form={(forms) => forms.actionForm("node", "UndrainNode", node)}>
             <span class="clip">Return {node.name} to service</span>
           </FormButton>
         </div>
