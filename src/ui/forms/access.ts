@@ -6,7 +6,7 @@ import { read } from "../client/api.ts";
 import { caller } from "../client/store.ts";
 import { ROLE_LABELS } from "../format/roles.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { confirmForm, deleteForm, form, type Form, type FormField, listPairs } from "./form.ts";
+import { deleteForm, finalForm, form, type Form, type FormField, listPairs, post } from "./form.ts";
 
 function roleField(label: string, role = ""): FormField {
   return { label, options: { none: "None", ...ROLE_LABELS }, value: role || "none" };
@@ -52,16 +52,9 @@ export function setPassword({ id, name, hasPassword }: User__Output): Form {
 }
 
 export function resetTwoFactor({ id, name }: User__Output): Form {
-  return {
-    ...confirmForm(
-      `Reset two-factor authentication for ${name}`,
-      `${name} will be able to log in with only a password until they set up two-factor authentication again. Make sure that the request really came from them.`,
-      { method: "POST", path: `/users/${id}/totp/disable`, body: {} },
-      ["user", "totp", "disable", name],
-    ),
-    verb: "Reset two-factor authentication",
-    isFinal: true,
-  };
+  const verb = "Reset two-factor authentication";
+  const about = `${name} will be able to log in with only a password until they set up two-factor authentication again. Make sure that the request really came from them.`;
+  return { ...finalForm(`${verb} for ${name}`, about, post(`/users/${id}/totp/disable`), ["user", "totp", "disable", name]), verb };
 }
 
 export function createToken(user: User__Output): Form {
@@ -78,7 +71,7 @@ export function createToken(user: User__Output): Form {
         faults: /ttl/,
       },
     },
-    call: ({ name, days }) => ({ method: "POST", path: `/users/${user.id}/tokens`, body: { name, ttlMs: Number(days) * DAY_MS } }),
+    call: ({ name, days }) => post(`/users/${user.id}/tokens`, { name, ttlMs: Number(days) * DAY_MS }),
     command: ({ name, days }) => formatCommand(["user", "token", "create", name], { user: user.name, ttl: days !== "" && `${days}d` }),
     oneTimeSecret: ({ token, info }: CreateUserTokenResponse__Output) => ({
       about: `Copy the token now; it will not be shown again. It expires on ${new Date(info?.expiresAtMs ?? 0).toLocaleString("en-GB")}.`,
@@ -105,17 +98,13 @@ export function revokeAccess({ id, name, tokens }: User__Output): Form {
         isWide: true,
       },
     },
-    call: ({ what }) =>
-      what === all ? { method: "POST", path: `/users/${id}/revoke`, body: {} } : { method: "DELETE", path: `/users/${id}/tokens/${what}` },
+    call: ({ what }) => (what === all ? post(`/users/${id}/revoke`) : { method: "DELETE", path: `/users/${id}/tokens/${what}` }),
     command: ({ what }) =>
       what === all ? formatCommand(["user", "revoke", name]) : formatCommand(["user", "token", "revoke", what], { user: name }),
   });
 }
 
 export function deleteUser({ id, name }: User__Output): Form {
-  return deleteForm(`user ${name}`, "All their credentials will be revoked. Their VMs will not be affected.", `/users/${id}`, [
-    "user",
-    "delete",
-    name,
-  ]);
+  const about = "All their credentials will be revoked. Their VMs will not be affected.";
+  return deleteForm(`user ${name}`, about, `/users/${id}`, ["user", "delete", name]);
 }

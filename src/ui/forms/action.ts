@@ -28,7 +28,6 @@ export function actionForm<Kind extends ActionKind>(
   return {
     title,
     about: action.description,
-    verb: title,
     ...texts,
     ...(getRisk(action, given) !== "none" && { isFinal: true }),
     fields: Object.fromEntries(shown.map((input) => [input.key, toFormField(input, object, fields?.[input.name])])),

@@ -6,7 +6,7 @@ import { ApiError, read } from "../client/api.ts";
 import { vmsByName } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatTime } from "../format/text.ts";
-import { choices, confirmForm, form, type Form } from "./form.ts";
+import { choices, confirmForm, finalForm, form, type Form, post } from "./form.ts";
 
 /** @param name the VM; by default the form asks for it */
 export async function createBackup(name?: string): Promise<Form> {
@@ -21,37 +21,33 @@ export async function createBackup(name?: string): Promise<Form> {
       store: { label: "Store", options: choices(backupStores.map((store) => store.name)) },
       description: { label: "Description (optional)", isWide: true },
     },
-    call: ({ vm, ...body }) => ({ method: "POST", path: `/vms/${encodeURIComponent(vm)}/backups`, body }),
+    call: ({ vm, ...body }) => post(`/vms/${encodeURIComponent(vm)}/backups`, body),
     command: ({ vm, store, description }) => formatCommand(["backup", "create", vm], { store, description: description || false }),
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
   });
 }
 
 export function verifyBackup({ id, sizeBytes }: Backup__Output): Form {
   const about = `Reads the backup's data (up to ${formatBytes(sizeBytes)}) and compares it with its checksums.`;
-  const call = { method: "POST", path: "/backups/verify", body: { backups: [id] } };
-  return confirmForm(`Verify backup ${id}`, about, call, ["backup", "verify", id]);
+  return confirmForm(`Verify backup ${id}`, about, post("/backups/verify", { backups: [id] }), ["backup", "verify", id]);
 }
 
 export function deleteBackup({ id, vm, createdAtMs }: Backup__Output): Form {
   const about = `This permanently deletes the backup of ${vm} from ${formatTime(createdAtMs)}. Other backups are not affected.`;
-  const call = { method: "POST", path: "/backups/delete", body: { backups: [id] } };
-  return { ...confirmForm(`Delete backup ${id}`, about, call, ["backup", "delete", id]), isFinal: true };
+  return finalForm(`Delete backup ${id}`, about, post("/backups/delete", { backups: [id] }), ["backup", "delete", id]);
 }
 
 export function scanBackupStore(name: string): Form {
   const about = "Updates the list of backups from the store's contents, including those that other clusters have written.";
-  return confirmForm(`Scan ${name}`, about, { method: "POST", path: `/backup-stores/${name}/scan` }, ["backup", "store", "scan", name]);
+  return confirmForm(`Scan ${name}`, about, post(`/backup-stores/${name}/scan`), ["backup", "store", "scan", name]);
 }
 
 export function collectBackupGarbage(name: string): Form {
   const about = "Deletes the data that no backup needs. This also happens automatically after backups are deleted.";
-  const call = { method: "POST", path: `/backup-stores/${name}/gc` };
-  return confirmForm(`Free space in ${name}`, about, call, ["backup", "store", "gc", name]);
+  return confirmForm(`Free space in ${name}`, about, post(`/backup-stores/${name}/gc`), ["backup", "store", "gc", name]);
 }
 
 export function verifyBackupStore(name: string): Form {
   const about = "Reads all backups in the store and compares their data with its checksums.";
-  const call = { method: "POST", path: "/backups/verify", body: { store: name } };
+  const call = post("/backups/verify", { store: name });
   return confirmForm(`Verify all backups in ${name}`, about, call, ["backup", "verify", "--all", "--store", name]);
 }

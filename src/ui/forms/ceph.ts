@@ -10,10 +10,9 @@ import type {
   StorageProblem__Output,
 } from "../../gen/roost/v1/storage.ts";
 import { read, send } from "../client/api.ts";
-import { nodes } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatNames } from "../format/text.ts";
-import { choices, type Form, type FormField } from "./form.ts";
+import { choices, type Form, type FormField, listHostNames, post } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -108,7 +107,6 @@ export async function initStorage(): Promise<Form> {
     ...PLAN,
     title: "Set up cluster storage",
     about: "Formats the selected disks and creates the pool `cluster`, which becomes the default for new VMs.",
-    verb: "Set up cluster storage",
     fields: {
       ...fields,
       network: {
@@ -118,7 +116,7 @@ export async function initStorage(): Promise<Form> {
         isWide: true,
       },
     },
-    call: (texts) => ({ method: "POST", path: "/storage", body: { ...toBody(texts), network: texts["network"] } }),
+    call: (texts) => post("/storage", { ...toBody(texts), network: texts["network"] }),
     command: (texts) => formatCommand(["storage", "init"], { ...toFlags(texts), network: texts["network"] || false }),
     redirectTo: () => "/cluster-storage",
   };
@@ -127,7 +125,7 @@ export async function initStorage(): Promise<Form> {
 export async function addStorageDisk(node = ""): Promise<Form> {
   const [candidates, { storage }] = await Promise.all([listCandidates(node), read<GetStorageResponse__Output>("/storage")]);
   const { fields, usesFiles, toBody, toFlags } = chooseDisks(candidates, { preselects: false });
-  const hosts = node === "" ? nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) : [node];
+  const hosts = node === "" ? listHostNames() : [node];
   const isTrial = storage?.disks.every(({ device }) => device === "") === true;
   return {
     ...PLAN,
@@ -136,11 +134,7 @@ export async function addStorageDisk(node = ""): Promise<Form> {
     verb: "Add disks",
     typed: isTrial ? { source: "files" } : {},
     fields: { ...fields, node: { label: "Node", options: choices(hosts), isShown: usesFiles } },
-    call: (texts) => ({
-      method: "POST",
-      path: "/storage/disks",
-      body: { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] },
-    }),
+    call: (texts) => post("/storage/disks", { ...toBody(texts), nodes: usesFiles(texts) ? [texts["node"]] : [] }),
     command: (texts) => formatCommand(["storage", "disk", "add", ...(usesFiles(texts) ? [texts["node"] ?? ""] : [])], toFlags(texts)),
   };
 }
@@ -174,11 +168,7 @@ export async function replaceStorageDisk(disk: StorageDisk__Output): Promise<For
       device: { label: "New disk", options, isWide: true, ...(oldDevice !== "" && { isNeeded: true }) },
       [ERASE]: erase.field,
     },
-    call: (texts) => ({
-      method: "POST",
-      path: "/storage/disks/replace",
-      body: { node, disk: id, device: texts["device"], wipe: erase.wipes(texts) },
-    }),
+    call: (texts) => post("/storage/disks/replace", { node, disk: id, device: texts["device"], wipe: erase.wipes(texts) }),
     command: (texts) =>
       formatCommand(["storage", "disk", "replace", node, osd || id, ...(texts["device"] ? [texts["device"]] : [])], {
         wipe: erase.wipes(texts),
@@ -196,7 +186,7 @@ export function removeStorageDisk(disk: StorageDisk__Output): Form {
     verb: "Remove disk",
     isFinal: true,
     fields: {},
-    call: () => ({ method: "POST", path: "/storage/disks/delete", body: { node, disks: [id] } }),
+    call: () => post("/storage/disks/delete", { node, disks: [id] }),
     command: () => formatCommand(["storage", "disk", "delete", node, osd || id]),
     plan: () => [`${name} would be removed. ${describeMove(disk)}`],
   };

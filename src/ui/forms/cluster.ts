@@ -2,7 +2,7 @@
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatSettingValue, settingDisplay, settingUnits } from "../view-models/settings.ts";
-import { form, type Form, type FormField, confirmForm } from "./form.ts";
+import { confirmForm, form, type Form, type FormField, post } from "./form.ts";
 
 /** A list for a choice, a number and its unit for a duration or size, and otherwise text. */
 function settingFields({ key, value }: Setting__Output): Record<string, FormField> {
@@ -48,6 +48,6 @@ export function resetSetting({ key, defaultValue }: Setting__Output): Form {
 }
 
 export function cancelTask(id: string): Form {
-  const call = { method: "POST", path: `/tasks/${id}/cancel`, body: {} };
+  const call = post(`/tasks/${id}/cancel`);
   return confirmForm(`Cancel task ${id}`, "Jobs that have already finished are rolled back.", call, ["task", "cancel", id]);
 }

@@ -24,7 +24,6 @@ function updateFirewall(
       const { firewall, field, list } = toUpdate(values);
       return formatCommand(["firewall", "set", firewall.name], { [toYamlKey(field)]: list.join(",") || "none" });
     },
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
 

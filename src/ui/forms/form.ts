@@ -1,7 +1,9 @@
 /** A form is a set of fields and the API call built from their values. ui/components/form/dialog.tsx renders it. */
-import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { formatCommand } from "../format/shell-commands.ts";
+import type { Pool__Output } from "../../gen/roost/v1/pool.ts";
+import { nodes } from "../client/store.ts";
+import { parseKeyValues } from "../../base/text/option-values.ts";
 
 export interface FormField {
   label: string;
@@ -38,8 +40,8 @@ export interface Form<Key extends string = string> {
   title: string;
   /** Explains the action, below the title. */
   about: string;
-  /** The submit button's text. */
-  verb: string;
+  /** The submit button's text, if that is not the title. */
+  verb?: string;
   fields: Record<Key, FormField>;
   /** @throws RoostError `invalid` */
   call(values: Record<Key, string>): Call;
@@ -49,7 +51,7 @@ export interface Form<Key extends string = string> {
   yaml?(values: Record<Key, string>): { command: string; text: string } | null;
   /** Adds lines from the call's response to the dry run (docs/reference/rest.md#dry-runs). null: the call has no dry run. */
   plan?: ((response: never) => string[]) | null;
-  /** Extracts warnings from the dry run's response. */
+  /** Extracts warnings from the dry run's response. Defaults to its field `warnings`. */
   warnings?(response: never): string[];
   /** Extracts the reasons why the call would be refused, if its dry run reports them instead of failing. */
   blockers?(response: never): string[];
@@ -76,14 +78,23 @@ export function form<Key extends string>(whole: Form<Key>): Form {
   return whole;
 }
 
-/** A form without fields, whose title is also the text of its button. */
+export function post(path: string, body: object = {}): Call {
+  return { method: "POST", path, body };
+}
+
+/** A form without fields. */
 export function confirmForm(title: string, about: string, call: Call, words: readonly string[]): Form {
-  return { title, about, verb: title, fields: {}, call: () => call, command: () => formatCommand(words) };
+  return { title, about, fields: {}, call: () => call, command: () => formatCommand(words) };
+}
+
+/** A form without fields, for what is disruptive or cannot be undone. */
+export function finalForm(...parts: Parameters<typeof confirmForm>): Form {
+  return { ...confirmForm(...parts), isFinal: true };
 }
 
 /** @param what `image debian` */
 export function deleteForm(what: string, about: string, path: string, words: readonly string[]): Form {
-  return { ...confirmForm(`Delete ${what}`, about, { method: "DELETE", path }, words), isFinal: true };
+  return finalForm(`Delete ${what}`, about, { method: "DELETE", path }, words);
 }
 
 /** For `faults`. The API reports either spelling of a field: `insteadOf` or `instead_of`. */
@@ -100,13 +111,22 @@ export function choices(values: readonly string[]): Record<string, string> {
   return Object.fromEntries(values.map((value) => [value, value]));
 }
 
+export function describePools(pools: readonly Pool__Output[]): Record<string, string> {
+  return Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+}
+
+/** The nodes that can run VMs. */
+export function listHostNames(): string[] {
+  return nodes.value.filter(({ witness }) => !witness).map(({ name }) => name);
+}
+
 /** Splits `a=1, b=2`. A comma that is not followed by a key belongs to the value. */
 export function splitPairs(text: string): string[] {
   return text === "" ? [] : text.split(/\s*,\s*(?=[^\s,=]+=)/);
 }
 
 export function parsePairs(field: string, text: string): Record<string, string> {
-  return Object.fromEntries(splitPairs(text).map((pair) => parseKeyValue(field, pair)));
+  return parseKeyValues(field, splitPairs(text));
 }
 
 export function listPairs(pairs: Readonly<Record<string, string>>): string[] {

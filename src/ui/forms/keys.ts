@@ -1,10 +1,10 @@
 /** Forms that show and confirm generated keys. */
 import { formatCommand } from "../format/shell-commands.ts";
-import { confirmForm, form, type Form } from "./form.ts";
+import { confirmForm, form, type Form, post } from "./form.ts";
 
 export function showBackupStoreKey(name: string): Form {
   const about = "Save the key outside the cluster, and then confirm it. If the cluster is lost, the backups cannot be restored without it.";
-  const call = { method: "POST", path: `/backup-stores/${name}/reveal-key` };
+  const call = post(`/backup-stores/${name}/reveal-key`);
   return {
     ...confirmForm(`Show the key of ${name}`, about, call, ["backup", "store", "show-key", name]),
     plan: null,
@@ -32,7 +32,7 @@ export function confirmRecoveryKey(): Form {
     verb: "Confirm key",
     fields: { recoveryKey: { label: "Recovery key", isSecret: true, isNeeded: true, isWide: true, faults: /^recovery_?key/i } },
     plan: null,
-    call: (body) => ({ method: "POST", path: "/cluster/recovery-key/confirm", body }),
+    call: (body) => post("/cluster/recovery-key/confirm", body),
     command: () => formatCommand(["cluster", "recovery-key", "confirm"]),
   });
 }

@@ -10,7 +10,7 @@ import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
-import { diffPairs, form, type Form, listPairs } from "./form.ts";
+import { diffPairs, form, type Form, listPairs, post } from "./form.ts";
 
 export function addNode(): Form {
   return form({
@@ -21,11 +21,7 @@ export function addNode(): Form {
       zone: { label: "Zone" },
       voter: { label: "Can be a voter", value: "auto", options: { auto: "Only if more voters are needed", yes: "Yes", no: "No" } },
     },
-    call: ({ zone, voter }) => ({
-      method: "POST",
-      path: "/join-tokens",
-      body: { zone, ...(voter === "auto" ? {} : { voter: voter === "yes" }) },
-    }),
+    call: ({ zone, voter }) => post("/join-tokens", { zone, ...(voter === "auto" ? {} : { voter: voter === "yes" }) }),
     command: ({ zone, voter }) =>
       formatCommand(["token", "create"], { zone: zone !== "" && zone, voter: voter === "yes", "no-voter": voter === "no" }),
     plan: null,
@@ -77,10 +73,9 @@ export function drainNode(name: string, allowRestart: boolean): Form {
   return form({
     title: `Drain ${name}`,
     about: "Migrates all VMs to other nodes, then puts the node in maintenance. It accepts no VMs until you return it to service.",
-    verb: `Drain ${name}`,
     isFinal: true,
     fields: { stuck: { label: "VMs that cannot be live-migrated", value: allowRestart ? "restart" : "wait", options, isWide: true } },
-    call: ({ stuck }) => ({ method: "POST", path: `/nodes/${name}/drain`, body: { allowRestart: stuck === "restart" } }),
+    call: ({ stuck }) => post(`/nodes/${name}/drain`, { allowRestart: stuck === "restart" }),
     command: ({ stuck }) => formatCommand(["node", "drain", name], { allowRestart: stuck === "restart" }),
     plan: ({ steps, edges }: DrainNodeResponse__Output) => [
       describeDrain(steps),
@@ -100,11 +95,10 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
     title: `Fence ${name}`,
     about:
       "Its VMs restart on other nodes as soon as the host is off. If you confirm while the host is still running, each VM will run on two nodes at once and corrupt its disks.",
-    verb: `Fence ${name}`,
     isFinal: true,
     confirms: name,
     fields: { by: { label: "Method", options, isWide: true } },
-    call: ({ by }) => ({ method: "POST", path: `/nodes/${id}/fence`, body: { confirmed: by === "confirmed" } }),
+    call: ({ by }) => post(`/nodes/${id}/fence`, { confirmed: by === "confirmed" }),
     command: ({ by }) => formatCommand(["node", "fence", name], { confirmed: by === "confirmed" }),
   });
 }
@@ -130,9 +124,8 @@ export function adoptVm(node: Node, domain: string): Form {
   return form({
     title: `Adopt ${domain}`,
     about: "The cluster will manage this libvirt VM from now on. Its disks stay where they are. The VM must be stopped.",
-    verb: `Adopt ${domain}`,
     fields: { name: { label: "Name", value: domain.toLowerCase(), isNeeded: true } },
-    call: ({ name }) => ({ method: "POST", path: `/nodes/${node.id}/adopt`, body: { domain, name } }),
+    call: ({ name }) => post(`/nodes/${node.id}/adopt`, { domain, name }),
     command: ({ name }) => formatCommand(["vm", "adopt", domain], { node: node.name, name }),
     plan({ vm, notes }: AdoptVmResponse__Output) {
       if (!vm?.definition) return notes;

@@ -5,9 +5,8 @@ import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { getPoolDriver, POOL_DRIVERS, type PoolDriver, type PoolSetting } from "../../model/pool/drivers.ts";
 import { read } from "../client/api.ts";
-import { nodes } from "../client/store.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
-import { choices, type Form, type FormField, listPairs } from "./form.ts";
+import { choices, type Form, type FormField, listHostNames, listPairs } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -32,7 +31,6 @@ export async function createPool(): Promise<Form> {
   return {
     title: "Create pool",
     about: POOL.description,
-    verb: "Create pool",
     fields: {
       name: { label: "Name", isNeeded: true },
       driver: { label: "Type", options: Object.fromEntries(drivers.map(([kind, { label }]) => [kind, label])) },
@@ -61,7 +59,6 @@ export async function createPool(): Promise<Form> {
       const command = formatCommand(["pool", "create", texts["name"] ?? ""], flags);
       return secrets.length === 0 ? command : withInput(command, `${secrets.join("\n")}\n`);
     },
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
 
@@ -76,7 +73,7 @@ function listSettingFields(kind: string, driver: PoolDriver, pools: readonly Poo
     "storage-node": {
       label: "Storage node",
       help: "the VMs in this pool cannot use their disks while this node is down",
-      options: choices(nodes.value.filter(({ witness }) => !witness).map(({ name }) => name)),
+      options: choices(listHostNames()),
       isShown: (texts) => texts["driver"] === kind && backing.find(({ name }) => name === texts[backingKey])?.shared === false,
     },
   };

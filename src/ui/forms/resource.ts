@@ -1,12 +1,5 @@
 /** The create, edit and delete forms of every declared resource kind (src/model/resource.ts), and the few others that some kinds have. */
 import type { ListPoolDriversResponse__Output } from "../../gen/roost/v1/pool.ts";
-import type {
-  ListBackupStoresResponse__Output,
-  ListNetworksResponse__Output,
-  ListVpnsResponse__Output,
-  ListPoolsResponse__Output,
-  ListVdcsResponse__Output,
-} from "../../gen/roost/v1/resource.ts";
 import {
   formatField,
   listFields,
@@ -18,6 +11,7 @@ import {
 } from "../../model/resource-fields.ts";
 import {
   apiNames,
+  camelCase,
   isTenantKind,
   kindCommand,
   kindNoun,
@@ -32,7 +26,19 @@ import { findOperatedVdc, hasRole, nodes, type Vm, vmsByName } from "../client/s
 import { toYaml } from "../format/definition.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { listNodeLabels, listVmLabels } from "../view-models/labels.ts";
-import { type Call, choices, confirmForm, deleteForm, type Form, form, type FormField, matchField } from "./form.ts";
+import {
+  type Call,
+  choices,
+  confirmForm,
+  deleteForm,
+  finalForm,
+  type Form,
+  form,
+  type FormField,
+  listHostNames,
+  matchField,
+  post,
+} from "./form.ts";
 import { HOUR_MS } from "../../base/units.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
 import { ABANDON_WARNING, TERMINATE_WARNING } from "../../model/cloud/format.ts";
@@ -50,18 +56,16 @@ export async function createResource(kindName: string, typed: Texts = {}): Promi
   return {
     title: `Create ${kindNoun(kind)}`,
     about: kind.description,
-    verb: `Create ${kindNoun(kind)}`,
     fields: { name: { label: "Name", isNeeded: true }, ...(await toFormFields(fields, getDefault)) },
     advanced: kind.advancedFields ?? [],
     typed: { ...(isTenantKind(kind) && !hasRole("operator", null) && { vdc: findOperatedVdc() ?? "" }), ...typed },
-    call: (texts) => ({ method: "POST", path: `/${kind.plural}`, body: body(texts) }),
+    call: (texts) => post(`/${kind.plural}`, body(texts)),
     command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "create", texts["name"] ?? ""], filled(texts), texts),
     // A secret would end up in the shell history.
     yaml: (texts) =>
       filled(texts).some(({ secret }) => secret)
         ? null
         : { command: "roost apply --file -", text: toYaml(writeManifest(kind, body(texts))) },
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
     oneTimeSecret(response: Record<string, ResourceMessage>) {
       const secret = kind.shownOnce?.(response[apiNames(kind).field]!);
       return secret ? { about: secret.warning, text: secret.value } : null;
@@ -85,17 +89,13 @@ export async function editResource(kindName: string, resource: ResourceMessage):
       body: { ...parse(changed(texts), texts), ifRevision: resource.revision },
     }),
     command: (texts) => resourceCommand([...kindCommand(kind).split(" "), "set", resource.name], changed(texts), texts),
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
   };
 }
 
 export function deleteResource(kindName: string, resource: { name: string; id?: string; owner?: string }): Form {
   const kind = findKind(kindName)!;
-  return deleteForm(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), [
-    ...kindCommand(kind).split(" "),
-    "delete",
-    qualifiedName(resource),
-  ]);
+  const words = [...kindCommand(kind).split(" "), "delete", qualifiedName(resource)];
+  return deleteForm(`${kindNoun(kind)} ${resource.name}`, kind.deleteWarning, getPath(kind, resource), words);
 }
 
 function getPath({ plural }: ResourceKind, resource: { name: string }): string {
@@ -108,25 +108,27 @@ function getDefault(field: NamedField): string {
 
 const PICK_SOURCES: Readonly<Record<PickSource, { noun: string; load: () => string[] | Promise<string[]> }>> = {
   vms: { noun: "VM", load: () => [...vmsByName.value.keys()] },
-  nodes: { noun: "node", load: () => nodes.value.filter(({ witness }) => !witness).map(({ name }) => name) },
+  nodes: { noun: "node", load: listHostNames },
   zones: { noun: "zone", load: () => [...new Set([...nodes.value.flatMap(({ zone }) => zone || []), "primary", "secondary"])] },
-  networks: { noun: "network", load: async () => (await read<ListNetworksResponse__Output>("/networks")).networks.map(({ name }) => name) },
-  vdcs: { noun: "vdc", load: async () => (await read<ListVdcsResponse__Output>("/vdcs")).vdcs.map(({ name }) => name) },
-  pools: { noun: "pool", load: async () => (await read<ListPoolsResponse__Output>("/pools")).pools.map(({ name }) => name) },
-  vpns: { noun: "VPN", load: async () => (await read<ListVpnsResponse__Output>("/vpns")).vpns.map(({ name }) => name) },
+  networks: toPickSource("network", "networks"),
+  vdcs: toPickSource("vdc", "vdcs"),
+  pools: toPickSource("pool", "pools"),
+  vpns: toPickSource("VPN", "vpns"),
   "pool-drivers": {
     noun: "driver",
     load: async () => (await send<ListPoolDriversResponse__Output>("GET", "/pool-drivers")).drivers.map(({ name }) => name),
   },
-  "backup-stores": {
-    noun: "store",
-    load: async () => (await read<ListBackupStoresResponse__Output>("/backup-stores")).backupStores.map(({ name }) => name),
-  },
+  "backup-stores": toPickSource("store", "backup-stores"),
   "vm-labels": { noun: "label", load: listVmLabels },
   "node-labels": { noun: "label", load: listNodeLabels },
   "firewall-rules": { noun: "rule", load: listVmLabels },
   "outbound-rules": { noun: "outbound rule", load: listVmLabels },
 };
+
+function toPickSource(noun: string, plural: string): { noun: string; load: () => Promise<string[]> } {
+  const load = async () => (await read<Record<string, ResourceMessage[]>>(`/${plural}`))[camelCase(plural)]!.map(({ name }) => name);
+  return { noun, load };
+}
 
 function holdsRules({ picks }: NamedField): boolean {
   return picks === "firewall-rules" || picks === "outbound-rules";
@@ -177,9 +179,8 @@ export function pauseReceiver(name: string): Form {
   return form({
     title: `Pause ${name}`,
     about: "No notifications are sent during the pause. When it ends, the receiver is notified of any alerts that are still active.",
-    verb: `Pause ${name}`,
     fields: { hours: { label: "Duration", options: { 1: "1 hour", 4: "4 hours", 24: "1 day", 168: "1 week" } } },
-    call: ({ hours }) => ({ method: "POST", path: `/receivers/${name}/pause`, body: { pauseMs: Number(hours) * HOUR_MS } }),
+    call: ({ hours }) => post(`/receivers/${name}/pause`, { pauseMs: Number(hours) * HOUR_MS }),
     command: ({ hours }) => formatCommand(["receiver", "pause", name], { for: `${hours}h` }),
   });
 }
@@ -189,31 +190,18 @@ export function setPolicyEnabled(name: string, enabled: boolean): Form {
   const about = enabled ? "It applies whenever one of its VMs starts or migrates." : "It has no effect until you enable it again.";
   const call = { method: "PATCH", path: `/policies/${name}`, body: { enabled } };
   const words = ["policy", enabled ? "enable" : "disable", name];
-  return { ...confirmForm(title, about, call, words), warnings: ({ warnings }: { warnings: string[] }) => warnings };
+  return confirmForm(title, about, call, words);
 }
 
 export function terminateStrays({ name, strays: instances }: Pick<Cloud__Output, "name" | "strays">): Form {
-  return form({
-    title: `Terminate ${formatNames(instances, 5)}`,
-    about: `These instances belong to no VM. ${TERMINATE_WARNING}`,
-    verb: "Terminate strays",
-    isFinal: true,
-    fields: {},
-    call: () => ({ method: "POST", path: `/clouds/${name}/terminate-strays`, body: { instances } }),
-    command: () => formatCommand(["cloud", "terminate-strays", name, ...instances]),
-  });
+  const about = `These instances belong to no VM. ${TERMINATE_WARNING}`;
+  const [call, words] = [post(`/clouds/${name}/terminate-strays`, { instances }), ["cloud", "terminate-strays", name, ...instances]];
+  return { ...finalForm(`Terminate ${formatNames(instances, 5)}`, about, call, words), verb: "Terminate strays" };
 }
 
 export function abandonInstances(name: string, vms: string[]): Form {
-  return form({
-    title: `Abandon the instances of ${formatNames(vms, 5)}`,
-    about: ABANDON_WARNING,
-    verb: "Abandon instances",
-    isFinal: true,
-    fields: {},
-    call: () => ({ method: "POST", path: `/clouds/${name}/abandon`, body: { vms } }),
-    command: () => formatCommand(["cloud", "abandon", name, ...vms]),
-  });
+  const [call, words] = [post(`/clouds/${name}/abandon`, { vms }), ["cloud", "abandon", name, ...vms]];
+  return { ...finalForm(`Abandon the instances of ${formatNames(vms, 5)}`, ABANDON_WARNING, call, words), verb: "Abandon instances" };
 }
 
 function setVm({ id, revision }: FloatingIp__Output, vm: string | null): Call {
@@ -221,17 +209,14 @@ function setVm({ id, revision }: FloatingIp__Output, vm: string | null): Call {
 }
 
 export function attachFloatingIp(vm: Vm, free: readonly FloatingIp__Output[]): Form {
+  const findFree = (wanted: string): FloatingIp__Output => free.find(({ name }) => name === wanted)!;
   const options = Object.fromEntries(free.map(({ name, ip }) => [name, `${name} (${ip})`]));
   return form({
     title: `Attach a floating IP to ${vm.name}`,
     about: "The VM becomes reachable at this address, unless a firewall prevents it. Its open outbound connections break.",
     verb: "Attach floating IP",
     fields: { floatingIp: { label: "Floating IP", options, isWide: true } },
-    call: ({ floatingIp }) =>
-      setVm(
-        free.find(({ name }) => name === floatingIp)!,
-        vm.name,
-      ),
+    call: ({ floatingIp }) => setVm(findFree(floatingIp), vm.name),
     command: ({ floatingIp }) => formatCommand(["ip", "attach", floatingIp, vm.name]),
   });
 }

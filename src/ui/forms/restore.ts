@@ -1,19 +1,14 @@
 /** Forms that restore, test and attach backups. */
-import type { Backup__Output, RestoreBackupResponse__Output } from "../../gen/roost/v1/backup.ts";
+import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
 import { getVdcName, nodes, type Vm, vmsByName } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatTime } from "../format/text.ts";
-import { choices, confirmForm, form, type Form, parsePairs, splitPairs } from "./form.ts";
-
-function post({ id }: Backup__Output, verb: string, body: object) {
-  return { method: "POST", path: `/backups/${id}/${verb}`, body };
-}
+import { choices, confirmForm, form, type Form, parsePairs, post, splitPairs } from "./form.ts";
+import { splitList } from "../../base/text/option-values.ts";
 
 function listNodeChoices(): Record<string, string> {
   return { "": "Automatic", ...choices(nodes.value.filter(({ state, witness }) => state === "ready" && !witness).map(({ name }) => name)) };
 }
-
-const splitNames = (text: string): string[] => text.split(/[\s,]+/).filter((name) => name !== "");
 
 export function restoreBackup(backup: Backup__Output): Form {
   const { vm } = backup;
@@ -46,11 +41,11 @@ export function restoreBackup(backup: Backup__Output): Form {
     },
     advanced: ["disks", "force", "pool", "node", "networks"],
     call: ({ name, power, disks, force, pool, node, networks }) =>
-      post(backup, "restore", {
+      post(`/backups/${backup.id}/restore`, {
         ...(name === vm ? { replace: exists } : { name }),
         start: power === "start",
         live: power === "live",
-        disks: splitNames(disks),
+        disks: splitList(disks),
         force: force === "true",
         pool,
         node,
@@ -62,13 +57,12 @@ export function restoreBackup(backup: Backup__Output): Form {
         as: name !== vm && name,
         start: power === "start",
         live: power === "live",
-        disk: splitNames(disks),
+        disk: splitList(disks),
         force: force === "true",
         pool: pool || false,
         node: node || false,
         "map-network": splitPairs(networks),
       }),
-    warnings: ({ warnings }: RestoreBackupResponse__Output) => warnings,
   });
 }
 
@@ -84,7 +78,7 @@ export function testBackup(backup: Backup__Output): Form {
         isWide: true,
       },
     },
-    call: ({ pattern }) => post(backup, "test", { pattern }),
+    call: ({ pattern }) => post(`/backups/${backup.id}/test`, { pattern }),
     command: ({ pattern }) => formatCommand(["backup", "test", backup.id], { pattern: pattern || false }),
   });
 }
@@ -99,19 +93,19 @@ export function attachBackup(backup: Backup__Output): Form {
       vm: { label: "Attach to", options: choices(names), ...(names.includes(backup.vm) && { value: backup.vm }), isNeeded: true },
       disk: { label: "Disk", placeholder: "The first disk" },
     },
-    call: ({ vm, disk }) => post(backup, "attach", { vm, disk }),
-    command: ({ vm, disk }) => formatCommand(["backup", "attach", backup.id, ...splitNames(disk)], { to: vm }),
+    call: ({ vm, disk }) => post(`/backups/${backup.id}/attach`, { vm, disk }),
+    command: ({ vm, disk }) => formatCommand(["backup", "attach", backup.id, ...splitList(disk)], { to: vm }),
     redirectTo: ({ vm }) => `/vms/${encodeURIComponent(vm)}`,
   });
 }
 
 export function detachBackups({ id, name }: Vm): Form {
-  const call = { method: "POST", path: `/vms/${id}/detach-backup`, body: {} };
+  const call = post(`/vms/${id}/detach-backup`);
   return confirmForm(`Detach backups from ${name}`, "Unmount them in the guest first.", call, ["backup", "detach", name]);
 }
 
 export function resumeRestore({ id, name }: Vm): Form {
-  const call = { method: "POST", path: `/vms/${id}/resume-restore`, body: {} };
+  const call = post(`/vms/${id}/resume-restore`);
   const about = "Fetches the remaining data from the backup now. What the guest has written is kept.";
   return confirmForm(`Resume the restore of ${name}`, about, call, ["restore", name, "--resume"]);
 }

@@ -13,7 +13,7 @@ import { readServiceFile, writeServiceFile } from "../../model/service/service-f
 import { read } from "../client/api.ts";
 import { toYaml } from "../format/definition.ts";
 import { formatCommand, withInput } from "../format/shell-commands.ts";
-import { form, type Form } from "./form.ts";
+import { form, type Form, post } from "./form.ts";
 
 const EXAMPLE = `name: shop
 roles:
@@ -41,7 +41,7 @@ function applyForm(text: string, parts: Pick<Form, "title" | "about" | "verb" | 
     ...parts,
     // Errors are listed below the form, where they keep the name of their field.
     fields: { file: { label: "Service file", value: text, lines: 16, isWide: true, isNeeded: true } },
-    call: ({ file }) => ({ method: "POST", path: "/services", body: { definition: parseServiceFile(file) } }),
+    call: ({ file }) => post("/services", { definition: parseServiceFile(file) }),
     command: ({ file }) => withInput("roost service apply --file -", `${file}\n`),
     warnings: ({ losses, warnings }: ApplyServiceResponse__Output) => [...losses, ...warnings],
     redirectTo: ({ file }) => `/services/${encodeURIComponent(parseServiceFile(file).name ?? "")}`,
@@ -67,11 +67,7 @@ export function scaleService({ id, name }: Service__Output, role: ServiceRole__O
     verb: "Scale role",
     edits: true,
     fields: { count: { label: "Members", value: String(role.wanted), isNeeded: true, help: range, faults: /count/ } },
-    call: ({ count }) => ({
-      method: "POST",
-      path: `/services/${id}/scale`,
-      body: { counts: { [role.name]: parseField({ type: "integer" }, [count], "count") } },
-    }),
+    call: ({ count }) => post(`/services/${id}/scale`, { counts: { [role.name]: parseField({ type: "integer" }, [count], "count") } }),
     command: ({ count }) => formatCommand(["service", "scale", name, `${role.name}=${count}`]),
   });
 }

@@ -3,14 +3,10 @@ import type { Snapshot__Output } from "../../gen/roost/v1/snapshot.ts";
 import type { ListVolumesResponse__Output } from "../../gen/roost/v1/volume.ts";
 import { readAll, type Vm } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { choices, deleteForm, form, type Form } from "./form.ts";
+import { choices, deleteForm, form, type Form, post } from "./form.ts";
 import { IMAGE_PREFIX } from "../../model/image/catalog.ts";
 
 const NAME_AND_DESCRIPTION = { name: { label: "Name", isNeeded: true }, description: { label: "Description (optional)" } } as const;
-
-function listWarnings({ warnings }: { warnings: string[] }): string[] {
-  return warnings;
-}
 
 export function createSnapshot(vm: Vm): Form {
   return form({
@@ -18,9 +14,8 @@ export function createSnapshot(vm: Vm): Form {
     about: "Copies all disks at one instant, with the UEFI and TPM state and the configuration. Memory is not included.",
     verb: "Create snapshot",
     fields: NAME_AND_DESCRIPTION,
-    call: (values) => ({ method: "POST", path: "/snapshots", body: { ...values, vm: vm.id } }),
+    call: (values) => post("/snapshots", { ...values, vm: vm.id }),
     command: ({ name, description }) => formatCommand(["snapshot", "create", vm.name, name], { description: description || false }),
-    warnings: listWarnings,
   });
 }
 
@@ -33,9 +28,8 @@ export async function createVolumeSnapshot(): Promise<Form> {
     about: "Copies one volume. A VM that uses it keeps running.",
     verb: "Create snapshot",
     fields: { volume: { label: "Volume", options, isNeeded: true, isWide: true }, ...NAME_AND_DESCRIPTION },
-    call: (body) => ({ method: "POST", path: "/snapshots", body }),
+    call: (body) => post("/snapshots", body),
     command: ({ volume, name, description }) => formatCommand(["snapshot", "create", name], { volume, description: description || false }),
-    warnings: listWarnings,
   });
 }
 
@@ -46,9 +40,8 @@ export function rollBack({ id, name, kind, source }: Snapshot__Output): Form {
     verb: "Roll back",
     isFinal: true,
     fields: { force: { label: "Force stop a running VM instead of shutting it down", value: "false", isCheckbox: true } },
-    call: ({ force }) => ({ method: "POST", path: `/snapshots/${id}/rollback`, body: { force: force === "true" } }),
+    call: ({ force }) => post(`/snapshots/${id}/rollback`, { force: force === "true" }),
     command: ({ force }) => formatCommand(["snapshot", "rollback", id], { force: force === "true" }),
-    warnings: listWarnings,
   });
 }
 
@@ -62,7 +55,7 @@ export function copySnapshot({ id, name: snapshot, disks }: Snapshot__Output): F
       name: { label: "Volume name", isNeeded: true },
       disk: { label: "Disk", options: targets.length === 0 ? { "": "The whole volume" } : choices(targets) },
     },
-    call: (body) => ({ method: "POST", path: `/snapshots/${id}/copy`, body }),
+    call: (body) => post(`/snapshots/${id}/copy`, body),
     command: ({ name, disk }) => formatCommand(["snapshot", "copy", id], { to: name, disk: disk || false }),
     redirectTo: () => "/volumes",
   });
@@ -79,9 +72,8 @@ function copyVmForm(title: string, origin: object, command: (name: string, start
     about: "The new VM gets its own disks, MAC addresses, IP addresses, hostname and instance ID.",
     verb: "Create VM",
     fields: { name: { label: "Name", isNeeded: true }, start: { label: "Start the new VM", value: "false", isCheckbox: true } },
-    call: ({ name, start }) => ({ method: "POST", path: "/vms", body: { ...origin, definitions: [{ name }], stopped: start !== "true" } }),
+    call: ({ name, start }) => post("/vms", { ...origin, definitions: [{ name }], stopped: start !== "true" }),
     command: ({ name, start }) => command(name, start === "true"),
-    warnings: listWarnings,
     redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
 }
@@ -102,9 +94,8 @@ export function createTemplate(vm: Vm): Form {
     about: "Copies the VM's disks, UEFI variables and configuration, so that you can create new VMs from them.",
     verb: "Create template",
     fields: NAME_AND_DESCRIPTION,
-    call: (values) => ({ method: "POST", path: "/templates", body: { ...values, vm: vm.id } }),
+    call: (values) => post("/templates", { ...values, vm: vm.id }),
     command: ({ name, description }) => formatCommand(["template", "create", name], { from: vm.name, description: description || false }),
-    warnings: listWarnings,
     redirectTo: () => "/templates",
   });
 }

@@ -1,10 +1,10 @@
 /** Forms for the VMs of a source. */
-import { parseKeyValue } from "../../base/text/option-values.ts";
 import type { ImportVmResponse__Output } from "../../gen/roost/v1/import.ts";
 import type { SourceVm__Output } from "../../gen/roost/v1/source.ts";
 import { POWER_OFF_WARNING } from "../../model/resources/source.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { confirmForm, form, type Form } from "./form.ts";
+import { confirmForm, form, type Form, post } from "./form.ts";
+import { parseKeyValues } from "../../base/text/option-values.ts";
 
 const splitLines = (text: string): string[] => text.split("\n").flatMap((line) => line.trim() || []);
 
@@ -16,7 +16,6 @@ export function importSourceVm(source: string, { id, name: original, state }: So
   return form({
     title: `Import ${original}`,
     about: `${state === "running" ? "The original will be shut down first. Its" : "The original's"} disks will not be changed.`,
-    verb: `Import ${original}`,
     fields: {
       name: { label: "VM name", placeholder: "Derived from the original name" },
       networks: {
@@ -31,17 +30,14 @@ export function importSourceVm(source: string, { id, name: original, state }: So
       start: { label: "Start the VM after the import", isCheckbox: true },
     },
     advanced: ["pool", "vdc"],
-    call: ({ networks, start, ...values }) => ({
-      method: "POST",
-      path: "/vms/import",
-      body: {
+    call: ({ networks, start, ...values }) =>
+      post("/vms/import", {
         ...values,
         source,
         vms: [id],
-        networks: Object.fromEntries(splitLines(networks).map((line) => parseKeyValue("networks", line))),
+        networks: parseKeyValues("networks", splitLines(networks)),
         start: start === "true",
-      },
-    }),
+      }),
     command: ({ name, networks, pool, vdc, start }) =>
       formatCommand(["vm", "import", id], {
         source,
@@ -58,7 +54,7 @@ export function importSourceVm(source: string, { id, name: original, state }: So
 }
 
 export function startSourceVm(source: string, { id, name }: SourceVm__Output): Form {
-  const call = { method: "POST", path: `/sources/${source}/power`, body: { vm: id, power: "on" } };
+  const call = post(`/sources/${source}/power`, { vm: id, power: "on" });
   const about = "If the VM has been imported, stop the copy first. Both have the same MAC addresses.";
   return confirmForm(`Start ${name}`, about, call, ["source", "start", source, id]);
 }
@@ -67,13 +63,8 @@ export function stopSourceVm(source: string, { id, name }: SourceVm__Output): Fo
   return form({
     title: `Stop ${name}`,
     about: "VMware Tools will shut down the guest.",
-    verb: `Stop ${name}`,
     fields: { force: { label: "Power off", isCheckbox: true, help: POWER_OFF_WARNING } },
-    call: ({ force }) => ({
-      method: "POST",
-      path: `/sources/${source}/power`,
-      body: { vm: id, power: force === "true" ? "off" : "shutdown" },
-    }),
+    call: ({ force }) => post(`/sources/${source}/power`, { vm: id, power: force === "true" ? "off" : "shutdown" }),
     command: ({ force }) => formatCommand(["source", "stop", source, id], { force: force === "true" }),
   });
 }

@@ -3,20 +3,13 @@ import type { Image__Output } from "../../gen/roost/v1/image.ts";
 import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import { read } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { nodes } from "../client/store.ts";
-import { choices, form, type Form } from "./form.ts";
+import { choices, finalForm, form, type Form, listHostNames, post } from "./form.ts";
 
 export function takeOverPool(name: string, node: string): Form {
-  return form({
-    title: `Take over pool ${name} on ${node}`,
-    about:
-      "The node starts using the pool's directory as it is, without deleting anything. Use this after replacing a disk. If the file system is only unmounted, mount it instead.",
-    verb: "Take over pool",
-    isFinal: true,
-    fields: {},
-    call: () => ({ method: "POST", path: `/pools/${name}/take-over`, body: { node } }),
-    command: () => formatCommand(["pool", "take-over", name], { node }),
-  });
+  const about =
+    "The node starts using the pool's directory as it is, without deleting anything. Use this after replacing a disk. If the file system is only unmounted, mount it instead.";
+  const [call, words] = [post(`/pools/${name}/take-over`, { node }), ["pool", "take-over", name, "--node", node]];
+  return { ...finalForm(`Take over pool ${name} on ${node}`, about, call, words), verb: "Take over pool" };
 }
 
 export async function importVolume(): Promise<Form> {
@@ -29,10 +22,10 @@ export async function importVolume(): Promise<Form> {
       pool: { label: "Storage pool", options: choices(pools.map(({ name }) => name)) },
       name: { label: "File name", placeholder: "data.qcow2", isNeeded: true },
       path: { label: "Source", placeholder: "A URL, or a path on the node", isNeeded: true, isWide: true, faults: /path|source/ },
-      node: { label: "Node", options: choices(nodes.value.filter(({ witness }) => !witness).map(({ name }) => name)) },
+      node: { label: "Node", options: choices(listHostNames()) },
       checksum: { label: "Checksum (optional)", placeholder: "SHA-256 or SHA-512" },
     },
-    call: ({ pool, name, ...rest }) => ({ method: "POST", path: "/volumes/import", body: { name: `${pool}/${name}`, ...rest } }),
+    call: ({ pool, name, ...rest }) => post("/volumes/import", { name: `${pool}/${name}`, ...rest }),
     command: ({ pool, name, path, node, checksum }) =>
       formatCommand(["volume", "import", `${pool}/${name}`, path], { node, checksum: checksum || false }),
   });
@@ -44,7 +37,7 @@ export function exportImage({ name }: Image__Output, clouds: readonly string[]):
     about: "Uploads the image as a machine image, which the cloud's new instances then use. The cloud charges for storing it.",
     verb: "Export image",
     fields: { cloud: { label: "Cloud", options: choices(clouds) } },
-    call: (body) => ({ method: "POST", path: `/images/${encodeURIComponent(name)}/export`, body }),
+    call: (body) => post(`/images/${encodeURIComponent(name)}/export`, body),
     command: ({ cloud }) => formatCommand(["image", "export", name], { cloud }),
   });
 }

@@ -1,5 +1,5 @@
 /** Forms behind the rows of a VM's Hardware tab. */
-import { parseIntOption } from "../../base/text/option-values.ts";
+import { parseIntOption, splitList } from "../../base/text/option-values.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type {
@@ -24,7 +24,7 @@ import {
   NIC_MODELS,
   withGib,
 } from "../view-models/vm-hardware.ts";
-import { choices, type Form, type FormField } from "./form.ts";
+import { choices, describePools, type Form, type FormField } from "./form.ts";
 import { buildVmFieldInputs, updateForm, type VmChange } from "./vm-update.ts";
 import { joinCpus } from "../../model/vm/cpu-share.ts";
 import { precondition } from "../../base/errors.ts";
@@ -107,7 +107,7 @@ export function changeBootOrder(vm: Vm): Form {
 
 export async function addDisk(vm: Vm): Promise<Form> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
-  const options = Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const options = describePools(pools);
   const value = getNextDefinition(vm).disks.find((disk) => !isCd(disk))?.pool ?? pools[0]?.name ?? "";
   const fields: Record<string, FormField> = {
     size: { label: "Size (GiB)", placeholder: "20", isNeeded: true, faults: /add-disk|size/ },
@@ -257,10 +257,6 @@ async function loadNicFields(vm: Vm, nic?: Nic__Output): Promise<Record<string, 
   };
 }
 
-function splitRanges(text: string): string[] {
-  return text.split(/[\s,]+/).filter((range) => range !== "");
-}
-
 export async function addNic(vm: Vm): Promise<Form> {
   const about = "Leave the IP address blank to have one assigned automatically.";
   const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields(vm) };
@@ -268,7 +264,7 @@ export async function addNic(vm: Vm): Promise<Form> {
     ip + allowed === "" && model === "virtio"
       ? { addNic: [network] }
       : {
-          replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model, allowedAddresses: splitRanges(allowed) }], noNics: false },
+          replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model, allowedAddresses: splitList(allowed) }], noNics: false },
         },
   );
 }
@@ -291,7 +287,7 @@ export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
     const read = (field: string): number => parseIntOption(field, values[field] || "0", 0, 2 ** 31 - 1);
     const limits = { inboundMbps: read("inbound"), outboundMbps: read("outbound") };
     const hardware = { slot: read("slot"), limits: limits.inboundMbps + limits.outboundMbps === 0 ? null : limits };
-    const ranges = allowed === undefined ? {} : { allowedAddresses: splitRanges(allowed) };
+    const ranges = allowed === undefined ? {} : { allowedAddresses: splitList(allowed) };
     // The bridge and both addresses derive from the network, and the MAC address from the IP address.
     const derived = "network" in changed ? { bridge: "", ip: "", mac: "" } : "ip" in changed ? { mac: "" } : {};
     return {

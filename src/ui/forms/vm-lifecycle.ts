@@ -4,14 +4,10 @@ import { formatCommand } from "../format/shell-commands.ts";
 import { freeMemoryMib } from "../view-models/sizes.ts";
 import { nodes, type Vm } from "../client/store.ts";
 import { formatNames, formatFree } from "../format/text.ts";
-import { form, type Form, confirmForm } from "./form.ts";
-
-function post({ id }: Vm, verb: string, body: object = {}) {
-  return { method: "POST", path: `/vms/${id}/${verb}`, body };
-}
+import { confirmForm, finalForm, form, type Form, post } from "./form.ts";
 
 export function startVm(vm: Vm): Form {
-  return confirmForm(`Start ${vm.name}`, "The scheduler chooses a node for it.", post(vm, "start"), ["vm", "start", vm.name]);
+  return confirmForm(`Start ${vm.name}`, "The scheduler chooses a node for it.", post(`/vms/${vm.id}/start`), ["vm", "start", vm.name]);
 }
 
 export function migrateVm(vm: Vm): Form {
@@ -28,24 +24,23 @@ export function migrateVm(vm: Vm): Form {
     about: isOff
       ? "The VM is stopped. The next time it starts, it will run on the target node. Any local disks are copied there first."
       : "The VM keeps running during a live migration. Any local disks are copied to the target node.",
-    verb: `Migrate ${vm.name}`,
     fields: {
       node: { label: "Target node", options, ...(isOff ? {} : { value: "" }), isWide: true },
-      force: {
-        label: "Force",
-        value: "false",
-        isCheckbox: true,
-        help: "Overrides placement preferences",
-      },
+      force: { label: "Force", value: "false", isCheckbox: true, help: "Overrides placement preferences" },
     },
-    call: ({ node, force }) => post(vm, "migrate", { node, force: force === "true" }),
+    call: ({ node, force }) => post(`/vms/${vm.id}/migrate`, { node, force: force === "true" }),
     command: ({ node, force }) => formatCommand(["vm", "migrate", vm.name], { node: node || false, force: force === "true" }),
   });
 }
 
 export function abortMigration(vm: Vm): Form {
   const words = ["vm", "migrate", vm.name, "--abort"];
-  return confirmForm(`Cancel migration of ${vm.name}`, "The VM keeps running on its current node.", post(vm, "abort-migration"), words);
+  return confirmForm(
+    `Cancel migration of ${vm.name}`,
+    "The VM keeps running on its current node.",
+    post(`/vms/${vm.id}/abort-migration`),
+    words,
+  );
 }
 
 export function deleteVm(vm: Vm): Form {
@@ -57,7 +52,6 @@ export function deleteVm(vm: Vm): Form {
     about: trash
       ? `${saves.join("")}You can restore a VM from the trash until its retention period expires.`
       : "Its instance and disk in the cloud are deleted.",
-    verb: `Delete ${vm.name}`,
     isFinal: true,
     fields: { disks: { label: "VM and disks", options: { ...trash, now: "Delete permanently" }, isWide: true } },
     call: ({ disks }) => ({ method: "DELETE", path: `/vms/${vm.id}${disks === "now" ? "?now=true" : ""}` }),
@@ -72,9 +66,8 @@ export function undeleteVm(vm: TrashedVm__Output): Form {
     about: "The VM is restored with its disks, in the stopped state.",
     verb: "Restore VM",
     fields: { name: { label: "Name", value: vm.name, isNeeded: true } },
-    call: ({ name }) => ({ method: "POST", path: `/trash/${vm.id}/undelete`, body: { name } }),
+    call: ({ name }) => post(`/trash/${vm.id}/undelete`, { name }),
     command: ({ name }) => formatCommand(["vm", "undelete", vm.id], { name }),
-    warnings: ({ warnings }: { warnings: string[] }) => warnings,
     redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
 }
@@ -85,8 +78,5 @@ export function emptyTrash(vms: readonly TrashedVm__Output[], replaced: readonly
   const title = `Permanently delete ${formatNames([...vms, ...replaced].map(({ name }) => name))}`;
   const body = { vms: ids, snapshots: replaced.map(({ id }) => id) };
   const about = "This deletes the disks and all their data. It cannot be undone.";
-  return {
-    ...confirmForm(title, about, { method: "POST", path: "/trash/empty", body }, ["trash", "empty", ...(replaced.length === 0 ? ids : [])]),
-    isFinal: true,
-  };
+  return finalForm(title, about, post("/trash/empty", body), ["trash", "empty", ...(replaced.length === 0 ? ids : [])]);
 }

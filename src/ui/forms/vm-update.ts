@@ -57,7 +57,6 @@ export function updateForm(
       return { command: APPLY_COMMAND, text: definitionYaml(apply(change)) };
     },
     plan: (response: UpdateVmResponse__Output) => describeChanges(vm, response.vm ?? vm).map(labelDevice),
-    warnings: ({ warnings }: UpdateVmResponse__Output) => warnings,
   };
 }
 

@@ -6,7 +6,7 @@ import type { Vm } from "../client/store.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 import { listVmLabels } from "../view-models/labels.ts";
 import { getNextDefinition, isCd, RESTART_POLICIES } from "../view-models/vm-hardware.ts";
-import { choices, diffPairs, form, type Form, type FormField, listPairs } from "./form.ts";
+import { choices, describePools, diffPairs, form, type Form, type FormField, listPairs, post } from "./form.ts";
 import { buildVmFieldInputs, updateForm } from "./vm-update.ts";
 import { formatReplicaAge } from "../../model/replica/status.ts";
 
@@ -68,7 +68,7 @@ export function captureImage(vm: Vm): Form {
     about: "Copies the VM's first disk to an image that you can create new VMs from.",
     verb: "Create image",
     fields: { name: { label: "Image name", isNeeded: true } },
-    call: ({ name }) => ({ method: "POST", path: "/images/capture", body: { name, vm: vm.id } }),
+    call: ({ name }) => post("/images/capture", { name, vm: vm.id }),
     command: ({ name }) => formatCommand(["image", "import", name], { fromVm: vm.name }),
     redirectTo: () => "/images",
   });
@@ -84,7 +84,7 @@ export function replaceDisk(vm: Vm): Form {
     isFinal: true,
     confirms: vm.name,
     fields: { disk: { label: "Disk", options: choices(disks.map(({ target }) => target)) } },
-    call: ({ disk }) => ({ method: "POST", path: `/vms/${vm.id}/replace-disks`, body: { disks: [disk] } }),
+    call: ({ disk }) => post(`/vms/${vm.id}/replace-disks`, { disks: [disk] }),
     command: ({ disk }) => formatCommand(["vm", "replace-disk", vm.name, disk]),
   });
 }
@@ -97,7 +97,7 @@ export function failOverVm(vm: Vm): Form {
     verb: "Fail over",
     isFinal: true,
     fields: { acceptLoss: { label: "Even if it loses more than its maximum data loss", isCheckbox: true, isWide: true } },
-    call: ({ acceptLoss }) => ({ method: "POST", path: `/vms/${vm.id}/failover`, body: { acceptLoss: acceptLoss === "true" } }),
+    call: ({ acceptLoss }) => post(`/vms/${vm.id}/failover`, { acceptLoss: acceptLoss === "true" }),
     command: ({ acceptLoss }) => formatCommand(["vm", "failover", vm.name], { acceptLoss: acceptLoss === "true", yes: true }),
   });
 }
@@ -106,7 +106,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
   const own = (vm.definition?.disks ?? []).filter(isOwnDiskMessage);
   const others = pools.filter(({ name }) => own.some(({ pool }) => pool !== name)).toSorted((a, b) => Number(b.shared) - Number(a.shared));
-  const options = Object.fromEntries(others.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const options = describePools(others);
   const disks = { "": "All disks", ...Object.fromEntries(own.map(({ target, pool }) => [target, `${target} (in ${pool})`])) };
   return form({
     title: `Move the disks of ${vm.name}`,
@@ -116,7 +116,7 @@ export async function moveDisks(vm: Vm): Promise<Form> {
         : "The VM must stay stopped during the move. Once all copies are verified, the original files move to the trash.",
     verb: "Move disks",
     fields: { pool: { label: "Target pool", options, isNeeded: true, isWide: true }, disk: { label: "Disk", options: disks, value: "" } },
-    call: ({ pool, disk }) => ({ method: "POST", path: `/vms/${vm.id}/move-disks`, body: { pool, ...(disk !== "" && { disks: [disk] }) } }),
+    call: ({ pool, disk }) => post(`/vms/${vm.id}/move-disks`, { pool, ...(disk !== "" && { disks: [disk] }) }),
     command: ({ pool, disk }) => formatCommand(["vm", "move-disks", vm.name], { pool, disk: disk === "" ? undefined : disk }),
   });
 }
@@ -131,7 +131,7 @@ export function setGuestPassword(vm: Vm): Form {
     about: "Requires the QEMU guest agent. The cluster does not store the password.",
     verb: "Set password",
     fields: { user: accountField(vm), password: { label: "New password", isSecret: true, isNeeded: true } },
-    call: (body) => ({ method: "POST", path: `/vms/${vm.id}/password`, body }),
+    call: (body) => post(`/vms/${vm.id}/password`, body),
     command: ({ user }) => formatCommand(["vm", "password", vm.name], { login: user }),
     plan: null,
   });
@@ -147,11 +147,7 @@ export function changeGuestKey(vm: Vm): Form {
       does: { label: "Action", options: { add: "Add key", remove: "Remove key" } },
       key: { label: "Public key", placeholder: "ssh-ed25519 AAAA… ada@laptop", isNeeded: true, isWide: true, faults: /key/i },
     },
-    call: ({ user, does, key }) => ({
-      method: "POST",
-      path: `/vms/${vm.id}/keys`,
-      body: { user, sshKeys: [key], remove: does === "remove" },
-    }),
+    call: ({ user, does, key }) => post(`/vms/${vm.id}/keys`, { user, sshKeys: [key], remove: does === "remove" }),
     command: ({ user, does, key }) =>
       withInput(formatCommand(["vm", "keys", vm.name, "-"], { login: user, remove: does === "remove" }), `${key}\n`),
     plan: null,

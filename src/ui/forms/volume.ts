@@ -3,29 +3,23 @@ import type { ListPoolsResponse__Output } from "../../gen/roost/v1/resource.ts";
 import type { Volume__Output } from "../../gen/roost/v1/volume.ts";
 import { parseDiskBytes } from "../../model/vm/definition-options.ts";
 import { read } from "../client/api.ts";
-import { findOperatedVdc, nodes, vms } from "../client/store.ts";
+import { findOperatedVdc, vms } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { withGib } from "../view-models/vm-hardware.ts";
-import { type Call, choices, form, type Form, type FormField, toVolumeArgument } from "./form.ts";
+import { choices, describePools, form, type Form, type FormField, listHostNames, post, toVolumeArgument } from "./form.ts";
+import { splitList } from "../../base/text/option-values.ts";
 
 const CLUSTER_STORAGE_ONLY = "Only in the cluster storage";
 
-function post({ id }: Volume__Output, verb: string, body: object = {}): Call {
-  return { method: "POST", path: `/volumes/${id}/${verb}`, body };
-}
-
 async function buildPoolField(value?: string): Promise<FormField> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
-  const options = Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const options = describePools(pools);
   return { label: "Storage pool", options, value: value ?? (pools.find(({ shared }) => shared) ?? pools[0])?.name ?? "" };
 }
 
 export async function createVolume(): Promise<Form> {
   // Tenants cannot list nodes, but see those of their VMs.
-  const hosts = [
-    ...nodes.value.filter(({ witness }) => !witness).map(({ name }) => name),
-    ...[...vms.value.values()].map(({ node }) => node),
-  ];
+  const hosts = [...listHostNames(), ...[...vms.value.values()].map(({ node }) => node)];
   const ownVdc = findOperatedVdc();
   return form({
     title: "Create a volume",
@@ -44,8 +38,8 @@ export async function createVolume(): Promise<Form> {
     },
     advanced: ["format", "vdc", "replicas", "zones", "thick"],
     call: ({ size, replicas, zones, thick, ...rest }) => {
-      const policy = { replicas: Number(replicas), zones: zones.split(/[\s,]+/).filter(Boolean), thick: thick === "true" };
-      return { method: "POST", path: "/volumes", body: { ...rest, sizeBytes: parseDiskBytes("size", withGib(size)), policy } };
+      const policy = { replicas: Number(replicas), zones: splitList(zones), thick: thick === "true" };
+      return post("/volumes", { ...rest, sizeBytes: parseDiskBytes("size", withGib(size)), policy });
     },
     command: ({ name, size, pool, node, format, vdc, replicas, zones, thick }) =>
       formatCommand(["volume", "create", name], {
@@ -67,7 +61,7 @@ export async function cloneVolume(volume: Volume__Output): Promise<Form> {
     about: "Creates an independent copy of the volume. A VM that is using it keeps running.",
     verb: "Clone volume",
     fields: { name: { label: "Name of the copy", isNeeded: true }, pool: await buildPoolField(volume.pool) },
-    call: (values) => post(volume, "clone", values),
+    call: (values) => post(`/volumes/${volume.id}/clone`, values),
     command: ({ name, pool }) => formatCommand(["volume", "clone", toVolumeArgument(volume), name], { pool }),
   });
 }
@@ -78,7 +72,7 @@ export function undeleteVolume(volume: Volume__Output): Form {
     about: "The volume is restored without being attached to a VM.",
     verb: "Restore volume",
     fields: { name: { label: "Name", value: volume.name.includes("/") ? "" : volume.name } },
-    call: (body) => post(volume, "undelete", body),
+    call: (body) => post(`/volumes/${volume.id}/undelete`, body),
     command: ({ name }) => formatCommand(["volume", "undelete", volume.id], { name: name || false }),
   });
 }

@@ -99,7 +99,7 @@ function describeDryRun(form: Form, { response, effects, losses, events, cost }:
   const notes = {
     warnings: [
       ...losses.flatMap(({ action, permanent }) => (permanent ? `This would ${action}.` : [])),
-      ...(form.warnings?.(response as never) ?? []),
+      ...(form.warnings?.(response as never) ?? (response as { warnings?: string[] } | null)?.warnings ?? []),
     ],
     blockers: form.blockers?.(response as never) ?? [],
     pinned: form.pin?.(response as never),
@@ -275,7 +275,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
       )}
       <div class="acts">
         <Action kind="main" reads blocked={blocked} onClick={() => void submit()}>
-          {form.verb}
+          {form.verb ?? form.title}
         </Action>
         {/* The key that opened the form may still be held down, and must not confirm it. */}
         <button type="button" onClick={close} autofocus={form.isFinal === true && form.confirms === undefined && fields.length === 0}>
