@@ -49,6 +49,7 @@ import { referToUserData } from "./vm/cloud-config.ts";
 import { hasDefinitions } from "../model/vm/stored-user-data.ts";
 import type { Loss } from "../model/volume/data-loss.ts";
 import { checkDataLoss } from "./data-loss.ts";
+import type { ServiceMethods, ServiceName } from "../base/rpc/rpc.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -215,6 +216,13 @@ export interface CallContext extends ServerContext {
   /** Called with what each proposal would destroy, once that is allowed. */
   onLosses?: (losses: readonly Loss[]) => void;
 }
+
+/** The implementation of a service, or of some of its methods. */
+export type ApiHandlers<Service extends ServiceName, Method extends keyof AllHandlers<Service> = keyof AllHandlers<Service>> = Pick<
+  AllHandlers<Service>,
+  Method
+>;
+type AllHandlers<Service extends ServiceName> = ServiceMethods<Service, CallContext>;
 
 /** No call waits for the cluster longer than this, even if the caller would. */
 export const MAX_WAIT_MS = 30_000;

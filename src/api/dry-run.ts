@@ -5,7 +5,7 @@
 import { invalid, precondition, RoostError } from "../base/errors.ts";
 import { isReadMethod } from "../base/rpc/method-rules.ts";
 import { withPartLimit } from "../base/rpc/message-complexity.ts";
-import { serviceDefinition, type ServiceMethods, type ServiceName } from "../base/rpc/rpc.ts";
+import { serviceDefinition, type ServiceName } from "../base/rpc/rpc.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
 import type { Vault } from "../cluster/secrets/vault.ts";
 import type { Store } from "../cluster/store.ts";
@@ -15,7 +15,7 @@ import { diffVmEffects } from "../controllers/placement/change-effects.ts";
 import { simulateCommand } from "../controllers/placement/what-if.ts";
 import type { State } from "../state/state.ts";
 import { authorize } from "./auth/authorize.ts";
-import type { CallContext, Hooks } from "./context.ts";
+import type { ApiHandlers, CallContext, Hooks } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
 import { isEventVisible, visibleVdcs, scopeStore, unfiltered } from "./auth/vdc-scope.ts";
@@ -170,7 +170,7 @@ function requireResponse({ response, skipped }: DryRunResult<unknown>): unknown 
   return response;
 }
 
-export function createDryRunService(findService: (name: ServiceName) => object): ServiceMethods<"DryRunService", CallContext> {
+export function createDryRunService(findService: (name: ServiceName) => object): ApiHandlers<"DryRunService"> {
   return {
     async DryRun({ method: path, request: bytes }, context) {
       const [, service, name = ""] = /(\w+)\/(\w+)$/.exec(path) ?? [];

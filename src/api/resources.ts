@@ -1,6 +1,5 @@
 /** The five standard methods of every declared resource kind (src/model/resource.ts). */
 import { conflict, invalid, throwIfInvalid } from "../base/errors.ts";
-import type { ServiceMethods } from "../base/rpc/rpc.ts";
 import { didYouMean } from "../base/text/suggest.ts";
 import { sealSecret } from "../cluster/secrets/vault.ts";
 import type { Consistency } from "../gen/roost/v1/common.ts";
@@ -28,7 +27,7 @@ import {
 import { RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
 import { checkFeatureLevel } from "../state/feature-levels.ts";
-import { findCachedResult, type CallContext, propose, readState } from "./context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "./context.ts";
 import { findNetwork, findNode, findResource, findVm, paginateByKey, type Purpose } from "./lookup.ts";
 import { getHooks } from "./resource-hooks.ts";
 import { requireRole } from "./auth/authorize.ts";
@@ -66,7 +65,7 @@ export const resourceService = Object.fromEntries(
       (request: never, context: CallContext) => method(kind, request, context),
     ]);
   }),
-) as unknown as ServiceMethods<"ResourceService", CallContext>;
+) as unknown as ApiHandlers<"ResourceService">;
 
 async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, request.consistency);

@@ -1,11 +1,10 @@
 /** The audit log: replicated changes, merged with the local entries of all reachable nodes. */
 import { asRoostError, invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { AuditEntry as EntryMessage } from "../../gen/roost/v1/audit.ts";
 import { type AuditEntry, toAuditEntry } from "../../model/access/audit.ts";
 import type { Node } from "../../model/node/node.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
-import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { resolveNodeNames } from "../messages/convert.ts";
 
 const MAX_ENTRIES = 1_000;
@@ -48,7 +47,7 @@ async function fetchRemoteEntries(context: CallContext, node: Node, wanted: Audi
   return (await nodeCaller(context.hooks, node)("AuditService", "GetAuditNotes", wanted, limits)).entries;
 }
 
-export const auditLogMethods: Pick<ServiceMethods<"AuditService", CallContext>, "ListAuditEntries" | "GetAuditNotes"> = {
+export const auditLogMethods: ApiHandlers<"AuditService", "ListAuditEntries" | "GetAuditNotes"> = {
   async ListAuditEntries(request, context) {
     const wanted = validateFilter(request);
     // A stale read, because the audit log must be available without quorum.

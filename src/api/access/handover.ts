@@ -5,14 +5,13 @@
 import { createHmac } from "node:crypto";
 import { denied, invalid, precondition } from "../../base/errors.ts";
 import { webOrigin } from "../../base/host-port.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import type { View } from "../../model/view.ts";
 import { auditLogin } from "../auth/audit-notes.ts";
 import { resumeSession } from "../auth/authenticate.ts";
 import { encodeSession, parseSessionId, sessionKey, signValue, verifySigned } from "../auth/session.ts";
 import { requireUserCaller } from "../auth/user-admin.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, readState } from "../context.ts";
 import { requireVoter } from "./login.ts";
 
 const TICKET_TTL_MS = 15 * 60_000;
@@ -46,7 +45,7 @@ function markUsed({ id, issuedAtMs }: Ticket, user: string, nowMs: number): bool
   return true;
 }
 
-export const handoverMethods: Pick<ServiceMethods<"UserService", CallContext>, "CreateHandoverLinks" | "UseHandoverTicket"> = {
+export const handoverMethods: ApiHandlers<"UserService", "CreateHandoverLinks" | "UseHandoverTicket"> = {
   async CreateHandoverLinks(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const { sessionId } = requireUserCaller(context);

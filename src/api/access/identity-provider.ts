@@ -1,6 +1,5 @@
 /** Login through an identity provider, and its configuration. The CLI and the web UI call the same methods. */
 import { conflict, denied, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { sealSecret } from "../../cluster/secrets/vault.ts";
 import type { Provider as ProviderMessage, Provider__Output } from "../../gen/roost/v1/user.ts";
 import {
@@ -18,7 +17,7 @@ import { PROVIDER_SECRET } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
 import { requireLongLived } from "../auth/user-admin.ts";
 import { rejectApiToken } from "../auth/authorize.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
 import { hasUsers } from "../auth/authenticate.ts";
 import { beginOidcLogin, type OidcChecks, exchangeCode, isLoopbackUrl } from "../auth/oidc.ts";
 import { verifySigned, sessionKey, signValue } from "../auth/session.ts";
@@ -120,8 +119,8 @@ async function upsertLoginUser(context: CallContext, view: View, { name, subject
   return user;
 }
 
-export const providerMethods: Pick<
-  ServiceMethods<"UserService", CallContext>,
+export const providerMethods: ApiHandlers<
+  "UserService",
   "GetLoginMethods" | "BeginProviderLogin" | "FinishProviderLogin" | "GetProvider" | "SetProvider" | "UnsetProvider"
 > = {
   async GetLoginMethods(_request, context) {

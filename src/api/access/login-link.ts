@@ -1,11 +1,10 @@
 /** Single-use links that log a CLI user into the web UI. Only the issuing node knows a link, so it needs no quorum. */
 import { denied, invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { findUserByName, isActive, rootUserName } from "../../model/access/user.ts";
 import type { View } from "../../model/view.ts";
 import { computeVdcLimit, isShortLived, requireUserCaller } from "../auth/user-admin.ts";
 import { RECENT_LOGIN_MS } from "../auth/authenticate.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, readState } from "../context.ts";
 import { type Session, sessionTtlMs } from "../auth/session.ts";
 import { newSession, requireVoter } from "./login.ts";
 import { webOrigin } from "../../base/host-port.ts";
@@ -37,7 +36,7 @@ function sessionOwner(view: View, name: string): Session["of"] {
   return node === undefined ? { name } : { rootOf: node.id };
 }
 
-export const loginLinkMethods: Pick<ServiceMethods<"UserService", CallContext>, "CreateLoginLink" | "UseLoginLink"> = {
+export const loginLinkMethods: ApiHandlers<"UserService", "CreateLoginLink" | "UseLoginLink"> = {
   async CreateLoginLink(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     requireVoter(context, view);

@@ -1,6 +1,5 @@
 /** Password login for the CLI and the web UI. */
 import { denied, invalid, precondition, RoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { addressNetwork } from "../../base/rpc/connection-limits.ts";
 import { sealSecret } from "../../cluster/secrets/vault.ts";
 import { hasRole } from "../../model/access/rbac.ts";
@@ -17,7 +16,7 @@ import {
 } from "../auth/user-admin.ts";
 import { requireStrongAuth } from "../auth/authorize.ts";
 import { auditLogin } from "../auth/audit-notes.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
 import { LoginThrottle } from "../auth/login-throttle.ts";
 import { hashPassword, enqueueHashing, verifyPassword } from "../auth/password.ts";
 import { requireSecondFactor } from "../auth/second-factor.ts";
@@ -89,7 +88,7 @@ export async function sealPassword(view: View, userId: string, password: string)
   return sealSecret(view.cluster, { place: passwordSecretPath(userId), text: await enqueueHashing(() => hashPassword(password)) });
 }
 
-export const loginMethods: Pick<ServiceMethods<"UserService", CallContext>, "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
+export const loginMethods: ApiHandlers<"UserService", "Login" | "EndSession" | "EndSessions" | "SetPassword"> = {
   async Login({ user: name, password, code }, context) {
     if (name === "" || password === "") throw invalid("password", "expected a username and a password");
     // A stale read, so that people can still log in and investigate when quorum is lost.

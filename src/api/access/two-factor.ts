@@ -1,6 +1,5 @@
 /** Enables and disables the second factor for password logins. */
 import { denied, invalid, precondition } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { sealSecret } from "../../cluster/secrets/vault.ts";
 import { findUserByName, type User } from "../../model/access/user.ts";
 import { totpSecretPath } from "../../model/cluster/keyring.ts";
@@ -9,7 +8,7 @@ import { requireStrongAuth } from "../auth/authorize.ts";
 import { requireSecondFactor, resetCodeThrottle } from "../auth/second-factor.ts";
 import { createRecoveryCodes, describeTotpSecret, findTotpStep, hashRecoveryCode, isTotpSecret, TOTP_SECRET_BYTES } from "../auth/totp.ts";
 import { findUser, requireLongLived, requireSelfOrAdmin, requireUserCaller } from "../auth/user-admin.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
 import { checkPassword } from "./login.ts";
 
 /** Returns the caller's user if it can enable two-factor authentication. */
@@ -32,7 +31,7 @@ async function requirePassword(context: CallContext, view: View, { name }: User,
   if (!(await checkPassword(context, view, { name, password }))) throw denied("incorrect-password", "the password is incorrect");
 }
 
-export const twoFactorMethods: Pick<ServiceMethods<"UserService", CallContext>, "CreateTotpSecret" | "EnableTotp" | "DisableTotp"> = {
+export const twoFactorMethods: ApiHandlers<"UserService", "CreateTotpSecret" | "EnableTotp" | "DisableTotp"> = {
   async CreateTotpSecret(_request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { name } = requireEligibleCaller(context, view);

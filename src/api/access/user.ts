@@ -1,7 +1,6 @@
 /** Users, their roles and their tokens. No one can grant more permissions than they have, or for longer. */
 import { conflict, invalid, precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { hashSecret } from "../../base/ids.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import { DAY_MS, formatDuration } from "../../base/units.ts";
 import type { Grants as GrantsMessage, Grants__Output, User as UserMessage } from "../../gen/roost/v1/user.ts";
@@ -32,7 +31,7 @@ import {
   requireSelfOrAdmin,
 } from "../auth/user-admin.ts";
 import { requireRole, requireStrongAuth, rejectApiToken } from "../auth/authorize.ts";
-import { type CallContext, propose, proposeOnce, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, proposeOnce, readState } from "../context.ts";
 import { listEndpoints } from "../lookup.ts";
 import { actorName, hasUsers, formatApiToken, type UserIdentity } from "../auth/authenticate.ts";
 import { METHODS } from "../methods.ts";
@@ -140,7 +139,7 @@ async function sealInitialPassword(
   return await sealPassword(view, id, password);
 }
 
-export const userService: ServiceMethods<"UserService", CallContext> = {
+export const userService: ApiHandlers<"UserService"> = {
   ...loginMethods,
   ...loginLinkMethods,
   ...handoverMethods,

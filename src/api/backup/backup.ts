@@ -1,6 +1,5 @@
 /** Backups of VMs. */
 import { denied, invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import type { Backup } from "../../gen/roost/v1/backup.ts";
 import { indexBackupUses, MAX_BATCH, toBackupId, type VmBackup } from "../../model/backup/backup.ts";
@@ -9,7 +8,7 @@ import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
-import { type CallContext, proposeOnce, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, proposeOnce, readState, serveRead } from "../context.ts";
 import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts";
 import { findBackup, listBackupsOfName } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
@@ -68,7 +67,7 @@ function maintainStore(
   return proposeOnce(context, requestId, (view) => ({ type: "backup-store.maintain", storeId: chooseStore(view, store).id, action }));
 }
 
-export const backupService: ServiceMethods<"BackupService", CallContext> = {
+export const backupService: ApiHandlers<"BackupService"> = {
   ListBackups: serveRead((view, request) => {
     const storeId = request.store === "" ? null : chooseStore(view, request.store).id;
     const backups = (request.vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, request.vm)).filter(

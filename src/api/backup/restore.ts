@@ -1,6 +1,5 @@
 /** Restores, tests and attachments of backups. */
 import { invalid, precondition } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { isPrintable } from "../../base/text/sanitize.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { RestoreBackupRequest__Output, TestBackupRequest__Output } from "../../gen/roost/v1/backup.ts";
@@ -16,7 +15,7 @@ import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { RestoreTarget } from "../../state/backup/commands.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
-import { type CallContext, proposeOnce } from "../context.ts";
+import { type ApiHandlers, type CallContext, proposeOnce } from "../context.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
@@ -25,7 +24,7 @@ import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
 
 type Methods = "RestoreBackup" | "ResumeRestore" | "TestBackup" | "AttachBackup" | "DetachBackup";
 
-export const restoreMethods: Pick<ServiceMethods<"BackupService", CallContext>, Methods> = {
+export const restoreMethods: ApiHandlers<"BackupService", Methods> = {
   async RestoreBackup(request, context) {
     const warnings: string[] = [];
     const { id, taskId } = await proposeOnce(context, request.requestId, async (view) => {

@@ -1,6 +1,5 @@
 /** The service of the cluster storage, and how disks are taken out of it. */
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import { type CallContext, proposeOnce } from "../context.ts";
+import { type ApiHandlers, proposeOnce } from "../context.ts";
 import { hostMethods } from "./hosts.ts";
 import { initMethods, resolveNewDisks } from "./init.ts";
 import { getStorage } from "./status.ts";
@@ -12,7 +11,7 @@ import { type CephDisk, listNodeDisks } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { findNode } from "../lookup.ts";
 
-export const storageService: ServiceMethods<"StorageService", CallContext> = {
+export const storageService: ApiHandlers<"StorageService"> = {
   GetStorage: getStorage,
   ...initMethods,
   ...hostMethods,

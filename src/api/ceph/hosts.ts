@@ -2,14 +2,13 @@
 import type { BlockDevice } from "../../agent/ceph/disks.ts";
 import type { StorageHost } from "../../agent/ceph/host.ts";
 import { asRoostError, denied } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { HostDisk__Output } from "../../gen/roost/v1/storage.ts";
 import { formatNodeState, isResponsive, type Node } from "../../model/node/node.ts";
 import { CEPH_CLIENT, CEPH_SEED, findCeph, listNodeDisks } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { deriveCephKey } from "../../storage/ceph/keys.ts";
-import { type CallContext, nodeCaller, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { checkErasable } from "../../model/volume/host-disk.ts";
 
@@ -21,7 +20,7 @@ export interface InspectedHost extends StorageHost {
 
 export type HostInspection = InspectedHost | { node: Node; failure: string };
 
-export const hostMethods: Pick<ServiceMethods<"StorageService", CallContext>, "ListHostDisks" | "InspectStorageHost" | "GetStorageKey"> = {
+export const hostMethods: ApiHandlers<"StorageService", "ListHostDisks" | "InspectStorageHost" | "GetStorageKey"> = {
   async ListHostDisks({ node }, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const hosts = await inspectHosts(context, node === "" ? listHosts(view) : [findNode(view, node)], null);

@@ -1,7 +1,6 @@
 /** Sets up the cluster storage, and adds disks to it. */
 import { MIN_DISK_BYTES } from "../../agent/ceph/disks.ts";
 import { conflict, invalid, precondition } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes, MIB } from "../../base/units.ts";
 import { sealSecret } from "../../cluster/secrets/vault.ts";
@@ -13,14 +12,14 @@ import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
 import { deriveCephKey } from "../../storage/ceph/keys.ts";
-import { type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { inspectHosts, listHosts } from "./hosts.ts";
 import { StoragePlanner } from "./plan.ts";
 
 type DiskRequest = Pick<AddStorageDisksRequest__Output, "disks" | "nodes" | "wipe" | "fileSizeBytes">;
 
-export const initMethods: Pick<ServiceMethods<"StorageService", CallContext>, "InitStorage" | "AddStorageDisks"> = {
+export const initMethods: ApiHandlers<"StorageService", "InitStorage" | "AddStorageDisks"> = {
   async InitStorage(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const earlier = findCachedResult(context, view, request.requestId);

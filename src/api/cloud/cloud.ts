@@ -4,13 +4,12 @@ import type { CloudDriver } from "../../cloud/driver.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
 import { type Cloud, listCloudVms } from "../../model/cloud/cloud.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, proposeOnce } from "../context.ts";
+import { type ApiHandlers, type CallContext, proposeOnce } from "../context.ts";
 import { findResource, findVm } from "../lookup.ts";
 import { CLOUD } from "../../model/resources/cloud.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { resourceKey, type ResourceKind } from "../../model/resource.ts";
 
-export const cloudService: ServiceMethods<"CloudService", CallContext> = {
+export const cloudService: ApiHandlers<"CloudService"> = {
   TerminateStrays: ({ name, instances, requestId }, context) =>
     proposeOnce(context, requestId, (view) => ({ type: "cloud.terminate-strays", cloudId: findCloudId(view, name), ids: instances })),
 

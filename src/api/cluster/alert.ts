@@ -1,19 +1,18 @@
 /** Alerts and their receivers. No response contains a receiver's secret. */
 import { testNotification } from "../../controllers/alert/message.ts";
 import { invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { Alert as AlertMessage } from "../../gen/roost/v1/alert.ts";
 import { type Alert, type Problem, problemKey, type Receiver } from "../../model/health/alert.ts";
 import { storageFindings } from "../../model/health/ceph.ts";
 import { receiverSecretPath } from "../../model/cluster/keyring.ts";
 import { RECEIVER } from "../../model/resources/receiver.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, propose, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, propose, readState, serveRead } from "../context.ts";
 import { toFinding } from "./doctor.ts";
 
 const MAX_PAUSE_MS = 365 * 86_400_000;
 
-export const alertService: ServiceMethods<"AlertService", CallContext> = {
+export const alertService: ApiHandlers<"AlertService"> = {
   ListAlerts: serveRead((view, request, context) => {
     const alerts = [...view.alerts.values()].filter(({ endedAtMs }) => request.all || endedAtMs === undefined);
     const findings = storageFindings(view, context.nowMs());

@@ -1,9 +1,8 @@
 /** A key-value store in the replicated state, for benchmarks and consistency tests. Disabled by default. */
 import { precondition, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { BENCH_LIMITS } from "../../model/cluster/bench.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, propose, readState } from "../context.ts";
 
 function isEnabled(view: View): boolean {
   return view.cluster?.settings["bench.enabled"] === "true";
@@ -27,7 +26,7 @@ function validateEntry(key: string, value: Uint8Array): void {
 
 const EMPTY_BYTES = new Uint8Array(0);
 
-export const benchService: ServiceMethods<"BenchService", CallContext> = {
+export const benchService: ApiHandlers<"BenchService"> = {
   async Put(request, context) {
     validateEntry(request.key, request.value);
     // This node's view may predate the setting being enabled. While it is disabled, nothing may reach the log.

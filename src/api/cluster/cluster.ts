@@ -1,7 +1,6 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
 import { conflict, denied, invalid, notFound, precondition, throwIfInvalid, unavailable, type Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import {
   createConstrainedCa,
   expiresAtMs,
@@ -54,7 +53,7 @@ import { powerMethods, toShutdown } from "./shutdown.ts";
 import { listEndpoints } from "../lookup.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { certificateSubject, computeExpiryMs } from "../auth/user-admin.ts";
-import { type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
 import { nodeName, toFailover, toLimit, toSetting, toToken } from "../messages/convert.ts";
 import { toEvent } from "../messages/events.ts";
@@ -163,7 +162,7 @@ function toStateBackup(view: View): StateBackup | null {
   return { node: nodeName(view, newest.nodeId), destination: newest.place, atMs, bytes };
 }
 
-export const clusterService: ServiceMethods<"ClusterService", CallContext> = {
+export const clusterService: ApiHandlers<"ClusterService"> = {
   ...powerMethods,
   ...secretsMethods,
   ...stateMethods,

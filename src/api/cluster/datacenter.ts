@@ -1,14 +1,13 @@
 /** The health and the VMs of this cluster and of the other roost clusters that it uses as clouds (docs/design/clouds.md). */
 import { withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import type { Datacenter, DatacenterRef__Output } from "../../gen/roost/v1/datacenter.ts";
 import type { Cloud } from "../../model/cloud/cloud.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
-import { type CallContext, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, serveRead } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { statusService } from "./status.ts";
 
@@ -23,7 +22,7 @@ interface Contact {
 /** Keyed by the cloud's row, so an entry is dropped when the cloud is changed or deleted. */
 const contacts = new WeakMap<Cloud, Contact>();
 
-export const datacenterService: ServiceMethods<"DatacenterService", CallContext> = {
+export const datacenterService: ApiHandlers<"DatacenterService"> = {
   ListDatacenters: serveRead((view) => ({ datacenters: listDatacenters(view) })),
 
   async GetDatacenter({ datacenter, consistency }, context) {

@@ -1,7 +1,6 @@
 /** `roost doctor`: inspects every node and compares the result with the replicated state. */
 import { setImmediate } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
@@ -23,7 +22,7 @@ import { ignoredLimitFindings } from "../../model/task/ignored-limits.ts";
 import { backupHints } from "../../controllers/backup/findings.ts";
 import type { InspectNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
-import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { replicaFindings } from "../../model/health/replicas.ts";
 import { listResourceFindings } from "../resource-health.ts";
@@ -54,7 +53,7 @@ export function toFinding(view: View, problem: Problem): FindingMessage & Pick<P
   return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
 }
 
-export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
+export const doctorService: ApiHandlers<"DoctorService"> = {
   async Diagnose(_request, context) {
     let look = await inspectCluster(context);
     const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [

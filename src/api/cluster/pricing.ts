@@ -1,6 +1,5 @@
 /** Reports of metered usage. */
 import { invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { UsageReportRow } from "../../gen/roost/v1/pricing.ts";
 import { vdcExists } from "../../model/access/vdc.ts";
 import { HOUR_KEYS } from "../../model/pricing/format.ts";
@@ -9,9 +8,9 @@ import { fromMicros } from "../../model/pricing/money.ts";
 import { getCurrency } from "../../model/pricing/rates.ts";
 import { formatMonth } from "../../controllers/pricing/metering.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
-import { type CallContext, serveRead } from "../context.ts";
+import { type ApiHandlers, serveRead } from "../context.ts";
 
-export const pricingService: ServiceMethods<"PricingService", CallContext> = {
+export const pricingService: ApiHandlers<"PricingService"> = {
   GetUsageReport: serveRead((view, request, context) => {
     const to = requireMonth("to", request.to || formatMonth(context.nowMs()));
     const from = requireMonth("from", request.from || to);

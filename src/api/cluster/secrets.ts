@@ -1,6 +1,5 @@
 /** CA rotation and the recovery key. */
 import { conflict, denied, precondition, unavailable } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { createCa } from "../../cluster/certificates/ca.ts";
 import { getCaRotation, buildCaIssueCommand } from "../../controllers/cluster/ca-rotation.ts";
 import { newRecoveryKey, openRecovery } from "../../cluster/secrets/recovery-key.ts";
@@ -10,13 +9,10 @@ import { type Keyring, NEXT_CA_KEY } from "../../model/cluster/keyring.ts";
 import type { View } from "../../model/view.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { CaRotation } from "../../gen/roost/v1/cluster.ts";
-import { findCachedResult, type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { isHostRoot } from "../auth/authenticate.ts";
 
-export const secretsMethods: Pick<
-  ServiceMethods<"ClusterService", CallContext>,
-  "RotateCa" | "CreateRecoveryKey" | "ConfirmRecoveryKey" | "UseRecoveryKey"
-> = {
+export const secretsMethods: ApiHandlers<"ClusterService", "RotateCa" | "CreateRecoveryKey" | "ConfirmRecoveryKey" | "UseRecoveryKey"> = {
   async RotateCa({ finish, requestId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const { cluster } = requireKeyring(view);

@@ -1,14 +1,13 @@
 /** Shuts down and starts the whole cluster. */
 import { isVmInactive, listMissingNodes, listNodesStillDown, listVmsAwaitingHome, type Outage } from "../../model/cluster/shutdown.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ClusterShutdown } from "../../gen/roost/v1/cluster.ts";
 import type { Sent } from "../../gen/message.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, propose } from "../context.ts";
+import { type ApiHandlers, propose } from "../context.ts";
 
 const DEFAULT_TIMEOUT_MS = 2 * 60_000;
 
-export const powerMethods: Pick<ServiceMethods<"ClusterService", CallContext>, "ShutdownCluster" | "StartCluster"> = {
+export const powerMethods: ApiHandlers<"ClusterService", "ShutdownCluster" | "StartCluster"> = {
   async ShutdownCluster(request, context) {
     const limitMs = request.limitMs === 0 ? DEFAULT_TIMEOUT_MS : request.limitMs;
     await propose(context, { type: "cluster.shut-down", limitMs }, request.requestId);

@@ -1,6 +1,5 @@
 /** Operations on the whole replicated state: comparing replicas, backups, and inspecting a replica. */
 import { VERSION } from "../../base/version.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { encodeStateBackup } from "../../cluster/persistence/state-backup.ts";
 import { conflict, unavailable } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -10,7 +9,7 @@ import { isResponsive, listExcludedNodes } from "../../model/node/node.ts";
 import type { Problem } from "../../model/health/alert.ts";
 import type { View } from "../../model/view.ts";
 import { clusterLevel, listNodesBelowLevel, PROGRAM_LEVEL } from "../../state/feature-levels.ts";
-import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, propose, readState, timeLeftMs } from "../context.ts";
 import { waitForChange } from "../watch.ts";
 
 /** Time reserved for sending the response. */
@@ -19,10 +18,7 @@ const REPLY_MARGIN_MS = 200;
 /** A node reports lost quorum after this long without a leader. It exceeds the longest election. */
 export const QUORUM_TIMEOUT_MS = 3_000;
 
-export const stateMethods: Pick<
-  ServiceMethods<"ClusterService", CallContext>,
-  "VerifyCluster" | "DownloadStateBackup" | "InspectReplica"
-> = {
+export const stateMethods: ApiHandlers<"ClusterService", "VerifyCluster" | "DownloadStateBackup" | "InspectReplica"> = {
   async VerifyCluster(request, context) {
     const untilMs = context.nowMs() + timeLeftMs(context) - REPLY_MARGIN_MS;
     const { index = 0 } = await propose(context, { type: "digest.ask", why: "verify" }, request.requestId);

@@ -1,6 +1,5 @@
 /** `roost status`: a summary of the cluster, and the health of each node's internal services. */
 import { asRoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import type { Component__Output, PoolUsage__Output, StateCount__Output } from "../../gen/roost/v1/status.ts";
@@ -13,7 +12,7 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { evaluateClusterHa } from "../../controllers/ha/verdict.ts";
 import { visibleVdcs } from "../auth/vdc-scope.ts";
-import { type CallContext, type ReadResult, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, type ReadResult, readState, timeLeftMs } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { toTask } from "../messages/task.ts";
 import { callLimits, listClusterNodes, queryNodes } from "../query-nodes.ts";
@@ -28,7 +27,7 @@ import { spellKind } from "../../model/resource.ts";
 const MAX_ROWS = 5;
 const MAX_NAMES = 3;
 
-export const statusService: ServiceMethods<"StatusService", CallContext> = {
+export const statusService: ApiHandlers<"StatusService"> = {
   async GetStatus(request, context) {
     const { view, info, hasQuorum } = await readBestEffort(context, request.consistency);
     return await runPacedOnce(context, () => {

@@ -1,13 +1,12 @@
 /** Reads and advances subscriptions. */
 import { invalid, precondition } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { resourceKey, type ResourceKind } from "../../model/resource.ts";
 import { SUBSCRIPTION, type Subscription, subscriptionState } from "../../model/resources/subscription.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState } from "../context.ts";
 import { findVisible } from "../resources.ts";
 
-export const subscriptionService: ServiceMethods<"SubscriptionService", CallContext> = {
+export const subscriptionService: ApiHandlers<"SubscriptionService"> = {
   async AcknowledgeEvents({ subscription: name, revision }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const subscription = findSubscription(context, view, name);

@@ -1,6 +1,5 @@
 /** Current and recent resource usage of nodes and VMs. Each node stores its own, so the others are queried. */
 import { invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatDuration, HOUR_MS } from "../../base/units.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -8,13 +7,13 @@ import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../model/health
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, nodeCaller } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller } from "../context.ts";
 import { renderMetrics } from "../metrics.ts";
 import { findNode, findVm } from "../lookup.ts";
 import { callLimits, listClusterNodes, queryNodes } from "../query-nodes.ts";
 import { visibleVdcs } from "../auth/vdc-scope.ts";
 
-export const usageService: ServiceMethods<"UsageService", CallContext> = {
+export const usageService: ApiHandlers<"UsageService"> = {
   async ListUsage(request, context) {
     // A stale read, because usage does not depend on quorum.
     const view = context.store.view();

@@ -1,6 +1,5 @@
 /** Adds, removes, lists (without secrets) and tests fence devices. */
 import { asRoostError, precondition, RoostError, throwIfInvalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { sortKeys } from "../../base/sort-keys.ts";
 import { sealDevice } from "../../cluster/secrets/vault.ts";
@@ -10,7 +9,7 @@ import { isResponsive, type Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { formatText } from "../../model/messages/format.ts";
 import type { FenceDevice__Output, NodeFencing as NodeFencingMessage } from "../../gen/roost/v1/node.ts";
-import { type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 
 type Methods = "SetFencing" | "UnsetFencing" | "ListFencing" | "TestFencing";
@@ -18,7 +17,7 @@ type Methods = "SetFencing" | "UnsetFencing" | "ListFencing" | "TestFencing";
 /** Time limit for one device. A BMC sometimes takes seconds. */
 const DEVICE_TIMEOUT_MS = 8_000;
 
-export const fencingMethods: Pick<ServiceMethods<"NodeService", CallContext>, Methods> = {
+export const fencingMethods: ApiHandlers<"NodeService", Methods> = {
   async SetFencing(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = findNode(view, request.node);

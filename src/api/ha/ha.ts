@@ -1,6 +1,5 @@
 /** Read-only HA reports: failure forecasts and the progress of failovers. */
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { failoverBudgetMs, proofMs } from "../../controllers/ha/failover-budget.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { checkGuarded } from "../../controllers/ha/unguarded-nodes.ts";
@@ -25,7 +24,7 @@ import { type Forecast, forecastFailure } from "../../controllers/ha/forecast.ts
 import { evaluateClusterHa } from "../../controllers/ha/verdict.ts";
 import { checkTolerance } from "../../scheduler/tolerance/tolerance.ts";
 import type { HaForecast, HaOutageOutcome, HaUnsurvivableFailure, HaPool, HaVm, HaWait } from "../../gen/roost/v1/ha.ts";
-import { type CallContext, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, readState, serveRead } from "../context.ts";
 import { nodeName, toFailover } from "../messages/convert.ts";
 import { findNode } from "../lookup.ts";
 import { runPacedOnce } from "../time-slicing.ts";
@@ -34,7 +33,7 @@ import { describeNodeWait, describeVmWait } from "../messages/wait-reasons.ts";
 const MAX_NODES = 3;
 const MAX_LISTED = 1_000;
 
-export const haService: ServiceMethods<"HaService", CallContext> = {
+export const haService: ApiHandlers<"HaService"> = {
   async GetHa(request, context) {
     const { view: now, info } = await readState(context, request.consistency);
     return await runPacedOnce(context, () => {

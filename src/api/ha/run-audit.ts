@@ -1,7 +1,6 @@
 /** Checks whether a VM ever ran in two places: collects the nodes' records, measures clock offsets, and passes both to controllers/ha/run-audit.ts. */
 import { asRoostError, invalid } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatGeneration } from "../../base/units.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { AuditedRun as AuditedRunMessage, AuditedVm } from "../../gen/roost/v1/audit.ts";
@@ -9,7 +8,7 @@ import { type AuditedRun, auditRuns, type NodeRecords, type VmAudit } from "../.
 import type { Node } from "../../model/node/node.ts";
 import type { NodeRun } from "../../model/ha/run.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, timeLeftMs } from "../context.ts";
 import { findVm } from "../lookup.ts";
 import { auditLogMethods } from "../access/audit-log.ts";
 
@@ -31,7 +30,7 @@ interface NodeResponse {
   problem: string;
 }
 
-export const auditService: ServiceMethods<"AuditService", CallContext> = {
+export const auditService: ApiHandlers<"AuditService"> = {
   ...auditLogMethods,
 
   async AuditRuns(request, context) {

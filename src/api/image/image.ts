@@ -2,7 +2,6 @@
 import { denied, invalid, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { IMAGE_ACTIONS } from "../../model/image/actions.ts";
 import { EXPORT_FORMATS, type ExportFormat, KNOWN_IMAGES } from "../../model/image/catalog.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Image } from "../../gen/roost/v1/image.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
@@ -27,7 +26,7 @@ import type { Command } from "../../state/commands.ts";
 import type { PublishedImage } from "../../storage/images/cloud-images.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, nodeCaller, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "../volume/source.ts";
@@ -201,7 +200,7 @@ function actOnImage(
   });
 }
 
-export const imageService: ServiceMethods<"ImageService", CallContext> = {
+export const imageService: ApiHandlers<"ImageService"> = {
   ListImages: serveRead((view) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
     return { images: images.map(([name, copies]) => toImage(view, name, copies)) };

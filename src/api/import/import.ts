@@ -1,6 +1,6 @@
 /** Imports VMs from other hypervisors (docs/design/import.md). */
 import { precondition } from "../../base/errors.ts";
-import { type ServiceMethods, withDefaults } from "../../base/rpc/rpc.ts";
+import { withDefaults } from "../../base/rpc/rpc.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ImportVmRequest__Output, ImportVmResponse } from "../../gen/roost/v1/import.ts";
 import type { CreateVmRequest__Output } from "../../gen/roost/v1/vm.ts";
@@ -10,7 +10,7 @@ import { canUseNetwork } from "../../model/network/tenancy.ts";
 import { preferredPool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
-import { type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { checkMacs, type VmCandidate, warnUnknownBridges } from "../vm/admission.ts";
 import { chooseImportTarget } from "../image/image.ts";
 import { validateAll } from "../vm/candidates.ts";
@@ -99,7 +99,7 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   return { plans, taskIds, warnings: [...warnings, ...warnAboutSpace(view, plans, place)] };
 }
 
-export const importService: ServiceMethods<"ImportService", CallContext> = {
+export const importService: ApiHandlers<"ImportService"> = {
   ImportVm: importVms,
 
   async DescribeImport({ files, ...request }, context) {

@@ -1,6 +1,5 @@
 /** What the API does for sources besides the standard methods. */
 import { denied, invalid, precondition, RoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptSource } from "../../cluster/secrets/resource-secrets.ts";
 import type { ImportVmRequest__Output } from "../../gen/roost/v1/import.ts";
 import type { ResourceKind } from "../../model/resource.ts";
@@ -8,13 +7,13 @@ import { listImports, SOURCE, type Source, type SourceSpec } from "../../model/r
 import { isDispatched } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
-import { type CallContext, type Hooks, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, type Hooks, readState, timeLeftMs } from "../context.ts";
 import { findResource, type Purpose } from "../lookup.ts";
 import type { ImportCandidate } from "./candidate.ts";
 
 type Connection = Awaited<ReturnType<Hooks["openSource"]>>;
 
-export const sourceService: ServiceMethods<"SourceService", CallContext> = {
+export const sourceService: ApiHandlers<"SourceService"> = {
   async InspectSource({ name }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     return await useSource(context, decryptSource(context.vault, view, findSource(view, name)), (source) => source.readInventory());

@@ -1,8 +1,7 @@
 /** What the API does for networks, firewalls and VPNs besides the standard methods. */
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { parseIp } from "../../model/network/ipv4.ts";
 import { toIpv6 } from "../../model/network/network.ts";
-import { type CallContext, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, readState, serveRead } from "../context.ts";
 import { listObservedLeases } from "../../model/network/vm-addresses.ts";
 import { findNetwork, findVm, paginateByKey } from "../lookup.ts";
 import { notFound } from "../../base/errors.ts";
@@ -17,7 +16,7 @@ import { formatPeerConfig, KEY_PLACEHOLDER, type Vpn, type VpnPeer } from "../..
 import type { View } from "../../model/view.ts";
 import { generateKeys } from "../../network/wireguard.ts";
 
-export const networkService: ServiceMethods<"NetworkService", CallContext> = {
+export const networkService: ApiHandlers<"NetworkService"> = {
   ListLeases: serveRead((view, request) => {
     const only = request.network === "" ? null : findNetwork(view, request.network).id;
     const observed = new Set([...view.networks.values()].flatMap((network) => listObservedLeases(view, network)));
@@ -41,7 +40,7 @@ export const networkService: ServiceMethods<"NetworkService", CallContext> = {
 };
 
 /** Hit counters, which each node keeps for itself, and connection tests. */
-export const firewallService: ServiceMethods<"FirewallService", CallContext> = {
+export const firewallService: ApiHandlers<"FirewallService"> = {
   async GetFirewallHits({ name, localOnly }, context) {
     // A stale read, because counters do not depend on quorum.
     const view = context.store.view();

@@ -3,7 +3,6 @@ import { MIB } from "../../base/units.ts";
 import type { HostInventory } from "../../agent/node/discovery.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { splitHostPort, splitListen } from "../../base/host-port.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { shellQuote } from "../../base/text/shell-quote.ts";
@@ -16,14 +15,14 @@ import { findCeph } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { isValidName } from "../../model/vm/validator.ts";
 import { isWithin } from "../../storage/dir/mount.ts";
-import { type CallContext, nodeCaller, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { inspectHosts, toHostDisk } from "../ceph/hosts.ts";
 
 /** `command` has the words after `roost`. */
 type Finding = Pick<HostResource, "kind" | "name" | "description"> & { sizeBytes?: number; note?: string; command?: string[] };
 
-export const discoveryService: ServiceMethods<"DiscoveryService", CallContext> = {
+export const discoveryService: ApiHandlers<"DiscoveryService"> = {
   async DescribeHost(request, context) {
     const { view } = await readState(context, "CONSISTENCY_STALE");
     const node = findNode(view, request.node || context.nodeId);

@@ -1,7 +1,6 @@
 /** Streams the agent and keeper logs of any node. */
 import { invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import type { CallContext } from "../context.ts";
+import type { ApiHandlers } from "../context.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import { findNode } from "../lookup.ts";
 
@@ -10,7 +9,7 @@ const DEFAULT_LINES = 200;
 /** Effectively no timeout, for a followed stream. */
 const FOLLOW_TIMEOUT_MS = 7 * 86_400_000;
 
-export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "WatchLog"> = {
+export const logMethods: ApiHandlers<"NodeService", "WatchLog"> = {
   async *WatchLog(request, context) {
     const { follow } = request;
     if (request.lines < 0 || request.lines > MAX_LINES) throw invalid("lines", `expected at most ${MAX_LINES}`);

@@ -6,7 +6,6 @@ import { ignore } from "../../base/failures.ts";
 import { formatList } from "../../base/text/words.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Change } from "../../cluster/store.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatDuration } from "../../base/units.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
@@ -16,7 +15,7 @@ import type { Command } from "../../state/commands.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
 import { requireUserCaller } from "../auth/user-admin.ts";
 import { actorName } from "../auth/authenticate.ts";
-import { type CallContext, propose, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState, serveRead } from "../context.ts";
 import { toNode } from "../messages/convert.ts";
 import { findNode, paginate, type Purpose } from "../lookup.ts";
 import { describeConnectionLoss } from "../../model/edge/nat.ts";
@@ -71,7 +70,7 @@ function listVmsWithDeadline(view: View, nodeId: string): string[] {
     .toSorted();
 }
 
-export const nodeService: ServiceMethods<"NodeService", CallContext> = {
+export const nodeService: ApiHandlers<"NodeService"> = {
   ...fencingMethods,
   ...addressMethods,
   ...logMethods,

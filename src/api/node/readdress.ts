@@ -3,7 +3,6 @@ import { sleep } from "../../base/async/timeout.ts";
 import { asRoostError, denied, invalid, precondition, unavailable } from "../../base/errors.ts";
 import { isExpected } from "../../base/failures.ts";
 import { parseAddress } from "../../base/host-port.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import { trustedCas } from "../../model/cluster/cluster.ts";
 import type { Addresses } from "../../cluster/joining/addresses.ts";
@@ -11,7 +10,7 @@ import { identifyNode } from "../../base/rpc/server-certificates.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { computeUsage } from "../../model/placement/capacity.ts";
 import { actorName } from "../auth/authenticate.ts";
-import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { toNode } from "../messages/convert.ts";
 
 const DIAL_TIMEOUT_MS = 2_000;
@@ -20,7 +19,7 @@ const PROBE_TIMEOUT_MS = 5_000;
 const MAX_ADDRESSES = 4;
 const RETRY_MS = 500;
 
-export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "SetNodeAddress" | "ReachNode" | "ConfirmNodeAddress"> = {
+export const addressMethods: ApiHandlers<"NodeService", "SetNodeAddress" | "ReachNode" | "ConfirmNodeAddress"> = {
   async SetNodeAddress(request, context) {
     const { nodeId, store } = context;
     await context.hooks.readdress(request.address, {

@@ -1,13 +1,12 @@
 /** Remote upgrades of nodes. */
 import { denied, invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import type { CallContext } from "../context.ts";
+import type { ApiHandlers, CallContext } from "../context.ts";
 import { isHostRoot } from "../auth/authenticate.ts";
 
 const SHA256 = /^[0-9a-f]{64}$/;
 const MAX_BINARY_BYTES = 2 ** 30;
 
-export const upgradeMethods: Pick<ServiceMethods<"NodeService", CallContext>, "SendProgram" | "UpgradeNode" | "GetUpgrade"> = {
+export const upgradeMethods: ApiHandlers<"NodeService", "SendProgram" | "UpgradeNode" | "GetUpgrade"> = {
   async SendProgram({ sha256, size, offset, data }, context) {
     requireRoot(context);
     requireHash(sha256);

@@ -1,13 +1,12 @@
 /** Lints placement policies, and manages the roles of zones. */
 import { invalid, notFound, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { PolicyFinding, Zone } from "../../gen/roost/v1/policy.ts";
 import { listZones } from "../../model/placement/policy-validation.ts";
 import { parsePolicy } from "../../model/resources/policy.ts";
 import type { View } from "../../model/view.ts";
 import { type Finding, lint } from "../../scheduler/policy-lint.ts";
-import { type CallContext, propose, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, propose, readState, serveRead } from "../context.ts";
 import { findPolicy } from "../lookup.ts";
 import { listPolicyViolations } from "../resource-hooks.ts";
 import { newSpecContext } from "../resources.ts";
@@ -30,7 +29,7 @@ function toZone(view: View, name: string): Zone {
   return { name, role: view.zoneRoles.get(name) ?? "", nodes: nodes.map((node) => node.name).toSorted() };
 }
 
-export const policyService: ServiceMethods<"PolicyService", CallContext> = {
+export const policyService: ApiHandlers<"PolicyService"> = {
   async LintPolicies(request, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const errors: Violation[] = [];

@@ -1,6 +1,5 @@
 /** Explains placements and runs what-if scenarios. Read-only, and uses only the serving node's state. */
 import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
 import { withBridges } from "../../model/network/network.ts";
@@ -14,7 +13,7 @@ import { whatIfInSteps } from "../../controllers/placement/what-if.ts";
 import { whyNotInSteps } from "../../controllers/placement/why-not.ts";
 import { rebalance } from "../../scheduler/rebalance.ts";
 import { oldestHistoryIndex } from "../../state/history.ts";
-import { type CallContext, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, readState, serveRead } from "../context.ts";
 import { toDecision, toRebalance, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../messages/scheduler.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, asState } from "../lookup.ts";
@@ -22,7 +21,7 @@ import { runPaced, runPacedOnce } from "../time-slicing.ts";
 import { parseSettings } from "../../model/parse-settings.ts";
 import { explainClouds } from "../../model/cloud/bursting.ts";
 
-export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
+export const schedulerService: ApiHandlers<"SchedulerService"> = {
   ExplainVm: serveRead(async (view, request, context) => {
     const state = asState(view);
     const vm = findVm(view, request.vm);

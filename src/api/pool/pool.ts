@@ -1,17 +1,16 @@
 /** The methods of pools beyond the standard ones. */
 import { denied, invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { decryptPoolSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import { chooseNode, hasPool } from "../../model/node/choose.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import { POOL_DRIVERS } from "../../model/pool/drivers.ts";
-import { type CallContext, propose, readState } from "../context.ts";
+import { type ApiHandlers, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { waitForNodes } from "../query-nodes.ts";
 import type { View } from "../../model/view.ts";
 import { isAuthorized, parseRequest } from "../../storage/iscsi/protocol.ts";
 
-export const poolService: ServiceMethods<"PoolService", CallContext> = {
+export const poolService: ApiHandlers<"PoolService"> = {
   async GetPoolSecrets({ poolId }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = context.identity.kind === "node" ? view.nodes.get(context.identity.nodeId) : undefined;

@@ -1,15 +1,14 @@
 /** Explains the size of services, and gives the leader this node's measurements. */
 import { asRoostError, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { RoleExplanation } from "../../gen/roost/v1/autoscale.ts";
 import { type CountInput, decideCount } from "../../model/service/scaling.ts";
 import { isReady, isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
-import { type CallContext, nodeCaller } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller } from "../context.ts";
 import { describeVmWait } from "../messages/wait-reasons.ts";
 import { callLimits } from "../query-nodes.ts";
 
-export const autoscaleService: ServiceMethods<"AutoscaleService", CallContext> = {
+export const autoscaleService: ApiHandlers<"AutoscaleService"> = {
   GetNodeLoad: async (_, { hooks }) => ({ samples: await hooks.autoscaling.measure() }),
 
   async ExplainService(request, context) {

@@ -1,6 +1,5 @@
 /** Services: groups of VMs that are deployed, scaled and updated as one. */
 import { invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Service as ServiceMessage } from "../../gen/roost/v1/service.ts";
 import { SERVICE_ACTIONS } from "../../model/service/actions.ts";
@@ -12,7 +11,7 @@ import type { CommandResult } from "../../state/outcome.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
 import { inferVdc } from "../auth/vdc-scope.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { toService, toServiceDefinition } from "../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
@@ -43,7 +42,7 @@ async function actOnService(
   return respond(context, service, await proposeOnce(context, requestId, (view) => toCommand(findService(view, service), view)));
 }
 
-export const serviceService: ServiceMethods<"ServiceService", CallContext> = {
+export const serviceService: ApiHandlers<"ServiceService"> = {
   async ApplyService({ definition, requestId }, context) {
     if (definition === null) throw invalid("definition", "expected the definition of a service");
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

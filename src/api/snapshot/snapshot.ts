@@ -1,6 +1,5 @@
 /** Snapshots of VMs and volumes. */
 import { invalid, notFound } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import type { Snapshot as SnapshotMessage, SnapshotDisk as DiskMessage } from "../../gen/roost/v1/snapshot.ts";
 import { hasRole } from "../../model/access/rbac.ts";
@@ -8,7 +7,7 @@ import { getSettings } from "../../model/placement/constraints.ts";
 import { describeOmittedDisks, findSourceName, type Snapshot } from "../../model/snapshot/snapshot.ts";
 import { type Volume, volumeNodeId } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, proposeOnce, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { findVm, findVolume, paginateByKey, tryFindVolume } from "../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../messages/convert.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
@@ -118,7 +117,7 @@ export function listCreationWarnings(view: View, row: Snapshot): string[] {
   ];
 }
 
-export const snapshotService: ServiceMethods<"SnapshotService", CallContext> = {
+export const snapshotService: ApiHandlers<"SnapshotService"> = {
   ListSnapshots: serveRead((view, { vm, volume, ...page }, context) => {
     if (vm !== "" && volume !== "") throw invalid("volume", "expected either a VM or a volume");
     const all =

@@ -1,6 +1,6 @@
 /** Templates. Their disks are downloaded and uploaded as images (src/model/snapshot/template.ts). */
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
-import { type ServiceMethods, withDefaults } from "../../base/rpc/rpc.ts";
+import { withDefaults } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { ImportTemplateRequest__Output, Template } from "../../gen/roost/v1/snapshot.ts";
@@ -19,7 +19,7 @@ import type { Command } from "../../state/commands.ts";
 import type { CommandResult } from "../../state/outcome.ts";
 import { requireCreatable } from "../../state/snapshot/snapshots.ts";
 import { serveActions } from "../actions.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { asState, findVm } from "../lookup.ts";
 import type { VmCandidate } from "../vm/admission.ts";
 import { validateAll } from "../vm/candidates.ts";
@@ -110,7 +110,7 @@ function actOnTemplate(
   return proposeOnce(context, requestId, (view) => toCommand(findTemplate(view, template), view));
 }
 
-export const templateService: ServiceMethods<"TemplateService", CallContext> = {
+export const templateService: ApiHandlers<"TemplateService"> = {
   ListTemplates: serveRead((view, _request, context) => {
     const images = groupImageCopies(view);
     return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)) };

@@ -1,14 +1,13 @@
 /** Tasks: list, show, follow and cancel them. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { validateSchema } from "../../base/schema.ts";
 import type { LimitPool, Task as TaskMessage } from "../../gen/roost/v1/task.ts";
 import { FINISHED_STATES, isTaskId, type Task, type TaskState } from "../../model/task/task.ts";
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import { explainLimits, listSlotPools, type PoolView } from "../../controllers/task/queue-view.ts";
-import { type CallContext, propose, proposeOnce, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
 import type { Change } from "../../cluster/store.ts";
 import { toTask, toTaskWithSubtasks } from "../messages/task.ts";
@@ -58,7 +57,7 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
   return Object.fromEntries(entries);
 }
 
-export const taskService: ServiceMethods<"TaskService", CallContext> = {
+export const taskService: ApiHandlers<"TaskService"> = {
   ListTasks: serveRead((view, request, context) => {
     const states = parseStates(request.states);
     const vmId = request.vm === "" ? null : resolveVmId(view, request.vm);
@@ -126,7 +125,7 @@ function latestTask(context: CallContext, task: Task): TaskMessage {
 
 const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
 
-export const limitService: ServiceMethods<"LimitService", CallContext> = {
+export const limitService: ApiHandlers<"LimitService"> = {
   ListLimits: serveRead((view, _request, context) => {
     // Sorted by display name, not by the IDs in the keys.
     const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");

@@ -1,6 +1,5 @@
 /** Imports existing VMs from a node's hypervisor into the cluster. */
 import { RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { UnmanagedDefinition } from "../../hypervisor/driver.ts";
 import { findHostDependencies } from "../../hypervisor/libvirt/xml/guest-hardware.ts";
 import { isValidName, NAME_RULE, splitReference } from "../../model/vm/validator.ts";
@@ -10,7 +9,7 @@ import type { View } from "../../model/view.ts";
 import { type DiskDefinition, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
 import { DEFAULT_POOL_KIND } from "../../model/pool/drivers.ts";
 import { checkMacs } from "./admission.ts";
-import { findCachedResult, type CallContext, nodeCaller, propose, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, nodeCaller, propose, readState, timeLeftMs } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { checkDisksOnNode } from "./create-dry-run.ts";
 import { findNode } from "../lookup.ts";
@@ -23,7 +22,7 @@ const MAX_HARDWARE_BYTES = 256 * 1024;
 const LIBVIRT_POOL = { name: "libvirt", kind: DEFAULT_POOL_KIND, path: "/var/lib/libvirt/images", shared: false };
 const POOL_WAIT_MS = 8_000;
 
-export const adoptMethods: Pick<ServiceMethods<"VmService", CallContext>, "AdoptVm"> = {
+export const adoptMethods: ApiHandlers<"VmService", "AdoptVm"> = {
   async AdoptVm({ node: nodeName, domain, name, requestId }, context) {
     let { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const before = findCachedResult(context, view, requestId);

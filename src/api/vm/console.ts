@@ -7,7 +7,6 @@ import { waitForDrain } from "../../base/async/drain.ts";
 import { asRoostError, invalid, precondition, RoostError, unavailable } from "../../base/errors.ts";
 import { SharedIterator } from "../../base/async/handover.ts";
 import { sleep } from "../../base/async/timeout.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { ConnectVmRequest__Output, ConnectVmResponse, ConsoleTarget__Output } from "../../gen/roost/v1/console.ts";
 import { findAccessNodeId } from "../../model/edge/cloud-gateway.ts";
 import { listVmFirewalls } from "../../model/network/firewall.ts";
@@ -20,7 +19,7 @@ import { auditConnection } from "../auth/audit-notes.ts";
 import { requireRole } from "../auth/authorize.ts";
 import { issueTicket, redeemTicket } from "../auth/console-tickets.ts";
 import { withViewerUpdates } from "./console-viewers.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, readState } from "../context.ts";
 import { connectToGuest, hasNoLease } from "../../network/guest-port.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { findVm } from "../lookup.ts";
@@ -39,7 +38,7 @@ const STREAM_TIMEOUT_MS = 86_400_000;
 /** How many trailing bytes are used to find the reader's position after a reconnect. */
 const RESUME_MARKER_BYTES = 256;
 
-export const consoleService: ServiceMethods<"ConsoleService", CallContext> = {
+export const consoleService: ApiHandlers<"ConsoleService"> = {
   async *ConnectVm(requests, context) {
     const typed = new SharedIterator(requests);
     const { identity } = context;

@@ -1,6 +1,5 @@
 /** Exports a VM as an OVA. The serving node checks permissions, and forwards the call to the node that has the VM's disks. */
 import { precondition, unavailable } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
@@ -10,10 +9,10 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, readState } from "../context.ts";
 import { findVm } from "../lookup.ts";
 
-export const exportService: ServiceMethods<"ExportService", CallContext> = {
+export const exportService: ApiHandlers<"ExportService"> = {
   async *DownloadVm({ vm: reference }, context) {
     const { identity, hooks, nodeId, signal } = context;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -3,7 +3,6 @@ import { findDriver } from "../../hypervisor/drivers.ts";
 import type { Guest } from "../../agent/guest-agents/guest.ts";
 import { invalid, precondition, type RoostError, throwIfInvalid } from "../../base/errors.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { QUIESCE_MS, quiescedUntilMs } from "../../model/vm/guest-agent.ts";
 import { validateGuestPassword, validateSshKeys } from "../../model/vm/cloud-init.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -13,7 +12,7 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, nodeCaller, propose, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, propose, readState, timeLeftMs } from "../context.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { findVm } from "../lookup.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
@@ -21,7 +20,7 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 /** A Linux or Windows username. The guest passes `USER:PASSWORD` to chpasswd, so a colon or newline would allow injection. */
 const ACCOUNT_PATTERN = /^[\p{L}\d_][\p{L}\d_.@ -]{0,63}$/u;
 
-export const guestService: ServiceMethods<"GuestService", CallContext> = {
+export const guestService: ApiHandlers<"GuestService"> = {
   async SetGuestPassword({ vm: name, user, password }, context) {
     const place = await locateGuest(context, name);
     requireAccount(place.vm, user);

@@ -1,7 +1,6 @@
 /** The trash: deleted VMs that can be restored. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -9,7 +8,7 @@ import type { TrashedVm } from "../../model/vm/trash.ts";
 import { volumeReference } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { type CallContext, findCachedResult, propose, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, findCachedResult, propose, readState, serveRead } from "../context.ts";
 import { toVm, resolveNodeNames } from "../messages/convert.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
@@ -53,7 +52,7 @@ function listIdentityChanges(before: Vm, after: Vm): string[] {
   );
 }
 
-export const trashMethods: Pick<ServiceMethods<"VmService", CallContext>, "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
+export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" | "EmptyTrash"> = {
   async UndeleteVm({ vm, name, requestId }, context) {
     if (name !== "" && !isValidName(name)) throw invalid("name", `expected ${NAME_RULE}`);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -1,6 +1,5 @@
 /** Virtual machines. Definitions are checked completely before anything is proposed. */
 import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { sha512Crypt } from "../../base/crypto/sha512-crypt.ts";
 import { desire, rejectStoppedBySignal, VM_ACTIONS } from "../../model/vm/actions.ts";
 import { validateGuestPassword, withPasswordHash } from "../../model/vm/cloud-init.ts";
@@ -15,7 +14,7 @@ import type { CreateVmRequest__Output, CreateVmResponse, MigrateVmRequest__Outpu
 import type { CommandResult } from "../../state/outcome.ts";
 import { serveActions } from "../actions.ts";
 import { actorName } from "../auth/authenticate.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { nodeName, toDefinition, toHistory, toVm, toCloudInstance } from "../messages/convert.ts";
 import { precheckDisks, planCreate } from "./create-dry-run.ts";
 import { asState, findDeletion, findNode, findVm, paginate, type Purpose } from "../lookup.ts";
@@ -249,7 +248,7 @@ async function dryRunCreate(
   return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaRegressions(context, view, state) };
 }
 
-export const vmService: ServiceMethods<"VmService", CallContext> = {
+export const vmService: ApiHandlers<"VmService"> = {
   async CreateVm(received, context) {
     const overrides = await applyPassword(received, context);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

@@ -2,7 +2,6 @@
 import { parseChoice } from "../../base/text/option-values.ts";
 import { DEFAULT_REPLICAS, hasPolicies, toStoragePolicy } from "../../model/pool/storage-policy.ts";
 import { invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import type { Volume as VolumeMessage } from "../../gen/roost/v1/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -23,7 +22,7 @@ import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import { checkVolumeName, parseVolumeReference } from "../../storage/names.ts";
 import { serveActions } from "../actions.ts";
-import { type CallContext, proposeOnce, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey, type Purpose } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "./source.ts";
@@ -108,7 +107,7 @@ function actOnVolume(
   });
 }
 
-export const volumeService: ServiceMethods<"VolumeService", CallContext> = {
+export const volumeService: ApiHandlers<"VolumeService"> = {
   ListVolumes: serveRead((view, request) => {
     const { rows, nextPageToken } = paginateByKey(listVolumes(view), (volume) => `${volumeName(volume)} ${volume.id}`, request);
     return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken };
