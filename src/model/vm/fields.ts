@@ -176,7 +176,10 @@ export function listVmFieldNames<C extends Consumer>(consumer: C): VmFieldUsedBy
 }
 
 export function toVmFieldOption({ key, type, help, default: initial }: NamedVmField<unknown>): OptionRow {
-  return [`--${key} <${type.placeholder}>`, initial === undefined ? help : `${help} (default: ${initial})`];
+  return [
+    `--${key} <${type.placeholder}${type.choices === undefined ? "|none" : ""}>`,
+    initial === undefined ? help : `${help} (default: ${initial})`,
+  ];
 }
 
 /** Returns the manifest keys that the options set. `none` and an empty text unset a field. */

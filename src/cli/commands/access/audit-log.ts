@@ -1,14 +1,13 @@
 /** roost audit log. */
 import { sleep } from "../../../base/async/timeout.ts";
 import type { AuditEntry__Output } from "../../../gen/roost/v1/audit.ts";
-import { asRoostError, isRetryable } from "../../../base/errors.ts";
+import { asRoostError, invalid, isRetryable } from "../../../base/errors.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { type Io, printNote } from "../../io.ts";
 import { parseTime, formatTime } from "../../output/time.ts";
 import { type Column, isHumanFormat, printLine } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
-import { parseIntOption } from "../../../base/text/option-values.ts";
 
 const FOLLOW_MS = 2_000;
 const DEFAULT_LIMIT = 100;
@@ -57,7 +56,8 @@ export function addAuditLog(audit: RoostCommand, io: Io): void {
     .option("--limit <n>", `Number of recent entries to show (default: ${DEFAULT_LIMIT}, maximum: 1000)`)
     .option("-f, --follow", "Stream new entries until interrupted")
     .sessionAction(async (session, options: { user?: string; since?: string; limit?: string; follow?: boolean }) => {
-      const limit = options.limit === undefined ? DEFAULT_LIMIT : parseIntOption("--limit", options.limit, 1);
+      const limit = Number(options.limit ?? DEFAULT_LIMIT);
+      if (!Number.isSafeInteger(limit) || limit < 1) throw invalid("--limit", "expected a number from 1 to 1000");
       const sinceMs = options.since === undefined ? 0 : parseTime("--since", options.since, io.nowMs());
       const wanted = { user: options.user ?? "", sinceMs, limit };
       const warnedNodes = new Set<string>();

@@ -1,6 +1,6 @@
 /** roost cluster, token, settings. */
-import { notFound } from "../../../base/errors.ts";
-import { parseDurationOption, parseIntOption } from "../../../base/text/option-values.ts";
+import { invalid, notFound } from "../../../base/errors.ts";
+import { parseDurationOption } from "../../../base/text/option-values.ts";
 import { formatCount, formatList } from "../../../base/text/words.ts";
 import { formatExpiry, formatBytes, formatDuration, formatSetting } from "../../../base/units.ts";
 import { didYouMean } from "../../../base/text/suggest.ts";
@@ -106,7 +106,10 @@ export function addTokenCommands(program: RoostCommand, io: Io): void {
     .addHelpText("after", "\nExamples:\n  roost token create\n  roost token create --uses 3 --ttl 1d --zone east\n")
     .sessionAction(async (session, options: { ttl?: string; uses?: string; zone?: string; voter?: boolean }) => {
       const ttlMs = parseDurationOption("--ttl", options.ttl);
-      const uses = options.uses === undefined ? 0 : parseIntOption("--uses", options.uses, 1);
+      const uses = options.uses === undefined ? 0 : Number(options.uses);
+      // The API treats 0 as "use the default", so reject an explicit 0 here.
+      if (options.uses !== undefined && !(Number.isSafeInteger(uses) && uses > 0))
+        throw invalid("--uses", `expected a positive integer, not ${JSON.stringify(options.uses)}`);
       const answer = await session.call("ClusterService", "CreateToken", { ttlMs, uses, zone: options.zone, voter: options.voter });
       if (session.isStructured) return session.print(session.json("CreateTokenResponse")(answer));
       // Notes go to stderr, so that $(roost token create) captures only the token.

@@ -11,7 +11,6 @@ import { type Column, formatColumns, printList } from "../../output/format.ts";
 import { type Session, showEach } from "../../client/session.ts";
 import { watchWithRetry } from "../../client/follow-task.ts";
 import { confirm, YES } from "../../input/confirm.ts";
-import { readInput } from "../../input/definition-file.ts";
 
 interface SetOptions {
   agent: string;
@@ -26,14 +25,22 @@ interface SetOptions {
 /** Reads `k=v` pairs; `k=@FILE` reads the value from a file. */
 async function readPairs(io: Io, texts?: readonly string[]): Promise<Record<string, string>> {
   const pairs = parseKeyValues("--option", texts);
-  for (const [key, value] of Object.entries(pairs)) if (value.startsWith("@")) pairs[key] = (await readInput({ io }, value.slice(1))).text;
+  for (const [key, value] of Object.entries(pairs)) if (value.startsWith("@")) pairs[key] = await readText(io, value.slice(1));
   return pairs;
+}
+
+async function readText(io: Io, path: string): Promise<string> {
+  try {
+    return path === "-" ? await io.readStdin() : await io.readFile(path);
+  } catch (error) {
+    throw new RoostError({ kind: "not-found", what: "file", name: path }, undefined, { cause: error });
+  }
 }
 
 /** Reads `key=value` lines, skipping blank lines and comments. Errors never quote a line, because it may hold a secret. */
 async function readSecrets(io: Io, path: string): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
-  for (const [i, line] of (await readInput({ io }, path)).text.split(/\r?\n/).entries()) {
+  for (const [i, line] of (await readText(io, path)).split(/\r?\n/).entries()) {
     if (line.trim() === "" || line.startsWith("#")) continue;
     const at = line.indexOf("=");
     if (at < 1) throw invalid("--secret-file", `line ${i + 1} of ${path} is not in key=value format, such as password=…`);

@@ -39,7 +39,7 @@ function addShow(ha: RoostCommand, io: Io): void {
       "\nExamples:\n  roost ha show\n  roost ha show web\n  roost ha show --tolerate 2\n  roost ha show --disable n3    # check before you disable n3\n",
     )
     .sessionAction(async (session, names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }) => {
-      const nodes = options.tolerate === undefined ? undefined : parseIntOption("--tolerate", options.tolerate, 0, 3);
+      const nodes = options.tolerate === undefined ? undefined : parseIntOption("--tolerate", options.tolerate, 0);
       const request = { nodes, zones: options.zones, disabled: splitList(options.disable), consistency: session.consistency };
       const answer = await session.call("HaService", "GetHa", request);
       const shown = answer.failovers.filter(
