@@ -277,7 +277,7 @@ export async function readState(context: CallContext, consistency: Consistency):
   return { view, info: { revision: view.index, nodeId: context.nodeId, linearizable: true, ageMs: 0 } };
 }
 
-/** The usual way to serve a `Get…` or `List…` method: reads with the consistency of the request, and says in the response how fresh that was. */
+/** Serves a `Get…` or `List…` method: reads with the consistency of the request, and says in the response how fresh that was. */
 export function serveRead<Request extends { consistency: Consistency }, Response extends object>(
   respond: (view: View, request: Request, context: CallContext) => Response | Promise<Response>,
 ): (request: Request, context: CallContext) => Promise<Response> {

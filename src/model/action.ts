@@ -58,7 +58,7 @@ export interface Action<Kind extends ActionKind, Request> {
   ownCommand?: CommandName;
 
   /**
-   * For objects that are selected with `-l` or `--all`. The action applies to the VMs in these `states`, and to the nodes that pass `where`.
+   * For a selection with `-l` or `--all`: it applies to the VMs in these `states`, and to the nodes that pass `where`.
    * `confirms`: the CLI lists the VMs and asks first.
    */
   selection?: { states?: readonly VmState[]; where?: (object: ApiObjects[Kind]) => boolean; confirms?: true };

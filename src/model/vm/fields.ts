@@ -1,7 +1,7 @@
 /**
- * The fields of a VM definition that hold one optional value. Each is declared once (docs/development/new-vm-field.md), and stored only if it
- * differs from its default. vm.ts takes its schema from here, validate.ts its check, and `roost help vm-file` its example. Everything else
- * asks `listVmFields` for the fields that name it in `usedBy`.
+ * The fields of a VM definition that hold one optional value. Each is declared once (docs/development/new-vm-field.md), and stored only
+ * if it differs from its default. vm.ts takes its schema from here, validate.ts its check, and `roost help vm-file` its example.
+ * Everything else asks `listVmFields` for the fields that name it in `usedBy`.
  *
  * Required, nested and list fields are written by hand, and so are checks that compare several fields.
  */

@@ -195,12 +195,14 @@ export function setPolicyEnabled(name: string, enabled: boolean): Form {
 
 export function terminateStrays({ name, strays: instances }: Pick<Cloud__Output, "name" | "strays">): Form {
   const about = `These instances belong to no VM. ${TERMINATE_WARNING}`;
-  const [call, words] = [post(`/clouds/${name}/terminate-strays`, { instances }), ["cloud", "terminate-strays", name, ...instances]];
+  const call = post(`/clouds/${name}/terminate-strays`, { instances });
+  const words = ["cloud", "terminate-strays", name, ...instances];
   return { ...finalForm(`Terminate ${formatNames(instances, 5)}`, about, call, words), verb: "Terminate strays" };
 }
 
 export function abandonInstances(name: string, vms: string[]): Form {
-  const [call, words] = [post(`/clouds/${name}/abandon`, { vms }), ["cloud", "abandon", name, ...vms]];
+  const call = post(`/clouds/${name}/abandon`, { vms });
+  const words = ["cloud", "abandon", name, ...vms];
   return { ...finalForm(`Abandon the instances of ${formatNames(vms, 5)}`, ABANDON_WARNING, call, words), verb: "Abandon instances" };
 }
 

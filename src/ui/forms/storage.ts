@@ -8,7 +8,8 @@ import { choices, finalForm, form, type Form, listHostNames, post } from "./form
 export function takeOverPool(name: string, node: string): Form {
   const about =
     "The node starts using the pool's directory as it is, without deleting anything. Use this after replacing a disk. If the file system is only unmounted, mount it instead.";
-  const [call, words] = [post(`/pools/${name}/take-over`, { node }), ["pool", "take-over", name, "--node", node]];
+  const call = post(`/pools/${name}/take-over`, { node });
+  const words = ["pool", "take-over", name, "--node", node];
   return { ...finalForm(`Take over pool ${name} on ${node}`, about, call, words), verb: "Take over pool" };
 }
 

@@ -72,7 +72,8 @@ Examples:
 
 function toRequest(options: Options): RestoreBackupRequest {
   const { as: name, disk: disks, asVolume: volume, pool, node, start, live, force, skipMissing } = options;
-  const [poolMap, networkMap] = [parseKeyValues("--map-pool", options.mapPool), parseKeyValues("--map-network", options.mapNetwork)];
+  const poolMap = parseKeyValues("--map-pool", options.mapPool);
+  const networkMap = parseKeyValues("--map-network", options.mapNetwork);
   return { name, disks, volume, pool, node, start, live, force, skipMissing, poolMap, networkMap };
 }
 
