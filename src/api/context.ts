@@ -49,6 +49,7 @@ import { referToUserData } from "./vm/cloud-config.ts";
 import { hasDefinitions } from "../model/vm/stored-user-data.ts";
 import type { Loss } from "../model/volume/data-loss.ts";
 import { checkDataLoss } from "./data-loss.ts";
+import type { ServiceMethods, ServiceName } from "../base/rpc/rpc.ts";
 
 /** What the daemon provides to the API. */
 export interface ServerContext {
@@ -216,6 +217,13 @@ export interface CallContext extends ServerContext {
   onLosses?: (losses: readonly Loss[]) => void;
 }
 
+/** The implementation of a service, or of some of its methods. */
+export type ApiHandlers<Service extends ServiceName, Method extends keyof AllHandlers<Service> = keyof AllHandlers<Service>> = Pick<
+  AllHandlers<Service>,
+  Method
+>;
+type AllHandlers<Service extends ServiceName> = ServiceMethods<Service, CallContext>;
+
 /** No call waits for the cluster longer than this, even if the caller would. */
 export const MAX_WAIT_MS = 30_000;
 const DEFAULT_WAIT_MS = 10_000;
@@ -238,12 +246,8 @@ export function timeLeftMs(context: CallContext): number {
 /** Calls another node as this one. Each call has a connection of its own. */
 export function nodeCaller(hooks: Hooks, node: { id: string; apiAddress: string }): RpcClient["call"] {
   return async (service, method, request, limits) => {
-    const client = hooks.nodeClient(node.id, node.apiAddress);
-    try {
-      return await client.call(service, method, request, limits);
-    } finally {
-      client.close();
-    }
+    using client = hooks.nodeClient(node.id, node.apiAddress);
+    return await client.call(service, method, request, limits);
   };
 }
 
@@ -267,6 +271,16 @@ export async function readState(context: CallContext, consistency: Consistency):
   }
   const view = await context.store.read({ timeoutMs: timeLeftMs(context) });
   return { view, info: { revision: view.index, nodeId: context.nodeId, linearizable: true, ageMs: 0 } };
+}
+
+/** Serves a `Get…` or `List…` method: reads with the consistency of the request, and says in the response how fresh that was. */
+export function serveRead<Request extends { consistency: Consistency }, Response extends object>(
+  respond: (view: View, request: Request, context: CallContext) => Response | Promise<Response>,
+): (request: Request, context: CallContext) => Promise<Response> {
+  return async (request, context) => {
+    const { view, info } = await readState(context, request.consistency);
+    return { ...(await respond(view, request, context)), read: info };
+  };
 }
 
 /**

@@ -30,13 +30,11 @@ export async function queryNodes<T>(
       if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
       // Waiting for it would only delay the response.
       if (!isResponsive(node)) return { node, answer: null, why: `the node is ${node.state}` };
-      const client = context.hooks.nodeClient(node.id, node.apiAddress);
+      using client = context.hooks.nodeClient(node.id, node.apiAddress);
       try {
         return { node, answer: await ask(client), why: "" };
       } catch (thrown) {
         return { node, answer: null, why: asRoostError(thrown).message };
-      } finally {
-        client.close();
       }
     }),
   );

@@ -91,7 +91,7 @@ export function guardDryRun(io: Io, client: RpcClient): RpcClient {
 const ANSI_CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36 } as const;
 export type Color = keyof typeof ANSI_CODES;
 
-/** Null if the file does not exist. One that cannot be read is an error, because the command would go on with other settings or keys. */
+/** Null if the file does not exist. One that cannot be read is an error, because the command would continue with other settings or keys. */
 export function readOptionalFile(io: Io, path: string, hint?: string): Promise<string | null> {
   return io.readFile(path).catch((cause: Error) => {
     if (isExpected(cause, ["ENOENT", "ENOTDIR"])) return null;
@@ -103,6 +103,27 @@ export function readOptionalFile(io: Io, path: string, hint?: string): Promise<s
 export function colorize(io: Io, color: Color, text: string, where: "out" | "err" = "out"): string {
   const on = (where === "out" ? io.isTerminal : io.isErrTerminal) && (io.env["NO_COLOR"] ?? "") === "" && io.env["TERM"] !== "dumb";
   return on ? `\u001b[${ANSI_CODES[color]}m${text}\u001b[0m` : text;
+}
+
+const NOTE_COLORS = { error: "red", warning: "yellow", hint: "cyan" } as const;
+
+/** Prints `warning: TEXT` to standard error. */
+export function printNote(io: Io, kind: keyof typeof NOTE_COLORS, text: string): void {
+  io.err(`${colorize(io, NOTE_COLORS[kind], `${kind}:`, "err")} ${text}\n`);
+}
+
+/** @param subject the item of a batch that they are about */
+export function printWarnings(io: Io, warnings: readonly string[], subject?: string): void {
+  for (const warning of warnings) printNote(io, "warning", subject === undefined ? warning : `${subject}: ${warning}`);
+}
+
+/** For progress reports. Returns a function that prints a line to standard error, unless it repeats the last one. */
+export function printChanges(io: Io): (line: string) => void {
+  let last = "";
+  return (line) => {
+    if (line !== last) io.err(`${line}\n`);
+    last = line;
+  };
 }
 
 /** Returns a function that colors the given states and leaves others plain. */

@@ -231,7 +231,7 @@ const json: unknown = { "nested": {
    "DeleteVdcResponse": {"fields":{}},
    "DeleteVmRequest": {"fields":{"vm":{"type":"string","id":1},"requestId":{"type":"string","id":2},"revision":{"type":"int64","id":3},"now":{"type":"bool","id":4},"keepVolumes":{"type":"bool","id":6}}},
    "DeleteVmResponse": {"fields":{"vm":{"type":"Vm","id":1},"task":{"type":"string","id":2}}},
-   "DeleteVolumeRequest": {"fields":{"volume":{"type":"string","id":1},"requestId":{"type":"string","id":2},"now":{"type":"bool","id":3}}},
+   "DeleteVolumeRequest": {"fields":{"volume":{"type":"string","id":1},"requestId":{"type":"string","id":2},"now":{"type":"bool","id":3},"ifInTrash":{"type":"bool","id":4}}},
    "DeleteVolumeResponse": {"fields":{"taskId":{"type":"string","id":1}}},
    "DeleteVpnPeerRequest": {"oneofs":{"_ifRevision":{"oneof":["ifRevision"]}},"fields":{"name":{"type":"string","id":1},"requestId":{"type":"string","id":100},"dryRun":{"type":"bool","id":101},"ifRevision":{"type":"int64","id":102,"options":{"proto3_optional":true}}}},
    "DeleteVpnPeerResponse": {"fields":{}},

@@ -1,7 +1,6 @@
 /** `roost doctor`: inspects every node and compares the result with the replicated state. */
 import { setImmediate } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
@@ -22,7 +21,7 @@ import { ignoredLimitFindings } from "../../model/task/ignored-limits.ts";
 import { backupHints } from "../../model/health/backups.ts";
 import type { InspectNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
-import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { replicaFindings } from "../../model/health/replicas.ts";
 import { listResourceFindings } from "../resource-health.ts";
@@ -54,7 +53,7 @@ export function toFinding(view: View, problem: Problem): FindingMessage & Pick<P
   return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
 }
 
-export const doctorService: ServiceMethods<"DoctorService", CallContext> = {
+export const doctorService: ApiHandlers<"DoctorService"> = {
   async Diagnose(_request, context) {
     let look = await inspectCluster(context);
     const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
@@ -139,12 +138,8 @@ async function applyRepair(context: CallContext, repair: Repair): Promise<void> 
 
 async function removeLeftover(context: CallContext, nodeId: string, { kind, id }: Leftover): Promise<void> {
   if (nodeId === context.nodeId) return await context.hooks.removeLeftover({ kind, id });
-  const client = context.hooks.nodeClient(nodeId, findNode(context.store.view(), nodeId).apiAddress);
-  try {
-    await client.call("NodeService", "RemoveLeftover", { kind, id }, { timeoutMs: timeLeftMs(context), signal: context.signal });
-  } finally {
-    client.close();
-  }
+  using client = context.hooks.nodeClient(nodeId, findNode(context.store.view(), nodeId).apiAddress);
+  await client.call("NodeService", "RemoveLeftover", { kind, id }, { timeoutMs: timeLeftMs(context), signal: context.signal });
 }
 
 /** Alerts with these codes come from src/api/alert-sources.ts, so the doctor cannot tell whether they last. */

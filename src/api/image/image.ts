@@ -2,7 +2,6 @@
 import { denied, invalid, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { IMAGE_ACTIONS } from "../../model/image/actions.ts";
 import { EXPORT_FORMATS, type ExportFormat, KNOWN_IMAGES } from "../../model/image/catalog.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Image } from "../../gen/roost/v1/image.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
@@ -27,7 +26,7 @@ import type { Command } from "../../state/commands.ts";
 import type { PublishedImage } from "../../storage/images/cloud-images.ts";
 import { serveActions } from "../actions.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, nodeCaller, propose, proposeOnce, readState, timeLeftMs } from "../context.ts";
+import { type ApiHandlers, type CallContext, nodeCaller, propose, proposeOnce, readState, serveRead, timeLeftMs } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "../volume/source.ts";
@@ -201,19 +200,17 @@ function actOnImage(
   });
 }
 
-export const imageService: ServiceMethods<"ImageService", CallContext> = {
-  async ListImages(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+export const imageService: ApiHandlers<"ImageService"> = {
+  ListImages: serveRead((view) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
-    return { images: images.map(([name, copies]) => toImage(view, name, copies)), read: info };
-  },
+    return { images: images.map(([name, copies]) => toImage(view, name, copies)) };
+  }),
 
-  async GetImage(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  GetImage: serveRead((view, request) => {
     const copies = findImage(view, request.image);
     const [upload = ""] = copies.flatMap(({ source }) => parseUploadSource(source)?.name ?? []);
-    return { image: toImage(view, request.image, copies), read: info, upload };
-  },
+    return { image: toImage(view, request.image, copies), upload };
+  }),
 
   async ImportImage({ name, source, checksum, pool, node, requestId }, context) {
     validateImageName("name", name);
@@ -288,12 +285,8 @@ export const imageService: ServiceMethods<"ImageService", CallContext> = {
     }
     if (view.nodes.get(context.nodeId)?.role !== "voter")
       throw voterRequiredError(view, context.nodeId, "it can only serve images that it stores itself");
-    const client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
-    try {
-      yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from, format: wanted }, { signal: context.signal });
-    } finally {
-      client.close();
-    }
+    using client = context.hooks.nodeClient(there.node.id, there.node.apiAddress);
+    yield* client.watch("ImageService", "DownloadImage", { volume: there.volume.id, from, format: wanted }, { signal: context.signal });
   },
 
   PublishImage: (request, context) =>

@@ -1,7 +1,6 @@
 /** Streams the agent and keeper logs of any node. */
 import { invalid } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
-import type { CallContext } from "../context.ts";
+import type { ApiHandlers } from "../context.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import { findNode } from "../lookup.ts";
 
@@ -10,7 +9,7 @@ const DEFAULT_LINES = 200;
 /** Effectively no timeout, for a followed stream. */
 const FOLLOW_TIMEOUT_MS = 7 * 86_400_000;
 
-export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "WatchLog"> = {
+export const logMethods: ApiHandlers<"NodeService", "WatchLog"> = {
   async *WatchLog(request, context) {
     const { follow } = request;
     if (request.lines < 0 || request.lines > MAX_LINES) throw invalid("lines", `expected at most ${MAX_LINES}`);
@@ -23,12 +22,8 @@ export const logMethods: Pick<ServiceMethods<"NodeService", CallContext>, "Watch
       return;
     }
     if (view.nodes.get(context.nodeId)?.role !== "voter") throw voterRequiredError(view, context.nodeId, "it can only show its own log");
-    const client = context.hooks.nodeClient(node.id, node.apiAddress);
-    try {
-      const limits = { signal: context.signal, timeoutMs: FOLLOW_TIMEOUT_MS };
-      yield* client.watch("NodeService", "WatchLog", { lines, follow }, limits);
-    } finally {
-      client.close();
-    }
+    using client = context.hooks.nodeClient(node.id, node.apiAddress);
+    const limits = { signal: context.signal, timeoutMs: FOLLOW_TIMEOUT_MS };
+    yield* client.watch("NodeService", "WatchLog", { lines, follow }, limits);
   },
 };

@@ -1,6 +1,5 @@
 /** Explains placements and runs what-if scenarios. Read-only, and uses only the serving node's state. */
 import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
 import { withBridges } from "../../model/network/network.ts";
@@ -14,7 +13,7 @@ import { whatIfInSteps } from "../../controllers/placement/what-if.ts";
 import { whyNotInSteps } from "../../controllers/placement/why-not.ts";
 import { rebalance } from "../../scheduler/rebalance.ts";
 import { oldestHistoryIndex } from "../../state/history.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, readState, serveRead } from "../context.ts";
 import { toDecision, toRebalance, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../messages/scheduler.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, asState } from "../lookup.ts";
@@ -22,9 +21,8 @@ import { runPaced, runPacedOnce } from "../time-slicing.ts";
 import { parseSettings } from "../../model/parse-settings.ts";
 import { explainClouds } from "../../model/cloud/bursting.ts";
 
-export const schedulerService: ServiceMethods<"SchedulerService", CallContext> = {
-  async ExplainVm(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+export const schedulerService: ApiHandlers<"SchedulerService"> = {
+  ExplainVm: serveRead(async (view, request, context) => {
     const state = asState(view);
     const vm = findVm(view, request.vm);
     if (request.revision < 0) throw invalid("revision", "expected 0 or a revision number");
@@ -42,19 +40,17 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
       problem: answer.problem ?? "",
       verdictsNow: (answer.now?.verdicts ?? []).map(toVerdict),
       whyNot: request.whyNot === "" ? [] : (await runPaced(context, whyNotInSteps(state, vm.id, node))).map(toWhyNot),
-      read: info,
     };
-  },
+  }),
 
-  async ReplayPlans(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ReplayPlans: serveRead(async (view, request, context) => {
     const state = asState(view);
     const { fromRevision: from, toRevision: to } = request;
     if (from < 0 || to < 0) throw invalid("from_revision", "expected 0 or a revision number");
     const settings = parseSettings(request.settings, "settings.");
     const plans = await runPacedOnce(context, () => replay(state, { from, to: to === 0 ? Infinity : to, settings }));
-    return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state), read: info };
-  },
+    return { plans: plans.map((one) => toReplayedPlan(view, one)), oldestRevision: oldestHistoryIndex(state) };
+  }),
 
   async WhatIf(request, context) {
     const statements = parseWhatIf(request.script);
@@ -89,8 +85,7 @@ export const schedulerService: ServiceMethods<"SchedulerService", CallContext> =
     return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };
   },
 
-  async ExportPlanFile(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })), read: info };
-  },
+  ExportPlanFile: serveRead(async (view, request, context) => ({
+    text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })),
+  })),
 };

@@ -1,6 +1,6 @@
 /** Templates. Their disks are downloaded and uploaded as images (src/model/snapshot/template.ts). */
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
-import { type ServiceMethods, withDefaults } from "../../base/rpc/rpc.ts";
+import { withDefaults } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { ImportTemplateRequest__Output, Template } from "../../gen/roost/v1/snapshot.ts";
@@ -19,7 +19,7 @@ import type { Command } from "../../state/commands.ts";
 import type { CommandResult } from "../../state/outcome.ts";
 import { requireCreatable } from "../../state/snapshot/snapshots.ts";
 import { serveActions } from "../actions.ts";
-import { type CallContext, findCachedResult, propose, proposeOnce, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { asState, findVm } from "../lookup.ts";
 import type { VmCandidate } from "../vm/admission.ts";
 import { validateAll } from "../vm/candidates.ts";
@@ -28,6 +28,8 @@ import { listCreationWarnings, toSharedFields } from "./snapshot.ts";
 import { parseVolumeSource } from "../volume/source.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { pick } from "../../base/pick.ts";
+import { listVmFieldNames } from "../../model/vm/fields.ts";
 
 function listTemplates(view: View): Snapshot[] {
   return [...view.snapshots.values()].filter(({ kind }) => kind === "template").toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -54,6 +56,8 @@ function findCreated(context: CallContext, { ids = [] }: Pick<CommandResult, "id
     : { template: toTemplate(context, view, row), warnings: listCreationWarnings(view, row) };
 }
 
+const TEMPLATE_FIELDS = ["cpus", "memoryMib", "arch", "context", "firmware", "machineType", "tpm", "cpu", "restart"] as const;
+
 /**
  * An archive may come from anyone. Its author must not choose which files, networks, nodes or firewalls the new VMs get, so only these fields are kept.
  */
@@ -63,42 +67,7 @@ function sanitizeDefinition(
   pool: string,
   vdc: string,
 ): { input: DefinitionInput; ignored: string[] } {
-  const {
-    cpus,
-    sockets,
-    threads,
-    maxCpus,
-    maxMemoryMib,
-    memoryMib,
-    arch,
-    context,
-    clock,
-    firmware,
-    machineType,
-    tpm,
-    os,
-    watchdog,
-    cpu,
-    restart,
-  } = received;
-  const hardware = {
-    cpus,
-    sockets,
-    threads,
-    maxCpus,
-    maxMemoryMib,
-    memoryMib,
-    arch,
-    context,
-    clock,
-    firmware,
-    machineType,
-    tpm,
-    os,
-    watchdog,
-    cpu,
-    restart,
-  };
+  const hardware = pick(received, [...TEMPLATE_FIELDS, ...listVmFieldNames("uploaded template")]);
   const own = received.disks.filter(({ source, image, volumeId }) => source + image + volumeId === "");
   // The real size is known once the disk has been imported.
   const disks = own.map(({ target, bus, format, cache, readonly }) => ({ target, bus, format, cache, readonly, pool, sizeBytes: 512 }));
@@ -141,17 +110,15 @@ function actOnTemplate(
   return proposeOnce(context, requestId, (view) => toCommand(findTemplate(view, template), view));
 }
 
-export const templateService: ServiceMethods<"TemplateService", CallContext> = {
-  async ListTemplates({ consistency }, context) {
-    const { view, info } = await readState(context, consistency);
+export const templateService: ApiHandlers<"TemplateService"> = {
+  ListTemplates: serveRead((view, _request, context) => {
     const images = groupImageCopies(view);
-    return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)), read: info };
-  },
+    return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)) };
+  }),
 
-  async GetTemplate({ template, consistency }, context) {
-    const { view, info } = await readState(context, consistency);
-    return { template: expandUserData(view, toTemplate(context, view, findTemplate(view, template))), read: info };
-  },
+  GetTemplate: serveRead((view, { template }, context) => ({
+    template: expandUserData(view, toTemplate(context, view, findTemplate(view, template))),
+  })),
 
   async CreateTemplate({ name, vm, description, requestId }, context) {
     const result = await proposeOnce(context, requestId, (view) => {

@@ -1,14 +1,13 @@
 /** Tasks: list, show, follow and cancel them. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { validateSchema } from "../../base/schema.ts";
 import type { LimitPool, Task as TaskMessage } from "../../gen/roost/v1/task.ts";
 import { FINISHED_STATES, isTaskId, type Task, type TaskState } from "../../model/task/task.ts";
 import { isVmJob, listParams, VM_JOBS } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import { explainLimits, listSlotPools, type PoolView } from "../../controllers/task/queue-view.ts";
-import { type CallContext, propose, proposeOnce, readState } from "../context.ts";
+import { type ApiHandlers, type CallContext, propose, proposeOnce, readState, serveRead } from "../context.ts";
 import { findDeletion, findNode, findVm, paginate } from "../lookup.ts";
 import type { Change } from "../../cluster/store.ts";
 import { toTask, toTaskWithSubtasks } from "../messages/task.ts";
@@ -58,9 +57,8 @@ function parseParams(job: string, given: Readonly<Record<string, string>>): obje
   return Object.fromEntries(entries);
 }
 
-export const taskService: ServiceMethods<"TaskService", CallContext> = {
-  async ListTasks(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+export const taskService: ApiHandlers<"TaskService"> = {
+  ListTasks: serveRead((view, request, context) => {
     const states = parseStates(request.states);
     const vmId = request.vm === "" ? null : resolveVmId(view, request.vm);
     const nodeId = request.node === "" ? null : findNode(view, request.node).id;
@@ -73,13 +71,10 @@ export const taskService: ServiceMethods<"TaskService", CallContext> = {
     // Newest first. Numbers decrease from page to page, so new tasks do not shift later pages.
     const part = paginate(rows, (task) => -task.number, request);
     const nowMs = context.nowMs();
-    return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken, read: info };
-  },
+    return { tasks: part.rows.map((task) => toTask(view, task, nowMs)), nextPageToken: part.nextPageToken };
+  }),
 
-  async GetTask(request, context) {
-    const { view, info } = await readState(context, request.consistency);
-    return { task: toTaskWithSubtasks(view, findTask(view, request.task), context.nowMs()), read: info };
-  },
+  GetTask: serveRead((view, request, context) => ({ task: toTaskWithSubtasks(view, findTask(view, request.task), context.nowMs()) })),
 
   async StartTask({ vm, job, params, requestId }, context) {
     const { taskId } = await proposeOnce(context, requestId, (view) => {
@@ -130,17 +125,15 @@ function latestTask(context: CallContext, task: Task): TaskMessage {
 
 const KINDS: readonly PoolView["kind"][] = ["compute", "device", "backup"];
 
-export const limitService: ServiceMethods<"LimitService", CallContext> = {
-  async ListLimits(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+export const limitService: ApiHandlers<"LimitService"> = {
+  ListLimits: serveRead((view, _request, context) => {
     // Sorted by display name, not by the IDs in the keys.
     const nameOf = ({ kind, connection, vdc }: PoolView): string => [KINDS.indexOf(kind), connection, vdc].join("\n");
     const pools = listSlotPools(view, context.nowMs()).toSorted((a, b) => (nameOf(a) < nameOf(b) ? -1 : 1));
-    return { pools: pools.map(toPool), read: info };
-  },
+    return { pools: pools.map(toPool) };
+  }),
 
-  async ExplainLimits(request, context) {
-    const { view, info } = await readState(context, request.consistency);
+  ExplainLimits: serveRead((view, request, context) => {
     const task = findTask(view, request.task);
     const nowMs = context.nowMs();
     const jobs = explainLimits(view, task, nowMs).map(({ why, place, ...job }) => ({
@@ -149,8 +142,8 @@ export const limitService: ServiceMethods<"LimitService", CallContext> = {
       queuePosition: place,
       pool: job.pool === null ? null : toPool(job.pool),
     }));
-    return { task: toTask(view, task, nowMs), jobs, read: info };
-  },
+    return { task: toTask(view, task, nowMs), jobs };
+  }),
 };
 
 function toPool({ why, ...pool }: PoolView): LimitPool {

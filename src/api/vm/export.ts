@@ -1,6 +1,5 @@
 /** Exports a VM as an OVA. The serving node checks permissions, and forwards the call to the node that has the VM's disks. */
 import { precondition, unavailable } from "../../base/errors.ts";
-import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
@@ -10,10 +9,10 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { voterRequiredError } from "../../state/authorization.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
 import { requireRole } from "../auth/authorize.ts";
-import { type CallContext, readState } from "../context.ts";
+import { type ApiHandlers, readState } from "../context.ts";
 import { findVm } from "../lookup.ts";
 
-export const exportService: ServiceMethods<"ExportService", CallContext> = {
+export const exportService: ApiHandlers<"ExportService"> = {
   async *DownloadVm({ vm: reference }, context) {
     const { identity, hooks, nodeId, signal } = context;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
@@ -26,12 +25,8 @@ export const exportService: ServiceMethods<"ExportService", CallContext> = {
     if (node.id === nodeId) return yield* hooks.exportVm(vm, signal);
     if (identity.kind === "node") throw unavailable("vm-moved", `VM ${name} is on another node now`, "try again");
     if (view.nodes.get(nodeId)?.role !== "voter") throw voterRequiredError(view, nodeId, "it can only export its own VMs");
-    const client = hooks.nodeClient(node.id, node.apiAddress);
-    try {
-      yield* client.watch("ExportService", "DownloadVm", { vm: vm.id }, { signal });
-    } finally {
-      client.close();
-    }
+    using client = hooks.nodeClient(node.id, node.apiAddress);
+    yield* client.watch("ExportService", "DownloadVm", { vm: vm.id }, { signal });
   },
 };
 

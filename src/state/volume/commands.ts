@@ -44,7 +44,7 @@ export const VOLUME_COMMANDS = {
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
   /** `expired`: refused unless the volume is still in the trash and its time there is over. */
-  "volume.delete": command({ volumeId: text, expired: optional(flag) }),
+  "volume.delete": command({ volumeId: text, expired: optional(flag), ifInTrash: optional(flag) }),
 };
 
 export const SNAPSHOT_COMMANDS = {

@@ -167,9 +167,10 @@ export function startVolumeTask(
   return { ids: [row.id], taskIds: [task.id] };
 }
 
-export function remove(tx: Transaction, { volumeId, expired = false }: Command<"volume.delete">): CommandResult {
+export function remove(tx: Transaction, { volumeId, expired = false, ifInTrash = false }: Command<"volume.delete">): CommandResult {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined) throw new RoostError({ kind: "not-found", what: "volume", name: volumeId });
+  if (ifInTrash && volume.removed === undefined) throw precondition("not-in-trash", `${describeVolume(volume)} is not in the trash`);
   // The volume may have been attached and detached again since the leader looked.
   if (expired && tx.atMs - (getTrashTime(tx.state, volume) ?? Infinity) < tx.settings["trash.keepMs"])
     throw conflict("not-expired", `${describeVolume(volume)} has not expired`);

@@ -1,5 +1,5 @@
 /** Forms behind the rows of a VM's Hardware tab. */
-import { parseIntOption } from "../../base/text/option-values.ts";
+import { parseIntOption, splitList } from "../../base/text/option-values.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import type { ListImagesResponse__Output } from "../../gen/roost/v1/image.ts";
 import type {
@@ -24,8 +24,8 @@ import {
   NIC_MODELS,
   withGib,
 } from "../view-models/vm-hardware.ts";
-import { choices, type Form, type FormField } from "./form.ts";
-import { updateForm, type VmChange } from "./vm-update.ts";
+import { choices, describePools, type Form, type FormField } from "./form.ts";
+import { buildVmFieldInputs, updateForm, type VmChange } from "./vm-update.ts";
 import { joinCpus } from "../../model/vm/cpu-share.ts";
 import { precondition } from "../../base/errors.ts";
 import { isGranted } from "../../model/access/grant-list.ts";
@@ -36,7 +36,7 @@ const HOT_ADD =
 const SAVE = { verb: "Save changes", edits: true } as const;
 
 export function changeCpus(vm: Vm): Form {
-  const { cpus, cpuShare, sockets, threads, maxCpus } = getNextDefinition(vm);
+  const { cpus, cpuShare } = getNextDefinition(vm);
   const count = joinCpus({ cpus, cpuShare });
   const fields: Record<string, FormField> = {
     cpus: {
@@ -47,15 +47,13 @@ export function changeCpus(vm: Vm): Form {
     },
     ...(count === cpus &&
       cpuShare > 0 && { cpuShare: { label: "CPU share", value: String(cpuShare), isNeeded: true, faults: /cpu-share/ } }),
-    sockets: { label: "Sockets", value: String(sockets || 1), isNeeded: true },
-    threads: { label: "Threads per core", value: String(threads || 1), isNeeded: true },
-    maxCpus: { label: "Maximum vCPUs", value: String(maxCpus || ""), placeholder: "No hot-add", faults: /max.cpus/ },
+    ...buildVmFieldInputs(vm, "cpus"),
   };
   return updateForm(vm, { title: `Edit CPUs for ${vm.name}`, about: HOT_ADD, ...SAVE, fields }, (_values, changed) => changed);
 }
 
 export function changeMemory(vm: Vm): Form {
-  const { memoryMib, maxMemoryMib } = getNextDefinition(vm);
+  const { memoryMib } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     memory: {
       label: "Memory",
@@ -64,7 +62,7 @@ export function changeMemory(vm: Vm): Form {
       help: "For example, 512MiB or 4GiB",
       faults: /^memory/,
     },
-    maxMemory: { label: "Maximum memory", value: formatSize(maxMemoryMib * 2 ** 20), placeholder: "No hot-add", faults: /max.memory/ },
+    ...buildVmFieldInputs(vm, "memory"),
   };
   return updateForm(vm, { title: `Edit memory for ${vm.name}`, about: HOT_ADD, ...SAVE, fields }, (_values, changed) => changed);
 }
@@ -74,21 +72,16 @@ function formatSize(bytes = 0): string {
 }
 
 export function changeFirmware(vm: Vm): Form {
-  const { firmware, tpm, smbiosUuid } = getNextDefinition(vm);
+  const { firmware, tpm } = getNextDefinition(vm);
   const fields: Record<string, FormField> = {
     firmware: { label: "Firmware", value: firmware || "bios", options: FIRMWARES, isWide: true },
     tpm: { label: "TPM 2.0", value: String(tpm), isCheckbox: true },
-    smbiosUuid: {
-      label: "SMBIOS UUID",
-      value: smbiosUuid,
-      placeholder: smbiosUuid === "" ? vm.systemUuid : vm.id,
-      faults: /smbios/,
-      isWide: true,
-    },
+    ...buildVmFieldInputs(vm, "machine"),
   };
   const about = `An installed guest may no longer boot after you switch between BIOS and UEFI. ${AFTER_RESTART}`;
-  return updateForm(vm, { title: `Edit firmware for ${vm.name}`, about, ...SAVE, fields }, (values) => ({
-    replace: { firmware: values["firmware"] ?? "", tpm: values["tpm"] === "true", smbiosUuid: values["smbiosUuid"] ?? "" },
+  return updateForm(vm, { title: `Edit firmware for ${vm.name}`, about, ...SAVE, fields }, ({ firmware = "", tpm }, changed) => ({
+    ...changed,
+    replace: { firmware, tpm: tpm === "true" },
   }));
 }
 
@@ -114,7 +107,7 @@ export function changeBootOrder(vm: Vm): Form {
 
 export async function addDisk(vm: Vm): Promise<Form> {
   const { pools } = await read<ListPoolsResponse__Output>("/pools");
-  const options = Object.fromEntries(pools.map(({ name, shared }) => [name, `${name} (${shared ? "shared" : "local"})`]));
+  const options = describePools(pools);
   const value = getNextDefinition(vm).disks.find((disk) => !isCd(disk))?.pool ?? pools[0]?.name ?? "";
   const fields: Record<string, FormField> = {
     size: { label: "Size (GiB)", placeholder: "20", isNeeded: true, faults: /add-disk|size/ },
@@ -264,10 +257,6 @@ async function loadNicFields(vm: Vm, nic?: Nic__Output): Promise<Record<string, 
   };
 }
 
-function splitRanges(text: string): string[] {
-  return text.split(/[\s,]+/).filter((range) => range !== "");
-}
-
 export async function addNic(vm: Vm): Promise<Form> {
   const about = "Leave the IP address blank to have one assigned automatically.";
   const parts = { title: `Add a NIC to ${vm.name}`, about, verb: "Add NIC", fields: await loadNicFields(vm) };
@@ -275,7 +264,7 @@ export async function addNic(vm: Vm): Promise<Form> {
     ip + allowed === "" && model === "virtio"
       ? { addNic: [network] }
       : {
-          replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model, allowedAddresses: splitRanges(allowed) }], noNics: false },
+          replace: { nics: [...getNextDefinition(vm).nics, { network, ip, model, allowedAddresses: splitList(allowed) }], noNics: false },
         },
   );
 }
@@ -298,7 +287,7 @@ export async function changeNic(vm: Vm, nic: Nic__Output): Promise<Form> {
     const read = (field: string): number => parseIntOption(field, values[field] || "0", 0, 2 ** 31 - 1);
     const limits = { inboundMbps: read("inbound"), outboundMbps: read("outbound") };
     const hardware = { slot: read("slot"), limits: limits.inboundMbps + limits.outboundMbps === 0 ? null : limits };
-    const ranges = allowed === undefined ? {} : { allowedAddresses: splitRanges(allowed) };
+    const ranges = allowed === undefined ? {} : { allowedAddresses: splitList(allowed) };
     // The bridge and both addresses derive from the network, and the MAC address from the IP address.
     const derived = "network" in changed ? { bridge: "", ip: "", mac: "" } : "ip" in changed ? { mac: "" } : {};
     return {

@@ -99,6 +99,7 @@ t.test("what was in the trash does not expire, but what is deleted later does", 
   t.match(diagnose(log.state, []).find(({ code }) => code === "held-trash")?.what, /VM w, snapshot .*before-t.* volume shared\/vol-1/);
   log.ok({ type: "volume.undelete", volumeId });
   t.ok(log.state.volumes.get(volumeId)!.generation! > 2 ** 32, "marks of later attachments do not lock it out");
+  t.match(log.refused({ type: "volume.delete", volumeId, ifInTrash: true }), { code: "not-in-trash" });
   log.ok({ type: "volume.trash", volumeId });
   log.nowMs += 365 * DAY_MS;
   log.ok({ type: "volume.delete", volumeId, expired: true });

@@ -4,7 +4,7 @@ import type { AuditEntry__Output } from "../../../gen/roost/v1/audit.ts";
 import { asRoostError, invalid, isRetryable } from "../../../base/errors.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { type Io, colorize } from "../../io.ts";
+import { type Io, printNote } from "../../io.ts";
 import { parseTime, formatTime } from "../../output/time.ts";
 import { type Column, isHumanFormat, printLine } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
@@ -39,7 +39,7 @@ async function fetchEntries({ call, io }: Session, wanted: AuditFilter, known: S
   for (const { node, reason } of unreachableNodes) {
     if (known.has(node)) continue;
     known.add(node);
-    io.err(`${colorize(io, "yellow", "warning:", "err")} logins and rejected requests on node ${node} are not included: ${reason}\n`);
+    printNote(io, "warning", `logins and rejected requests on node ${node} are not included: ${reason}`);
   }
   return entries;
 }

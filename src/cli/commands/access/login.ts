@@ -17,7 +17,6 @@ import type { GlobalOptions } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
 import { confirm } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
-import { isHumanFormat, printValue } from "../../output/format.ts";
 
 /** What is needed to verify a cluster before sending it a password. */
 type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters">;
@@ -57,14 +56,10 @@ async function currentTarget(io: Io, flags: TargetFlags): Promise<LoginTarget> {
   if (flags.socket === undefined && flags.data === undefined && current !== null && current !== "")
     return await readContext(io, current.includes("/") ? current : `${contextsDir(io)}/${current}.yaml`);
   const { createClient } = await import("../../../base/rpc/client.ts");
-  const client = createClient({ endpoints: (await resolveTarget(io, flags)).endpoints });
-  try {
-    const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voters = endpoints.filter(({ voter }) => voter);
-    return { endpoints: voters.map(({ address }) => address), ca, voters: voters.map(({ nodeId }) => nodeId) };
-  } finally {
-    client.close();
-  }
+  using client = createClient({ endpoints: (await resolveTarget(io, flags)).endpoints });
+  const { endpoints, caCertificate: ca } = await client.call("UserService", "GetCaller", {}, LIMITS);
+  const voters = endpoints.filter(({ voter }) => voter);
+  return { endpoints: voters.map(({ address }) => address), ca, voters: voters.map(({ nodeId }) => nodeId) };
 }
 
 export async function readPassword(io: Io, question: string): Promise<string> {
@@ -116,28 +111,24 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginRe
 /** Saves the session as a context and makes it current. */
 async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
-  const client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
-  try {
-    const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
-    const voting = caller.endpoints.filter(({ voter }) => voter);
-    const ids = voting.map(({ nodeId }) => nodeId);
-    const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
-    const context: ContextFile = {
-      name,
-      // Keep the address that the user typed first: behind NAT, the nodes' own addresses are unreachable.
-      endpoints: [...new Set([...endpoints, ...voting.map((one) => one.address)])],
-      ca,
-      token,
-      nodes: ids,
-      voters: ids,
-      seenMs: io.nowMs(),
-    };
-    await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
-    await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
-    io.out(`Logged in as ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}. Switched to context ${name}.\n`);
-  } finally {
-    client.close();
-  }
+  using client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
+  const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
+  const voting = caller.endpoints.filter(({ voter }) => voter);
+  const ids = voting.map(({ nodeId }) => nodeId);
+  const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
+  const context: ContextFile = {
+    name,
+    // Keep the address that the user typed first: behind NAT, the nodes' own addresses are unreachable.
+    endpoints: [...new Set([...endpoints, ...voting.map((one) => one.address)])],
+    ca,
+    token,
+    nodes: ids,
+    voters: ids,
+    seenMs: io.nowMs(),
+  };
+  await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
+  await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
+  io.out(`Logged in as ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}. Switched to context ${name}.\n`);
 }
 
 async function login(io: Io, address: string | undefined, flags: LoginFlags): Promise<void> {
@@ -145,16 +136,12 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
   const { createClient } = await import("../../../base/rpc/client.ts");
   const { VOTER_NAME } = await import("../../../base/rpc/rpc.ts");
   const { endpoints, ca, voters } = place;
-  const loginClient = createClient({ endpoints, tls: { ca }, serverName: VOTER_NAME, ...(voters === undefined ? {} : { nodes: voters }) });
-  try {
-    await saveSession(
-      io,
-      place,
-      await (flags.browser === true ? loginWithBrowser(io, loginClient) : loginWithPassword(io, loginClient, flags)),
-    );
-  } finally {
-    loginClient.close();
-  }
+  using loginClient = createClient({ endpoints, tls: { ca }, serverName: VOTER_NAME, ...(voters === undefined ? {} : { nodes: voters }) });
+  await saveSession(
+    io,
+    place,
+    await (flags.browser === true ? loginWithBrowser(io, loginClient) : loginWithPassword(io, loginClient, flags)),
+  );
 }
 
 export function addLoginCommands(program: RoostCommand, io: Io): void {
@@ -202,9 +189,9 @@ export function addUiCommand(program: RoostCommand, io: Io): void {
     .command("ui")
     .description("Print a single-use link that opens the web UI and logs you in. It works even without quorum.")
     .option("--print", "Print only the link")
-    .sessionAction(async ({ call, format }, { print = false }: { print?: boolean }) => {
-      const { url, expiresAtMs } = await call("UserService", "CreateLoginLink", {});
-      if (!isHumanFormat(format)) return await printValue(io, format, { url, expiresAtMs });
+    .sessionAction(async (session, { print = false }: { print?: boolean }) => {
+      const { url, expiresAtMs } = await session.call("UserService", "CreateLoginLink", {});
+      if (session.isStructured) return await session.print({ url, expiresAtMs });
       if (!print) io.err("Open this single-use link within one minute:\n");
       io.out(`${url}\n`);
     });

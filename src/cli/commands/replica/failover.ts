@@ -1,24 +1,16 @@
-/** `roost vm failover`, and the flags that turn on replication. */
+/** `roost vm failover`. */
 import { formatReplicaAge } from "../../../model/replica/status.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { getVm } from "../vm/select.ts";
-import { followTask, WAIT, watchWithRetry } from "../../client/follow-task.ts";
+import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Session } from "../../client/session.ts";
 import { precondition, RoostError } from "../../../base/errors.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
 import { sleep } from "../../../base/async/timeout.ts";
+import { ignore } from "../../../base/failures.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
-
-export const START_OPTIONS = [
-  ["--start-order <n|none>", "After a cluster or node boots, lower numbers start first"],
-  ["--start-delay <duration>", "How long later VMs wait after this one is running"],
-] as const;
-
-export const REPLICA_OPTIONS = [
-  ["--max-loss <duration|off>", "Replicate local disks to a second node, and let a failover lose this much, such as 5m"],
-  ["--replica-node <node|auto>", "Node that holds the replica (default: chosen automatically)"],
-] as const;
+import { Exit, EXIT } from "../../exit.ts";
 
 interface FailoverOptions {
   acceptLoss?: boolean;
@@ -59,12 +51,11 @@ export function addFailoverCommand(vm: RoostCommand): void {
 async function waitForFailover(session: Session, id: string, target: string): Promise<Vm__Output> {
   const { io, waitMs } = session;
   // A watch would miss a failover that is dropped, because that changes only the replica's row.
-  async function* poll(): AsyncGenerator<Vm__Output> {
-    yield await getVm(session, id);
-    await sleep(POLL_MS, io.signal);
-  }
-  for await (const { name, replica, homeNode, tasks } of watchWithRetry(session, io.nowMs() + waitMs, poll)) {
-    if (replica?.state === "failing-over") continue;
+  for (const endMs = io.nowMs() + waitMs; io.nowMs() < endMs; await sleep(POLL_MS, io.signal)) {
+    if (io.signal.aborted) throw new Exit(EXIT.interrupted);
+    const vm = await getVm(session, id).catch(ignore(["unavailable", "timeout"]));
+    if (vm === undefined || vm.replica?.state === "failing-over") continue;
+    const { name, homeNode, tasks } = vm;
     if (homeNode !== target)
       throw precondition("failover-blocked", `VM ${name} did not fail over`, `see why with \`roost vm show ${name}\``);
     for (const task of tasks) await followTask(session, { id: task, name }, { onward: true });

@@ -7,11 +7,10 @@ import { listObjects } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import type { Io } from "../../io.ts";
+import { type Io, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { type Column, printValue } from "../../output/format.ts";
+import type { Column } from "../../output/format.ts";
 import { formatElapsed } from "../../output/task.ts";
-import { printWarnings } from "../../resource.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
@@ -116,7 +115,8 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
   const request = { vms: ids, snapshots: snapshots.map(({ id }) => id) };
   // An empty request would delete whatever has entered the trash since it was listed.
   const tasks = ids.length + snapshots.length === 0 ? [] : (await call("VmService", "EmptyTrash", request)).tasks;
-  for (const { id } of volumes) tasks.push((await call("VolumeService", "DeleteVolume", { volume: id, now: true })).taskId);
+  for (const { id } of volumes)
+    tasks.push((await call("VolumeService", "DeleteVolume", { volume: id, now: true, ifInTrash: true })).taskId);
   for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" });
   const counts = [formatCount(new Set(ids).size, "VM"), formatCount(snapshots.length, "snapshot"), formatCount(volumes.length, "volume")];
   const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ");
@@ -165,12 +165,11 @@ export function addUndelete(vm: RoostCommand, io: Io): void {
   vm.command("undelete <vm>")
     .description("Restore a deleted VM from the trash, with its definition, disks and addresses. The VM is left stopped.")
     .option("--name <name>", "New name, if another VM now uses the original name")
-    .sessionAction(async ({ call, format, json }, text: string, { name = "" }: { name?: string }) => {
+    .sessionAction(async ({ call, printResult }, text: string, { name = "" }: { name?: string }) => {
       const answer = await call("VmService", "UndeleteVm", { vm: text, name });
       const row = answer.vm;
       if (row === null) return;
       printWarnings(io, answer.warnings);
-      if (format === "json" || format === "yaml") return printValue(io, format, json("Vm")(row));
-      io.out(`${row.name}: restored and ${row.state}; start it with \`roost vm start ${row.name}\`\n`);
+      await printResult("Vm", row, `${row.name}: restored and ${row.state}; start it with \`roost vm start ${row.name}\`\n`);
     });
 }

@@ -236,6 +236,8 @@ export interface DeleteVolumeRequest__Output {
   requestId: string;
   /** Delete it permanently, also if it is in the trash. */
   now: boolean;
+  /** With --now, fail if the volume has been restored from the trash. */
+  ifInTrash: boolean;
 }
 export type DeleteVolumeRequest = Sent<DeleteVolumeRequest__Output>;
 
