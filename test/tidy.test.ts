@@ -6,11 +6,12 @@ import t from "tap";
 import { WORKERS } from "../src/base/process/worker.ts";
 import { POOL_DRIVERS } from "../src/model/pool/drivers.ts";
 import {
+  cycleFindings,
   deadFindings,
   eagerPackages,
   layerFindings,
-  listImports,
   linkFindings,
+  listImports,
   purityFindings,
   sizeFindings,
   stripLiterals,
@@ -149,6 +150,14 @@ t.test("comments and literals are blanked out, but code and line numbers are kep
   t.equal(stripLiterals("a /* b\n */ c"), "a     \n    c");
   t.equal(stripLiterals('a("b\\"c") + d'), "a(      ) + d");
   t.equal(stripLiterals("`a${b + { c: 1 }.c}d` + e"), "    b + { c: 1 }.c    + e");
+  t.end();
+});
+
+t.test("the model has no import cycles, except through derived types", (t) => {
+  const importing = (name: string): string => `import type { X } from "./${name}.ts";`;
+  t.equal(cycleFindings(made({ "src/model/a.ts": importing("b"), "src/model/b.ts": importing("a") })).length, 1);
+  t.same(cycleFindings(made({ "src/model/a.ts": importing("view"), "src/model/view.ts": importing("a") })), []);
+  t.same(cycleFindings(FILES), []);
   t.end();
 });
 

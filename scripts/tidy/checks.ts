@@ -3,7 +3,7 @@
  * sample input and then runs them on the repository.
  */
 import { posix } from "node:path";
-import { IMPURE_GLOBALS, isPure, visibleFrom } from "./layers.ts";
+import { DERIVED_TYPE_IMPORTS, IMPURE_GLOBALS, isPure, visibleFrom } from "./layers.ts";
 
 /** Text by path relative to the repository, with forward slashes. */
 export type Files = ReadonlyMap<string, string>;
@@ -70,6 +70,24 @@ function folderOf(path: string): string | undefined {
 const ASYNC = /(?<![.\w$])(?:async(?=\s*[(*]|\s+[\w$#])|await(?=\s*[([`]|\s+[\w$]))/;
 /** Matches `...process.env` and `a ? Date : b`, but not the fields `a.process` and `{ process: 1 }`. */
 const IMPURE_WORDS = new RegExp(`(?<![\\w$]|(?<!\\.)\\.)(${IMPURE_GLOBALS.join("|")})(?![\\w$:])`);
+
+/** Import cycles in src/model. The linter finds those that exist at run time, anywhere. */
+export function cycleFindings(files: Files): string[] {
+  const findings: string[] = [];
+  const visited = new Set<string>();
+  const visit = (path: string, trail: readonly string[]): void => {
+    if (trail.includes(path)) findings.push([...trail.slice(trail.indexOf(path)), path].join(" → "));
+    if (visited.has(path) || !path.startsWith("src/model/")) return;
+    visited.add(path);
+    for (const { specifier, typeOnly } of listImports(files.get(path) ?? "")) {
+      const target = resolveImport(path, specifier) ?? "";
+      const isDerived = typeOnly && DERIVED_TYPE_IMPORTS.some(({ from, to }) => path.startsWith(from) && target.startsWith(to));
+      if (!isDerived) visit(target, [...trail, path]);
+    }
+  };
+  for (const path of files.keys()) visit(path, []);
+  return findings;
+}
 
 /** Finds clocks, randomness, side effects, async and node: imports (including transitive ones) in pure modules. */
 export function purityFindings(files: Files): string[] {

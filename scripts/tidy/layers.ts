@@ -56,6 +56,16 @@ export const PURE: readonly string[] = [
   "controllers/task/orchestrate.ts",
 ];
 
+/**
+ * No files of src/model import each other in a cycle, not even for a type. The exceptions are the types that are derived from a table of all
+ * features, and which those features need in turn: `View`, the codes of messages, and the names of tasks and jobs.
+ */
+export const DERIVED_TYPE_IMPORTS: readonly { from: string; to: string }[] = [
+  { from: "src/model/", to: "src/model/view.ts" },
+  { from: "src/model/messages/message.ts", to: "src/model/messages/format.ts" },
+  { from: "src/model/task/task.ts", to: "src/model/task/" },
+];
+
 /** Globals that expose time, randomness, side effects or Node's types. Pure modules may not use them. */
 export const IMPURE_GLOBALS: readonly string[] = [
   "Date",

@@ -12,12 +12,9 @@ import type { Duplex } from "node:stream";
 import type { Clock } from "../base/clock.ts";
 import type { NodeConfig } from "../model/node/config.ts";
 import type { Logger } from "../base/log.ts";
-import type { MachineLayout } from "../model/vm/machine-layout.ts";
 import type { CpuTopology, NotReadyReason } from "../model/node/node.ts";
 import type { DiskAddress, NbdAddress } from "../model/volume/disk.ts";
-import type { DiskIoError } from "../model/volume/io-errors.ts";
 import type { Counters } from "../model/health/usage.ts";
-import type { HotAdd } from "../model/vm/hardware.ts";
 import type { CpuDefinition, DiskLimits, Firmware, NicLimits, VmDefinition } from "../model/vm/vm.ts";
 import type { DetachedDisk } from "../model/volume/detached-disks.ts";
 import type { DiskBackups } from "./backups.ts";
@@ -25,8 +22,8 @@ import type { GuestAgents } from "./guest-agents.ts";
 import type { ProbeResult } from "./libvirt/kvm-probe.ts";
 import type { DiskMirrors } from "./disk-mirrors.ts";
 import type { DeviceGroup } from "../model/node/host-hardware.ts";
-import type { AssignedDevice } from "../model/placement/host-devices.ts";
 import type { VmFieldUsedBy } from "../model/vm/fields.ts";
+import type { AssignedDevice, DiskIoError, HotAdd, MachineLayout } from "../model/vm/records.ts";
 
 export interface DriverContext {
   config: NodeConfig;

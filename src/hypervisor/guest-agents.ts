@@ -3,7 +3,7 @@
  * hypervisor operations. The caller makes one call at a time per domain.
  */
 import { RoostError } from "../base/errors.ts";
-import type { GuestAddress } from "../model/vm/guest-agent.ts";
+import type { GuestAddress } from "../model/vm/records.ts";
 
 /** The same as the driver's `DomainRef`. */
 interface Ref {

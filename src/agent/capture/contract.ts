@@ -1,8 +1,9 @@
 /** Reads all disks of a VM as they were at one instant. Backups, snapshots and clones all start here. */
-import type { CopyConsistency, VmConfig } from "../../model/snapshot/snapshot.ts";
+import type { VmConfig } from "../../model/snapshot/snapshot.ts";
 import type { DiskDefinition } from "../../model/vm/vm.ts";
 import type { ReadableDisk } from "../../storage/copy/disk-reader.ts";
 import type { ByteRange, Checkpoint } from "../../storage/pool.ts";
+import type { CopyConsistency } from "../../model/volume/copy.ts";
 
 export interface CaptureRequest {
   vmId: string;

@@ -101,7 +101,7 @@ export class Workspace {
   async ask(words: CephCommand): Promise<Buffer> {
     const stored = /^key = (\S+)$/m.exec(await readFile(this.path("admin.keyring"), "utf8").catch(ignore("ENOENT", "")))?.[1];
     const entity = stored === undefined ? `client.${CEPH_CLIENT}` : ADMIN;
-    using client = new CephClient({
+    const client = new CephClient({
       monitors: formatMonitorHosts(this.local.monitors),
       entity,
       key: stored ?? (await this.effects.readKey(entity)),
@@ -110,6 +110,8 @@ export class Workspace {
       return await client.command(words, { timeoutMs: TIMEOUT_MS });
     } catch (cause) {
       throw unavailable("monitors-unreachable", "the other monitors are not responding", "see `roost docs cluster-storage`", { cause });
+    } finally {
+      client.close();
     }
   }
 

@@ -5,12 +5,13 @@ import { asRoostError, exhausted, precondition, type RoostError, unavailable } f
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
-import { filterGuestAddresses, type QuiesceRequest } from "../../model/vm/guest-agent.ts";
+import { filterGuestAddresses } from "../../model/vm/guest-agent.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Propose } from "../vm/status-reporter.ts";
 import { wasSuspended } from "../../model/vm/memory-image.ts";
+import type { QuiesceRequest } from "../../model/vm/records.ts";
 
 /** The poll interval is a tenth of the time since the last change, within these limits. */
 const POLL_MS = { least: 3_000, most: 60_000 };

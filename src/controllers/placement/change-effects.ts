@@ -9,10 +9,11 @@ import { checkPlacement, findLocalPool, nodeName } from "../../model/placement/c
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { DryRunEffect } from "../../base/rpc/dry-run-result.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { DiskMove } from "../../model/vm/records.ts";
 import type { State } from "../../state/state.ts";
 import { definitionObstacle } from "../ha/forecast.ts";
 import { findHaRegressions } from "../ha/verdict.ts";
-import { type DiskMove, resolveTransfers, sumLocalDiskBytes, withMovedDisks } from "../../model/volume/disk-transfer.ts";
+import { resolveTransfers, sumLocalDiskBytes, withMovedDisks } from "../../model/volume/disk-transfer.ts";
 import { formatCopyEstimate } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
 

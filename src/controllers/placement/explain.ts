@@ -1,7 +1,8 @@
 /** Explains a placement decision by replaying it from the history, and shows what would be decided now. Pure. */
-import type { Certificate, VmDecision } from "../../model/placement/plan-record.ts";
+import type { Certificate } from "../../model/placement/plan-record.ts";
 import { listExcludedNodes } from "../../model/node/node.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { VmDecision } from "../../model/vm/records.ts";
 import { isMessage, msg } from "../../model/messages/message.ts";
 import { explainPlacement, type Explanation } from "../../scheduler/explain/explain.ts";
 import { planPlacements } from "../../scheduler/plan.ts";

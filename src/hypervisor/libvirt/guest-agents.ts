@@ -5,7 +5,7 @@
 import { asRoostError } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
-import type { GuestAddress } from "../../model/vm/guest-agent.ts";
+import type { GuestAddress } from "../../model/vm/records.ts";
 import type { DomainRef } from "../driver.ts";
 import { GuestAgentError, type GuestAgents } from "../guest-agents.ts";
 import { noSuchDomain } from "../driver-helpers.ts";

@@ -2,8 +2,8 @@
 import { readFile } from "node:fs/promises";
 import { isDeepStrictEqual } from "node:util";
 import { precondition } from "../../base/errors.ts";
+import type { AssignedDevice } from "../../model/vm/records.ts";
 import { type DeviceGroup, groupAllowedHardware, PCI_ADDRESS } from "../../model/node/host-hardware.ts";
-import type { AssignedDevice } from "../../model/placement/host-devices.ts";
 import { listHostHardware } from "../hardware-inventory.ts";
 import { childElements, type Element, findChild, getAttributes, parseXml, rootElement, writeXml } from "./xml/elements.ts";
 

@@ -2,7 +2,7 @@
 import { sleep } from "../../base/async/timeout.ts";
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { formatDuration, formatMib } from "../../base/units.ts";
-import type { HotAdd } from "../../model/vm/hardware.ts";
+import type { HotAdd } from "../../model/vm/records.ts";
 import type { Device, DeviceName, DomainDevices, NicAttachment } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { buildDeviceXml, buildNicXml, emptyDriveXml, readDevices, type ParsedDevice } from "./xml/domain.ts";

@@ -5,7 +5,7 @@ import type { Duplex } from "node:stream";
 import { sleep } from "../../base/async/timeout.ts";
 import { precondition, RoostError, type Violation } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
-import type { MachineLayout } from "../../model/vm/machine-layout.ts";
+import type { HotAdd, MachineLayout } from "../../model/vm/records.ts";
 import type { Counters } from "../../model/health/usage.ts";
 import type {
   CpuShare,
@@ -43,7 +43,6 @@ import type { LibvirtDriverContext } from "./context.ts";
 import { getDevices, grow, hotAdd, plug, unplug } from "./hotplug.ts";
 import { clearNicLimits, setCpuShare, setLimits } from "./limits.ts";
 import { applyHardware } from "./xml/hardware.ts";
-import type { HotAdd } from "../../model/vm/hardware.ts";
 import { hasLibvirtCode, LibvirtFailure } from "./rpc/errors.ts";
 import { applyLayout, readLayout } from "./xml/machine-layout.ts";
 import { processMark } from "./domain-mark.ts";

@@ -7,8 +7,8 @@ import type { Clock } from "../../base/clock.ts";
 import { RoostError, asRoostError, precondition, unavailable, invalid } from "../../base/errors.ts";
 import { markHandled, runInBackground } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
+import type { DiskIoError } from "../../model/vm/records.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
-import type { DiskIoError } from "../../model/volume/io-errors.ts";
 import { directSession, WITHOUT_OPEN_DISKS } from "../partial-session.ts";
 import type {
   Capabilities,

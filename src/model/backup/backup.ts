@@ -1,9 +1,9 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/backups.md). Pure. */
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { type FieldSchemas, oneOf, optional, text } from "../../base/schema.ts";
+import type { CopyConsistency } from "../volume/copy.ts";
 import type { Text } from "../messages/message.ts";
 import { indexBackupUsers } from "./dependencies.ts";
-import type { CopyConsistency } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
 import { isValidName } from "../vm/validator.ts";
 import { backupSummaryFields } from "../task/worker-jobs.ts";

@@ -3,12 +3,12 @@
  * ordinary claim, whose `nodeId` is the cloud's id. No node has that id, so no keeper, drain, failover or capacity calculation acts on it. Pure.
  */
 import { precondition } from "../../base/errors.ts";
-import type { Text } from "../messages/message.ts";
 import type { Micros } from "../pricing/money.ts";
 import type { Task } from "../task/task.ts";
 import type { JobParams } from "../task/worker-jobs.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import type { VmInstance } from "../vm/records.ts";
 
 export const CLOUD_DRIVERS = ["ec2", "roost"] as const;
 
@@ -86,24 +86,6 @@ export interface InstanceType {
   costPerHour: Micros;
 }
 
-/** A VM's instance. It is set from the placement until the cloud has confirmed its termination, and so also while the VM is stopped. */
-export interface VmInstance {
-  cloudId: string;
-  /** The generation of the VM that launched it. */
-  generation: number;
-  /** Empty if the cloud has no instance types. */
-  type: string;
-  costPerHour: Micros;
-  /** The cloud's own name of its image. */
-  image: string;
-  /** Set before the first launch request. Without it, the instance certainly does not exist. */
-  isLaunched?: true;
-  /** The cloud's own id. Absent until the launch is confirmed. */
-  id?: string;
-  /** The `HOST:PORT` at which the cloud gateway reaches the instance's WireGuard interface. Absent while it has none. */
-  tunnelEndpoint?: string;
-}
-
 /** The cloud in which the VM exists, even while it is stopped. */
 export function findCloud(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">): Cloud | undefined {
   return vm.instance === undefined ? undefined : view.clouds.get(vm.instance.cloudId);
@@ -119,16 +101,6 @@ export function listCloudVms(view: Pick<View, "vms">, cloudId: string): CloudVm[
 /** A stopped instance is not billed by the hour. */
 export function sumCostPerHour(vms: readonly CloudVm[]): Micros {
   return vms.reduce((sum, { claim, instance }) => sum + (claim === null ? 0 : instance.costPerHour), 0);
-}
-
-/** The last failed start of a VM in one cloud. */
-export interface CloudFailure {
-  cloudId: string;
-  /** In a row. */
-  times: number;
-  /** By the leader's wall clock. */
-  retryAtMs: number;
-  message: Text;
 }
 
 export const MAX_UNWANTED = 200;

@@ -1,6 +1,5 @@
 /** Ceph's own health checks in plain words (https://docs.ceph.com/en/latest/rados/operations/health-checks/). */
-import { type CephCheck, CLUSTER_POOL } from "../ceph/ceph.ts";
-import type { Finding } from "./finding.ts";
+import type { CephCheck } from "../ceph/ceph.ts";
 
 /** ./ceph.ts reports these by their cause, or the coordinator resolves them within seconds. */
 const EXPLAINED =
@@ -66,20 +65,19 @@ const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
   },
 };
 
+type ExplainedCheck = Pick<CephCheck, "severity"> & Record<"subject" | "what" | "do", string>;
+
 const PREFIX = "Ceph check ";
 
 /** @param hasCause a disk is known to be down, slow or full */
-export function checkFindings(checks: readonly CephCheck[], hasCause: boolean): Finding[] {
+export function explainChecks(checks: readonly CephCheck[], hasCause: boolean): ExplainedCheck[] {
   // Both directions use the same network, so Ceph reports a slow one twice.
   const byCode = new Map(checks.map((check) => [check.code.replace(/(?<=PING_TIME_)FRONT/, "BACK"), check]));
   return [...byCode]
     .filter(([code]) => !EXPLAINED.test(code) && !(hasCause && SYMPTOMS.test(code)))
     .map(([code, { severity, message }]) => ({
-      code: "storage-check",
       severity,
-      where: "cluster",
       subject: PREFIX + code,
-      about: { kind: "pool", name: CLUSTER_POOL },
       what: `Ceph reports: ${message}`,
       do: EXPLANATIONS[code]?.do ?? `${DETAILS}; look up ${code} under "Health checks" in Ceph's documentation`,
     }));

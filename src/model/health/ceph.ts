@@ -15,7 +15,7 @@ import { type Ceph, type CephDisk, type CephStatus, CLUSTER_POOL, findCeph, find
 import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
-import { checkFindings } from "./ceph-checks.ts";
+import { explainChecks } from "./ceph-checks.ts";
 import type { Finding } from "./finding.ts";
 import { formatProblemTitle } from "./alert.ts";
 
@@ -123,7 +123,12 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
     ...causes,
     ...(local.length === 0 ? managerFindings(facts) : []),
     ...(isTroubled ? [] : setupFindings(facts)),
-    ...checkFindings(status.checks, isTroubled),
+    ...explainChecks(status.checks, isTroubled).map((check): Finding => ({
+      ...check,
+      code: "storage-check",
+      where: "cluster",
+      about: { kind: "pool", name: CLUSTER_POOL },
+    })),
   ];
 }
 

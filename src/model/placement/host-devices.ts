@@ -7,6 +7,7 @@ import type { DeviceGroup } from "../node/host-hardware.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import { type Vm, listClaimedVms } from "../vm/vm.ts";
+import type { AssignedDevice } from "../vm/records.ts";
 import type { Reservation } from "./capacity.ts";
 import type { LocationOverrides } from "./policy.ts";
 
@@ -19,12 +20,6 @@ export interface HostDevice {
   vdcs: string[];
   description?: string;
   revision?: number;
-}
-
-/** The hardware that a claim holds for one entry of the VM's `hostDevices`. */
-export interface AssignedDevice {
-  name: string;
-  members: DeviceGroup["members"];
 }
 
 interface Context {

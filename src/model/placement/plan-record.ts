@@ -16,7 +16,6 @@ import {
   tuple,
   wholeNumber,
 } from "../../base/schema.ts";
-import type { Message } from "../messages/message.ts";
 import { reservationSchema } from "./capacity.ts";
 
 /** `node` is -1 for none. Scores have six significant digits; the lowest wins. `refused` counts nodes by reason code. */
@@ -55,24 +54,3 @@ export const certificateSchema = object({
   /** Hash of the plan's result: placements, reasons, method and proof. */
   digest: text,
 });
-
-/** One VM's part of a plan. It is stored in the VM's row, so it outlives the certificate. */
-export interface VmDecision {
-  /** Raft index of the command that carried the decision, and of the view on which it was made. */
-  index: number;
-  viewIndex: number;
-  atMs: number;
-  /** Null if no node was suitable. */
-  nodeId: string | null;
-  score: number | null;
-  refused: Record<string, number>;
-  /** Best nodes at that moment, at most 5. */
-  top: { nodeId: string; score: number }[];
-  method: string;
-  proven: boolean;
-  /** Why the VM was live-migrated, such as `draining n1`. Such a decision records only this, the node and the indexes. */
-  moved?: Message;
-}
-
-/** How many decisions a VM's row keeps. */
-export const MAX_VM_DECISIONS = 3;

@@ -1,6 +1,5 @@
 /** A place where volumes are stored. */
 import { isGranted } from "../access/grant-list.ts";
-import type { Vdc } from "../access/vdc.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { flag, objectSchema, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -41,10 +40,7 @@ export function defaultPool(id: string): Omit<Pool, "createdAtMs" | "revision"> 
 }
 
 /** The pool to use when none is specified: the cluster storage or the shared one, because they allow failover, or else `default`. Null if that is ambiguous. */
-export function preferredPool(
-  { pools, vdcs }: { pools: ReadonlyMap<string, Pool>; vdcs?: ReadonlyMap<string, Vdc> },
-  vdc = "",
-): string | null {
+export function preferredPool({ pools, vdcs }: Pick<View, "pools"> & Partial<Pick<View, "vdcs">>, vdc = ""): string | null {
   const usable = [...pools.values()].filter((pool) => !getPoolDriver(pool).hasForeignVolumes);
   const granted = usable.filter(({ name }) => isGranted(vdcs?.get(vdc || DEFAULT_VDC)?.pools, name));
   // Without any grant, the refusal names the pool to ask for.

@@ -6,6 +6,7 @@ import { type Infer, list, number, object, objectSchema, oneOf, optional, text, 
 import type { Text } from "../messages/message.ts";
 import type { View } from "../view.ts";
 import { type Vm, vmDefinitionSchema } from "../vm/vm.ts";
+import type { Membership } from "../vm/records.ts";
 
 export const SERVICE_LIMITS = { services: 200, roles: 16, members: 500, scalings: 20 } as const;
 /** For each vdc but the default one. No quota counts a service without members, and one tenant must not use up the cluster's limits. */
@@ -63,22 +64,6 @@ export interface Scaling {
 }
 
 export type ScalingProblem = "at-maximum" | "no-measurements";
-
-/** What the row of a member knows about its service. */
-export interface Membership {
-  serviceId: string;
-  role: string;
-  /** That of the role when the VM was created. */
-  digest: string;
-  /** The last generation of the VM that passed the readiness check. */
-  readyGeneration?: number;
-  /** It is from a time when its role had a fixed count. */
-  hasData?: true;
-  /** Set once it is being removed. From then on, load balancers send it no new connections. */
-  leaving?: { sinceMs: number; isDrained?: true };
-  /** When the controller asked it to shut down. */
-  stoppingSinceMs?: number;
-}
 
 const endpoint = { port: wholeNumber, path: text };
 const check = objectSchema<ReadinessCheck>({ ...endpoint, timeoutMs: wholeNumber });

@@ -3,16 +3,12 @@ import { exhausted, precondition, type RoostError } from "../../base/errors.ts";
 import type { View } from "../view.ts";
 import { volumeName } from "../volume/volume.ts";
 import { isOwnDisk } from "../volume/own-disk.ts";
+import type { CopyConsistency } from "../volume/copy.ts";
 import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
 import { formatText } from "../messages/format.ts";
 import { type Message, msg, type Text } from "../messages/message.ts";
-import { type MachineLayout, machineLayoutSchema } from "../vm/machine-layout.ts";
-import { type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
-
-/** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
-export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
-  layout?: MachineLayout;
-}
+import { type Machine, type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
+import { machineLayoutSchema } from "../vm/records.ts";
 
 /** Everything besides its disks that is needed to rebuild a VM. */
 export interface VmConfig extends Machine, Pick<Vm, "instanceId"> {
@@ -26,12 +22,6 @@ export const vmConfigSchema = objectSchema<VmConfig>({
   layout: optional(machineLayoutSchema),
   instanceId: optional(text),
 });
-
-/**
- * The state of a guest's file systems in a copy. `stopped`: no guest was using the disks. `quiesced`: the guest agent had flushed and frozen
- * them. `crash`: as after a power failure.
- */
-export type CopyConsistency = "stopped" | "quiesced" | "crash";
 
 export interface SnapshotDisk {
   /** `vda`, or one of the NVRAM targets (nvram.ts). Empty in a volume's snapshot. */

@@ -2,10 +2,9 @@
  * The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables, and their keys are the names of
  * actions and jobs. A job that a worker runs is declared in worker-jobs.ts, with its task if it has one of its own.
  */
-import type { JobRule, TaskDefinition } from "./flow.ts";
 import { SERVICE_JOBS, SERVICE_TASKS } from "./service-tasks.ts";
 import { STORAGE_JOBS, STORAGE_TASKS } from "./storage-tasks.ts";
-import type { HypervisorJob, Job, JobName, TaskAction } from "./task.ts";
+import type { HypervisorJob, Job, JobName, JobRule, TaskAction, TaskDefinition } from "./task.ts";
 import { WORKER_JOBS, WORKER_TASKS } from "./worker-jobs.ts";
 
 const START = ["place", "configure", "power-on"] as const;

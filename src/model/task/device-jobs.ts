@@ -1,6 +1,6 @@
 /** The jobs that register a VM with a network device, update it there and unregister it (docs/design/networks.md). Pure. */
 import type { NodeConnection } from "../node/node.ts";
-import type { JobRule } from "./flow.ts";
+import type { JobRule } from "./task.ts";
 
 /** Each is also the prefix of its own limits, as in `firewall.device.openSession`. */
 export const DEVICE_KINDS = ["firewall", "nat", "load-balancer"] as const;

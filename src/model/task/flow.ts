@@ -2,8 +2,6 @@
 import { SERVICE_TASKS } from "./service-tasks.ts";
 import { STORAGE_TASKS } from "./storage-tasks.ts";
 import { FINISHED_STATES, type Job, type JobName, type Task } from "./task.ts";
-import type { SettingKey } from "../settings.ts";
-import type { DeviceKind } from "./device-jobs.ts";
 
 /** Jobs that are not sent to a worker. Their state follows from what is applied to the VM, the service or the cluster storage. */
 export const WORKERLESS_JOBS: ReadonlySet<JobName> = new Set<JobName>([
@@ -79,39 +77,4 @@ export function isStartTask(task: Task): boolean {
 /** A task that ends with the VM stopped or deleted. */
 export function isStopTask(task: Task): boolean {
   return task.action === "shutdown" || task.action === "force-shutdown" || task.action === "delete";
-}
-
-/** What the task engine needs to know about a kind of job. */
-export type PoolKind = "compute" | "device" | "backup" | "conversion";
-
-export interface JobRule {
-  /** The setting that holds its timeout. Null if it waits for the scheduler. */
-  limit: SettingKey | null;
-  /** What its undo does. Null if it changes nothing or cannot be undone. */
-  undo: string | null;
-  /** What its undo has done, if `undo` does not say that well. */
-  undone?: string;
-  /** Whose slots it needs: those of the hypervisor, a network device, a backup store or a pool's converter. Null if it needs none. */
-  pool: PoolKind | null;
-  /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
-  takes: "configure" | "state-change" | "none";
-  /** Roll the task back, retry the job until it succeeds because it cannot be undone, or record the error and go on. */
-  onFailure: "rollback" | "retry" | "continue";
-  /** False if running it twice would do harm. Such a job is never repeated, and may end as `unknown`. */
-  repeatable: boolean;
-  /** It runs in its VM's background lane: it blocks no other task of the VM, and follows the VM to another node. */
-  background?: true;
-  /** While a pool of its VM is stalled, it is tried again for as long as its timeout allows. */
-  waitsForPools?: true;
-  /** For a job in the `device` pool: which device. */
-  device?: DeviceKind;
-}
-
-export interface TaskDefinition {
-  /** They run one after the other. */
-  jobs: readonly JobName[];
-  /** For the web UI. The name of the task's object follows. Default: `run ACTION on`. */
-  labels?: readonly [infinitive: string, inProgress: string, done: string];
-  /** The `roost` command that repeats it, if there is one. `retryCommand` fills in the words in braces. */
-  retry?: string;
 }

@@ -5,9 +5,9 @@
 import type { Cluster } from "../cluster/cluster.ts";
 import { parseSetting } from "../parse-settings.ts";
 import { defaultSettings, SETTING_RULES, type SettingKey } from "../settings.ts";
-import type { PoolKind } from "./flow.ts";
+import type { SlotKind } from "./task.ts";
 
-type ConfigurableKind = Exclude<PoolKind, "conversion">;
+type ConfigurableKind = Exclude<SlotKind, "conversion">;
 type LimitField = "size" | "byvdc" | "faststatechanges";
 
 const BASE_KEYS: Record<ConfigurableKind, string> = { compute: "openSession", device: "device.openSession", backup: "backup.openSession" };

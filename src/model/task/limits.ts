@@ -2,8 +2,8 @@
  * Concurrency limits per connection: a node's hypervisor or cloud endpoint, a network device or a backup store. Determines which slot pool a job
  * uses and its size. Shared by the orchestrator, the appliers and `roost limits`.
  */
-import { findPlaceJob, type PoolKind } from "./flow.ts";
-import type { Job, Task } from "./task.ts";
+import { findPlaceJob } from "./flow.ts";
+import type { Job, SlotKind, Task } from "./task.ts";
 import { JOBS } from "./definitions.ts";
 import { limitSetting } from "./limit-settings.ts";
 import type { Node } from "../node/node.ts";
@@ -27,7 +27,7 @@ export interface Slot {
 
 /** Where a job of a pool goes. */
 export interface Connection {
-  pool: PoolKind;
+  pool: SlotKind;
   /** The id of a node or cloud, `KIND/NODE` for a device, or the name of a backup store. */
   id: string;
   driver: string;

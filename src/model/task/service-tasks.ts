@@ -2,8 +2,7 @@
  * The tasks of a service have one job for each role. No worker runs these jobs: the leader ends them when the members have reached their goal
  * (src/controllers/service/controller.ts). The tasks of the members are nested in them, by `Task.parentId`.
  */
-import type { JobRule } from "./flow.ts";
-import type { Job } from "./task.ts";
+import type { Job, JobRule } from "./task.ts";
 
 export const SERVICE_TASKS = {
   "deploy-service": {

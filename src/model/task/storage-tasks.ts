@@ -1,6 +1,5 @@
 /** The tasks of the cluster storage. No worker runs their jobs: they follow the rows and Ceph's status (src/state/ceph/tasks.ts). */
-import type { JobRule } from "./flow.ts";
-import type { Task } from "./task.ts";
+import type { JobRule, Task } from "./task.ts";
 
 export const STORAGE_TASKS = {
   "init-storage": {

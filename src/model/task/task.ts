@@ -7,10 +7,12 @@ import { nullable, number, objectSchema, oneOf, optional, text } from "../../bas
 import { getErrorCode, type RoostError } from "../../base/errors.ts";
 import { type Message, quoteError, quoteVerdict, type Text } from "../messages/message.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
+import type { SettingKey } from "../settings.ts";
 import type { ServiceJob } from "./service-tasks.ts";
 import type { StorageJob } from "./storage-tasks.ts";
 import type { WorkerJob } from "./worker-jobs.ts";
 import type { HYPERVISOR_JOBS, TASK_DEFINITIONS } from "./definitions.ts";
+import type { DeviceKind } from "./device-jobs.ts";
 
 /** An operation requested by a user or by the cluster. Each has one definition. */
 export type TaskAction = keyof typeof TASK_DEFINITIONS;
@@ -211,4 +213,39 @@ export function isTaskId(id: string): boolean {
 /** True while a worker is running or undoing it. */
 export function isDispatched(job: Job): boolean {
   return job.state === "sent" || job.state === "undo-sent";
+}
+
+/** What the task engine needs to know about a kind of job. */
+export type SlotKind = "compute" | "device" | "backup" | "conversion";
+
+export interface JobRule {
+  /** The setting that holds its timeout. Null if it waits for the scheduler. */
+  limit: SettingKey | null;
+  /** What its undo does. Null if it changes nothing or cannot be undone. */
+  undo: string | null;
+  /** What its undo has done, if `undo` does not say that well. */
+  undone?: string;
+  /** Whose slots it needs: those of the hypervisor, a network device, a backup store or a pool's converter. Null if it needs none. */
+  pool: SlotKind | null;
+  /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
+  takes: "configure" | "state-change" | "none";
+  /** Roll the task back, retry the job until it succeeds because it cannot be undone, or record the error and go on. */
+  onFailure: "rollback" | "retry" | "continue";
+  /** False if running it twice would do harm. Such a job is never repeated, and may end as `unknown`. */
+  repeatable: boolean;
+  /** It runs in its VM's background lane: it blocks no other task of the VM, and follows the VM to another node. */
+  background?: true;
+  /** While a pool of its VM is stalled, it is tried again for as long as its timeout allows. */
+  waitsForPools?: true;
+  /** For a job in the `device` pool: which device. */
+  device?: DeviceKind;
+}
+
+export interface TaskDefinition {
+  /** They run one after the other. */
+  jobs: readonly JobName[];
+  /** For the web UI. The name of the task's object follows. Default: `run ACTION on`. */
+  labels?: readonly [infinitive: string, inProgress: string, done: string];
+  /** The `roost` command that repeats it, if there is one. `retryCommand` fills in the words in braces. */
+  retry?: string;
 }

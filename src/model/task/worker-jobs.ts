@@ -13,14 +13,11 @@ import {
   text,
   type Infer,
   wholeNumber,
-  type FieldSchemas,
   objectSchema,
 } from "../../base/schema.ts";
-import type { BackupSummary } from "../backup/backup.ts";
 import type { VolumeMetadata } from "../volume/volume.ts";
 import { declareDeviceJob, mapDeviceJobs } from "./device-jobs.ts";
-import type { JobRule, TaskDefinition } from "./flow.ts";
-import type { Task } from "./task.ts";
+import type { JobRule, Task, TaskDefinition } from "./task.ts";
 
 interface JobDeclaration extends JobRule {
   params: SchemaNode;
@@ -51,7 +48,7 @@ export const backupSummaryFields = {
   consistency: oneOf("stopped", "quiesced", "crash"),
   sizeBytes: wholeNumber,
   addedBytes: wholeNumber,
-} satisfies FieldSchemas<BackupSummary>;
+};
 
 const volumeMetadataSchema = objectSchema<VolumeMetadata>({
   format: nullable(oneOf("raw", "qcow2")),

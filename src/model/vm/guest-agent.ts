@@ -2,30 +2,7 @@
 import { parseIp } from "../network/ipv4.ts";
 import { findNetworkByName, toIpv6 } from "../network/network.ts";
 import type { View } from "../view.ts";
-
-export interface GuestAddress {
-  mac: string;
-  ip: string;
-}
-
-/** A request to freeze the guest's file systems. It is committed before the freeze and removed after the thaw. */
-export interface QuiesceRequest {
-  /** The requesting actor, who alone may thaw early. */
-  owner: string;
-  /** Wall clock. */
-  sinceMs: number;
-  forMs: number;
-  /** Raft index of the request. */
-  index: number;
-}
-
-export interface Guest {
-  /** As last reported by the guest, which is untrusted. Absent if its agent has never responded. */
-  addresses?: GuestAddress[];
-  /** What a LAN's own DHCP server last assigned to each NIC, as seen by the node. */
-  leases?: GuestAddress[];
-  quiesced?: QuiesceRequest;
-}
+import type { Guest, GuestAddress } from "./records.ts";
 
 export const QUIESCE_MS = { least: 1_000, usual: 30_000, most: 600_000 } as const;
 const MAX_ADDRESSES_PER_NIC = 4;

@@ -1,8 +1,6 @@
 /** What a running VM's hardware allows: hot-add of vCPUs and memory, live changes of limits, and saving its state. */
 import type { Devices, VmDefinition } from "./vm.ts";
-
-/** The new totals. A field is absent if it is not being raised. */
-export type HotAdd = Partial<Pick<VmDefinition, "cpus" | "memoryMib">>;
+import type { HotAdd } from "./records.ts";
 
 export const HOT_ADD_FIELDS = ["cpus", "memoryMib"] as const;
 

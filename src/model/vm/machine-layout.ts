@@ -1,19 +1,7 @@
 /** The virtual machine model that a guest sees: its versioned machine type, its PCI addresses and its CPU topology. */
-import { type Infer, list, object, text } from "../../base/schema.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "./vm.ts";
-
-export type PciAssignment = Infer<typeof pciAssignmentSchema>;
-const pciAssignmentSchema = object({ device: text, address: text });
-
-/** What the hypervisor assigned when the VM last ran. The next start reuses it, because guests name NICs and disks after their PCI addresses. */
-export type MachineLayout = Infer<typeof machineLayoutSchema>;
-export const machineLayoutSchema = object({
-  /** Such as `pc-i440fx-7.2`. */
-  machineType: text,
-  /** `device` is the driver's own name for it. `address` is `BUS:SLOT.FUNCTION` in hexadecimal, as lspci prints it. */
-  addresses: list(pciAssignmentSchema),
-});
+import type { MachineLayout } from "./records.ts";
 
 /** As a definition's machine type: the newest one that every node has, chosen again at every start. */
 export const LATEST_MACHINE_TYPE = "latest";

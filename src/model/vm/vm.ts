@@ -4,18 +4,22 @@ import { storagePolicySchema } from "../pool/storage-policy.ts";
 import { flag, objectSchema, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import type { Infer } from "../../base/schema.ts";
 import type { Message, Text } from "../messages/message.ts";
-import type { CloudFailure, VmInstance } from "../cloud/cloud.ts";
-import type { Membership } from "../service/service.ts";
-import type { Guest } from "./guest-agent.ts";
-import type { HotAdd } from "./hardware.ts";
-import type { MachineLayout } from "./machine-layout.ts";
-import type { VmDecision } from "../placement/plan-record.ts";
 import type { Proof } from "../ha/proof.ts";
-import type { DiskIoError } from "../volume/io-errors.ts";
-import type { DiskMove, DiskTransfer } from "../volume/disk-transfer.ts";
-import type { AssignedDevice } from "../placement/host-devices.ts";
 import { countCpus } from "./cpu-share.ts";
 import { MAX_CPUS, MAX_MEMORY_MIB, VM_FIELD_SCHEMAS } from "./fields.ts";
+import type {
+  AssignedDevice,
+  CloudFailure,
+  DiskIoError,
+  DiskMove,
+  DiskTransfer,
+  Guest,
+  HotAdd,
+  MachineLayout,
+  Membership,
+  VmDecision,
+  VmInstance,
+} from "./records.ts";
 
 /** The allowed values. Where the default is fixed, it comes first. */
 export const VM_CHOICES = {
@@ -311,6 +315,11 @@ export interface PendingReason<Detail extends Text = string> {
 }
 
 export const pendingReasonSchema = objectSchema<PendingReason>({ code: text, nodes: wholeNumber, detail: text });
+
+/** What a VM's row adds to its definition, so that the guest keeps the same virtual hardware. */
+export interface Machine extends Pick<Vm, "hardware" | "singleSocket"> {
+  layout?: MachineLayout;
+}
 
 export interface Vm {
   id: string;

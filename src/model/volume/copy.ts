@@ -1,9 +1,14 @@
 /** The one operation behind snapshots, clones, rollbacks and restores: fill new volumes, then put them to use (docs/design/volumes.md). Pure. */
 import type { ImportSource } from "../import/source.ts";
-import type { DiskDefinition, Vm } from "../vm/vm.ts";
-import type { Machine } from "../snapshot/snapshot.ts";
+import type { DiskDefinition, Machine, Vm } from "../vm/vm.ts";
 
 export type CopyAction = "snapshot" | "clone" | "rollback" | "restore" | "import";
+
+/**
+ * The state of a guest's file systems in a copy. `stopped`: no guest was using the disks. `quiesced`: the guest agent had flushed and frozen
+ * them. `crash`: as after a power failure.
+ */
+export type CopyConsistency = "stopped" | "quiesced" | "crash";
 
 export type CopyOrigin =
   /** The disks of a running or stopped VM, at one instant. */

@@ -6,31 +6,12 @@ import type { Node, PoolStatus } from "../node/node.ts";
 import { findLocalPool } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../vm/vm.ts";
+import type { DiskTransfer } from "../vm/records.ts";
 import { findNvramHost, isNvram, listNvramDisks, listPossibleNvramDisks } from "./nvram.ts";
 import { getSpaceLevel } from "../pool/pool.ts";
 import { findAttachedVolume, findOwnerId, listAttachedVolumes, listSharedDisks, type Volume, volumeReference } from "./volume.ts";
 import { isOwnDisk } from "./own-disk.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "./host-disk.ts";
-
-/** A disk, or UEFI or TPM state, that is being copied. */
-export interface DiskTransfer {
-  target: string;
-  /** The row of the new file. It is `making` until the switch, and describes the old file afterwards. */
-  copyId: string;
-}
-
-/** A move to another pool, or the cold migration of a VM with local disks. */
-export interface DiskMove {
-  taskId: string;
-  /** The generation of the claim that a live move runs under; null if the VM is stopped. */
-  generation: number | null;
-  /**
-   * `copying`: the guest writes to the old files. `switching`: the guest may be paused, and QEMU may have either file open, so it must not run.
-   * `resuming`: the rows name the files that QEMU has open. Only a live move has the last two.
-   */
-  phase: "copying" | "switching" | "resuming";
-  copies: DiskTransfer[];
-}
 
 type PoolView = Pick<View, "pools" | "poolIdByName">;
 

@@ -1,17 +1,9 @@
 /**
  * Guests that the hypervisor paused after a disk I/O error. No data is lost: on resume, the failed request is retried. Pure.
  */
-import { type Infer, list, object, oneOf, text } from "../../base/schema.ts";
 import { type Message, msg } from "../messages/message.ts";
 import type { Vm } from "../vm/vm.ts";
-
-export type DiskIoError = Infer<typeof diskIoErrorSchema>;
-export const diskIoErrorSchema = object({
-  /** `io-error` is anything other than a full pool. */
-  cause: oneOf("no-space", "io-error"),
-  /** Disk targets; empty if the hypervisor did not report them. */
-  disks: list(text),
-});
+import type { DiskIoError } from "../vm/records.ts";
 
 const INITIAL_DELAY_MS = 5_000;
 /** A resume counts as failed if the guest is paused again within this time. */

@@ -1,7 +1,8 @@
 /** Applies what the leader observes in clouds, and what operators decide about them. */
 import { denied, notFound, precondition } from "../../base/errors.ts";
-import type { Cloud, VmInstance } from "../../model/cloud/cloud.ts";
+import type { Cloud } from "../../model/cloud/cloud.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { VmInstance } from "../../model/vm/records.ts";
 import { listNames, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";

@@ -1,10 +1,11 @@
 /** When a VM gets an instance, and when it loses it. */
 import { backoffMs } from "../../base/backoff.ts";
-import { formatLaunchKey, MAX_UNWANTED, requireOnHost, type VmInstance } from "../../model/cloud/cloud.ts";
+import { formatLaunchKey, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
 import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/bursting.ts";
 import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { VmInstance } from "../../model/vm/records.ts";
 import type { Command, CommandType } from "../commands.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";

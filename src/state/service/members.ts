@@ -2,11 +2,12 @@
 import { conflict } from "../../base/errors.ts";
 import { generateMac } from "../../model/network/mac.ts";
 import { type Peers, withServiceEnv } from "../../model/service/context.ts";
-import { isStaying, listMembers, type Membership, type Role, type Service } from "../../model/service/service.ts";
+import { isStaying, listMembers, type Role, type Service } from "../../model/service/service.ts";
 import { countsTowardMax } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import type { Membership } from "../../model/vm/records.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";

@@ -4,7 +4,6 @@ import { didYouMean } from "../../base/text/suggest.ts";
 import {
   findRole,
   listMembers,
-  type Membership,
   type MemberVm,
   type Role,
   type Service,
@@ -18,6 +17,7 @@ import { getRoleParams } from "../../model/task/service-tasks.ts";
 import type { Task } from "../../model/task/task.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import type { Membership } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
 import { requireVdc } from "../access/quotas.ts";
 import { requireNoShutdown } from "../cluster/shutdown.ts";

@@ -15,10 +15,9 @@ import {
 } from "../../base/schema.ts";
 import { certificateSchema } from "../../model/placement/plan-record.ts";
 import { zoneRoleSchema } from "../../model/placement/policy.ts";
-import { diskIoErrorSchema } from "../../model/volume/io-errors.ts";
 import { vmActionSchema } from "../../model/vm/lifecycle.ts";
-import { machineLayoutSchema } from "../../model/vm/machine-layout.ts";
 import { pendingReasonSchema, vmDefinitionSchema } from "../../model/vm/vm.ts";
+import { diskIoErrorSchema, machineLayoutSchema } from "../../model/vm/records.ts";
 import { command } from "../define-command.ts";
 import { afterRun } from "../node/commands.ts";
 

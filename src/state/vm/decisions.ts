@@ -1,6 +1,7 @@
 /** Divides the scheduler's certificate of a plan among the rows of its VMs. */
-import { type Certificate, MAX_VM_DECISIONS, type VmDecision } from "../../model/placement/plan-record.ts";
+import type { Certificate } from "../../model/placement/plan-record.ts";
 import type { Migration, Vm } from "../../model/vm/vm.ts";
+import { MAX_VM_DECISIONS, type VmDecision } from "../../model/vm/records.ts";
 import type { Transaction } from "../transaction.ts";
 
 /** What to change in each VM's row. VMs that the certificate does not name stay unchanged, and so do all without a certificate. */

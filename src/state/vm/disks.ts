@@ -1,6 +1,6 @@
 /** Tracks whether a guest may have written to a VM's disks, and which data an operator wrote off. */
 import { invalid, precondition } from "../../base/errors.ts";
-import { describeDiskIoError, type DiskIoError } from "../../model/volume/io-errors.ts";
+import { describeDiskIoError } from "../../model/volume/io-errors.ts";
 import { listDataDisks, markAbandoned, unmarkWritten, markWritten } from "../../model/volume/written-disks.ts";
 import type { StoredError } from "../../model/task/task.ts";
 import type { Claim, Vm } from "../../model/vm/vm.ts";
@@ -9,6 +9,7 @@ import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
+import type { DiskIoError } from "../../model/vm/records.ts";
 import { msg } from "../../model/messages/message.ts";
 import { requireNotSuspended } from "./suspended.ts";
 

@@ -1,15 +1,8 @@
 /** Follows the tasks that copy.ts starts: names the files of each attempt, and in the end puts them to use or discards them. */
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
-import {
-  type CopyConsistency,
-  nameSnapshot,
-  type Snapshot,
-  type SnapshotDisk,
-  toVmConfig,
-  trashSnapshotName,
-} from "../../model/snapshot/snapshot.ts";
-import type { CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
+import { nameSnapshot, type Snapshot, type SnapshotDisk, toVmConfig, trashSnapshotName } from "../../model/snapshot/snapshot.ts";
+import type { CopyConsistency, CopyDestination, DiskCopy, VolumeCopy } from "../../model/volume/copy.ts";
 import { newVolumeFileName, successorFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model/volume/volume.ts";
 import { initWritten } from "../../model/volume/written-disks.ts";

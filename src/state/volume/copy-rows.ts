@@ -1,11 +1,12 @@
 /** The rows of a disk's second file, which exists while the disk is copied and for a while afterwards. */
 import { getVdcName } from "../../model/access/vdc.ts";
-import { type DiskTransfer, isLocalPool, listLocalDisks } from "../../model/volume/disk-transfer.ts";
+import { isLocalPool, listLocalDisks } from "../../model/volume/disk-transfer.ts";
 import { findNvramHost, isNvram } from "../../model/volume/nvram.ts";
 import { successorFileName, vmFileName } from "../../model/volume/names.ts";
 import { diskVolumeId, listNodesWithPool, type Volume, volumeReference } from "../../model/volume/volume.ts";
 import type { ResourceUse, Task } from "../../model/task/task.ts";
 import type { DiskDefinition, Vm } from "../../model/vm/vm.ts";
+import type { DiskTransfer } from "../../model/vm/records.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { chooseFormat, findPoolByName } from "../../model/pool/pool.ts";

@@ -1,6 +1,7 @@
 /** A backup store: content-addressed chunks, and one manifest for each backup. It needs no cluster, so any cluster with the key can restore from it. */
-import type { CopyConsistency, VmConfig } from "../../model/snapshot/snapshot.ts";
+import type { VmConfig } from "../../model/snapshot/snapshot.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
+import type { CopyConsistency } from "../../model/volume/copy.ts";
 import type { OpenDisk } from "../copy/disk-reader.ts";
 import type { CallOptions } from "../pool.ts";
 import type { ByteRange } from "../pool.ts";

@@ -9,7 +9,8 @@ import { createControllers } from "../../support/cluster/controllers.ts";
 import type { DiskAttachment, DomainSpec, NicAttachment } from "../../../src/hypervisor/driver.ts";
 import { FIRMWARE_FILES } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
-import { isValidLayout, type MachineLayout, type PciAssignment } from "../../../src/model/vm/machine-layout.ts";
+import { isValidLayout } from "../../../src/model/vm/machine-layout.ts";
+import type { MachineLayout, PciAssignment } from "../../../src/model/vm/records.ts";
 import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { createGuestDir, startLibvirtd } from "../../support/real/libvirtd.ts";
 

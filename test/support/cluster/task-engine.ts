@@ -4,9 +4,8 @@
  */
 import { MIN_LEVEL } from "../../../src/model/cluster/feature-level.ts";
 import type { NodeInfo } from "../../../src/model/node/node.ts";
-import type { PoolKind } from "../../../src/model/task/flow.ts";
 import { JOBS } from "../../../src/model/task/definitions.ts";
-import { isDispatched, type JobName, type Task, type TaskAction, type TaskError } from "../../../src/model/task/task.ts";
+import { isDispatched, type JobName, type SlotKind, type Task, type TaskAction, type TaskError } from "../../../src/model/task/task.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { msg } from "../../../src/model/messages/message.ts";
 import type { Command } from "../../../src/state/commands.ts";
@@ -26,7 +25,7 @@ export interface Span {
   vm: string;
   vdc: string;
   node: string;
-  pool: PoolKind;
+  pool: SlotKind;
   /** The backup store, or empty. */
   connection: string;
   fromMs: number;
@@ -39,7 +38,7 @@ export interface FactoryOptions {
   /** How long a job takes, ms; 100 each unless told. */
   takesMs?: Partial<Record<JobName, number>>;
   /** Pools whose jobs nobody of the factory does: the test brings a worker. */
-  idle?: (pool: PoolKind) => boolean;
+  idle?: (pool: SlotKind) => boolean;
   /** What goes wrong; null: nothing. */
   fails?: (span: Omit<Span, "toMs">, attempt: number) => TaskError | null;
 }

@@ -1,5 +1,6 @@
 /** Reads the machine type and PCI addresses that libvirt assigned to a domain, and writes them into the definition for its next start. */
-import { isQ35, type MachineLayout } from "../../../model/vm/machine-layout.ts";
+import { isQ35 } from "../../../model/vm/machine-layout.ts";
+import type { MachineLayout } from "../../../model/vm/records.ts";
 import type { DomainSpec } from "../../driver.ts";
 import {
   getAttributes,
