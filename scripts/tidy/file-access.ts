@@ -30,10 +30,10 @@ const ALLOWED: Readonly<Record<string, string>> = {
   // Private temporary directories.
   "agent/migration/local-disks.ts": "mkdtempDisposable writeFile",
   "agent/vm/disks/swap.ts": "mkdtempDisposable truncate writeFile runProgram",
-  "hypervisor/libvirt/health.ts": "existsSync access mkdtemp rm",
-  "hypervisor/libvirt/kvm-probe.ts": "mkdtemp rm writeFile runProgram",
-  "storage/copy/mask-damage.ts": "mkdtemp rm",
-  "storage/images/cloud-images.ts": "existsSync mkdtemp readFile rm runProgram",
+  "hypervisor/libvirt/health.ts": "existsSync access mkdtempDisposable",
+  "hypervisor/libvirt/kvm-probe.ts": "mkdtempDisposable writeFile runProgram",
+  "storage/copy/mask-damage.ts": "mkdtempDisposable",
+  "storage/images/cloud-images.ts": "existsSync mkdtempDisposable readFile runProgram",
   // The host's /proc, /sys, /dev, /etc and software.
   "agent/vm/disks/host-disks.ts": "open realpath stat",
   "hypervisor/firmware.ts": "existsSync",
@@ -59,7 +59,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/session.ts": "access",
   "storage/dir/pool.ts": "access statfs",
   // swtpm opens its state by name, as QEMU does its disks, and relies on `protectMount`.
-  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtemp readFile rm writeFile startDetached runProgram",
+  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readFile rm writeFile startDetached runProgram",
 };
 
 /** What a source imports to open files or start programs. `*` stands for an import that hides the names. */
