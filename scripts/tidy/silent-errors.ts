@@ -17,7 +17,8 @@ export function silentErrorFindings(files: Files): string[] {
     const code = stripLiterals(source);
     const offsets = SILENT_HANDLERS.flatMap((pattern) => [...code.matchAll(pattern)].map(({ index }) => index));
     for (const { index, 1: name } of code.matchAll(/\.catch\((\w+)\)/g))
-      if (new RegExp(`(?:const ${name} = (?:async )?|function ${name})\\(\\)`).test(code) && path !== HELPERS) offsets.push(index);
+      if (new RegExp(`(?:const ${name} = (?:async )?|function ${name})\\(\\)(?!: never)`).test(code) && path !== HELPERS)
+        offsets.push(index);
     return offsets.map((offset) => `${path}:${code.slice(0, offset).split("\n").length}: the error is dropped; see src/base/failures.ts`);
   });
 }

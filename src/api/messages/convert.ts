@@ -4,7 +4,7 @@ import { quiescedUntilMs, listDisplayAddresses, listDisplayAddresses6 } from "..
 import { hasRole } from "../../model/access/rbac.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
 import { diffDefinitions } from "../../model/vm/validate.ts";
-import { findStartTime, formatPendingReasons } from "../../model/vm/lifecycle.ts";
+import { findStartTime } from "../../model/vm/lifecycle.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
 import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
 import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
@@ -45,7 +45,7 @@ import type { CloudInstance } from "../../gen/roost/v1/vm.ts";
 import { describeDeviceGroups } from "../../model/resources/host-device.ts";
 import { roundCpus } from "../../model/vm/cpu-share.ts";
 import { getShownReport } from "../../model/node/report.ts";
-import { formatText } from "../../model/messages/format.ts";
+import { formatPendingReasons, formatText } from "../../model/messages/format.ts";
 import type { Text } from "../../model/messages/message.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */

@@ -27,7 +27,7 @@ import { describeVmWait } from "../messages/wait-reasons.ts";
 import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { runPacedOnce } from "../time-slicing.ts";
 import { watchChanges } from "../watch.ts";
-import { formatPendingReasons, formatVmState } from "../../model/vm/lifecycle.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { findLocalPool } from "../../model/placement/constraints.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { createHaEvaluator } from "../../controllers/ha/verdict.ts";
@@ -40,7 +40,7 @@ import { findDetachedDisks } from "../data-loss.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
 import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
-import { formatText } from "../../model/messages/format.ts";
+import { formatPendingReasons, formatText } from "../../model/messages/format.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;

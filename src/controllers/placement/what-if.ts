@@ -27,7 +27,7 @@ import { type DrainStep, planDrain } from "../node/drain.ts";
 import { planMigrations, type PlannedMigration as PlannedMove } from "./migration-plan.ts";
 import { nodesToAvoid } from "./request.ts";
 import { PendingQueue } from "./pending-vms.ts";
-import { formatPendingReasons, shouldStayPaused } from "../../model/vm/lifecycle.ts";
+import { shouldStayPaused } from "../../model/vm/lifecycle.ts";
 import type { Statement } from "./what-if-script.ts";
 import { sumLocalDiskBytes } from "../../model/volume/disk-transfer.ts";
 import { assessStorageFailure, listVmDataPools } from "../../model/ceph/failures.ts";
@@ -36,6 +36,7 @@ import { checkAutomaticFailover, describeReplicaFailover } from "../../model/rep
 import { switchToReplica } from "../../state/replica/failover.ts";
 import { withCpus } from "../../model/vm/cpu-share.ts";
 import { msg } from "../../model/messages/message.ts";
+import { formatPendingReasons } from "../../model/messages/format.ts";
 
 export interface WhatIfMigration {
   vmId: string;

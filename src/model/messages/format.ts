@@ -11,6 +11,7 @@ import { SERVICE_MESSAGES } from "./service.ts";
 import { STORAGE_MESSAGES } from "./storage.ts";
 import { TASK_MESSAGES } from "./task.ts";
 import { VM_MESSAGES } from "./vm.ts";
+import type { PendingReason } from "../vm/vm.ts";
 
 export const MESSAGES = {
   ...ACCESS_MESSAGES,
@@ -31,6 +32,10 @@ export function formatText(text: Text | null | undefined): string {
   if (typeof text !== "object" || text === null) return text ?? "";
   const values = Object.fromEntries(Object.entries(text.values ?? {}).map(([name, value]) => [name, formatValue(value)]));
   return (MESSAGES[text.code] as (values: object) => string)(values);
+}
+
+export function formatPendingReasons(reasons: readonly PendingReason<Text>[]): PendingReason[] {
+  return reasons.map((reason) => ({ ...reason, detail: formatText(reason.detail) }));
 }
 
 function formatValue(value: unknown): unknown {

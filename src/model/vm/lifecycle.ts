@@ -1,8 +1,7 @@
 /** The VM state machine, from which docs/explanation/lifecycle.md is generated. Appliers reject any transition that is not listed here. */
 import { type Infer, oneOf } from "../../base/schema.ts";
-import { isMessage, type Text } from "../messages/message.ts";
-import { formatText } from "../messages/format.ts";
-import type { PendingReason, Vm, VmState } from "./vm.ts";
+import { isMessage } from "../messages/message.ts";
+import type { Vm, VmState } from "./vm.ts";
 
 /** The states to which a VM can go when its claim ends, from any state with a claim. */
 const UNCLAIMED_STATES = ["pending", "recovering", "stopped", "suspended", "epilog", "failed"] as const;
@@ -88,8 +87,4 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = { prolog: "preparing", b
 /** The name of a state in the CLI, the web UI and messages. */
 export function formatVmState(state: string): string {
   return DISPLAY_NAMES[state] ?? state;
-}
-
-export function formatPendingReasons(reasons: readonly PendingReason<Text>[]): PendingReason[] {
-  return reasons.map((reason) => ({ ...reason, detail: formatText(reason.detail) }));
 }

@@ -1,7 +1,7 @@
 /** A read-only NBD server for one disk. The client may be a compromised QEMU, so every length is checked and memory use is bounded. */
 import { createServer, type Socket } from "node:net";
 import { Semaphore } from "../../base/async/concurrency.ts";
-import { markHandled } from "../../base/failures.ts";
+import { markHandled, settled } from "../../base/failures.ts";
 import { listenUnix } from "../../base/rpc/unix-socket.ts";
 import {
   ALLOCATION,
@@ -111,9 +111,8 @@ class Connection {
       if (request.command === COMMAND.write)
         for (let left = request.length; left > 0;) left -= (await this.#take(Math.min(left, 65_536))).length;
       // The protocol has no room for the reason. The source remembers it.
-      const fail = (): unknown => this.#sendError(request, ERRNO.io);
-      const done: Promise<unknown> = this.#answer(request)
-        .catch(fail)
+      const done: Promise<unknown> = settled(this.#answer(request).then(() => true))
+        .then((isAnswered) => isAnswered ?? this.#sendError(request, ERRNO.io))
         .finally(() => running.delete(done));
       running.add(done);
       // A simple reply cannot be interleaved with another.

@@ -69,6 +69,7 @@ async function setUp(t: Test, task: Partial<Task>) {
   const b = await openNode("b", {
     call: (_service: string, _method: string, request: ExportRequest) => a.transfers.export("b", request),
     close: () => {},
+    [Symbol.dispose]: () => {},
   });
   const endJob = (): void => {
     job.state = "done";

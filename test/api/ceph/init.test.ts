@@ -41,7 +41,7 @@ async function setUp(size = 3, existing?: TestCluster) {
   server.hooks.nodeClient = (id) => {
     const host = hosts[nodeIds.indexOf(id)]!;
     const call = async () => ({ ...host, startedAtMs: server.nowMs() + host.aheadMs, endedAtMs: server.nowMs() + host.aheadMs });
-    return { call, close() {} } as unknown as RpcClient;
+    return { call, close() {}, [Symbol.dispose]() {} } as unknown as RpcClient;
   };
   const blank = { disks: [], wipe: false, fileSizeBytes: 0, network: "", dryRun: false, planId: "", requestId: "" };
   const init = async (request: Partial<InitStorageRequest__Output> = {}, context = cluster.as()) =>

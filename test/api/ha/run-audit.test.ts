@@ -37,6 +37,7 @@ async function context(own: NodeRun[], ofN2: NodeRun[]): Promise<CallContext> {
       return clockOnly ? { nowMs: NOW + AHEAD_MS, runs: [] } : { nowMs: NOW + AHEAD_MS, runs, sinceMs: 1, lost: 2 };
     }) as unknown as RpcClient["call"],
     close: () => {},
+    [Symbol.dispose]: () => {},
   });
   return {
     ...base,

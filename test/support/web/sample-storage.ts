@@ -21,6 +21,7 @@ export function addHostDisks({ server }: TestCluster): void {
   server.hooks.nodeClient = (...target) =>
     ({
       close() {},
+      [Symbol.dispose]() {},
       call: (...words: Parameters<ReturnType<typeof nodeClient>["call"]>) =>
         words[1] === "InspectStorageHost" ? inspect() : nodeClient(...target).call(...words),
     }) as never;
