@@ -42,16 +42,21 @@ export async function enlarge(from: string, to: string, { nodes, vms, rows }: Si
     log.create(id, { name: `vm${i}` });
     log.place(id, hosts[i % nodes]!);
     log.done(id, "power-on");
-    // What was applied is not wanted again, and it would be gigabytes.
-    log.entries.length = log.events.length = 0;
+    forgetApplied(log);
   }
   for (let i = 0; i < rows; i++) {
     log.ok({ type: "bench.put", key: `row-${i}`, value: Buffer.alloc(100, i) });
-    log.entries.length = 0;
+    forgetApplied(log);
   }
   const tables = snapshotTables(log.state);
   const pieces: Uint8Array[] = [];
   for (const piece of encodeStateBackup({ ...head, index: log.state.index }, tables)) pieces.push(piece.slice());
   await writeFile(to, Buffer.concat(pieces));
   return Object.fromEntries(tables.map(({ table, keys }) => [table, keys.length]));
+}
+
+/** It would be gigabytes. The last entry stays, because a log without it checks the whole state again. */
+function forgetApplied(log: CommandLog): void {
+  log.entries.splice(0, log.entries.length - 1);
+  log.events.length = 0;
 }
