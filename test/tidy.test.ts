@@ -223,6 +223,13 @@ t.test("the program starts without packages, and so does the keeper; the consens
   t.end();
 });
 
+t.test("the CLI loads a command only when it is wanted", (t) => {
+  const imports = listImports(FILES.get("src/cli/program.ts")!);
+  const eager = imports.filter(({ specifier, typeOnly, lazy }) => !typeOnly && !lazy && specifier.startsWith("./commands/"));
+  t.same(eager, []);
+  t.end();
+});
+
 t.test("the translators for other tools are loaded only on demand", (t) => {
   const isTranslator = /^src\/(?:compat\/|model\/opennebula\/|cli\/client\/opennebula|cli\/commands\/opennebula\/actions)/;
   const importers = [...FILES].filter(([path]) => path.startsWith("src/") && !isTranslator.test(path));

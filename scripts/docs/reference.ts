@@ -23,8 +23,9 @@ function table(headers: string[], rows: string[][]): string {
 const code = (text: string): string => (text === "" ? "–" : `\`${text}\``);
 const block = (text: string): string => `\`\`\`text\n${text.trim()}\n\`\`\``;
 
+const program = await buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
+
 export function cliPage(): string {
-  const program = buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
   const commands = listSubcommands(program).toSorted((a, b) => a.name().localeCompare(b.name(), "en"));
   return page(
     "Command reference",

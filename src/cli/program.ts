@@ -1,71 +1,20 @@
 /** Builds the command tree. Heavy modules are imported lazily, so that help and completion start quickly. */
 import { type Command, CommanderError, Help, Option } from "commander";
-import { invalid, notFound } from "../base/errors.ts";
-import { ANY_OPERATIONAL, ignore } from "../base/failures.ts";
+import { invalid } from "../base/errors.ts";
 import { didYouMean } from "../base/text/suggest.ts";
-import { CONFIG_KEYS, fileKey } from "../model/node/config.ts";
 import { COMMIT, VERSION, versionLine } from "../base/version.ts";
-import { kindCommand, type ResourceKind } from "../model/resource.ts";
-import { findKind, RESOURCE_KINDS } from "../model/resources.ts";
-import { listObjects } from "./client/objects.ts";
-import { addAlertCommands, addReceiverVerbs } from "./commands/cluster/alert.ts";
-import { addAuditCommands } from "./commands/ha/run-audit.ts";
-import { addRestoreCommand } from "./commands/backup/restore.ts";
-import { addBackupCommands, addBackupStoreVerbs } from "./commands/backup/backup.ts";
-import { addClusterCommands, addSettingsCommands, addTokenCommands } from "./commands/cluster/cluster.ts";
-import { addContextCommands } from "./commands/access/context.ts";
-import { addEventCommands, addSubscriptionVerbs } from "./commands/cluster/events.ts";
-import { addLogCommand } from "./commands/node/log.ts";
-import { addDoctorCommand } from "./commands/cluster/doctor.ts";
-import { addDaemonCommands } from "./commands/node/daemon.ts";
-import { addDriverCommands } from "./commands/node/driver.ts";
-import { addHaCommands } from "./commands/ha/ha.ts";
-import { addLimitCommands } from "./commands/limits.ts";
-import { addSchedulerCommands } from "./commands/placement/scheduler.ts";
-import { addManifestCommands } from "./commands/apply.ts";
-import { addStorageCommands } from "./commands/ceph/ceph.ts";
-import { addPoolVerbs } from "./commands/pool/pool.ts";
-import { addFirewallVerbs } from "./commands/network/firewall.ts";
-import { addFloatingIpVerbs, addLeaseCommands, addNetworkVerbs } from "./commands/network/network.ts";
-import { addLoginCommands, addUiCommand } from "./commands/access/login.ts";
-import { addNodeCommands } from "./commands/node/node.ts";
-import { addPolicyVerbs, addZoneCommands } from "./commands/placement/policy.ts";
-import { addTaskCommands } from "./commands/task.ts";
-import { addDatacenterCommands } from "./commands/cluster/datacenter.ts";
-import { addStatusCommand } from "./commands/cluster/status.ts";
-import { addTopCommand } from "./commands/cluster/top.ts";
-import { addTrashCommands } from "./commands/vm/trash.ts";
-import { addUpgradeCommand } from "./commands/node/upgrade.ts";
-import { addUserCommands } from "./commands/access/user.ts";
-import { listAllVms } from "./commands/vm/select.ts";
 import { WAIT } from "./client/follow-task.ts";
 import { YES } from "./input/confirm.ts";
-import { addVmCommands } from "./commands/vm/vm.ts";
-import { addImageCommands } from "./commands/image/image.ts";
-import { addVolumeCommands } from "./commands/volume/volume.ts";
 import { RoostCommand } from "./command.ts";
-import { SHELLS } from "./completion.ts";
-import { contextsDir } from "./client/context.ts";
 import { DryRun } from "./dry-run.ts";
-import { addOpenNebulaCommands } from "./commands/opennebula/commands.ts";
-import { addOtherToolCommands, addTerraformCommands } from "./commands/other-tools.ts";
-import { addDocsCommand } from "./commands/docs.ts";
 import { EXIT, Exit, printError } from "./exit.ts";
 import type { Handlers } from "./handlers.ts";
 import { applySummaries, formatOverview } from "./command-groups.ts";
 import { toFlagName } from "./flag-names.ts";
-import { TOPICS } from "./help.ts";
 import type { Io } from "./io.ts";
 import { suggestCommands } from "./foreign-commands.ts";
 import { parseFormat, printValue } from "./output/format.ts";
-import { addResourceCommands, listResources } from "./resource.ts";
-import { type GlobalOptions, type Session, withSession } from "./client/session.ts";
-import { addSnapshotCommands } from "./commands/snapshot/snapshot.ts";
-import { addServiceCommands } from "./commands/service/service.ts";
-import { addTemplateCommands } from "./commands/snapshot/template.ts";
-import { addUsageCommands } from "./commands/cluster/usage-report.ts";
-import { addSourceVerbs } from "./commands/vm/source.ts";
-import { addCloudVerbs } from "./commands/cloud/cloud.ts";
+import type { GlobalOptions } from "./client/session.ts";
 
 export interface ProgramOptions {
   io: Io;
@@ -74,25 +23,14 @@ export interface ProgramOptions {
   listDir: (path: string) => Promise<string[]>;
 }
 
-/** Verbs of resource kinds beyond the standard ones. */
-const EXTRA_VERBS: Readonly<Record<string, (group: RoostCommand, io: Io, kind: ResourceKind) => void>> = {
-  "backup-store": addBackupStoreVerbs,
-  cloud: addCloudVerbs,
-  firewall: addFirewallVerbs,
-  "floating-ip": addFloatingIpVerbs,
-  network: addNetworkVerbs,
-  policy: addPolicyVerbs,
-  pool: addPoolVerbs,
-  receiver: addReceiverVerbs,
-  source: addSourceVerbs,
-  subscription: addSubscriptionVerbs,
-  "vpn-peer": (group) => {
-    for (const command of group.commands) command.aliases({ create: ["add"], delete: ["remove"] }[command.name()] ?? []);
-  },
-};
+const ABOUT = "version licenses --version -V";
 
-/** @param only a top-level command. Most others are then left out, because building all of them takes longer than running most. */
-export function buildProgram(options: ProgramOptions, dryRun = new DryRun(options.io, options.handlers), only?: string): Command {
+/** @param only a top-level command. Most others are then left out, because loading all of them takes longer than running most. */
+export async function buildProgram(
+  options: ProgramOptions,
+  dryRun = new DryRun(options.io, options.handlers),
+  only?: string,
+): Promise<Command> {
   const needs = (names: string): boolean => only === undefined || names.split(" ").includes(only);
   const { io, handlers } = dryRun;
   const { listDir } = options;
@@ -114,52 +52,54 @@ export function buildProgram(options: ProgramOptions, dryRun = new DryRun(option
     .showSuggestionAfterError(false)
     .exitOverride();
 
-  if (needs("up join daemon keeper down install uninstall config")) addDaemonCommands(program, io, handlers);
-  if (needs("upgrade upgrade-successor")) addUpgradeCommand(program, io, handlers);
-  if (needs("cluster state")) addClusterCommands(program, io, handlers);
-  if (needs("node")) addNodeCommands(program, io, handlers);
-  if (needs("driver")) addDriverCommands(program, io, handlers);
-  if (needs("token")) addTokenCommands(program, io);
-  if (needs("vm")) addVmCommands(program, io, handlers);
-  if (needs("task")) addTaskCommands(program, io);
-  if (needs("limits")) addLimitCommands(program, io);
-  if (needs("apply export")) addManifestCommands(program, io);
-  if (needs("backup")) addBackupCommands(program, io);
-  if (needs("restore")) addRestoreCommand(program);
-  for (const kind of RESOURCE_KINDS.filter((one) => needs(kindCommand(one).split(" ")[0]!))) {
-    const group = addResourceCommands(program, io, kind);
-    EXTRA_VERBS[kind.name]?.(group, io, kind);
-  }
-  if (needs("storage")) addStorageCommands(program, io, listDir);
-  if (needs("volume")) addVolumeCommands(program, io);
-  if (needs("image")) addImageCommands(program, io, handlers);
-  if (needs("snapshot")) addSnapshotCommands(program);
-  if (needs("template")) addTemplateCommands(program);
-  if (needs("service")) addServiceCommands(program);
-  if (needs("lease")) addLeaseCommands(program);
-  if (needs("trash")) addTrashCommands(program, io);
-  if (needs("zone")) addZoneCommands(program, io);
-  if (needs("ha")) addHaCommands(program, io);
-  if (needs("audit")) addAuditCommands(program, io);
-  if (needs("explain what-if scheduler")) addSchedulerCommands(program, io, handlers);
-  if (needs("status")) addStatusCommand(program);
-  if (needs("datacenter")) addDatacenterCommands(program);
-  if (needs("top")) addTopCommand(program, io);
-  if (needs("usage")) addUsageCommands(program);
-  if (needs("alert")) addAlertCommands(program, io);
-  if (needs("events")) addEventCommands(program, io);
-  if (needs("log")) addLogCommand(program, io);
-  if (needs("doctor")) addDoctorCommand(program, io, handlers);
-  if (needs("settings")) addSettingsCommands(program, io);
-  if (needs("user")) addUserCommands(program, io);
-  if (needs("login logout")) addLoginCommands(program, io);
-  if (needs("ui")) addUiCommand(program, io);
-  if (needs("context")) addContextCommands(program, io, listDir);
-  if (needs("onevm onehost onevnet")) addOpenNebulaCommands(program);
-  if (needs("terraform")) addTerraformCommands(program, io, handlers);
-  if (needs("inventory ssh-config libvirt-uri libvirt-server")) addOtherToolCommands(program, handlers);
-  if (needs("docs")) addDocsCommand(program, io, handlers);
-  if (only === undefined) addBuiltinCommands(program, io, { handlers, listDir });
+  if (needs("up join daemon keeper down install uninstall config"))
+    (await import("./commands/node/daemon.ts")).addDaemonCommands(program, io, handlers);
+  if (needs("upgrade upgrade-successor")) (await import("./commands/node/upgrade.ts")).addUpgradeCommand(program, io, handlers);
+  if (needs("cluster state")) (await import("./commands/cluster/cluster.ts")).addClusterCommands(program, io, handlers);
+  if (needs("node")) (await import("./commands/node/node.ts")).addNodeCommands(program, io, handlers);
+  if (needs("driver")) (await import("./commands/node/driver.ts")).addDriverCommands(program, io, handlers);
+  if (needs("token")) (await import("./commands/cluster/cluster.ts")).addTokenCommands(program, io);
+  if (needs("vm")) (await import("./commands/vm/vm.ts")).addVmCommands(program, io, handlers);
+  if (needs("task")) (await import("./commands/task.ts")).addTaskCommands(program, io);
+  if (needs("limits")) (await import("./commands/limits.ts")).addLimitCommands(program, io);
+  if (needs("apply export")) (await import("./commands/apply.ts")).addManifestCommands(program, io);
+  if (needs("backup")) (await import("./commands/backup/backup.ts")).addBackupCommands(program, io);
+  if (needs("restore")) (await import("./commands/backup/restore.ts")).addRestoreCommand(program);
+  // Only the kinds know their commands' names, and they import most of the model.
+  if (only === undefined || !needs(ABOUT)) await (await import("./commands/resource-kinds.ts")).addKindCommands(program, io, needs);
+  if (needs("storage")) (await import("./commands/ceph/ceph.ts")).addStorageCommands(program, io, listDir);
+  if (needs("volume")) (await import("./commands/volume/volume.ts")).addVolumeCommands(program, io);
+  if (needs("image")) (await import("./commands/image/image.ts")).addImageCommands(program, io, handlers);
+  if (needs("snapshot")) (await import("./commands/snapshot/snapshot.ts")).addSnapshotCommands(program);
+  if (needs("template")) (await import("./commands/snapshot/template.ts")).addTemplateCommands(program);
+  if (needs("service")) (await import("./commands/service/service.ts")).addServiceCommands(program);
+  if (needs("lease")) (await import("./commands/network/network.ts")).addLeaseCommands(program);
+  if (needs("trash")) (await import("./commands/vm/trash.ts")).addTrashCommands(program, io);
+  if (needs("zone")) (await import("./commands/placement/policy.ts")).addZoneCommands(program, io);
+  if (needs("ha")) (await import("./commands/ha/ha.ts")).addHaCommands(program, io);
+  if (needs("audit")) (await import("./commands/ha/run-audit.ts")).addAuditCommands(program, io);
+  if (needs("explain what-if scheduler")) (await import("./commands/placement/scheduler.ts")).addSchedulerCommands(program, io, handlers);
+  if (needs("status")) (await import("./commands/cluster/status.ts")).addStatusCommand(program);
+  if (needs("datacenter")) (await import("./commands/cluster/datacenter.ts")).addDatacenterCommands(program);
+  if (needs("top")) (await import("./commands/cluster/top.ts")).addTopCommand(program, io);
+  if (needs("usage")) (await import("./commands/cluster/usage-report.ts")).addUsageCommands(program);
+  if (needs("alert")) (await import("./commands/cluster/alert.ts")).addAlertCommands(program, io);
+  if (needs("events")) (await import("./commands/cluster/events.ts")).addEventCommands(program, io);
+  if (needs("log")) (await import("./commands/node/log.ts")).addLogCommand(program, io);
+  if (needs("doctor")) (await import("./commands/cluster/doctor.ts")).addDoctorCommand(program, io, handlers);
+  if (needs("settings")) (await import("./commands/cluster/cluster.ts")).addSettingsCommands(program, io);
+  if (needs("user")) (await import("./commands/access/user.ts")).addUserCommands(program, io);
+  if (needs("login logout")) (await import("./commands/access/login.ts")).addLoginCommands(program, io);
+  if (needs("ui")) (await import("./commands/access/login.ts")).addUiCommand(program, io);
+  if (needs("context")) (await import("./commands/access/context.ts")).addContextCommands(program, io, listDir);
+  if (needs("onevm onehost onevnet")) (await import("./commands/opennebula/commands.ts")).addOpenNebulaCommands(program);
+  if (needs("terraform")) (await import("./commands/other-tools.ts")).addTerraformCommands(program, io, handlers);
+  if (needs("inventory ssh-config libvirt-uri libvirt-server"))
+    (await import("./commands/other-tools.ts")).addOtherToolCommands(program, handlers);
+  if (needs("docs")) (await import("./commands/docs.ts")).addDocsCommand(program, io, handlers);
+  if (only === undefined) (await import("./commands/help.ts")).addHelpCommand(program, io);
+  if (needs(ABOUT)) addAboutCommands(program, io, handlers);
+  if (only === undefined) (await import("./commands/help.ts")).addCompletionCommands(program, io, listDir);
   for (const command of allCommands(program)) {
     command.exitOverride().configureOutput({ writeOut: io.out, writeErr: io.err, outputError: () => {} });
     applySummaries(command.helpCommand(false));
@@ -192,33 +132,7 @@ function allCommands(command: Command): Command[] {
   return [command, ...command.commands.flatMap(allCommands)];
 }
 
-function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pick<ProgramOptions, "handlers" | "listDir">): void {
-  program
-    .command("help [words...]")
-    .description("Show help for a command or topic")
-    .option("-a, --all", "Include rarely used commands")
-    .action((words: string[], { all = false }: { all?: boolean }) => {
-      const topic = TOPICS[words.join(" ")];
-      if (topic !== undefined) return io.out(topic);
-      let at: Command = program;
-      for (const word of words) {
-        const next = at.commands.find((command) => command.name() === word || command.aliases().includes(word));
-        if (next === undefined) {
-          const known = [...at.commands.map((command) => command.name()), ...(at === program ? Object.keys(TOPICS) : [])];
-          throw notFound(
-            "command or topic",
-            words.join(" "),
-            didYouMean(word, known)
-              .trim()
-              .replace(/^\(|\)$/g, "") || "list them with `roost help --all`",
-          );
-        }
-        at = next;
-      }
-      const overview = formatOverview(at, { all });
-      if (overview === null) at.outputHelp();
-      else io.out(overview);
-    });
+function addAboutCommands(program: Command, io: Io, handlers: Handlers): void {
   program
     .command("version")
     .description("Show the version, commit and runtime. With `-o json`, also show the feature level.")
@@ -231,46 +145,6 @@ function addBuiltinCommands(program: Command, io: Io, { handlers, listDir }: Pic
     .command("licenses")
     .description("Show the licenses of bundled packages")
     .action(async () => io.out(await handlers.licenses()));
-  program
-    .command("completion <shell>")
-    .description("Print a completion script for bash, zsh or fish")
-    .action((shell: string) => {
-      const script = Object.hasOwn(SHELLS, shell) ? SHELLS[shell as keyof typeof SHELLS] : undefined;
-      if (script === undefined) throw invalid("shell", `expected bash, zsh or fish, not ${JSON.stringify(shell)}`);
-      io.out(script(program));
-    });
-  // Called by the completion scripts. Errors are ignored, because they would garble the user's prompt.
-  program.command("__complete <kind>", { hidden: true }).action(async (kind: string, _options: object, command: Command) => {
-    const names = await completionNames(io, kind, command, listDir).catch(ignore(ANY_OPERATIONAL, []));
-    io.out(names.map((name) => `${name}\n`).join(""));
-  });
-}
-
-async function completionNames(io: Io, kind: string, command: Command, listDir: ProgramOptions["listDir"]): Promise<string[]> {
-  if (kind === "config") return CONFIG_KEYS.map(fileKey);
-  if (kind === "contexts")
-    return (await listDir(contextsDir(io))).filter((file) => file.endsWith(".yaml")).map((file) => file.slice(0, -5));
-  let names: string[] = [];
-  command.setOptionValue("stale", true).setOptionValue("timeout", "2s");
-  await withSession(io, command, async (session) => {
-    names = await namesInCluster(session, kind);
-  });
-  return names;
-}
-
-async function namesInCluster(session: Session, kind: string): Promise<string[]> {
-  const { call, consistency } = session;
-  const namesOf = (rows: readonly { name: string }[]): string[] => rows.map(({ name }) => name);
-  if (kind === "vms") return namesOf(await listAllVms(session, {}));
-  if (kind === "backups") return (await listObjects(session, "backup")).map(({ id }) => id);
-  const named = (["node", "image", "service", "template", "volume"] as const).find((one) => kind === `${one}s`);
-  if (named !== undefined) return namesOf(await listObjects(session, named));
-  if (kind === "zones") return namesOf((await call("PolicyService", "ListZones", { consistency })).zones);
-  if (kind === "tasks") return (await call("TaskService", "ListTasks", { consistency, pageSize: 100 })).tasks.map(({ id }) => id);
-  if (kind === "settings") return (await call("ClusterService", "ListSettings", {})).settings.map(({ key }) => key);
-  if (kind === "tokens") return (await call("ClusterService", "ListTokens", {})).tokens.map(({ id }) => id);
-  const resourceKind = findKind(kind);
-  return resourceKind === undefined ? [] : namesOf(await listResources(session, resourceKind));
 }
 
 /** Runs one command line and returns its exit code. Never throws or exits the process. */
@@ -279,15 +153,15 @@ export async function runProgram(argv: readonly string[], options: ProgramOption
   const isStructured = (): boolean => ["json", "yaml"].includes(String(running?.optsWithGlobals()["output"]));
   const io: Io = { ...options.io, flagName: (field) => (running === null ? field : toFlagName(running, field)), isStructured };
   const dryRun = new DryRun(io, options.handlers);
-  const buildAll = (): Command => buildProgram(options, dryRun);
-  const part = buildProgram(options, dryRun, argv[0] ?? "");
-  const program = (part.commands.length > 0 ? part : buildAll()).hook("preAction", (_program, command) => void (running = command));
+  const buildAll = (): Promise<Command> => buildProgram(options, dryRun);
+  const part = await buildProgram(options, dryRun, argv[0] ?? "");
+  const program = (part.commands.length > 0 ? part : await buildAll()).hook("preAction", (_program, command) => void (running = command));
   const code = await parseAndRun(io, program, argv, buildAll);
   await dryRun.report(code);
   return code;
 }
 
-async function parseAndRun(io: Io, program: Command, argv: readonly string[], buildAll: () => Command): Promise<number> {
+async function parseAndRun(io: Io, program: Command, argv: readonly string[], buildAll: () => Promise<Command>): Promise<number> {
   if (argv.length === 0) {
     program.outputHelp();
     return EXIT.usage;
@@ -298,7 +172,7 @@ async function parseAndRun(io: Io, program: Command, argv: readonly string[], bu
     return io.signal.aborted ? EXIT.interrupted : EXIT.ok;
   } catch (error) {
     if (error instanceof Exit) return error.code;
-    if (error instanceof CommanderError) return usageError(io, buildAll(), argv, error);
+    if (error instanceof CommanderError) return usageError(io, await buildAll(), argv, error);
     if (io.signal.aborted) return EXIT.interrupted;
     return printError(io, error);
   }

@@ -341,7 +341,7 @@ COMP_WORDS=(${words.map((word) => `'${word}'`).join(" ")}); COMP_CWORD=${words.l
   t.same(complete(["roost", "vm", "show", ""]), ["web", "db"]);
   t.same(complete(["roost", "vm", "list", "-o", "w"]), ["wide"]);
   t.same(complete(["roost", "vm", "create", "--sto"]), ["--stopped"]);
-  const program = buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] });
+  const program = await buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] });
   const words = listCompletionSpecs(program).flatMap((spot) => [...spot.subcommands, ...spot.options].map(({ name }) => name));
   t.ok(words.length > 100);
   const scripts = { bash: bashScript(program), zsh: zshScript(program), fish: fishScript(program) };

@@ -88,7 +88,7 @@ function guessArguments({ registeredArguments, options }: Command): string[] {
 }
 
 t.test("every command that changes something has --dry-run, and then changes nothing", async (t) => {
-  const commands = new Map(listCommands(buildProgram({ io: host.io, handlers: {} as never, listDir: async () => [] })));
+  const commands = new Map(listCommands(await buildProgram({ io: host.io, handlers: {} as never, listDir: async () => [] })));
   t.same(
     [...NO_DRY_RUN, ...Object.keys(EXAMPLES)].filter((name) => !commands.has(name)),
     [],

@@ -42,7 +42,7 @@ t.test("errors from the API name the flag", async (t) => {
 });
 
 t.test("every field of a declared resource maps to its flag", async (t) => {
-  const commands = new Map(listCommands(buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] })));
+  const commands = new Map(listCommands(await buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] })));
   for (const kind of RESOURCE_KINDS)
     for (const { name, flag } of listFields(kind))
       t.equal(toFlagName(commands.get(`${kindCommand(kind)} create`)!, name), flag.slice(flag.indexOf("--")), `${kind.name}.${name}`);

@@ -6,7 +6,7 @@ import { cliHost } from "../support/api/cli.ts";
 
 const cli = await cliHost(1);
 t.teardown(() => cli.close());
-const program = buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] });
+const program = await buildProgram({ io: cli.io, handlers: {} as never, listDir: async () => [] });
 const help = async (line: string): Promise<string> => (await cli.run(line.split(" "))).out;
 const listVisible = (command: Command): Command[] => command.createHelp().visibleCommands(command);
 

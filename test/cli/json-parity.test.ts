@@ -139,7 +139,7 @@ const PAIRS: readonly (readonly [string, string, string?])[] = [
 ];
 
 t.test("every list and show command is compared", async (t) => {
-  const program = buildProgram({ io: host.io, handlers: {} as never, listDir: async () => [] });
+  const program = await buildProgram({ io: host.io, handlers: {} as never, listDir: async () => [] });
   const names = listCommands(program).map(([name]) => name);
   const isCompared = (name: string): boolean => PAIRS.some(([line]) => `${line} `.startsWith(`${name} `));
   const missing = names.filter((name) => / (list|show)$/.test(name) && !isCompared(name));

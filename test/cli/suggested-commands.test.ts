@@ -8,7 +8,7 @@ import type { Task } from "../../src/model/task/task.ts";
 import { buildProgram } from "../../src/cli/program.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
-const program = buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
+const program = await buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
 
 /** Returns the first unknown word. "roost" followed by a word that is no command is prose. */
 function findUnknownWord(line: string): string | undefined {

@@ -4,7 +4,7 @@ import t from "tap";
 import { buildProgram } from "../../src/cli/program.ts";
 import { cliHost, listCommands, startFakeAgents } from "../support/api/cli.ts";
 
-const program = buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
+const program = await buildProgram({ io: { out() {}, err() {} } as never, handlers: {} as never, listDir: async () => [] });
 const commands = new Map(listCommands(program));
 const getVerb = (name: string): string => name.slice(name.lastIndexOf(" ") + 1);
 const listWithVerb = (...verbs: string[]): [string, Command][] => [...commands].filter(([name]) => verbs.includes(getVerb(name)));

@@ -16,7 +16,7 @@ const PLACEHOLDERS: Readonly<Record<string, (pick: Picker) => string>> = {
   NEW_NAME: (pick) => pick.newName("name"),
 };
 
-const PROGRAM = buildProgram({ io: { env: {} } as never, handlers: {} as never, listDir: async () => [] });
+const PROGRAM = await buildProgram({ io: { env: {} } as never, handlers: {} as never, listDir: async () => [] });
 
 /** True if the command takes `--dry-run`, `--yes` and `--wait`. */
 export function isChange(text: string): boolean {
