@@ -68,11 +68,8 @@ import type { INamespace } from "protobufjs";
 /** Loader options that the types beside this file were generated for: give both to \`fromJSON\`. */
 export const loaderOptions: Options = ${RUNTIME_OPTIONS};
 
-// By way of unknown: protobufjs's type asks for comments it does not write and knows no map fields.
-const json: unknown = ${messagePerLine(root)};
-
-/** Every message and service of proto/, for \`fromJSON\` of @grpc/proto-loader. */
-export const descriptor = json as INamespace;
+/** Every message and service of proto/, for \`fromJSON\` of @grpc/proto-loader. V8 parses JSON several times as fast as an object literal. */
+export const descriptor = /* @__PURE__ */ JSON.parse(\`${messagePerLine(root)}\`) as INamespace;
 `;
 }
 

@@ -1,4 +1,4 @@
-/** Patches dependencies that load files from their own directory, which does not exist in a single binary. */
+/** Patches dependencies that load files from their own directory, which does not exist in a single binary, or that are slow to load. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Plugin } from "esbuild";
@@ -13,6 +13,21 @@ export function embeddedAddon(root: string): Plugin {
       build.onLoad({ filter: /[\\/]classic-level[\\/]binding\.js$/ }, () => ({
         contents: `module.exports = require(${JSON.stringify(loader)}).lazyAddon("classic-level.node");`,
         loader: "js",
+        resolveDir: root,
+      }));
+    },
+  };
+}
+
+/** Loads a package whose default export is a function when that is first called. Unlike `await import()`, this suits synchronous callers. */
+export function lazyFunction(root: string, name: string): Plugin {
+  const namespace = `lazy-${name}`;
+  return {
+    name: namespace,
+    setup(build) {
+      build.onResolve({ filter: new RegExp(`^${name}$`), namespace: "file" }, ({ path }) => ({ path, namespace }));
+      build.onLoad({ filter: /^/, namespace }, () => ({
+        contents: `export default (...args) => require(${JSON.stringify(name)}).default(...args);`,
         resolveDir: root,
       }));
     },

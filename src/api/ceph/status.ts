@@ -23,8 +23,6 @@ import { readBestEffort } from "../cluster/status.ts";
 /** The coordinator reports through the Raft log. */
 const NO_QUORUM: StorageHealth = { health: "unknown", summary: "The state of the cluster storage is unknown without quorum", findings: [] };
 
-const compare = new Intl.Collator("en", { numeric: true }).compare;
-
 export async function getStorage({ consistency }: GetStorageRequest__Output, context: CallContext): Promise<GetStorageResponse> {
   const { view, info, hasQuorum } = await readBestEffort(context, consistency);
   const ceph = findCeph(view);
@@ -42,6 +40,7 @@ function toStorage(
   nowMs: number,
 ): Storage {
   const { fsid, network, monitors } = ceph;
+  const { compare } = new Intl.Collator("en", { numeric: true });
   const versions = listStorageNodes(view, ceph).flatMap(({ info }) => info?.ceph?.version ?? []);
   return {
     health,

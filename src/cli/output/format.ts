@@ -1,4 +1,5 @@
 /** The output formats. Tables may change between versions; scripts can rely on JSON and YAML (docs/reference/cli-json.md). */
+import { stripVTControlCharacters } from "node:util";
 import { invalid } from "../../base/errors.ts";
 import { sanitizeJson, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { Io } from "../io.ts";
@@ -68,7 +69,7 @@ export function printLine(io: Io, value: object): void {
 export function formatTable(headers: string[], rows: string[][], alignRight: readonly string[] = []): string {
   // Errors from other programs may span several lines.
   const lines = [headers, ...rows.map((cells) => headers.map((_, i) => cells[i]?.replaceAll("\n", " ") || "-"))];
-  const widths = lines.map((cells) => cells.map((cell) => stringWidth(cell)));
+  const widths = lines.map((cells) => cells.map(measureWidth));
   const widest = headers.map((_, column) => widths.reduce((max, line) => Math.max(max, line[column]!), 0));
   const padded = (cell: string, row: number, column: number): string => {
     const padding = " ".repeat(widest[column]! - widths[row]![column]!);
@@ -83,6 +84,12 @@ export function formatTable(headers: string[], rows: string[][], alignRight: rea
           .trimEnd()}\n`,
     )
     .join("");
+}
+
+/** In terminal columns. The binary loads `string-width` on its first call, which takes longer than most commands. */
+function measureWidth(cell: string): number {
+  const text = stripVTControlCharacters(cell);
+  return /^[ -~]*$/.test(text) ? text.length : stringWidth(cell);
 }
 
 /** Formats aligned `key: value` lines, skipping empty values. */
