@@ -1,4 +1,6 @@
 /** Asks several nodes for what each knows only about itself, and waits for the nodes to act on a change. */
+import { setImmediate } from "node:timers/promises";
+import { SerialQueue } from "../base/async/concurrency.ts";
 import { asRoostError } from "../base/errors.ts";
 import type { RpcClient } from "../base/rpc/client.ts";
 import { isResponsive, type Node } from "../model/node/node.ts";
@@ -10,6 +12,12 @@ const NODE_TIMEOUT_MS = 3_000;
 
 export function listClusterNodes(view: View): Node[] {
   return listNodes(view.nodes.values(), { state: "member", where: ({ state }) => state !== "joining" });
+}
+
+/** Calls all nodes concurrently, but begins one call in each turn of the event loop. Opening all connections at once would stall the API. */
+export function fanOut<T>(nodes: readonly Node[], call: (node: Node) => Promise<T>): Promise<T[]> {
+  const turns = new SerialQueue();
+  return Promise.all(nodes.map((node) => turns.run(() => setImmediate()).then(() => call(node))));
 }
 
 interface NodeResponse<T> {
@@ -25,21 +33,19 @@ export async function queryNodes<T>(
   nodes: readonly Node[],
   ask: (client: RpcClient | null) => Promise<T>,
 ): Promise<NodeResponse<T>[]> {
-  return await Promise.all(
-    nodes.map(async (node): Promise<NodeResponse<T>> => {
-      if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
-      // Waiting for it would only delay the response.
-      if (!isResponsive(node)) return { node, answer: null, why: `the node is ${node.state}` };
-      const client = context.hooks.nodeClient(node.id, node.apiAddress);
-      try {
-        return { node, answer: await ask(client), why: "" };
-      } catch (thrown) {
-        return { node, answer: null, why: asRoostError(thrown).message };
-      } finally {
-        client.close();
-      }
-    }),
-  );
+  return await fanOut(nodes, async (node): Promise<NodeResponse<T>> => {
+    if (node.id === context.nodeId) return { node, answer: await ask(null), why: "" };
+    // Waiting for it would only delay the response.
+    if (!isResponsive(node)) return { node, answer: null, why: `the node is ${node.state}` };
+    const client = context.hooks.nodeClient(node.id, node.apiAddress);
+    try {
+      return { node, answer: await ask(client), why: "" };
+    } catch (thrown) {
+      return { node, answer: null, why: asRoostError(thrown).message };
+    } finally {
+      client.close();
+    }
+  });
 }
 
 export function callLimits(context: CallContext): { timeoutMs: number; signal: AbortSignal } {

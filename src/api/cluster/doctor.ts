@@ -1,9 +1,7 @@
 /** `roost doctor`: inspects every node and compares the result with the replicated state. */
-import { setImmediate } from "node:timers/promises";
 import { asRoostError } from "../../base/errors.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatList } from "../../base/text/words.ts";
-import { SerialQueue } from "../../base/async/concurrency.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import { certificateFindings } from "../../cluster/certificates/renewal.ts";
 import { secretsFindings } from "../../controllers/cluster/secrets.ts";
@@ -25,6 +23,7 @@ import type { InspectNodeResponse__Output } from "../../gen/roost/v1/node.ts";
 import { auditOutcome } from "../auth/audit-notes.ts";
 import { type CallContext, propose, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
+import { fanOut } from "../query-nodes.ts";
 import { replicaFindings } from "../../model/health/replicas.ts";
 import { listResourceFindings } from "../resource-health.ts";
 import { storageFindings } from "../../model/health/ceph.ts";
@@ -183,18 +182,13 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   const unasked: ClusterInspection["unasked"] = [];
   const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
   const clocks: NodeClock[] = [];
-  const pacer = new SerialQueue();
-  await Promise.all(
-    nodes.map(async (node) => {
-      // Opening a node's TLS connections takes milliseconds of CPU time, so opening them all at once would stall the API.
-      await pacer.run(() => setImmediate());
-      const [clock, found] = await Promise.allSettled([readNodeClock(context, node), inspect(context, node)]);
-      if (clock.status === "fulfilled") clocks.push(clock.value);
-      if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
-      const noClock = clock.status === "rejected" ? [{ what: "the clock", problem: asRoostError(clock.reason).message }] : [];
-      inspections.push({ ...found.value, unchecked: [...(found.value.unchecked ?? []), ...noClock] });
-    }),
-  );
+  await fanOut(nodes, async (node) => {
+    const [clock, found] = await Promise.allSettled([readNodeClock(context, node), inspect(context, node)]);
+    if (clock.status === "fulfilled") clocks.push(clock.value);
+    if (found.status === "rejected") return void unasked.push({ node: node.name, why: asRoostError(found.reason).message });
+    const noClock = clock.status === "rejected" ? [{ what: "the clock", problem: asRoostError(clock.reason).message }] : [];
+    inspections.push({ ...found.value, unchecked: [...(found.value.unchecked ?? []), ...noClock] });
+  });
   const order = (nodeId: string): number => view.nodes.get(nodeId)?.peerId ?? 0;
   clocks.sort((a, b) => (a.node < b.node ? -1 : 1));
   inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));

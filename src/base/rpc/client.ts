@@ -1,8 +1,10 @@
 /** The gRPC client: fails over between endpoints, sets a deadline on every call, and converts errors back into RoostErrors. */
-import { checkServerIdentity, type PeerCertificate } from "node:tls";
+import { isIP } from "node:net";
+import { checkServerIdentity, createSecureContext, type PeerCertificate, type SecureContext } from "node:tls";
 import grpc from "@grpc/grpc-js";
 import { asRoostError, canTryOtherNode, denied, RoostError, unavailable } from "../errors.ts";
 import { markHandled } from "../failures.ts";
+import { splitHostPort } from "../host-port.ts";
 import { fromServiceError } from "./error-details.ts";
 import { ACCEPT_LOSS_HEADER, MAX_REQUEST_BYTES, MAX_RESPONSE_BYTES } from "./grpc-call.ts";
 import { KEEPALIVE, SERVER_NAME, serviceDefinition, VOTER_NAME } from "./rpc.ts";
@@ -79,24 +81,31 @@ function openChannel(endpoint: string, options: ClientOptions, refused: (why: st
     "grpc.initial_reconnect_backoff_ms": 200,
     "grpc.max_reconnect_backoff_ms": 2_000,
     "grpc.use_local_subchannel_pool": 1,
+    "grpc.enable_channelz": 0,
   };
   if (isSocketPath(endpoint)) return new grpc.Client(`unix:${endpoint}`, grpc.credentials.createInsecure(), channelOptions);
   if (options.tls === undefined) throw denied("ca-required", `connecting to ${endpoint} requires the cluster's CA certificate`);
-  const { ca, cert, key } = options.tls;
-  const credentials = grpc.credentials.createSsl(
-    Buffer.from(ca),
-    key === undefined ? null : Buffer.from(key),
-    cert === undefined ? null : Buffer.from(cert),
-    {
-      checkServerIdentity: (name, certificate) => {
-        const error = checkServerIdentity(name, certificate) ?? checkServerNode(options.nodes, certificate);
-        if (error !== undefined) refused(error.message);
-        return error;
-      },
+  const credentials = grpc.credentials.createFromSecureContext(getSecureContext(options.tls), {
+    checkServerIdentity: (name, certificate) => {
+      const error = checkServerIdentity(name, certificate) ?? checkServerNode(options.nodes, certificate);
+      if (error !== undefined) refused(error.message);
+      return error;
     },
-  );
+  });
   const { serverName = options.token === undefined ? SERVER_NAME : VOTER_NAME } = options;
-  return new grpc.Client(endpoint, credentials, { ...channelOptions, "grpc.ssl_target_name_override": serverName });
+  // Without a scheme, grpc-js gives each channel a DNS resolver, whose native memory only a full garbage collection frees.
+  const ipVersion = isIP(splitHostPort(endpoint).host);
+  const target = ipVersion === 0 ? endpoint : `ipv${ipVersion}:${endpoint}`;
+  return new grpc.Client(target, credentials, { ...channelOptions, "grpc.ssl_target_name_override": serverName });
+}
+
+let latest: { identity: string; context: SecureContext } | undefined;
+
+/** A context costs milliseconds, and memory that only a full garbage collection frees. An agent calls all nodes with the same one. */
+function getSecureContext({ ca, cert, key }: NonNullable<ClientOptions["tls"]>): SecureContext {
+  const identity = [ca, cert, key].join();
+  if (latest?.identity !== identity) latest = { identity, context: createSecureContext({ ca, cert, key }) };
+  return latest.context;
 }
 
 function checkServerNode(nodes: readonly string[] | undefined, { subject }: PeerCertificate): Error | undefined {

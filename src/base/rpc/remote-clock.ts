@@ -1,6 +1,10 @@
 /** Reads the wall clock of a node, even if certificates are refused because of that clock. */
 import { connect } from "node:http2";
+import { createSecureContext } from "node:tls";
 import { invalid, unavailable } from "../errors.ts";
+
+/** Shared, because creating one for each node would cost more than connecting. It needs no CAs. */
+const secureContext = createSecureContext({ ca: [] });
 
 /**
  * Returns the time in ms since 1970, accurate to half a second, from the Date header of any HTTP response. The node's certificate is not verified,
@@ -8,7 +12,7 @@ import { invalid, unavailable } from "../errors.ts";
  */
 export function readRemoteClock(address: string, limits: { timeoutMs: number; signal: AbortSignal }): Promise<number> {
   return new Promise((resolve, reject) => {
-    const session = connect(`https://${address}`, { rejectUnauthorized: false });
+    const session = connect(`https://${address}`, { secureContext, rejectUnauthorized: false });
     const over = AbortSignal.any([limits.signal, AbortSignal.timeout(limits.timeoutMs)]);
     const fail = (reason: string): void => {
       reject(unavailable("unreachable", `${address}: ${reason}`));

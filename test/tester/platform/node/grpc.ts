@@ -32,7 +32,7 @@ class Client {
   readonly #certificate: ClientCertificate | null;
 
   constructor(target: string, { cert }: { cert?: string }) {
-    this.#address = target.replace(/^unix:/, "");
+    this.#address = target.replace(/^(?:unix|ipv[46]):/, "");
     this.#certificate = parseCertificate(cert);
   }
 
@@ -136,5 +136,5 @@ class Client {
 export default {
   ...real,
   Client,
-  credentials: { createInsecure: () => ({}), createSsl: (_ca: Buffer, _key: Buffer, cert: Buffer | null) => ({ cert: cert?.toString() }) },
+  credentials: { createInsecure: () => ({}), createFromSecureContext: (context: object) => context },
 };
