@@ -21,6 +21,9 @@ import { StateDb } from "../cluster/persistence/state-db.ts";
 import { nextGeneration } from "../model/cluster/cluster.ts";
 import { splitListen } from "../base/host-port.ts";
 import { VOTER_NAME } from "../base/rpc/rpc.ts";
+import type { RowChange, State } from "../state/state.ts";
+
+const ROWS_PER_SLICE = 1_000;
 
 interface RestoreOptions {
   file: string;
@@ -95,8 +98,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
   try {
     const db = await StateDb.open(statePath);
     try {
-      db.write([...state.rows()], rebuilt.position);
-      await db.sync(rebuilt.position);
+      await db.replace(rebuilt.position, sliceRows(state), () => {});
     } finally {
       await db.close();
     }
@@ -128,4 +130,10 @@ async function requireEmptyDataDir(dataDir: string): Promise<void> {
     const hint = "move the directory elsewhere, or choose an empty one with `--data`";
     throw precondition("node-exists", `${dataDir} already contains a node`, hint);
   }
+}
+
+/** LevelDB would keep a single batch in its journal, and the agent would have to replay all of it in memory. */
+function* sliceRows(state: State): Generator<RowChange[]> {
+  const rows = [...state.rows()];
+  for (let at = 0; at < rows.length; at += ROWS_PER_SLICE) yield rows.slice(at, at + ROWS_PER_SLICE);
 }

@@ -163,7 +163,11 @@ export class StateDb {
    * Replaces everything with a checkpoint, slice by slice. The old state stays as it is, and may be written to, until `take` is called. At
    * that moment the caller must change to the new state. Resolves when the new one survives a power cut.
    */
-  async replace(position: Position, slices: AsyncIterable<readonly RowChange[]>, take: () => void): Promise<void> {
+  async replace(
+    position: Position,
+    slices: AsyncIterable<readonly RowChange[]> | Iterable<readonly RowChange[]>,
+    take: () => void,
+  ): Promise<void> {
     await this.#clearing;
     const before = this.#rows.half;
     const rows = new HalfRows(otherHalf(before));
