@@ -2,12 +2,14 @@
  * An undo log of the scheduler's inputs: the old values of whatever each command changed. Walking back from the current state reconstructs the
  * state that a plan was based on (docs/design/placement.md). Old values are smaller than new ones: a new VM needs only its id.
  */
+import { assert } from "../base/errors.ts";
 import type { Certificate } from "../model/placement/plan-record.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import { isDeepEqual } from "../model/vm/validate.ts";
 import type { HistoryRow, Undo } from "./history-rows.ts";
 import { type RowChange, State } from "./state.ts";
-import { type SchedulerReads, TABLES, type TableName } from "./tables.ts";
+import { Table } from "./table.ts";
+import { type SchedulerReads, TABLE_NAMES, TABLES, type TableName } from "./tables.ts";
 
 /** Objects whose fields are stored separately, because single ones change often. */
 const NESTED_FIELDS: ReadonlySet<string> = new Set(["nodes.info"]);
@@ -99,10 +101,17 @@ export class HistoryCursor {
   /** Returns the state at the index, or null if the history does not reach it. Indexes must not increase between calls. */
   at(index: number): State | null {
     if (this.#rows.length === 0 ? index < this.state.index : index < this.#rows[0]!.index - 1) return null;
+    // Only the earliest version of each row is written, because updating the indexes is most of the cost.
+    const earliest = new Map<string, RowChange>();
     for (let row = this.#rows.at(-1); row !== undefined && row.index > index; row = this.#rows.at(-1)) {
       this.#rows.pop();
-      for (const undo of row.undo.toReversed()) this.state.write(applyUndo(this.state, undo));
+      for (const undo of row.undo.toReversed()) {
+        const name = `${undo.table}/${undo.key}`;
+        const later = earliest.get(name);
+        earliest.set(name, applyUndo(later === undefined ? this.state.table(undo.table).get(undo.key) : later.row, undo));
+      }
     }
+    for (const change of earliest.values()) this.state.write(change);
     this.state.index = index;
     return this.state;
   }
@@ -114,7 +123,13 @@ export class HistoryCursor {
  */
 export function cloneSchedulerState(present: State, more: readonly TableName[] = []): State {
   const state = new State();
-  for (const change of present.rows()) if (INPUTS[change.table].any || more.includes(change.table)) state.write(change);
+  for (const name of TABLE_NAMES) {
+    if (!INPUTS[name].any && !more.includes(name)) continue;
+    const rows = state.table(name);
+    assert(rows instanceof Table, `table ${name} cannot be copied`);
+    rows.copyFrom(present.table(name) as typeof rows);
+  }
+  state.cluster = state.table("cluster").get("self") ?? null;
   state.index = present.index;
   state.term = present.term;
   return state;
@@ -160,11 +175,10 @@ function collectUndo(
   }
 }
 
-function applyUndo(state: State, undo: Undo): RowChange {
+function applyUndo(present: unknown, undo: Undo): RowChange {
   const { table, key, fields, absent } = undo;
   if (fields === null) return { table, key, row: null } as RowChange;
   if (WHOLE_ROW in fields) return { table, key, row: fields[WHOLE_ROW] } as unknown as RowChange;
-  const present: unknown = state.table(table).get(key);
   const row: Record<string, unknown> = { ...INPUTS[table].unread, ...(isRecord(present) ? present : {}) };
   const at = (name: string): [Record<string, unknown>, string] => {
     const [outer, inner] = name.split(".");

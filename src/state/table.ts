@@ -55,6 +55,14 @@ export class Table<Row, IndexName extends string = never> extends Map<string, Ro
     else this.set(key, row);
   }
 
+  /** Fills this empty table as writing each row would, without computing anything again. A subclass copies what it adds. */
+  copyFrom(source: this): void {
+    for (const key of source.orderedKeys()) this.set(key, source.get(key)!);
+    for (const [name, key] of source.idByName) this.idByName.set(name, key);
+    for (const name in this.indexes) for (const [value, keys] of source.indexes[name]) this.indexes[name].set(value, new Set(keys));
+    this.used.copyFrom(source.used);
+  }
+
   /** The rows with this value in the index, in order of their keys. */
   find(index: IndexName, value: string): Row[] {
     return [...(this.indexes[index].get(value) ?? [])].toSorted().map((key) => this.get(key)!);

@@ -4,8 +4,10 @@ import { seededRandom } from "../../src/base/random.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { decodeEnvelope } from "../../src/state/codec.ts";
 import { apply } from "../../src/state/apply.ts";
-import { oldestHistoryIndex, HistoryCursor } from "../../src/state/history.ts";
+import { cloneSchedulerState, oldestHistoryIndex, HistoryCursor } from "../../src/state/history.ts";
 import { State } from "../../src/state/state.ts";
+import { Table } from "../../src/state/table.ts";
+import { TABLE_NAMES, TABLES } from "../../src/state/tables.ts";
 import { EMPTY_MEMBERSHIP } from "../../src/model/cluster/membership.ts";
 import { CommandLog, decodeCheckpoint, definition, encodeCheckpoint, INFO, pool } from "./log.ts";
 import { createToken, deleteResource } from "../support/cluster/commands.ts";
@@ -172,5 +174,31 @@ t.test("tasks add no history, because the scheduler does not read them", (t) => 
   const tables = new Set([...log.state.history.values()].flatMap(({ undo }) => undo.map(({ table }) => table)));
   t.notOk(tables.has("tasks"), [...tables].join());
   t.ok(tables.has("vms"));
+  t.end();
+});
+
+const COPIED_TABLES = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
+
+t.test("a copy of the state has the same indexes and sums, and shares none of them", (t) => {
+  const log = CommandLog.withNodes(2);
+  log.running("a", "n1");
+  log.create("b");
+  const summarize = ({ vmIdByName, claimsByNode, usage, tasksByObject, vdcUsage, vms }: State): unknown =>
+    structuredClone([vmIdByName, claimsByNode, usage, tasksByObject, vdcUsage("default"), vms.definitionsBytes]);
+  const before = summarize(log.state);
+  const copy = cloneSchedulerState(log.state, COPIED_TABLES);
+  t.strictSame(summarize(copy), before);
+  for (const key of copy.vms.keys()) copy.write({ table: "vms", key, row: null });
+  t.strictSame(summarize(log.state), before);
+  t.end();
+});
+
+t.test("a table that adds to its writes also adds to its copies", (t) => {
+  for (const name of COPIED_TABLES) {
+    const rows = new State().table(name);
+    t.ok(rows instanceof Table, name);
+    const own = Object.getOwnPropertyNames(Object.getPrototypeOf(rows));
+    t.equal(own.includes("copyFrom"), own.includes("write"), name);
+  }
   t.end();
 });

@@ -1,5 +1,5 @@
 /** A view with placements that are not applied yet. They can be put in and taken out again. Pure. */
-import { computeUsage, replaceVm, type Usage } from "../../model/placement/capacity.ts";
+import { computeUsage, copyUsage, replaceVm, type Usage } from "../../model/placement/capacity.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { PlannedPlacement } from "../../scheduler/types.ts";
@@ -18,8 +18,7 @@ export class PlacementOverlay {
     this.#before = view;
     this.#vms = new Map(view.vms);
     this.#claims = new Map(view.claimsByNode);
-    const sums = view.usage ?? computeUsage(view);
-    this.#usage = { totalCpus: sums.totalCpus, nodes: new Map([...sums.nodes].map(([id, row]) => [id, { ...row }])) };
+    this.#usage = copyUsage(view.usage ?? computeUsage(view));
     this.view = { ...view, vms: this.#vms, claimsByNode: this.#claims, usage: this.#usage };
     this.place(promised);
     this.added.clear();

@@ -140,6 +140,10 @@ export class UsageByVdc {
     return this.#byVdc.get(vdc) ?? ZERO_USAGE;
   }
 
+  copyFrom(source: UsageByVdc): void {
+    for (const [vdc, usage] of source.#byVdc) this.#byVdc.set(vdc, usage);
+  }
+
   /** Sorted by name. */
   all(): [vdc: string, usage: VdcUsage][] {
     return [...this.#byVdc].toSorted(([a], [b]) => (a < b ? -1 : 1));

@@ -59,6 +59,10 @@ export function emptyUsage(): Usage {
   return { nodes: new Map(), totalCpus: 0 };
 }
 
+export function copyUsage({ nodes, totalCpus }: Usage): Usage {
+  return { nodes: new Map([...nodes].map(([id, row]) => [id, { ...row }])), totalCpus };
+}
+
 /** Adds up a whole view. O(VMs). */
 export function computeUsage(view: Pick<View, "vms">): Usage {
   const usage = emptyUsage();

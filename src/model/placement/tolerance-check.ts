@@ -3,7 +3,7 @@
  * uses only the check that is run when a placement is applied (`checkPlacement`). O(failures × displaced VMs).
  */
 import { formatCount } from "../../base/text/words.ts";
-import { computeUsage, findCpuStep, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
+import { computeUsage, copyUsage, findCpuStep, getNodeLimits, nodeUsage, replaceVm, type Usage } from "./capacity.ts";
 import type { Node } from "../node/node.ts";
 import { getAwaitedHome } from "../cluster/shutdown.ts";
 import { isPinned } from "./cpu-pinning.ts";
@@ -85,8 +85,7 @@ function validatePlacements(view: View, { lost, moves }: Evidence & { kind: "pla
 function simulateFailure(view: View, lost: readonly string[]): { view: View; usage: Usage; put(vm: Vm, node: Node): void } {
   const vms = new Map(view.vms);
   const claimsByNode = new Map([...view.claimsByNode].map(([id, ids]) => [id, new Set(ids)]));
-  const sums = view.usage ?? computeUsage(view);
-  const usage: Usage = { totalCpus: sums.totalCpus, nodes: new Map([...sums.nodes].map(([id, row]) => [id, { ...row }])) };
+  const usage = copyUsage(view.usage ?? computeUsage(view));
   for (const vm of listAffectedVms(view, lost)) {
     if (vm.claim !== null) claimsByNode.get(vm.claim.nodeId)?.delete(vm.id);
     const waiting: Vm = { ...vm, claim: null, state: "recovering", desired: { ...vm.desired, nodeId: null } };

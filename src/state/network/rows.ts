@@ -23,6 +23,11 @@ export class LeaseRows extends Table<Lease, "byMac"> {
     super.write(key, row);
   }
 
+  override copyFrom(source: this): void {
+    super.copyFrom(source);
+    for (const [networkId, ip] of source.#lowest) this.#lowest.set(networkId, ip);
+  }
+
   /** The lease of that MAC address in the network. */
   findByMac(networkId: string, mac: string): Lease | undefined {
     return this.find("byMac", `${networkId}/${mac}`)[0];

@@ -15,6 +15,10 @@ export class TaskRows extends Table<Task, "byNode"> {
     this.index.replace(this, this.get(key) ?? null, row);
     super.write(key, row);
   }
+
+  override copyFrom(source: this): void {
+    for (const key of source.orderedKeys()) this.write(key, source.get(key)!);
+  }
 }
 
 export class TaskIndex {

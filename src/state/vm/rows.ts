@@ -1,6 +1,6 @@
 /** The tables whose rows hold VM definitions. */
 import { listClaims } from "../../model/ha/claim.ts";
-import { emptyUsage, replaceVm, type Usage } from "../../model/placement/capacity.ts";
+import { copyUsage, emptyUsage, replaceVm, type Usage } from "../../model/placement/capacity.ts";
 import type { TrashedVm } from "../../model/vm/trash.ts";
 import { definitionBytes } from "../../model/vm/validate.ts";
 import { isSameSpec, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -38,6 +38,12 @@ export class VmRows extends Table<Vm, "byNode" | Reference> {
     replaceVm(this.usage, before, row);
     super.write(key, row);
   }
+
+  override copyFrom(source: this): void {
+    super.copyFrom(source);
+    this.definitionsBytes = source.definitionsBytes;
+    Object.assign(this.usage, copyUsage(source.usage));
+  }
 }
 
 function vmBytes(vm: Vm | null): number {
@@ -58,5 +64,10 @@ export class TrashRows extends Table<TrashedVm, Reference> {
   override write(key: string, row: TrashedVm | null): void {
     this.definitionsBytes += definitionBytes(row?.vm.definition) - definitionBytes(this.get(key)?.vm.definition);
     super.write(key, row);
+  }
+
+  override copyFrom(source: this): void {
+    super.copyFrom(source);
+    this.definitionsBytes = source.definitionsBytes;
   }
 }
