@@ -35,7 +35,8 @@ export class Transaction {
   readonly events: Event[] = [];
   /** The certificate of the applied plan. It is stored in the history, together with the changes. */
   certificate: Certificate | null = null;
-  readonly #writes = new Map<string, RowChange>();
+  /** The latest write of each row, by table and key. */
+  readonly #writes = new Map<TableName, Map<string, RowChange>>();
   /** Every write in order, for savepoints and for `takeWrites`. */
   readonly #journal: JournalEntry[] = [];
   #takenCount = 0;
@@ -58,7 +59,7 @@ export class Transaction {
   }
 
   get<T extends TableName>(table: T, key: string): Rows[T] | undefined {
-    const written = this.#writes.get(`${table}/${key}`);
+    const written = this.#writes.get(table)?.get(key);
     if (written !== undefined) return (written.row as Rows[T] | null) ?? undefined;
     return this.state.table(table).get(key);
   }
@@ -93,7 +94,7 @@ export class Transaction {
       if (row !== undefined && matches(row)) found.set(key, row);
     };
     for (const key of storedKeys) consider(key);
-    for (const change of this.#writes.values()) if (change.table === table) consider(change.key);
+    for (const key of this.#writes.get(table)?.keys() ?? []) consider(key);
     return [...found].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, row]) => row);
   }
 
@@ -108,8 +109,9 @@ export class Transaction {
       this.#createdTasks.set(queue, [...(this.#createdTasks.get(queue) ?? []), key]);
     }
     const change = { table, key, row } as RowChange;
-    this.#journal.push({ change, replaced: this.#writes.get(`${table}/${key}`) });
-    this.#writes.set(`${table}/${key}`, change);
+    const writes = this.#writes.get(table) ?? new Map<string, RowChange>();
+    this.#journal.push({ change, replaced: writes.get(key) });
+    this.#writes.set(table, writes.set(key, change));
   }
 
   /** Returns a function that undoes all writes and events from now on. */
@@ -119,8 +121,8 @@ export class Transaction {
       this.events.length = eventCount;
       for (const { change, replaced } of this.#journal.splice(writeCount).toReversed()) {
         const { table, key, row } = change;
-        if (replaced === undefined) this.#writes.delete(`${table}/${key}`);
-        else this.#writes.set(`${table}/${key}`, replaced);
+        if (replaced === undefined) this.#writes.get(table)!.delete(key);
+        else this.#writes.get(table)!.set(key, replaced);
         if (table === "tasks" && row !== null && this.get("tasks", key) === undefined) this.#createdTasks.get(queueKey(row))?.pop();
       }
     };
@@ -156,11 +158,13 @@ export class Transaction {
 
   /** Rows that this command has written so far. */
   writtenRows<T extends TableName>(table: T): Rows[T][] {
-    return [...this.#writes.values()].flatMap((change) => (change.table === table && change.row !== null ? [change.row as Rows[T]] : []));
+    return [...(this.#writes.get(table)?.values() ?? [])].map(({ row }) => row as Rows[T] | null).filter((row) => row !== null);
   }
 
+  /** The latest write of each row, in order of their first writes. */
   changes(): RowChange[] {
-    return [...this.#writes.values()];
+    const firstWrites = this.#journal.filter(({ replaced }) => replaced === undefined);
+    return firstWrites.map(({ change: { table, key } }) => this.#writes.get(table)!.get(key)!);
   }
 
   cluster(): Cluster | undefined {
