@@ -141,11 +141,10 @@ export function paginate<T>(
   if (request.pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
   const size = request.pageSize === 0 ? MAX_PAGE_SIZE : Math.min(request.pageSize, MAX_PAGE_SIZE);
   const after = parsePageToken(request.pageToken);
-  const sorted = rows.toSorted((a, b) => numberOf(a) - numberOf(b));
-  const begin = sorted.findIndex((row) => numberOf(row) > after);
-  const shown = begin === -1 ? [] : sorted.slice(begin, begin + size);
+  const left = rows.filter((row) => numberOf(row) > after).sort((a, b) => numberOf(a) - numberOf(b));
+  const shown = left.slice(0, size);
   const last = shown.at(-1);
-  const more = begin !== -1 && begin + size < sorted.length && last !== undefined;
+  const more = left.length > size && last !== undefined;
   return { rows: shown, nextPageToken: more ? Buffer.from(`1:${numberOf(last)}`).toString("base64url") : "" };
 }
 
@@ -157,12 +156,15 @@ export function paginateByKey<T>(
 ): { rows: T[]; nextPageToken: string } {
   if (pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
   const after = Buffer.from(pageToken, "base64url").toString("utf8");
-  const left = rows.filter((row) => textOf(row) > after).toSorted((a, b) => (textOf(a) < textOf(b) ? -1 : 1));
+  const left = rows
+    .map((row) => ({ row, text: textOf(row) }))
+    .filter(({ text }) => text > after)
+    .sort((a, b) => (a.text < b.text ? -1 : 1));
   const shown = left.slice(0, Math.min(pageSize === 0 ? MAX_PAGE_SIZE : pageSize, MAX_PAGE_SIZE));
   const last = shown.at(-1);
   return {
-    rows: shown,
-    nextPageToken: last === undefined || shown.length === left.length ? "" : Buffer.from(textOf(last)).toString("base64url"),
+    rows: shown.map(({ row }) => row),
+    nextPageToken: last === undefined || shown.length === left.length ? "" : Buffer.from(last.text).toString("base64url"),
   };
 }
 

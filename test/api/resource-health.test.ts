@@ -8,7 +8,6 @@ import { doctorService } from "../../src/api/cluster/doctor.ts";
 import { statusService } from "../../src/api/cluster/status.ts";
 import { getStorage } from "../../src/api/ceph/status.ts";
 import type { NodeInfo } from "../../src/model/node/node.ts";
-import { computeUsage } from "../../src/model/placement/capacity.ts";
 import { listResources } from "../../src/model/resource.ts";
 import { RESOURCE_KINDS } from "../../src/model/resources.ts";
 import type { RowChange, State } from "../../src/state/state.ts";
@@ -147,7 +146,7 @@ t.test("no message shows what an unreachable node last measured", async (t) => {
   });
   const render = (): string =>
     JSON.stringify([
-      toNode(state, state.nodes.get("n1")!, computeUsage(state), null, true),
+      toNode(state, state.nodes.get("n1")!, null, true),
       RESOURCE_KINDS.map((kind) => listResources(kind, state).map((row) => kind.toMessage(row, state))),
     ]);
   t.match(render(), /77777.*"active"/);

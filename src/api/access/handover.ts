@@ -2,7 +2,7 @@
  * Moves a browser's session to another node, because cookies are per host. The web UI fetches the links in advance, so they work after its node
  * has failed. A ticket yields the same session, not a new one, so its expiry, age and revocation carry over (docs/design/access.md).
  */
-import { createHmac } from "node:crypto";
+import { createHmac, createSecretKey, type KeyObject } from "node:crypto";
 import { denied, invalid, precondition } from "../../base/errors.ts";
 import { webOrigin } from "../../base/host-port.ts";
 import type { ServiceMethods } from "../../base/rpc/rpc.ts";
@@ -31,8 +31,8 @@ interface Ticket {
 const usedTicketsByUser = new Map<string, Map<string, number>>();
 
 /** A separate key, so that no other signed value passes as a ticket. */
-function ticketKey(context: CallContext, view: View): Buffer {
-  return createHmac("sha256", sessionKey(context.vault, view)).update("handover").digest();
+function ticketKey(context: CallContext, view: View): KeyObject {
+  return createSecretKey(createHmac("sha256", sessionKey(context.vault, view)).update("handover").digest());
 }
 
 /** Returns false if the ticket may have been used before. */
@@ -58,9 +58,10 @@ export const handoverMethods: Pick<ServiceMethods<"UserService", CallContext>, "
     // Other nodes are not trusted with sessions.
     const others = listNodes(view.nodes.values(), { state: "responsive", role: "voter", where: ({ id }) => id !== context.nodeId });
     const issuedAtMs = context.nowMs();
+    const key = ticketKey(context, view);
     const links = others.map(({ id: nodeId, name, apiAddress }) => {
       const ticket: Ticket = { id: context.newId(), sessionId, nodeId, issuedAtMs };
-      return { node: name, url: webOrigin(apiAddress), ticket: signValue(ticket, issuedAtMs + TICKET_TTL_MS, ticketKey(context, view)) };
+      return { node: name, url: webOrigin(apiAddress), ticket: signValue(ticket, issuedAtMs + TICKET_TTL_MS, key) };
     });
     return { links, expiresAtMs: issuedAtMs + TICKET_TTL_MS };
   },

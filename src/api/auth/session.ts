@@ -1,5 +1,5 @@
 /** Sessions are signed with a key that only voters hold, so a login writes nothing and every voter can verify it. */
-import { createHmac, hkdfSync, timingSafeEqual } from "node:crypto";
+import { createHmac, createSecretKey, hkdfSync, type KeyObject, timingSafeEqual } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
 import { HOUR_MS } from "../../base/units.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
@@ -36,18 +36,18 @@ export function isSessionToken(token: string): boolean {
 }
 
 /** Signs a value that the client holds between two calls. It is valid until `endsMs`. */
-export function signValue(value: object, endsMs: number, key: Buffer): string {
+export function signValue(value: object, endsMs: number, key: KeyObject): string {
   return appendSignature(`roost-signed.${Buffer.from(JSON.stringify(value)).toString("base64url")}.${endsMs}`, key);
 }
 
 /** Returns null unless a voter signed the text and it has not expired. */
-export function verifySigned(text: string, nowMs: number, key: Buffer): unknown {
+export function verifySigned(text: string, nowMs: number, key: KeyObject): unknown {
   const [, value, endsMs] = /^roost-signed\.([A-Za-z0-9_-]+)\.(\d{1,16})$/.exec(verifiedPayload(text, key)) ?? [];
   if (value === undefined || Number(endsMs) <= nowMs) return null;
   return JSON.parse(Buffer.from(value, "base64url").toString("utf8"));
 }
 
-export function encodeSession(session: Session, key: Buffer): string {
+export function encodeSession(session: Session, key: KeyObject): string {
   return appendSignature(`${PREFIX}.${identifySession(session)}`, key);
 }
 
@@ -63,7 +63,7 @@ function formatOwner(of: Session["of"]): string {
 }
 
 /** Returns null unless a voter of this cluster issued the token. Does not check whether the session is still valid. */
-export function decodeSession(token: string, key: Buffer): Session | null {
+export function decodeSession(token: string, key: KeyObject): Session | null {
   const payload = verifiedPayload(token, key);
   return isSessionToken(payload) ? parseSessionId(payload.slice(PREFIX.length + 1)) : null;
 }
@@ -82,30 +82,30 @@ function parseOwner(kind: string, who: string): Session["of"] {
   return kind === "link@" ? { userId: who, byLink: true } : { userId: who };
 }
 
-function appendSignature(payload: string, key: Buffer): string {
+function appendSignature(payload: string, key: KeyObject): string {
   return `${payload}.${computeSignature(payload, key).toString("base64url")}`;
 }
 
 /** Returns the payload, or an empty string if the signature does not match the key. */
-function verifiedPayload(text: string, key: Buffer): string {
+function verifiedPayload(text: string, key: KeyObject): string {
   const [, payload = "", signed = ""] = /^(.+)\.([A-Za-z0-9_-]{43})$/.exec(text) ?? [];
   return payload !== "" && timingSafeEqual(Buffer.from(signed, "base64url"), computeSignature(payload, key)) ? payload : "";
 }
 
-function computeSignature(payload: string, key: Buffer): Buffer {
+function computeSignature(payload: string, key: KeyObject): Buffer {
   return createHmac("sha256", key).update(payload).digest();
 }
 
-/** The most recent key, and the CA key that it was derived from. */
-let cachedKey: { caKey: string; key: Buffer } | null = null;
+/** The most recent key, and the CA key that it was derived from. Node signs several times as fast with a `KeyObject` as with bytes. */
+let cachedKey: { caKey: string; key: KeyObject } | null = null;
 
 /** Derived from the CA's private key, so CA rotation ends all sessions. Throws `precondition` on a non-voter, which lacks that key. */
-export function sessionKey(vault: Vault, view: View): Buffer {
+export function sessionKey(vault: Vault, view: View): KeyObject {
   const { cluster } = view;
   if (cluster === null) throw unavailable("state-not-loaded", "this node has not loaded the cluster state yet");
   if (cachedKey?.caKey !== cluster.caKey) {
     const { keyPem } = vault.ca(view, cluster);
-    cachedKey = { caKey: cluster.caKey, key: Buffer.from(hkdfSync("sha256", keyPem, "", "roost sessions", 32)) };
+    cachedKey = { caKey: cluster.caKey, key: createSecretKey(Buffer.from(hkdfSync("sha256", keyPem, "", "roost sessions", 32))) };
   }
   return cachedKey.key;
 }

@@ -7,7 +7,7 @@ import { diffDefinitions } from "../../model/vm/validate.ts";
 import { findStartTime } from "../../model/vm/lifecycle.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
 import { type DrainBlock, unmanagedUsage, type Node } from "../../model/node/node.ts";
-import { nodeUsage, type Usage } from "../../model/placement/capacity.ts";
+import { computeUsage, nodeUsage } from "../../model/placement/capacity.ts";
 import { findStaleLock } from "../../model/pool/mount.ts";
 import { listVmPolicies } from "../../model/placement/policy.ts";
 import type { Proof } from "../../model/ha/proof.ts";
@@ -177,12 +177,11 @@ export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
 }
 
 /**
- * @param usage totals for the view
  * @param leaderId as known to the serving node
  * @param whole include the long lists
  */
-export function toNode(view: View, node: Node, usage: Usage, leaderId: string | null, whole = false): NodeMessage {
-  const used = nodeUsage(usage, node.id);
+export function toNode(view: View, node: Node, leaderId: string | null, whole = false): NodeMessage {
+  const used = nodeUsage(view.usage ?? computeUsage(view), node.id);
   const info = getShownReport(node);
   const foreign = unmanagedUsage(info);
   return {

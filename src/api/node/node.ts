@@ -10,7 +10,6 @@ import type { ServiceMethods } from "../../base/rpc/rpc.ts";
 import { formatDuration } from "../../base/units.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
-import { computeUsage } from "../../model/placement/capacity.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Command } from "../../state/commands.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
@@ -45,7 +44,7 @@ async function changeNode(
   const node = findNode(view, name, purpose);
   await propose(context, command(node.id), requestId);
   const after = context.store.view();
-  return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
+  return { node: toNode(after, after.nodes.get(node.id) ?? node, context.store.leadership().leaderNodeId) };
 }
 
 /** Waits until Raft has removed the node. After the timeout, the response shows that removal is still in progress. */
@@ -78,15 +77,14 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
   async ListNodes(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const part = paginate([...view.nodes.values()], (node) => node.peerId, request);
-    const usage = computeUsage(view);
     const { leaderNodeId } = context.store.leadership();
-    return { nodes: part.rows.map((node) => toNode(view, node, usage, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
+    return { nodes: part.rows.map((node) => toNode(view, node, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
   },
 
   async GetNode(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const node = findNode(view, request.node);
-    const message = toNode(view, node, computeUsage(view), context.store.leadership().leaderNodeId, true);
+    const message = toNode(view, node, context.store.leadership().leaderNodeId, true);
     return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) }, read: info };
   },
 
@@ -106,7 +104,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
       const node = now.nodes.get(id);
       if (node === undefined) return;
       there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
-      const message = toNode(now, node, computeUsage(now), context.store.leadership().leaderNodeId, true);
+      const message = toNode(now, node, context.store.leadership().leaderNodeId, true);
       const fencing = now.fencing.get(id);
       const response = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
       const text = JSON.stringify(response);
@@ -205,7 +203,7 @@ export const nodeService: ServiceMethods<"NodeService", CallContext> = {
     );
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
-    const node = toNode(after, after.nodes.get(nodeId) ?? found, computeUsage(after), context.store.leadership().leaderNodeId);
+    const node = toNode(after, after.nodes.get(nodeId) ?? found, context.store.leadership().leaderNodeId);
     return { node, taskId };
   },
 

@@ -9,7 +9,6 @@ import { trustedCas } from "../../model/cluster/cluster.ts";
 import type { Addresses } from "../../cluster/joining/addresses.ts";
 import { identifyNode } from "../../base/rpc/server-certificates.ts";
 import { isResponsive } from "../../model/node/node.ts";
-import { computeUsage } from "../../model/placement/capacity.ts";
 import { actorName } from "../auth/authenticate.ts";
 import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import { toNode } from "../messages/convert.ts";
@@ -30,7 +29,7 @@ export const addressMethods: Pick<ServiceMethods<"NodeService", CallContext>, "S
     const view = store.view();
     const node = view.nodes.get(nodeId);
     if (node === undefined) throw unavailable("state-not-loaded", "this node has not loaded the cluster state yet");
-    return { node: toNode(view, node, computeUsage(view), store.leadership().leaderNodeId) };
+    return { node: toNode(view, node, store.leadership().leaderNodeId) };
   },
 
   async ReachNode({ addresses }, context) {

@@ -30,9 +30,20 @@ function defineService(service: string): grpc.ServiceDefinition {
   return Object.fromEntries(methods);
 }
 
+/** protobufjs keeps an object for each value until a message is finished. Those of a few rows are collected while they are young, which is cheap. */
+const ROWS_PER_PART = 50;
+
+/** Encodes a long list in parts. Concatenating encoded messages concatenates their lists. */
 function encode(typeName: string, message: object): Buffer {
   const type = messageType(typeName);
-  return type.encode(type.fromObject(message)).finish() as Buffer;
+  const encodePart = (part: object): Buffer => type.encode(type.fromObject(part)).finish() as Buffer;
+  const lists = message as Record<string, unknown[] | undefined>;
+  const name = type.fieldsArray.find((field) => field.repeated && (lists[field.name]?.length ?? 0) > ROWS_PER_PART)?.name;
+  if (name === undefined) return encodePart(message);
+  const rows = lists[name]!;
+  const parts = [encodePart({ ...message, [name]: [] })];
+  for (let at = 0; at < rows.length; at += ROWS_PER_PART) parts.push(encodePart({ [name]: rows.slice(at, at + ROWS_PER_PART) }));
+  return Buffer.concat(parts);
 }
 
 function decode(typeName: string, bytes: Buffer): object {

@@ -1,5 +1,5 @@
 /** Sanitizes untrusted text in API responses, such as names, paths and messages, before it reaches a terminal. */
-import { sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
+import { isPrintable, sanitize, sanitizeLines } from "../../base/text/sanitize.ts";
 import type { RpcClient } from "../../base/rpc/client.ts";
 import { type Format, isHumanFormat } from "../output/format.ts";
 
@@ -24,9 +24,20 @@ export function sanitizingClient(format: Format, client: RpcClient): RpcClient {
 }
 
 function sanitizeValue<T>(value: T, field = "", path = ""): T {
+  if (!hasUnsafeText(value)) return value;
   if (typeof value === "string" && VERBATIM_FIELDS.test(path)) return value.replaceAll(/[^\t\r\n]+/g, sanitize) as T;
   if (typeof value === "string") return (MULTILINE_FIELDS.has(field) ? sanitizeLines(value) : sanitize(value)) as T;
-  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return value;
   if (Array.isArray(value)) return value.map((one) => sanitizeValue(one)) as T;
-  return Object.fromEntries(Object.entries(value).map(([key, one]) => [sanitize(key), sanitizeValue(one, key, `${path}.${key}`)])) as T;
+  return Object.fromEntries(
+    Object.entries(value as object).map(([key, one]) => [sanitize(key), sanitizeValue(one, key, `${path}.${key}`)]),
+  ) as T;
+}
+
+/** Few responses have any, and looking is far cheaper than copying. */
+function hasUnsafeText(value: unknown): boolean {
+  if (typeof value === "string") return !isPrintable(value);
+  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return false;
+  if (Array.isArray(value)) return value.some(hasUnsafeText);
+  for (const key in value) if (!isPrintable(key) || hasUnsafeText(value[key as keyof object])) return true;
+  return false;
 }

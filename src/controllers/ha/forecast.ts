@@ -64,7 +64,7 @@ export function forecastFailure(
   const gone = new Set(lost);
   // A VM that is only migrating to a failed node keeps running on its source.
   const held = lost.flatMap((nodeId) => listClaimedVms(view, nodeId).filter((vm) => vm.claim?.nodeId === nodeId));
-  const quorum = keepsQuorum(listVoters(view), gone);
+  const quorum = createQuorumCheck(view)(gone);
   const findObstacle = failoverObstacles(view, about.whyNoExpiry)(lost);
   const stays = new Map(
     held.flatMap((vm) => {
@@ -105,13 +105,11 @@ export function forecastFailure(
   };
 }
 
-function listVoters(view: View): Node[] {
-  return [...view.nodes.values()].filter(({ role, state }) => role === "voter" && state !== "removed");
-}
-
-function keepsQuorum(voters: readonly Node[], gone: ReadonlySet<string>): boolean {
-  const left = voters.filter(({ id, state }) => !gone.has(id) && state !== "unreachable" && state !== "fenced");
-  return left.length > voters.length / 2;
+/** Returns whether the cluster keeps its quorum without some nodes. */
+function createQuorumCheck(view: View): (gone: ReadonlySet<string>) => boolean {
+  const voters = [...view.nodes.values()].filter(({ role, state }) => role === "voter" && state !== "removed");
+  const online = new Set(voters.filter(({ state }) => state !== "unreachable" && state !== "fenced").map(({ id }) => id));
+  return (gone) => online.size - [...gone].filter((id) => online.has(id)).length > voters.length / 2;
 }
 
 /** Why a VM would not fail over automatically, regardless of capacity. */
@@ -140,11 +138,11 @@ export function failoverObstacles(
   view: View,
   whyNoExpiry: (node: Node) => string | null,
 ): (lost: readonly string[]) => (vm: Vm) => Obstacle | null {
-  const voters = listVoters(view);
+  const keepsQuorum = createQuorumCheck(view);
   const images = new Map([...groupImageCopies(view).values()].map((copies) => [volumeReference(copies[0]!), copies]));
   return (lost) => {
     const gone = new Set(lost);
-    const quorum = keepsQuorum(voters, gone);
+    const quorum = keepsQuorum(gone);
     const assessStorage = assessStorageFailure(view, lost);
     const survives = ({ state, nodeId }: Volume): boolean => {
       const node = view.nodes.get(nodeId ?? "");

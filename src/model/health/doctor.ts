@@ -436,6 +436,7 @@ export interface OrphanedFile {
 export function findOrphanedFiles(view: View, inspections: readonly Inspection[]): OrphanedFile[] {
   // While QEMU holds a file that was deleted or renamed, advice to delete or restore a file could lose its data.
   if (inspections.some(({ detachedDisks = [], unchecked = [] }) => detachedDisks.length + unchecked.length > 0)) return [];
+  if (inspections.every(({ volumes }) => volumes.length === 0)) return [];
   const known = locateKnownFiles(view);
   const found = new Map<string, OrphanedFile>();
   for (const { nodeId, volumes } of inspections)

@@ -34,3 +34,11 @@ t.test("every method has the same path and codecs", (t) => {
   }
   t.end();
 });
+
+t.test("a long list survives being encoded in parts", (t) => {
+  const { responseSerialize, responseDeserialize } = serviceDefinition("roost.v1.VmService")["ListVms"]!;
+  const vms = Array.from({ length: 1_001 }, (_, number) => ({ number }));
+  const decoded = responseDeserialize(responseSerialize({ vms, nextPageToken: "next" })) as { vms: typeof vms; nextPageToken: string };
+  t.same([decoded.vms.map(({ number }) => ({ number })), decoded.nextPageToken], [vms, "next"]);
+  t.end();
+});
