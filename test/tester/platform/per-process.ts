@@ -1,4 +1,4 @@
-import { currentProcess, outsideProcesses } from "./kernel.ts";
+import { currentProcess, findProcess, outsideProcesses } from "./kernel.ts";
 
 /** Returns an object that stands for a separate one in each simulated process. The loader wraps the product's module-level state in it. */
 export function perProcess<T extends object>(create: () => T): T {
@@ -20,7 +20,8 @@ const modules = new Map<string, Promise<unknown>>();
 
 /** Loads a module while virtual time stands still, so that a run is the same whether or not an earlier one has loaded it. */
 export function importLazily(key: string, load: () => Promise<unknown>): Promise<unknown> {
-  const process = currentProcess();
+  const process = findProcess();
+  if (process === undefined) return load();
   if (!modules.has(key)) modules.set(key, outsideProcesses(load));
   return process.simulation.waitForReal(process, modules.get(key)!);
 }
