@@ -13,12 +13,18 @@ const secureContext = createSecureContext({ ca: [] });
 export function readRemoteClock(address: string, limits: { timeoutMs: number; signal: AbortSignal }): Promise<number> {
   return new Promise((resolve, reject) => {
     const session = connect(`https://${address}`, { secureContext, rejectUnauthorized: false });
-    const over = AbortSignal.any([limits.signal, AbortSignal.timeout(limits.timeoutMs)]);
     const fail = (reason: string): void => {
       reject(unavailable("unreachable", `${address}: ${reason}`));
       session.destroy();
     };
-    over.addEventListener("abort", () => fail("did not report its time"), { once: true });
+    const giveUp = (): void => fail("did not report its time");
+    const timer = setTimeout(giveUp, limits.timeoutMs);
+    limits.signal.addEventListener("abort", giveUp);
+    // Otherwise they would keep the session alive until only a full garbage collection frees its native memory.
+    session.on("close", () => {
+      clearTimeout(timer);
+      limits.signal.removeEventListener("abort", giveUp);
+    });
     session.on("error", (error: Error) => fail(error.message));
     const stream = session.request({ ":method": "POST", ":path": "/", "content-type": "application/grpc", te: "trailers" });
     stream.on("error", (error) => fail(error.message));
