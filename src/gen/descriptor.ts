@@ -5,8 +5,8 @@ import type { INamespace } from "protobufjs";
 /** Loader options that the types beside this file were generated for: give both to `fromJSON`. */
 export const loaderOptions: Options = { keepCase: false, longs: Number, enums: String, defaults: true, oneofs: true };
 
-// By way of unknown: protobufjs's type asks for comments it does not write and knows no map fields.
-const json: unknown = { "nested": {
+/** Every message and service of proto/, for `fromJSON` of @grpc/proto-loader. V8 parses JSON several times as fast as an object literal. */
+export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
  "roost": { "nested": {
   "internal": { "nested": {
    "v1": { "nested": {
@@ -932,7 +932,4 @@ const json: unknown = { "nested": {
    "Zone": {"fields":{"name":{"type":"string","id":1},"role":{"type":"string","id":2},"nodes":{"rule":"repeated","type":"string","id":3}}}
   } }
  } }
-} };
-
-/** Every message and service of proto/, for `fromJSON` of @grpc/proto-loader. */
-export const descriptor = json as INamespace;
+} }`) as INamespace;
