@@ -9,7 +9,6 @@ import type { Change } from "../../cluster/store.ts";
 import { formatDuration } from "../../base/units.ts";
 import { findClaim } from "../../model/ha/claim.ts";
 import type { View } from "../../model/view.ts";
-import { computeUsage } from "../../model/placement/capacity.ts";
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Command } from "../../state/commands.ts";
 import { rejectApiToken, requireStrongAuth } from "../auth/authorize.ts";
@@ -46,7 +45,7 @@ async function actOnNode(
   const node = findNode(view, name, purpose);
   await propose(context, toCommand(node, view), requestId);
   const after = context.store.view();
-  return { node: toNode(after, after.nodes.get(node.id) ?? node, computeUsage(after), context.store.leadership().leaderNodeId) };
+  return { node: toNode(after, after.nodes.get(node.id) ?? node, context.store.leadership().leaderNodeId) };
 }
 
 /** Waits until Raft has removed the node. After the timeout, the response shows that removal is still in progress. */
@@ -79,14 +78,13 @@ export const nodeService: ApiHandlers<"NodeService"> = {
   async ListNodes(request, context) {
     const { view, info } = await readState(context, request.consistency);
     const part = paginate([...view.nodes.values()], (node) => node.peerId, request);
-    const usage = computeUsage(view);
     const { leaderNodeId } = context.store.leadership();
-    return { nodes: part.rows.map((node) => toNode(view, node, usage, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
+    return { nodes: part.rows.map((node) => toNode(view, node, leaderNodeId)), nextPageToken: part.nextPageToken, read: info };
   },
 
   GetNode: serveRead((view, request, context) => {
     const node = findNode(view, request.node);
-    const message = toNode(view, node, computeUsage(view), context.store.leadership().leaderNodeId, true);
+    const message = toNode(view, node, context.store.leadership().leaderNodeId, true);
     return { node: { ...message, waitingFor: describeNodeWait(view, node, context.nowMs()) } };
   }),
 
@@ -106,7 +104,7 @@ export const nodeService: ApiHandlers<"NodeService"> = {
       const node = now.nodes.get(id);
       if (node === undefined) return;
       there = new Set([...now.vms.values()].filter((vm) => vm.claim?.nodeId === id).map((vm) => vm.id));
-      const message = toNode(now, node, computeUsage(now), context.store.leadership().leaderNodeId, true);
+      const message = toNode(now, node, context.store.leadership().leaderNodeId, true);
       const fencing = now.fencing.get(id);
       const response = { node: message, fencing: fencing === undefined ? null : toFencing(now, fencing) };
       const text = JSON.stringify(response);
@@ -178,7 +176,7 @@ export const nodeService: ApiHandlers<"NodeService"> = {
     const { taskIds } = await propose(context, { type: "node.remove", nodeId, dead: request.dead, proof }, request.requestId);
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
-    const node = toNode(after, after.nodes.get(nodeId) ?? found, computeUsage(after), context.store.leadership().leaderNodeId);
+    const node = toNode(after, after.nodes.get(nodeId) ?? found, context.store.leadership().leaderNodeId);
     return { node, taskId: taskIds?.[0] ?? "" };
   },
 

@@ -112,7 +112,7 @@ class Connection {
         for (let left = request.length; left > 0;) left -= (await this.#take(Math.min(left, 65_536))).length;
       // The protocol has no room for the reason. The source remembers it.
       const done: Promise<unknown> = settled(this.#answer(request).then(() => true))
-        .then((isAnswered) => isAnswered ?? this.#sendError(request, ERRNO.io))
+        .then((isAnswered) => (isAnswered ? undefined : this.#sendError(request, ERRNO.io)))
         .finally(() => running.delete(done));
       running.add(done);
       // A simple reply cannot be interleaved with another.

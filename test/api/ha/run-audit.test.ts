@@ -30,7 +30,7 @@ async function context(own: NodeRun[], ofN2: NodeRun[]): Promise<CallContext> {
   const cluster = await testCluster(3);
   const { nodeIds } = cluster;
   const base = cluster.as();
-  const client = (nodeId: string): Pick<RpcClient, "call" | "close"> => ({
+  const client = (nodeId: string): Pick<RpcClient, "call" | "close" | typeof Symbol.dispose> => ({
     call: (async (_service: string, _method: string, { clockOnly }: { clockOnly: boolean }) => {
       if (nodeId !== nodeIds[1]) throw unavailable("injected", "no way to it");
       const runs = ofN2.map((one) => ({ ...one, toMs: one.toMs ?? 0 }));
