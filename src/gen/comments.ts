@@ -586,7 +586,7 @@ export const comments: Readonly<Record<string, string>> = {
   "DeleteVmRequest.now": "Delete the disks immediately instead of moving them to the trash.",
   "DeleteVmRequest.revision": "The revision that the caller last saw. The call fails if the VM has changed since. 0 skips the check.",
   "DeleteVmRequest.vm": "Name, id, or a unique id prefix of at least 8 characters. Prefer the id, because the name may belong to another VM by now.",
-  "DeleteVolumeRequest.ifInTrash": "With --now, fail if the volume has been restored from the trash.",
+  "DeleteVolumeRequest.ifInTrash": "Like `now`, but only for a volume that is in the trash.",
   "DeleteVolumeRequest.now": "Delete it permanently, also if it is in the trash.",
   "DeleteVolumeResponse.taskId": "Empty if the volume is in the trash.",
   "DeleteVpnPeerRequest.dryRun": "Validate the request and return its response, but change nothing.",

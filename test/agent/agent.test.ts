@@ -270,7 +270,7 @@ t.test("an outdated keeper exits once the node has no VMs, so that the current v
   };
   const ended = new Promise<number>((resolve) => {
     keeper.shutdown = () => {
-      resolve(keeper.state.vms.size);
+      resolve(keeper.state.version: 3, vms.size);
       return shutdown();
     };
   });

@@ -58,6 +58,8 @@ export class DataModel {
   /** Volumes that have not been seen with their first content yet. A disk gets its image only when its VM first starts. */
   readonly #uncreated = new Set<string>();
   readonly #mayBeDeleted = new Set<string>();
+  /** Disks that a rollback or restore removes, and whose loss a user has accepted. */
+  readonly #droppedWithConsent = new Set<string>();
 
   constructor(view: View, fail: (violation: string) => void) {
     this.#view = view;
@@ -97,10 +99,12 @@ export class DataModel {
   readonly watch: Watcher = (envelope) => {
     const startCopy = this.#describeCopy(envelope.command);
     const requested = this.#listRequestedDeletions(envelope);
+    const dropped = this.#listDisksDroppedWithConsent(envelope);
     const replicated = this.#listAbandonedReplicas(envelope);
     for (const volume of this.#view.volumes.values()) if (this.#isDisposable(volume)) requested.push(volume.id);
     return (accepted) => {
       for (const target of replicated) this.#fail(`data loss: disk ${target} was given up without consent, although a replica has it`);
+      for (const id of dropped) this.#droppedWithConsent.add(id);
       this.#mayBeDeleted.clear();
       for (const id of requested) this.#mayBeDeleted.add(id);
       this.#followRows(envelope, accepted);
@@ -290,6 +294,15 @@ export class DataModel {
     return [];
   }
 
+  #listDisksDroppedWithConsent({ command, acceptedLosses = [] }: Envelope): string[] {
+    const listOthers = (vmId: string, kept: readonly { target: string }[]): string[] =>
+      [...this.#listDisks(vmId)].flatMap(([target, id]) => (kept.some((disk) => disk.target === target) ? [] : id));
+    if (acceptedLosses.length === 0) return [];
+    if (command.type === "restore.start" && command.into.kind === "vm") return listOthers(command.into.vmId, command.disks);
+    const snapshot = command.type === "snapshot.rollback" ? this.#view.snapshots.get(command.snapshotId) : undefined;
+    return snapshot?.kind === "vm" ? listOthers(snapshot.source.id, snapshot.disks) : [];
+  }
+
   /** Whoever replaces a lost disk has given up that disk. They have not given up a copy that they may not know of. */
   #listAbandonedReplicas({ command, acceptedLosses = [] }: Envelope): string[] {
     if (command.type !== "vm.replace-disks" || acceptedLosses.length > 0) return [];
@@ -310,7 +323,7 @@ export class DataModel {
     for (const id of this.#expected.keys()) {
       // TPM state has no row of its own, and goes with its VM.
       if (id.endsWith("-tpm") || (this.#view.volumes.get(id)?.state ?? "deleting") !== "deleting") continue;
-      if (this.hasData(id) && !this.#mayBeDeleted.has(id))
+      if (this.hasData(id) && !this.#mayBeDeleted.has(id) && !this.#droppedWithConsent.has(id))
         this.#fail(`data loss: ${command.type} deleted volume ${id}, which nobody had asked for`);
       this.#expected.delete(id);
     }

@@ -195,7 +195,6 @@ export function keeperStatus(state: KeeperState, nowMs: number, extra: { pid: nu
     pid: extra.pid,
     guardian: extra.guardian,
     ...(state.watchdogMs === 0 ? {} : { watchdogMs: state.watchdogMs }),
-    freezes: true,
     version: KEEPER_VERSION,
     nowMs,
     deadlineMs: deadlineMs(state),

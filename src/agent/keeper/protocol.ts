@@ -100,8 +100,6 @@ export interface RegisteredVm extends VmGeneration {
 
 /** A keeper outlives upgrades of its agent. Raise this when its behaviour changes, so that agents replace older keepers as soon as they are idle. */
 export const KEEPER_VERSION = 3;
-/** The first version that can delete the ports of an edge. */
-export const EDGE_KEEPER_VERSION = 3;
 
 export interface KeeperStatus {
   bootId: string;
@@ -117,10 +115,8 @@ export interface KeeperStatus {
   guardian: string | null;
   /** Its watchdog timeout; absent if it uses no watchdog. */
   watchdogMs?: number;
-  /** It can freeze VMs. Absent in older versions, which kill them instead. */
-  freezes?: true;
-  /** Its `KEEPER_VERSION`. Absent before version 1. */
-  version?: number;
+  /** Its `KEEPER_VERSION`. */
+  version: number;
   vms: RegisteredVm[];
 }
 
@@ -171,7 +167,6 @@ export function parseRequest(value: unknown): KeeperRequest | null {
     case "shutdown":
       return { op: value["op"] };
     case "hello": {
-      // Older agents send only the first field.
       const { killLeadMs, freezeMs = 0, freezable = [] } = value;
       if (!isCount(killLeadMs) || !isCount(freezeMs) || !Array.isArray(freezable) || !freezable.every(isString)) return null;
       return { op: "hello", killLeadMs, freezeMs, freezable };

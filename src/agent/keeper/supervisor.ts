@@ -60,7 +60,7 @@ export class KeeperSupervisor {
       const changes = [...(before?.vms ?? []), ...status.vms].some((vm) => vm.phase !== "live");
       if (status.nonce !== before?.nonce || changes) this.#deps.requestReconcile();
       // An older keeper exits once no VM needs it, and the next check starts the current one.
-      if ((status.version ?? 0) < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
+      if (status.version < KEEPER_VERSION && !status.armed && status.vms.length === 0) await this.#deps.keeper.shutdown();
       return status;
     } catch (error) {
       this.#deps.log.warn("keeper is not responding; starting a new one", { reason: asRoostError(error).message });

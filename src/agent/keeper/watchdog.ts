@@ -98,7 +98,7 @@ export class Watchdog {
       this.#hardwareFd ??= openSync(hardware.path, OPEN_FLAGS);
       writeSync(this.#hardwareFd, byte);
     } catch (error) {
-      // Usually systemd has the device, and pets it. One that is open is already running, so its pets must go on.
+      // Usually systemd has the device, and pets it. One that is open is already running, so its pets must continue.
       if (this.#hardwareFd !== undefined) return;
       this.#hardwareFd = null;
       log.info("not using the hardware watchdog in addition to softdog", { device: hardware.path, reason: asRoostError(error).message });

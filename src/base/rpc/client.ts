@@ -105,7 +105,8 @@ let latest: { identity: string; context: SecureContext } | undefined;
 /** A context costs milliseconds, and memory that only a full garbage collection frees. An agent calls all nodes with the same one. */
 function getSecureContext({ ca, cert, key }: NonNullable<ClientOptions["tls"]>): SecureContext {
   const identity = [ca, cert, key].join();
-  if (latest?.identity !== identity) latest = { identity, context: createSecureContext({ ca, cert, key }) };
+  // As text, an empty CA would stand for the public ones.
+  if (latest?.identity !== identity) latest = { identity, context: createSecureContext({ ca: Buffer.from(ca), cert, key }) };
   return latest.context;
 }
 

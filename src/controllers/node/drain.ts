@@ -223,6 +223,7 @@ export function createDrainController(store: Store, effects: { clock: Clock; nod
       ownTerm = term;
       const { nodes } = store.view();
       for (const nodeId of known.keys()) if (nodes.get(nodeId)?.drain === undefined) known.delete(nodeId);
+      for (const [vmId, { fromNodeId }] of started) if (nodes.get(fromNodeId)?.drain === undefined) started.delete(vmId);
       for (const node of nodes.values()) {
         if (node.drain !== undefined || node.restarting !== undefined) await work(node);
         else if (isResponsive(node) && node.info?.notReady?.leaving === true) await empty(node);

@@ -3,12 +3,13 @@ import { listRequiredPools, getSettings } from "../../model/placement/constraint
 import type { Policy } from "../../model/placement/policy.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
-import type { ContextDefinition, Vm } from "../../model/vm/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import { redactContext } from "../../model/vm/cloud-init.ts";
 import { cloneSchedulerState } from "../../state/history.ts";
 import type { RowChange, State } from "../../state/state.ts";
 import { findGroupName } from "../../model/placement/host-devices.ts";
 import { parseSealed } from "../../model/cluster/keyring.ts";
+import { mapClusterSecrets } from "../../model/cluster/secrets.ts";
 
 /** The rows of the state as they are, with the history. A replay needs them. */
 export interface Recording {
@@ -40,7 +41,11 @@ export function exportPlanFile(state: State, { history }: { history: boolean }):
 }
 
 function toRecording(state: State): Recording {
-  const rows = [...cloneSchedulerState(state).rows()];
+  const rows = [...cloneSchedulerState(state).rows()].map((change): RowChange => {
+    if (change.table !== "cluster" || change.row === null) return change;
+    const { keyring: _, ...row } = change.row;
+    return { ...change, row: mapClusterSecrets(row, () => "") };
+  });
   for (const [key, row] of state.history) rows.push({ table: "history", key, row });
   return { index: state.index, term: state.term, rows };
 }
@@ -48,8 +53,7 @@ function toRecording(state: State): Recording {
 /** Any viewer may export the file. This goes by values and field names, so that it also covers the old values in the history. */
 function redact(key: string, value: unknown): unknown {
   if (typeof value === "string") return parseSealed(value) === null ? value : "";
-  if (typeof value !== "object" || value === null) return value;
-  return key === "keyring" ? undefined : key === "context" ? redactContext(value as ContextDefinition) : value;
+  return key === "context" && typeof value === "object" && value !== null ? redactContext(value) : value;
 }
 
 /** Drops fields whose value means the same as a missing field. */

@@ -2,7 +2,7 @@
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import type { LoadMeter } from "../../agent/node/load.ts";
 import { listRunnableEdgeKinds } from "../../agent/edge/services.ts";
-import { EDGE_KEEPER_VERSION, type KeeperStatus } from "../../agent/keeper/protocol.ts";
+import type { KeeperStatus } from "../../agent/keeper/protocol.ts";
 import { type NodeProbe, probeNode } from "../../agent/node/host-info.ts";
 import type { ProbeRunner } from "../../agent/node/custom-probes.ts";
 import type { NetworkReconciler } from "../../agent/network/networks.ts";
@@ -46,7 +46,7 @@ export interface NodeInfoSources {
   connections: readonly NodeConnection[];
   backupStores: NonNullable<NodeInfo["backupStores"]>;
   /** The actual guardian, as the keeper reports it. A watchdog that is too slow, or a feed file that nothing reads, does not count. */
-  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs" | "freezes" | "version">>;
+  keeper: () => Promise<Pick<KeeperStatus, "guardian" | "watchdogMs">>;
   /** The value of `--guardian`. */
   wantedGuardian: string;
   diskStuck: boolean;
@@ -91,7 +91,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const memoryMib = parseMemoryOption(config.memory);
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems, plugins } = probes.current;
-  const { guardian, watchdogMs, freezes, version = 0 } = await informants.keeper();
+  const { guardian, watchdogMs } = await informants.keeper();
   const { lostAddress, networks, storage } = informants;
   const wrong = [
     ...(lostAddress === null ? [] : [`${ADDRESS_LOST_PREFIX} ${lostAddress}`]),
@@ -112,7 +112,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(foreign.length === 0 ? {} : { foreign }),
     networks: [...networks.statuses()],
     ...(networks.wireguardKey === undefined ? {} : { wireguardKey: networks.wireguardKey }),
-    ...(version >= EDGE_KEEPER_VERSION && { edgeKinds: listRunnableEdgeKinds() }),
+    edgeKinds: listRunnableEdgeKinds(),
     addresses: listHostIps(),
     pools: await pools.statuses(),
     ...(firmwares.length === 0 ? {} : { firmwares }),
@@ -126,9 +126,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     version: VERSION,
     driver: driver.kind,
     ...(driver.killRecipe === undefined ? { keeperCannotKill: true as const } : {}),
-    ...(capabilities === null
-      ? previousHypervisorInfo(informants.before, probed)
-      : toHypervisorInfo(capabilities, driver, probed, freezes === true)),
+    ...(capabilities === null ? previousHypervisorInfo(informants.before, probed) : toHypervisorInfo(capabilities, driver, probed)),
     ...(connections.length === 0 ? {} : { connections: [...connections] }),
     ...(informants.backupStores.length === 0 ? {} : { backupStores: informants.backupStores }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
@@ -163,8 +161,7 @@ async function listUnmanagedVms({ driver, isAdopted }: NodeInfoSources): Promise
   }
 }
 
-/** @param freezes false for an older keeper, which cannot freeze VMs even if the driver can */
-function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: NodeProbe, freezes: boolean): HypervisorInfo {
+function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: NodeProbe): HypervisorInfo {
   const { cpuTopology, cpuModels, cpuFeatures, deviceGroups = [] } = capabilities;
   return {
     hypervisor: `${capabilities.hypervisor} ${capabilities.version}`.trim(),
@@ -178,7 +175,7 @@ function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: No
     ...(cpuFeatures === null ? {} : { cpuFeatures }),
     ...(capabilities.machineTypes === undefined ? {} : { machineTypes: capabilities.machineTypes }),
     ...(deviceGroups.length > 0 && { deviceGroups }),
-    actions: REPORTED_ACTIONS.filter((action) => capabilities.actions.includes(action) && (action !== "freeze" || freezes)),
+    actions: REPORTED_ACTIONS.filter((action) => capabilities.actions.includes(action)),
   };
 }
 

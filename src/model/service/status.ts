@@ -125,7 +125,7 @@ export interface PendingCheck extends GuestEndpoint {
   kind: "ready" | "drained";
 }
 
-/** The node that runs the member. For one in a cloud, the node that holds its gateway. Null if there is none. */
+/** The node that runs the member. For one in a cloud, the node that runs its gateway. Null if there is none. */
 export function findProbingNodeId(view: View, vm: Vm): string | null {
   return vm.state === "running" || vm.state === "migrating" ? findAccessNodeId(view, vm) : null;
 }

@@ -229,7 +229,7 @@ export interface JobRule {
   pool: SlotKind | null;
   /** `configure` always takes a slot, `state-change` unless `faststatechanges` is set, `none` never. */
   takes: "configure" | "state-change" | "none";
-  /** Roll the task back, retry the job until it succeeds because it cannot be undone, or record the error and go on. */
+  /** Roll the task back, retry the job until it succeeds because it cannot be undone, or record the error and continue. */
   onFailure: "rollback" | "retry" | "continue";
   /** False if running it twice would do harm. Such a job is never repeated, and may end as `unknown`. */
   repeatable: boolean;

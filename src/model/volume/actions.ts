@@ -118,15 +118,15 @@ export const VOLUME_ACTIONS = {
     permission: "operator",
     input: {
       now: { type: "boolean", flag: "--now", help: "Delete the data immediately, even if the volume is already in the trash" },
-      ifInTrash: { type: "boolean", flag: "--if-in-trash", help: "With --now, fail if the volume has been restored from the trash" },
+      ifInTrash: { type: "boolean", flag: "--if-in-trash", help: "Like --now, but only for a volume that is in the trash" },
     },
     risk: "destroys",
     command: ({ id: volumeId, image, role }, { now, ifInTrash }) =>
-      now || image !== undefined || role.kind === "in-place"
+      now || ifInTrash || image !== undefined || role.kind === "in-place"
         ? { type: "volume.delete", volumeId, ifInTrash }
         : { type: "volume.trash", volumeId },
-    confirm: ({ name, file }, { now }) =>
-      now === true || file.startsWith(IMAGE_PREFIX)
+    confirm: ({ name, file }, { now, ifInTrash }) =>
+      now === true || ifInTrash === true || file.startsWith(IMAGE_PREFIX)
         ? `Volume ${name} and its data will be deleted permanently.`
         : `Volume ${name} will be moved to the trash, and deleted when its retention period expires.`,
     report: ({ id }, _request, taskIds) =>

@@ -42,7 +42,7 @@ function switchToMembership(raft: Raft, membership: Membership): ConfState {
   const self = raft.tracker.progress.get(raft.id);
   if (raft.role !== "leader") return state;
   if (self === undefined || self.isLearner) {
-    // This leader was removed from the voters. It may go on leading until another peer takes over (paper section 6), or step down at once.
+    // This leader was removed from the voters. It may keep leading until another peer takes over (paper section 6), or step down at once.
     if (raft.settings.stepDownOnRemoval) raft.becomeFollower(raft.term, NONE);
     return state;
   }

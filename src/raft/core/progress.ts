@@ -62,7 +62,7 @@ export class Progress {
 
   becomeProbe(): void {
     if (this.state === "checkpoint") {
-      // The checkpoint may have arrived: go on after it; if it failed, its index was cleared before.
+      // The checkpoint may have arrived: continue after it; if it failed, its index was cleared before.
       const pending = this.pendingCheckpoint;
       this.enter("probe");
       this.next = Math.max(this.match, pending) + 1;

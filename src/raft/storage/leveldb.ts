@@ -45,8 +45,6 @@ export interface LevelLogOptions {
   readonly bootstrap?: CheckpointMeta;
   /** Id of the node that owns the log. It is stored in a new log; an existing log of another node is refused. */
   readonly owner?: string;
-  /** What to send to a peer that needs compacted entries; default: the recorded checkpoint without data. */
-  readonly checkpointSource?: () => Checkpoint | null;
   /** Receives the duration of each synced write, in seconds. Only `open` uses it. */
   readonly onSync?: (seconds: number) => void;
 }
@@ -72,7 +70,6 @@ export class LevelLog implements LogReader {
   private readonly path: string;
   private readonly tail: MemoryLog;
   private readonly acknowledged: AckMark;
-  private readonly checkpointSource: (() => Checkpoint | null) | undefined;
   private meta: CheckpointMeta;
   private state: LogState;
   /** Entries up to this index are deleted, or will be with the next batch. */
@@ -128,7 +125,7 @@ export class LevelLog implements LogReader {
       const found = (await recoverLog(db, path, acknowledged.atOpen)) ?? (await initLog(db, options));
       if (options.owner !== undefined && found.owner !== undefined && found.owner !== options.owner)
         throw corruptLogError(path, `it belongs to node ${found.owner}, not ${options.owner}`);
-      return new LevelLog(db, path, found, acknowledged, options.checkpointSource);
+      return new LevelLog(db, path, found, acknowledged);
     } catch (error) {
       await acknowledged.close();
       await db.close();
@@ -136,13 +133,7 @@ export class LevelLog implements LogReader {
     }
   }
 
-  private constructor(
-    db: LogDatabase,
-    path: string,
-    found: RecoveredLog,
-    acknowledged: AckMark,
-    checkpointSource: (() => Checkpoint | null) | undefined,
-  ) {
+  private constructor(db: LogDatabase, path: string, found: RecoveredLog, acknowledged: AckMark) {
     this.db = db;
     this.path = path;
     this.tail = found.tail;
@@ -151,7 +142,6 @@ export class LevelLog implements LogReader {
     this.records = found.records;
     this.start = found.tail.firstIndex() - 1;
     this.acknowledged = acknowledged;
-    this.checkpointSource = checkpointSource;
   }
 
   initialState(): { hardState: HardState; confState: ConfState } {
@@ -191,7 +181,6 @@ export class LevelLog implements LogReader {
   }
 
   checkpoint(): Checkpoint | null {
-    if (this.checkpointSource !== undefined) return this.checkpointSource();
     return this.meta.index === 0 ? null : { ...this.meta, data: NO_DATA };
   }
 

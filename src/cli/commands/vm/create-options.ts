@@ -76,6 +76,13 @@ export async function definitionFromFlags(session: Session, name: string, option
 /** Returns only what the flags set, for a VM that inherits the rest from a template, a snapshot or another VM. */
 export function overridesFromFlags(name: string, options: NewVmOptions): Record<string, unknown> {
   if (options.image !== undefined) throw invalid("--image", "cannot be combined with `--template` or `--from-snapshot`");
+  const unset = FIELDS.find(({ option }) => options[option] === "none");
+  if (unset !== undefined)
+    throw invalid(
+      `--${unset.key}`,
+      "cannot be none for a VM that inherits its settings",
+      "create the VM, then unset it with `roost vm set`",
+    );
   return readFlags(name, options);
 }
 

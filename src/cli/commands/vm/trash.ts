@@ -7,13 +7,14 @@ import { listObjects } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
-import { type Io, printWarnings } from "../../io.ts";
+import { type Io, printNote, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
 import { formatElapsed } from "../../output/task.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
+import { ignore } from "../../../base/failures.ts";
 import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { describeSnapshot, formatSnapshotSource } from "../snapshot/snapshot.ts";
 
@@ -115,11 +116,20 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
   const request = { vms: ids, snapshots: snapshots.map(({ id }) => id) };
   // An empty request would delete whatever has entered the trash since it was listed.
   const tasks = ids.length + snapshots.length === 0 ? [] : (await call("VmService", "EmptyTrash", request)).tasks;
-  for (const { id } of volumes)
-    tasks.push((await call("VolumeService", "DeleteVolume", { volume: id, now: true, ifInTrash: true })).taskId);
+  const volumeTasks: string[] = [];
+  for (const { id, name } of volumes) {
+    const response = await call("VolumeService", "DeleteVolume", { volume: id, ifInTrash: true }).catch(ignore("not-in-trash"));
+    if (response === undefined) printNote(io, "warning", `volume ${name} is kept, because it has just been restored`);
+    else volumeTasks.push(response.taskId);
+  }
+  tasks.push(...volumeTasks);
   for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" });
-  const counts = [formatCount(new Set(ids).size, "VM"), formatCount(snapshots.length, "snapshot"), formatCount(volumes.length, "volume")];
-  const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ");
+  const counts = [
+    formatCount(new Set(ids).size, "VM"),
+    formatCount(snapshots.length, "snapshot"),
+    formatCount(volumeTasks.length, "volume"),
+  ];
+  const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ") || "nothing";
   io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
 }
 

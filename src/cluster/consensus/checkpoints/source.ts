@@ -51,7 +51,7 @@ export class CheckpointSource {
     return null;
   }
 
-  /** The index that the log must reach back to, so that the receivers of checkpoints can go on from there; null if none is in use. */
+  /** The index that the log must reach back to, so that the receivers of checkpoints can continue from there; null if none is in use. */
   retainedIndex(): number | null {
     const fresh = this.#checkpoints.filter((one) => this.#isFresh(one));
     return fresh.length === 0 ? null : Math.min(...fresh.map((one) => one.index));

@@ -236,7 +236,7 @@ export interface DeleteVolumeRequest__Output {
   requestId: string;
   /** Delete it permanently, also if it is in the trash. */
   now: boolean;
-  /** With --now, fail if the volume has been restored from the trash. */
+  /** Like `now`, but only for a volume that is in the trash. */
   ifInTrash: boolean;
 }
 export type DeleteVolumeRequest = Sent<DeleteVolumeRequest__Output>;
