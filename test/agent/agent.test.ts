@@ -264,13 +264,10 @@ t.test("an outdated keeper exits once the node has no VMs, so that the current v
   await create(ID);
   await reaches(ID, "running");
   const { list, shutdown } = keeper;
-  keeper.list = async () => {
-    const { version: _, ...status } = await list();
-    return status;
-  };
+  keeper.list = async () => ({ ...(await list()), version: 0 });
   const ended = new Promise<number>((resolve) => {
     keeper.shutdown = () => {
-      resolve(keeper.state.version: 3, vms.size);
+      resolve(keeper.state.vms.size);
       return shutdown();
     };
   });
