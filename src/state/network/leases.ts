@@ -29,10 +29,19 @@ import { requireReportedVm } from "../vm/guest-agent.ts";
 /** Marks the holder of an address that its resource has given up. */
 const RETIRED = "retired/";
 
+/** Where each search for a free address ended, so that the next one continues there. Valid only while no lease is released. */
+export type AddressCursors = Map<string, number>;
+
+interface LeaseOwner {
+  vmId: string;
+  vdc: string;
+  cursors?: AddressCursors | undefined;
+}
+
 /** Assigns an IP and MAC address to each NIC on a virtual network. Addresses that the definition specifies are kept. */
-export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition): VmDefinition {
+export function allocateLeases(tx: Transaction, vmId: string, definition: VmDefinition, cursors?: AddressCursors): VmDefinition {
   if (definition.nics.every(({ network }) => network === undefined)) return definition;
-  const owner = { vmId, vdc: getVdcName(definition) };
+  const owner = { vmId, vdc: getVdcName(definition), cursors };
   return { ...definition, nics: definition.nics.map((nic, i) => allocateLease(tx, owner, nic, `nics[${i}]`)) };
 }
 
@@ -105,7 +114,7 @@ export function releaseRetiredLeases(tx: Transaction, edgeId: string): void {
   for (const { ip } of tx.rows("leases", ({ holder }) => holder?.id === RETIRED + edgeId)) tx.put("leases", ip, null);
 }
 
-function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: string }, nic: NicDefinition, field: string): NicDefinition {
+function allocateLease(tx: Transaction, { vmId, vdc, cursors }: LeaseOwner, nic: NicDefinition, field: string): NicDefinition {
   if (nic.network === undefined) return nic;
   const network = tx.get("networks", tx.state.networkIdByName.get(nic.network) ?? "");
   if (network === undefined)
@@ -114,7 +123,9 @@ function allocateLease(tx: Transaction, { vmId, vdc }: { vmId: string; vdc: stri
     return { ...nic, mac: chooseLanMac(tx, vmId, nic.mac, field), bridge: networkBridgeName(network) };
   const requested = nic.ip ?? network.fixed?.find(({ mac }) => mac === nic.mac)?.ip;
   const ip =
-    requested === undefined ? findFreeIp(tx, network, nic.mac) : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });
+    requested === undefined
+      ? findFreeIp(tx, network, nic.mac, cursors)
+      : requireFree(tx, network, requested, { field: `${field}.ip`, vdc });
   const mac = nic.mac === "" ? (listedMac(network, ip) ?? ipToMac(ip)) : nic.mac;
   const why = checkMac(network, ip, mac);
   if (why !== null) throw invalid(`${field}.mac`, why, "omit `mac` to have the matching address assigned");
@@ -159,14 +170,19 @@ function checkMac(network: Network, ip: string, mac: string): string | null {
 }
 
 /** @param mac the NIC's MAC address, or empty for any */
-function findFreeIp(tx: Transaction, network: Network, mac: string): string {
+function findFreeIp(tx: Transaction, network: Network, mac: string, cursors?: AddressCursors): string {
   // Another VM may have asked for the MAC address that follows from this address.
   const isMacFree = (ip: string): boolean =>
     mac !== "" || tx.get("leases", tx.state.leases.findByMac(network.id, ipToMac(ip))?.ip ?? "") === undefined;
   const isFree = (ip: string): boolean => tx.get("leases", ip) === undefined && isMacFree(ip);
   if (network.fixed === undefined) {
     const { last } = leaseRange(network);
-    for (let ip = tx.state.leases.lowestFree(network); ip <= last; ip++) if (isFree(formatIp(ip))) return formatIp(ip);
+    // A NIC with its own MAC address can use addresses that the others have skipped.
+    const search = `${network.id}/${mac === ""}`;
+    let ip = cursors?.get(search) ?? tx.state.leases.lowestFree(network);
+    while (ip <= last && !isFree(formatIp(ip))) ip++;
+    cursors?.set(search, ip);
+    if (ip <= last) return formatIp(ip);
   } else {
     const free = network.fixed.filter(({ ip }) => isFree(ip));
     const found = free.find((address) => mac === "" || address.mac === undefined) ?? free[0];

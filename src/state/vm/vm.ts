@@ -15,7 +15,7 @@ import { hasDataToKeep, MAX_TRASHED_VMS } from "../../model/vm/trash.ts";
 import { numaMemoryMib } from "../../model/placement/cpu-pinning.ts";
 import type { Task } from "../../model/task/task.ts";
 import { type Claim, type Vm } from "../../model/vm/vm.ts";
-import { allocateLeases } from "../network/leases.ts";
+import { type AddressCursors, allocateLeases } from "../network/leases.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { cancelVmTasks, removeVm, findStartTask } from "../task/effects.ts";
@@ -53,6 +53,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
   const cluster = tx.requireCluster();
   if (command.vms.some(({ power }) => power === "on")) requireNoShutdown(tx);
   const names = new Set<string>();
+  const cursors: AddressCursors = new Map();
   let number = cluster.nextVmNumber;
   const taskIds: string[] = [];
   for (const { id, definition: requested, hold, nodeId, power, hardware } of command.vms) {
@@ -66,7 +67,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
     if (nodeId !== null) tx.requireNode(nodeId);
     names.add(requested.name);
     requireImagesKept(tx, null, requested);
-    const definition = allocateLeases(tx, id, requested);
+    const definition = allocateLeases(tx, id, requested, cursors);
     const local = listLocalPools(tx, { definition });
     const missing = listRequiredPools(definition).find((name) => !tx.state.poolIdByName.has(name));
     if (missing !== undefined) throw invalid("disks", `pool ${JSON.stringify(missing)} not found`, "list pools with `roost pool list`");

@@ -154,6 +154,23 @@ t.test("a VM that has the MAC address of the next free IP address does not block
   t.equal(addressOf(log, "b"), "10.0.0.3");
 });
 
+t.test("in a batch, a NIC with its own MAC address gets an address that the others have skipped", async (t) => {
+  const log = withLan();
+  log.create("a", { nics: [{ ...onLan, mac: "02:00:0a:00:00:02" }] }, "off");
+  const vms = Object.entries({ b: "", c: "52:54:00:00:00:06", d: "" }).map(([id, mac]) => ({
+    id,
+    definition: definition(id, { nics: [{ ...onLan, mac }] }),
+    hold: true,
+    nodeId: null,
+    power: "off" as const,
+  }));
+  log.ok({ type: "vm.create", vms });
+  t.same(
+    vms.map(({ id }) => addressOf(log, id)),
+    ["10.0.0.3", "10.0.0.2", "10.0.0.4"],
+  );
+});
+
 t.test("a node cannot replace another in the tunnel by reporting that node's key", async (t) => {
   const log = withLan();
   for (const nodeId of ["n1", "n2", "n1"])
