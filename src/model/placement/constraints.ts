@@ -277,7 +277,7 @@ export function checkCapacity(view: View, vm: Vm, node: Node, options: Placement
 }
 
 /** Names of the pools that a definition needs, each once: for its disks, for their sources, and for its boot files. */
-export function listRequiredPools(definition: VmDefinition): string[] {
+export function listRequiredPools(definition: Pick<VmDefinition, "disks" | "boot">): string[] {
   const names = new Set<string>();
   for (const disk of definition.disks) {
     if (isHostDisk(disk)) continue;
@@ -296,7 +296,7 @@ export function listRequiredPools(definition: VmDefinition): string[] {
 /** Unique names of the pools that the VM needs throughout its life. A cloned disk no longer needs its source. */
 export function listPersistentPools(definition: VmDefinition): string[] {
   const disks = definition.disks.filter((disk) => !isReadOnlyImage(disk));
-  return listRequiredPools({ ...definition, disks: disks.map((disk) => (isOwnDisk(disk) ? { ...disk, source: null } : disk)) });
+  return listRequiredPools({ boot: definition.boot, disks: disks.map((disk) => (disk.clone ? { ...disk, source: null } : disk)) });
 }
 
 /** Such a disk does not tie the VM to a node, because roost copies the image to any node that needs it. */

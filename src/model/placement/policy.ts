@@ -52,8 +52,8 @@ export type LocationOverrides = ReadonlyMap<string, string | null>;
 
 /** The enabled policies of which the VM is a member. Preferences are in order of weight. */
 export function listVmPolicies(view: PolicyView, vmId: string): Policy[] {
-  const vm = view.vms.get(vmId);
-  if (view.policies.size === 0 || vm === undefined) return [];
+  const vm = view.policies.size === 0 ? undefined : view.vms.get(vmId);
+  if (vm === undefined) return [];
   return [...view.policies.values()]
     .filter((policy) => policy.enabled && isPolicyMember(policy, vm))
     .sort((a, b) => b.weight - a.weight || (a.id < b.id ? -1 : 1));

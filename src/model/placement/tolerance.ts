@@ -96,10 +96,8 @@ export function listDisplacedVms(view: Pick<View, "cluster" | "nodes" | "vms" | 
 }
 
 export function listVmsAtRisk(view: Pick<View, "cluster" | "vms" | "claimsByNode" | "pools" | "poolIdByName">, nodeId: string): Vm[] {
-  return [...(view.claimsByNode.get(nodeId) ?? [])].flatMap((id) => {
-    const vm = view.vms.get(id);
-    return isAtRisk(view, vm) && vm.claim?.nodeId === nodeId ? [vm] : [];
-  });
+  const claimed = [...(view.claimsByNode.get(nodeId) ?? [])].map((id) => view.vms.get(id));
+  return claimed.filter((vm): vm is Vm => isAtRisk(view, vm) && vm.claim?.nodeId === nodeId);
 }
 
 /** Zone name → its live nodes. Includes only named zones with more nodes than the goal already covers. */

@@ -48,11 +48,11 @@ export function findStaleLock(
   definition: VmDefinition,
   nodeId: string,
 ): { pool: string; ms: number } | null {
-  const mounts = new Map(view.nodes.get(nodeId)?.info?.pools.map(({ poolId, mount }) => [poolId, mount]));
+  const statuses = view.nodes.get(nodeId)?.info?.pools ?? [];
   const locked = definition.disks.filter((disk) => !disk.readonly && disk.shareable !== true);
   const locks = locked.flatMap((disk) => {
     const pool = disk.source !== null && !disk.clone ? parsePoolName(disk.source) : disk.pool;
-    const mount = mounts.get(view.poolIdByName.get(pool) ?? "");
+    const mount = statuses.findLast(({ poolId }) => poolId === view.poolIdByName.get(pool))?.mount;
     return mount === undefined ? [] : [{ pool, ms: lockTimeoutMs(mount) }];
   });
   const ms = Math.max(0, ...locks.map((lock) => lock.ms));

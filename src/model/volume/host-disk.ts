@@ -13,7 +13,7 @@ export function isDevicePath(path: string): boolean {
 
 /** The paths of the host block devices that a VM uses. */
 export function listHostDisks({ disks }: Pick<VmDefinition, "disks">): string[] {
-  return disks.flatMap((disk) => (isHostDisk(disk) ? (disk.source ?? []) : []));
+  return disks.filter(isHostDisk).flatMap(({ source }) => source ?? []);
 }
 
 export function offersHostDisk(node: Node | undefined, path: string): boolean {

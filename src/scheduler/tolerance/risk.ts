@@ -288,6 +288,8 @@ export class Headroom {
     more: number,
   ): boolean {
     this.#work.left -= 5 * (eligible.length + among.length);
+    // Ask for a little more than needed. The checker adds up in another order, and must come to the same answer.
+    const enough = (this.#limited ? 2 : 1) + 1e-6;
     const shares = new Float64Array(this.#arena.nodes.length);
     const gone = this.#indexes(all);
     let left = 0;
@@ -297,13 +299,14 @@ export class Headroom {
       const b = this.#free.cpus[i]! - need.cpus + this.#free.cpuStep;
       if (a <= 0 || b <= 0) continue;
       left += shares[i] = Math.min(a / memory, this.#limited ? b / cpus : Number.POSITIVE_INFINITY);
+      // Unless more nodes fail, the sum only grows.
+      if (more === 0 && left >= enough) return true;
     }
     left -= largest(
       among.map((id) => shares[this.#arena.indexOf.get(id) ?? -1] ?? 0),
       more,
     );
-    // Ask for a little more than needed. The checker adds up in another order, and must come to the same answer.
-    return left >= (this.#limited ? 2 : 1) + 1e-6;
+    return left >= enough;
   }
 }
 
