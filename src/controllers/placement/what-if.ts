@@ -342,9 +342,10 @@ class Simulation {
     const names: string[] = [];
     for (let i = 1; names.length < statement.count; i++)
       if (!this.state.vmIdByName.has(`${model.name}-${i}`)) names.push(`${model.name}-${i}`);
+    const disks = model.disks.map(({ volumeId: _, ...disk }) => disk);
     const vms = names.map((name) => ({
       id: `what-if/${name}`,
-      definition: { ...withoutAddresses(model), name },
+      definition: { ...withoutAddresses(model), name, disks },
       hold: false,
       nodeId: null,
       power: "on" as const,

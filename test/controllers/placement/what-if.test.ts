@@ -5,7 +5,7 @@ import { parseWhatIf } from "../../../src/controllers/placement/what-if-script.t
 import { whatIf } from "../../../src/controllers/placement/what-if.ts";
 import { parsePlanCluster } from "../../../src/offline/planfile/schema.ts";
 import { parseClusterText } from "../../../src/offline/planfile/text-format.ts";
-import { CommandLog } from "../../state/log.ts";
+import { CommandLog, diskIn, pool } from "../../state/log.ts";
 import { buildPlanState } from "../../../src/offline/planfile/to-state.ts";
 import { createNetwork, createVdc } from "../../support/cluster/commands.ts";
 
@@ -58,11 +58,12 @@ t.test("statements are applied in sequence, each with its moves", async (t) => {
   );
 });
 
-t.test("added copies of a VM get their own addresses", async (t) => {
+t.test("added copies of a VM get their own addresses and disks", async (t) => {
   const log = CommandLog.withNodes(2, { bridges: ["roost1"] });
+  log.ok(pool("shared", true));
   log.ok(createNetwork({ id: "n", name: "lan", base: "10.0.0.0", size: 250, prefix: 23, mtu: 1_450 }));
   for (const [key, node] of log.state.nodes) log.state.write({ table: "nodes", key, row: { ...node, role: "voter" } });
-  log.running("web", "n1", { nics: [{ network: "lan", bridge: "", mac: "", model: "virtio" }] });
+  log.running("web", "n1", { disks: [diskIn("shared")], nics: [{ network: "lan", bridge: "", mac: "", model: "virtio" }] });
   const { steps } = whatIf(log.state, parseWhatIf("add 2 web"), []);
   t.match(steps[0]?.moves.map(({ vmName }) => vmName).toSorted(), ["web-1", "web-2"]);
 });
