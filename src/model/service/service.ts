@@ -46,7 +46,7 @@ export interface ReadinessCheck extends GuestEndpoint {
 }
 
 /** It is requested repeatedly while the member is being removed. Status 200 means that its work is finished. */
-export interface DrainCheck extends GuestEndpoint {
+interface DrainCheck extends GuestEndpoint {
   /** After this long, the member is removed anyway. */
   timeoutMs: number;
 }
