@@ -45,12 +45,6 @@ export interface ReadinessCheck extends GuestEndpoint {
   timeoutMs: number;
 }
 
-/** It is requested repeatedly while the member is being removed. Status 200 means that its work is finished. */
-interface DrainCheck extends GuestEndpoint {
-  /** After this long, the member is removed anyway. */
-  timeoutMs: number;
-}
-
 /** One change of a role's count. */
 export interface Scaling {
   atMs: number;
@@ -99,7 +93,10 @@ const role = object({
   after: list(text),
   /** Absent: a member is ready once it is running. */
   ready: optional(check),
-  /** Absent: a member that is being removed only has to leave the load balancer. */
+  /**
+   * Requested repeatedly while a member is being removed, until status 200 says that its work is finished, or `timeoutMs` is over.
+   * Absent: it only has to leave the load balancer.
+   */
   drain: optional(check),
   /** Absent: the count changes only on request. */
   autoscale: optional(autoscale),
