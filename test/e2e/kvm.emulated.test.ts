@@ -146,6 +146,15 @@ t.test("the tutorial under KVM", async (t) => {
   await step("a confined swtpm keeps a TPM's state in the pool", async (t) => {
     await roost("vm create tpm --image tiny --cpus 1 --memory 16MiB --tpm --network none --node h2 --wait");
     t.equal(await type(h2, "cat /proc/$(pgrep -x swtpm)/attr/current"), "swtpm (enforce)");
+    await roost("vm delete tpm --now --yes --wait");
     for (const host of hosts) t.equal(await type(host, "(dmesg | grep DENIED; true)"), "", `${host.name}: AppArmor has denied nothing`);
+  });
+
+  await step("the self-test measures the watchdog", async (t) => {
+    await roost("node drain h2 --wait");
+    const rebooting = until("h2 to be reset", () => !h2.machine.isOn).then(() => h2.powerOn());
+    const [report] = await Promise.all([roost("cluster test --disruptive h2 --yes"), rebooting]);
+    t.match(report, /watchdog.* passed/);
+    t.match(report, /failover.* passed/);
   });
 });

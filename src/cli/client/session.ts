@@ -69,7 +69,7 @@ export async function withSession(
   using client = await connect(voters === undefined ? target : { ...target, nodes: voters });
   const codes = Array.isArray(options.acceptLoss) ? options.acceptLoss : [];
   const guarded = sanitizingClient(format, consentingClient(io, guardDryRun(io, client), codes));
-  const limits = { timeoutMs: Math.min(timeoutMs ?? CALL_TIMEOUT_MS, CALL_TIMEOUT_MS), signal: io.signal };
+  const limits = { timeoutMs: timeoutMs ?? CALL_TIMEOUT_MS, signal: io.signal };
   const json = (await import("../../base/rpc/json.ts")).jsonEncoder;
   await run({
     io,

@@ -112,7 +112,8 @@ function vmEntry(state: State, vm: Vm): Fields {
   return omitEmpty({
     name: definition.name,
     cpus: definition.cpus,
-    memoryMib: definition.memoryMib + (vm.overheadMib ?? 0),
+    memoryMib: definition.memoryMib,
+    overheadMib: vm.overheadMib,
     node,
     state: claim !== null || node === undefined ? undefined : off ? "stopped" : vm.state === "recovering" ? "recovering" : "pending",
     // A cloud VM never competes for a host.

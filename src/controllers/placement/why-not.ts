@@ -26,6 +26,7 @@ import {
 } from "../../model/placement/policy.ts";
 import { type Remedy, remedy } from "../../model/health/remedy.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
+import { countMemory } from "../../model/vm/memory.ts";
 import { getVmSize, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
 import { collectRejections } from "../../scheduler/explain/explain.ts";
 import { planPlacements } from "../../scheduler/plan.ts";
@@ -424,9 +425,9 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   // What is left for the guest itself.
   const [freeMib, freeCpus] = [limits.memoryMib - used.memoryMib - (vm.overheadMib ?? 0), roundCpus(limits.cpus - used.cpus)];
   const { definition } = vm;
-  const short = { memoryMib: Math.max(0, definition.memoryMib - freeMib), cpus: roundCpus(Math.max(0, countCpus(definition) - freeCpus)) };
+  const short = { memoryMib: Math.max(0, countMemory(definition) - freeMib), cpus: roundCpus(Math.max(0, countCpus(definition) - freeCpus)) };
   const found = migrationChanges(state, vm, node, short, partial);
-  if (refusal.code === "memory" && freeMib >= 1)
+  if (refusal.code === "memory" && freeMib >= 1 && definition.hugePages !== true)
     found.push({
       kind: "shrink",
       text: `reduce the VM's memory by ${formatMib(short.memoryMib)}, to ${freeMib} MiB`,

@@ -1,4 +1,4 @@
-/** A VM with huge pages needs them in addition to its share of the node's memory. They cannot be overcommitted. */
+/** Huge pages are part of a node's reserve, so they are counted apart from the memory for other VMs. They cannot be overcommitted. */
 import { formatMibPair } from "../../base/units.ts";
 import type { Node } from "../node/node.ts";
 import type { View } from "../view.ts";

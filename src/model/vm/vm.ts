@@ -6,6 +6,7 @@ import type { Infer } from "../../base/schema.ts";
 import type { Message, Text } from "../messages/message.ts";
 import type { Proof } from "../ha/proof.ts";
 import { countCpus } from "./cpu-share.ts";
+import { countMemory } from "./memory.ts";
 import { MAX_CPUS, MAX_MEMORY_MIB, VM_FIELD_SCHEMAS } from "./fields.ts";
 import type {
   AssignedDevice,
@@ -497,11 +498,6 @@ export function getVmSize(vm: VmSpec & Pick<Vm, "overheadMib">): Pick<VmDefiniti
     memoryMib: Math.max(countMemory({ ...definition, ...plugging }), countMemory(definition), countMemory(nextDefinition)) + overheadMib,
     cpus: Math.max(countCpus({ ...definition, ...plugging }), countCpus(nextDefinition)),
   };
-}
-
-/** Huge pages are counted apart (placement/huge-pages.ts), which leaves only the page tables: 8 bytes for every 4 KiB at most. */
-function countMemory({ memoryMib, hugePages }: Pick<VmDefinition, "memoryMib" | "hugePages">): number {
-  return hugePages === true ? Math.ceil(memoryMib / 512) : memoryMib;
 }
 
 /** The timeline of one VM's failover, in the leader's wall clock ms. `lastHeartbeatMs` is derived from its monotonic clock. */

@@ -77,6 +77,8 @@ const VM = {
   name: { is: "name", needed: true },
   cpus: { is: "whole", min: 1, needed: true },
   memoryMib: { is: "whole", min: 1, needed: true },
+  /** What QEMU needs in addition. */
+  overheadMib: { is: "whole", min: 0 },
   /** Its current node, if any. */
   node: { is: "name" },
   /** With a node: `running` (absent) reserves there; `stopped`, `pending`, `recovering` have their home there and reserve nothing. */

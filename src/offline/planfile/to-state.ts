@@ -202,6 +202,7 @@ function vmRow(vm: PlanVm, number: number, kvm: boolean): Vm {
   return {
     id: vm.name,
     number,
+    ...(vm.overheadMib && { overheadMib: vm.overheadMib }),
     definition: {
       name: vm.name,
       cpus: vm.cpus,

@@ -1,5 +1,6 @@
 /** Memory sizes of VMs and nodes in MiB, and the CSS properties that turn them into widths. */
 import type { CSSProperties } from "preact";
+import { countMemory } from "../../model/vm/memory.ts";
 import { isNodeDown } from "./node-state.ts";
 import type { Node, VmRow } from "../client/store.ts";
 
@@ -20,7 +21,7 @@ export function freeMemoryMib(node: Node): number {
 
 /** What the VM takes of a node's capacity. */
 export function vmMemoryMib(vm: VmRow | undefined): number {
-  return (vm?.definition?.memoryMib ?? 0) + (vm?.overheadMib ?? 0);
+  return vm?.definition === undefined ? 0 : countMemory(vm.definition) + (vm.overheadMib ?? 0);
 }
 
 export function totalMemoryMib(vms: readonly VmRow[]): number {

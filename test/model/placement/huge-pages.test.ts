@@ -1,5 +1,6 @@
 import t from "tap";
 import { checkCapacity } from "../../../src/model/placement/constraints.ts";
+import { createViewValidator } from "../../../src/model/vm/validate-in-cluster.ts";
 import { planPlacements } from "../../../src/scheduler/plan.ts";
 import { checkTolerance } from "../../../src/scheduler/tolerance/tolerance.ts";
 import { testNode, testView, testVm } from "../../support/cluster/builders.ts";
@@ -24,6 +25,9 @@ t.test("a VM on huge pages needs almost none of the other memory, which excludes
   const check = (vm: ReturnType<typeof testVm>) => checkCapacity(testView([node], [vm]), vm, node);
   t.equal(check(testVm("huge", HUGE)), null);
   t.match(check(testVm("plain", { memoryMib: 512 })), { code: "memory" });
+  const validate = createViewValidator(testView([node], []), null);
+  t.same(validate(testVm("huge", HUGE).definition), [], "it can be created");
+  t.match(validate(testVm("huger", { ...HUGE, memoryMib: 2_048 }).definition), [{ message: /2 GiB of huge pages do not fit on any node/ }]);
 });
 
 t.test("failover capacity counts them", async (t) => {
