@@ -1,4 +1,5 @@
 /** The API's part in the decision about destroying data (model/volume/data-loss.ts): it asks the VMs' nodes, and checks the caller's consent. */
+import { INSPECT_TIMEOUT_MS } from "../agent/node/inspect.ts";
 import { asRoostError, unavailable } from "../base/errors.ts";
 import { allowForSlowNodes } from "../model/ha/timing.ts";
 import { isResponsive } from "../model/node/node.ts";
@@ -20,8 +21,8 @@ import { requireInVdcs, unfiltered } from "./auth/vdc-scope.ts";
 import type { CallContext } from "./context.ts";
 import { asState } from "./lookup.ts";
 
-/** Longer than the node's own limit, so that its reason arrives. */
-const TIMEOUT_MS = 6_000;
+/** Added to the node's own limit, so that its reason arrives. */
+const MARGIN_MS = 1_000;
 
 /** They only add rows, and come in bulk. The replicas would still refuse one that destroyed something. */
 const NOT_PREVIEWED: ReadonlySet<CommandType> = new Set<CommandType>(["bench.put", "vm.create"]);
@@ -58,7 +59,7 @@ async function askNode(context: CallContext, closing: Closing): Promise<Loss[]> 
 export async function findDetachedDisks({ store, nodeId, hooks, signal }: CallContext, { id, claim }: Vm): Promise<DetachedDisk[]> {
   const node = store.view().nodes.get(claim?.nodeId ?? "");
   if (node === undefined || !isResponsive(node)) return [];
-  const limits = { timeoutMs: allowForSlowNodes(getSettings(store.view()), TIMEOUT_MS), signal };
+  const limits = { timeoutMs: allowForSlowNodes(getSettings(store.view()), INSPECT_TIMEOUT_MS) + MARGIN_MS, signal };
   const { detachedDisks = [], unchecked = [] } = await (node.id === nodeId
     ? hooks.inspect(id)
     : hooks.inspectRemote(node.apiAddress, limits, id));

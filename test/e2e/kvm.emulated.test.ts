@@ -152,6 +152,8 @@ t.test("the tutorial under KVM", async (t) => {
 
   await step("the self-test measures the watchdog", async (t) => {
     await roost("node drain h2 --wait");
+    // The previous guest has kept h2 too busy to check its pools.
+    await waitForPool();
     const rebooting = until("h2 to be reset", () => !h2.machine.isOn).then(() => h2.powerOn());
     const [report] = await Promise.all([roost("cluster test --disruptive h2 --yes"), rebooting]);
     t.match(report, /watchdog.* passed/);

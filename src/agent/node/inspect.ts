@@ -22,15 +22,16 @@ export interface InspectDeps {
   leftovers?: Pick<Leftovers, "list">;
 }
 
-const TIMEOUT_MS = 5_000;
+/** For each part. */
+export const INSPECT_TIMEOUT_MS = 5_000;
 
 /** @param onlyVmId check only this VM's disk files */
-export async function inspectNode(deps: InspectDeps, onlyVmId = ""): Promise<Inspection> {
+export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = INSPECT_TIMEOUT_MS): Promise<Inspection> {
   const { nodeId, driver, silence = null, keeper, pools } = deps;
   const sessions = driver?.sessions() ?? 0;
   const unchecked: FailedCheck[] = [];
   const check = async <T>(otherwise: T, what: string, work: () => Promise<T>): Promise<T> => {
-    const { value, problem } = await tryInspect(otherwise, `checking ${what}`, work);
+    const { value, problem } = await tryInspect(otherwise, `checking ${what}`, work, timeoutMs);
     if (problem !== "") unchecked.push({ what, problem });
     return value;
   };
@@ -75,9 +76,14 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = ""): Promise<Ins
   };
 }
 
-async function tryInspect<T>(otherwise: T, what: string, work: () => Promise<T>): Promise<{ value: T; problem: string }> {
+async function tryInspect<T>(
+  otherwise: T,
+  what: string,
+  work: () => Promise<T>,
+  timeoutMs = INSPECT_TIMEOUT_MS,
+): Promise<{ value: T; problem: string }> {
   try {
-    return { value: await withTimeout(work(), TIMEOUT_MS, what), problem: "" };
+    return { value: await withTimeout(work(), timeoutMs, what), problem: "" };
   } catch (thrown) {
     return { value: otherwise, problem: asRoostError(thrown).message };
   }

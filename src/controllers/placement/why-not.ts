@@ -425,7 +425,10 @@ function capacityChanges(state: State, vm: Vm, node: Node, refusal: Rejection, p
   // What is left for the guest itself.
   const [freeMib, freeCpus] = [limits.memoryMib - used.memoryMib - (vm.overheadMib ?? 0), roundCpus(limits.cpus - used.cpus)];
   const { definition } = vm;
-  const short = { memoryMib: Math.max(0, countMemory(definition) - freeMib), cpus: roundCpus(Math.max(0, countCpus(definition) - freeCpus)) };
+  const short = {
+    memoryMib: Math.max(0, countMemory(definition) - freeMib),
+    cpus: roundCpus(Math.max(0, countCpus(definition) - freeCpus)),
+  };
   const found = migrationChanges(state, vm, node, short, partial);
   if (refusal.code === "memory" && freeMib >= 1 && definition.hugePages !== true)
     found.push({

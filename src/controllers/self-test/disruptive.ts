@@ -28,6 +28,7 @@ export async function checkDisruption(run: TestRun, node: Node): Promise<void> {
   const hasBooted = await run.check({ check: "boot", node, pool: canary.pool }, async () => {
     const obstacle = checkCanaryHost(node);
     if (obstacle !== null) return fail(obstacle);
+    if (pool === undefined) return fail("no pool is available on the node", "see `roost pool list`");
     await importGuest(run, pools);
     await canary.boot({ network: null, isHa: true });
     seed = await canary.write();

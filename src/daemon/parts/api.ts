@@ -5,7 +5,7 @@ import type { UsageSource } from "../../agent/usage/meter.ts";
 import { Leftovers } from "../../agent/capture/leftovers.ts";
 import { inspectStorageHost } from "../../agent/ceph/host.ts";
 import type { GuestManager } from "../../agent/guest-agents/guests.ts";
-import { inspectNode } from "../../agent/node/inspect.ts";
+import { INSPECT_TIMEOUT_MS, inspectNode } from "../../agent/node/inspect.ts";
 import { NodeProbes } from "../../agent/self-test/probes.ts";
 import { Consoles } from "../../agent/vm/console/consoles.ts";
 import { checkDisks } from "../../agent/vm/disks/preflight.ts";
@@ -181,6 +181,8 @@ function createHooks(
           leftovers,
         },
         onlyVmId,
+        // The doctor shows what it can get in time. A change to one VM waits for the answer.
+        onlyVmId ? allowForSlowNodes(getSettings(replica.view()), INSPECT_TIMEOUT_MS) : INSPECT_TIMEOUT_MS,
       ),
     probeNode: (view, request) => probes.run(view, request),
     removeLeftover: (leftover) => leftovers.remove(leftover),

@@ -21,7 +21,7 @@ export function freeMemoryMib(node: Node): number {
 
 /** What the VM takes of a node's capacity. */
 export function vmMemoryMib(vm: VmRow | undefined): number {
-  return vm?.definition === undefined ? 0 : countMemory(vm.definition) + (vm.overheadMib ?? 0);
+  return vm?.definition ? countMemory(vm.definition) + (vm.overheadMib ?? 0) : 0;
 }
 
 export function totalMemoryMib(vms: readonly VmRow[]): number {
