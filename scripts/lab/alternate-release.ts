@@ -17,7 +17,9 @@ export async function ensureUnpacked(name: string, release: string, packages: re
   const partial = `${root}.tmp`;
   await rm(partial, { recursive: true, force: true });
   await mkdir(partial, { recursive: true });
-  await run(["mmdebstrap", "--variant=extract", `--include=${packages.join(",")}`, release, partial], { timeoutMs: 590_000 });
+  // The index of unstable expires after a week, which a mirror may lag behind. Its signature is still checked.
+  const options = release === "sid" ? ["--aptopt=Acquire::Check-Valid-Until false"] : [];
+  await run(["mmdebstrap", "--variant=extract", ...options, `--include=${packages.join(",")}`, release, partial], { timeoutMs: 590_000 });
   await rename(partial, root);
   return root;
 }

@@ -5,6 +5,7 @@
 
 /** By the path between `test/` and `.long.test.ts`. */
 export const LONG_TESTS: Readonly<Record<string, number>> = {
+  "agent/ceph/keys": 85,
   "agent/vm/host-disks": 1,
   "daemon/cluster-shutdown": 25,
   "daemon/probes": 20,
@@ -32,6 +33,7 @@ export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
   "e2e/rbd": 170,
   "e2e/self-test-faults": 210,
   "e2e/storage-day-two": 205,
+  "e2e/storage-keys": 180,
   "tester/lab/ceph": 400,
   "tester/lab/dir": 330,
   "web/page-forms": 200,
@@ -40,6 +42,7 @@ export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
 /** By reason. */
 export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
   "It builds Debian hosts or guests, which exceeds the budget on a fresh machine.": [
+    "agent/ceph/releases",
     "agent/ceph/upgrade",
     "agent/vm/cloud-init/seed",
     "compat/ansible",

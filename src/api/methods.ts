@@ -209,6 +209,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListHostDisks: admin("node", "GET /storage/host-disks"),
     InspectStorageHost: allowVoters(admin("node", null)),
     GetStorageKey: { right: null, about: "cluster", nodes: "all" },
+    RotateStorageKeys: needsRecentLogin(admin("cluster", "POST /storage/rotate-keys")),
     DeleteStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks/delete")),
     ReplaceStorageDisk: needsRecentLogin(admin("cluster", "POST /storage/disks/replace")),
   },

@@ -145,6 +145,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "token.revoke": token.revoke,
   "pool.take-over": pool.takeOver,
   "ceph.init": ceph.init,
+  "ceph.rotate-keys": ceph.rotateKeys,
+  "ceph.set-keys": ceph.setKeys,
   "ceph.add-disks": ceph.addDisks,
   "ceph.remove-disks": ceph.removeDisks,
   "ceph.report": ceph.report,

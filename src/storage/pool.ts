@@ -297,6 +297,8 @@ export interface OpenOptions {
   rawFiles?: () => readonly RawFile[];
   /** Decrypts the pool's secret settings. On a node that is not a voter this asks a voter, so it can fail; the driver should keep the result. */
   secrets?: () => Promise<Readonly<Record<string, string>>>;
+  /** For the cluster storage: the Ceph user whose key `secrets` would return now. It changes when the keys are rotated. */
+  cephEntity?: () => string | undefined;
   /** Where the driver may keep files that must not outlive a reboot, such as its keys. Other users can traverse it. Defaults to the temporary directory. */
   runDir?: string;
   /** A hypervisor opens the files by name, so the kernel must refuse links in a directory that others can write to. Needs root. */

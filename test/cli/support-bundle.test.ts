@@ -43,6 +43,7 @@ t.test("secrets in the state and in the logs stay out", async (t) => {
     generateKeys().privateKey,
     "roost-backup-key-0123456789abcdef0123456789abcdef",
     "AQBvaBFZAAAAABAA9VHgwCg3rWn8fMaX8KL01A==",
+    "AgBvaBFZAAAAACAA9VHgwCg3rWn8fMaX8KL01PVR4MAoN61p/HzGl/Ci9NQ=",
     "$6$salt$planted4/hash",
   ];
   const lines = [

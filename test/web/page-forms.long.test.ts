@@ -98,9 +98,7 @@ async function askedBy(act: () => Promise<unknown>, holds: boolean): Promise<unk
   asked.holds = false;
   return JSON.parse(
     JSON.stringify(asked.all, (key, value: unknown) =>
-      /^(id|backupId|markerId|fsid|poolId|seed|clientKey|revision|actor|user|createdBy)$|secret|hash|(At|until)Ms$/i.test(key)
-        ? undefined
-        : value,
+      /^(id|backupId|markerId|fsid|poolId|revision|actor|user|createdBy)$|secret|hash|(At|until)Ms$/i.test(key) ? undefined : value,
     ),
   );
 }

@@ -40,6 +40,13 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
       fill: { source: "files", size: "4GiB", node: "n3" },
       would: /n3 would use a file: 4 GiB/,
     },
+    rotateStorageKeys: {
+      ...setUp,
+      before: () => reportStorage(cluster),
+      press: ["Rotate keys"],
+      would: /monitors would restart/,
+      shows: "are being created",
+    },
     removeStorageDisk: {
       ...setUp,
       before: () => reportStorage(cluster),

@@ -1,6 +1,7 @@
 /** The configuration file of a node's Ceph daemons, and the memory that they need. Pure. */
 import { MIB } from "../../base/units.ts";
 import { type Ceph, DAEMON_PORTS, formatMonitorHosts } from "../../model/ceph/ceph.ts";
+import { CEPH_POOL } from "../../model/pool/storage-policy.ts";
 import { STARTUP_TIMEOUTS } from "../../storage/ceph/timeouts.ts";
 
 type Options = Readonly<Record<string, string | number | boolean>>;
@@ -86,6 +87,22 @@ export function formatConfig(
   return ["# Written by roost, which overwrites any changes.", ...lines, ""].join("\n");
 }
 
-export function formatKeyring(entity: string, key: string, caps: readonly string[] = []): string {
-  return [`[${entity}]`, `key = ${key}`, ...caps.map((daemon) => `caps ${daemon} = "allow *"`), ""].join("\n");
+/** The monitors ignore tags when they check who may create a snapshot. */
+const SNAPSHOTS = `allow command 'osd pool op unmanaged-snap' with poolname prefix ${CEPH_POOL}.`;
+/** By name, or else by type. A client keeps the capabilities that it had when it connected, so data pools match by a tag (storage/ceph/plan.ts). */
+const CAPS: Readonly<Record<string, Record<string, string>>> = {
+  "client.admin": { mgr: "allow *", mon: "allow *", osd: "allow *" },
+  client: { mon: `profile rbd, ${SNAPSHOTS}`, osd: `profile rbd pool=${CEPH_POOL}, allow rwx tag rbd owner=roost` },
+  mgr: { mds: "allow *", mon: "profile mgr", osd: "allow *" },
+  mon: { mon: "allow *" },
+  osd: { mgr: "allow profile osd", mon: "allow profile osd", osd: "allow *" },
+};
+
+export function getCaps(entity: string): Record<string, string> {
+  return CAPS[entity] ?? CAPS[entity.split(".")[0]!]!;
+}
+
+export function formatKeyring(entity: string, key: string): string {
+  const caps = Object.entries(getCaps(entity)).map(([daemon, cap]) => `caps ${daemon} = "${cap}"\n`);
+  return `[${entity}]\nkey = ${key}\n${caps.join("")}`;
 }

@@ -8,7 +8,7 @@ import { ignore } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { sortedRows } from "../../model/resource.ts";
-import { type Ceph, findCeph, findCoordinator } from "../../model/ceph/ceph.ts";
+import { type Ceph, findCeph, findCoordinator, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../model/pool/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Command } from "../../state/commands.ts";
@@ -18,12 +18,13 @@ import { askManager } from "../../storage/ceph/maps.ts";
 import { type CephStep, type Observation, planCeph } from "../../storage/ceph/plan.ts";
 import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../storage/ceph/status.ts";
 import type { CephAdmin } from "./admin.ts";
+import { createFoundingKeys, reconcileKeys } from "./keys.ts";
 import { CephObserver } from "./observer.ts";
 
 export interface CoordinatorEffects {
   nodeId: string;
   store: Store;
-  admin: Pick<CephAdmin, "client" | "deriveKey">;
+  admin: Pick<CephAdmin, "client" | "readKey" | "restoreKey">;
   clock: Clock;
   log: Logger;
 }
@@ -53,6 +54,7 @@ export class CephCoordinator {
   async runRound(): Promise<boolean> {
     const { store, admin, clock, log } = this.#effects;
     const ceph = findCeph(store.view());
+    if (ceph !== null && this.isActive && !(MONITOR_KEY in ceph.keys)) return await createFoundingKeys(this.#effects, ceph);
     const client = this.isActive ? admin.client() : null;
     if (ceph === null || client === null) {
       this.#observer = null;
@@ -63,24 +65,29 @@ export class CephCoordinator {
       this.#observer = null;
       // A monitor whose clock is ahead by more than `mon_lease` answers pings but no queries, so librados would stay with it.
       client.close();
+      if (/permission|EACCES/i.test(String(error)) && (await this.#confirmRole(ceph))) await admin.restoreKey().catch(ignore("RoostError"));
       const before = ceph.status ?? EMPTY_STATUS;
       const quorum = before.quorum.filter((id) => id !== this.#effects.nodeId);
       const status = { ...before, quorum, spareNodes: [], problem: asRoostError(error).message };
       if (ceph.isFormed) await this.#report(ceph, { monitors: [], status, registered: [], drained: [], purged: [] });
       throw error;
     });
-    await this.#report(ceph, await this.#buildReport(client, observer, ceph, seen));
-    await this.#deleteUnusedPools(client, seen);
-    if (planCeph(store.view(), ceph, seen).length === 0 || !(await this.#confirmRole(ceph))) return false;
     // One step that keeps failing must not hold up the others.
     const errors: unknown[] = [];
-    const steps = planCeph(store.view(), ceph, seen);
+    // Before the report, which lets the nodes start the daemons that need these keys.
+    const hasNewKeys = await reconcileKeys(this.#effects, client, ceph, seen).catch((error: unknown) => void errors.push(error));
+    if (hasNewKeys !== false) observer.forgetMaps();
+    if (hasNewKeys === true) return true;
+    await this.#report(ceph, await this.#buildReport(client, observer, ceph, seen));
+    await this.#deleteUnusedPools(client, seen);
+    const mayAct = planCeph(store.view(), ceph, seen).length > 0 && (await this.#confirmRole(ceph));
+    const steps = mayAct ? planCeph(store.view(), ceph, seen) : [];
     let hasChanged = false;
     for (const step of steps) {
       const isDone = await this.#execute(step).catch((error: unknown) => void errors.push(error));
       hasChanged ||= isDone === true;
     }
-    observer.forgetMaps();
+    if (mayAct) observer.forgetMaps();
     if (errors.length > 0) throw errors[0];
     return hasChanged;
   }
@@ -100,17 +107,6 @@ export class CephCoordinator {
       case "command":
         await client.command(step.words);
         break;
-      case "create-key": {
-        const caps = Object.entries(step.caps).map(([daemon, cap]) => `caps ${daemon} = "${cap}"\n`);
-        const keyring = `[${step.entity}]\nkey = ${admin.deriveKey(step.entity)}\n${caps.join("")}`;
-        await client.command({ prefix: "auth import" }, { input: keyring });
-        break;
-      }
-      case "register-osd": {
-        const input = JSON.stringify({ cephx_secret: admin.deriveKey(`osd.${step.diskId}`) });
-        await client.command({ prefix: "osd new", uuid: step.diskId }, { input });
-        break;
-      }
       case "set-crush-map":
         await client.call("set_crush_map", { source: step.source, version: step.version });
         break;
@@ -179,6 +175,5 @@ export class CephCoordinator {
 
 function describeStep(step: CephStep): string {
   if (step.kind === "command") return Object.values(step.words).join(" ");
-  if (step.kind === "purge-osd") return `purge osd.${step.osd.osd}`;
-  return step.kind === "set-crush-map" ? step.kind : `${step.kind} ${step.kind === "create-key" ? step.entity : step.diskId}`;
+  return step.kind === "purge-osd" ? `purge osd.${step.osd.osd}` : step.kind;
 }

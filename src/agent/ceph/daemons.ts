@@ -9,11 +9,11 @@ import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { checkStorageCanSpare } from "../../model/ceph/safety.ts";
-import { findCeph, listMonitorNodes, listNodeDisks } from "../../model/ceph/ceph.ts";
+import { findCeph, listMonitorNodes, listNodeDisks, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
-import { deleteMonitor, isMember, reconcileManager, reconcileMonitor } from "./monitor.ts";
+import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
 import { deleteOsd, isPurged, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
 import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
 
@@ -82,6 +82,10 @@ export class CephDaemons {
     await workspace.writeConfig();
     this.#workspace = workspace;
     if (isNew) effects.onChange();
+    if (findCeph(effects.store.view())?.keys[MONITOR_KEY] === undefined) return true;
+    this.#launch("keys", () => refreshMonitorKeys(workspace));
+    for (const { id } of local.disks)
+      this.#launch(`key ${id}`, () => workspace.dropStaleKeyring(`osd-${id}.keyring`, `osd.${id}`, OSD_PREFIX + id));
     this.#supervise("mon", () => reconcileMonitor(workspace));
     this.#supervise("mgr", () => reconcileManager(workspace));
     for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk));

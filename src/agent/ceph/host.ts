@@ -12,6 +12,7 @@ import { type BlockDevice, listBlockDevices } from "./disks.ts";
 
 export interface StorageHost {
   missingPackages: string[];
+  cephVersion: string;
   /** Empty if the host has none in the storage network. */
   address: string;
   /** On the file system of the data directory. */
@@ -36,7 +37,8 @@ export async function inspectStorageHost(dataDir: string, apiAddress: string, ne
     listBlockDevices(),
   ]);
   const missingPackages = Object.keys(PACKAGES).filter((name) => !existsSync(PACKAGES[name]!));
-  return { missingPackages, address: address ?? "", freeBytes: bavail * bsize, devices };
+  const cephVersion = (await new CephVersion().read()) ?? "";
+  return { missingPackages, cephVersion, address: address ?? "", freeBytes: bavail * bsize, devices };
 }
 
 /** @param current the address in use, which is kept as long as the host has it */

@@ -2,9 +2,9 @@
 import { existsSync } from "node:fs";
 import { mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { ignore } from "../../base/failures.ts";
-import { syncPath } from "../../base/files/atomic-write.ts";
+import { syncPath, writeDurably } from "../../base/files/atomic-write.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
-import { type CephMonitor, formatMonitorHosts } from "../../model/ceph/ceph.ts";
+import { type CephMonitor, formatMonitorHosts, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import { formatKeyring } from "./config.ts";
 import { ADMIN, requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
 
@@ -38,6 +38,8 @@ export async function reconcileMonitor(workspace: Workspace): Promise<ServiceSta
       const isObsolete = hasStore && listed === undefined && !(await isMember(workspace).catch(ignore("RoostError", true)));
       if (isObsolete) await deleteMonitor(workspace);
       if (isObsolete || !hasStore) await createMonitor(workspace);
+      const keyring = workspace.path("mon", "keyring");
+      if (!existsSync(keyring)) await writeDurably(keyring, formatKeyring(MONITOR_KEY, await effects.readKey(MONITOR_KEY)));
       return [workspace.path("mon")];
     },
   });
@@ -56,6 +58,16 @@ export async function reconcileManager(workspace: Workspace): Promise<ServiceSta
     args: ["--public-addr", workspace.address],
     prepare: async () => [await workspace.writeKeyring("mgr", `mgr.${effects.nodeId}`)],
   });
+}
+
+/** After a rotation, all monitors restart at about the same time, because they need the same key to form a quorum. Guests' I/O does not need them. */
+export async function refreshMonitorKeys(workspace: Workspace): Promise<void> {
+  const { effects, local } = workspace;
+  if (!local.wantsMonitor && !local.monitors.some(({ nodeId }) => nodeId === effects.nodeId)) return;
+  await workspace.dropStaleKeyring("mon/keyring", MONITOR_KEY, MONITOR);
+  await workspace.dropStaleKeyring("admin.keyring", ADMIN, null);
+  if (existsSync(workspace.path("mon"))) await workspace.writeKeyring("admin", ADMIN);
+  if (local.wantsMonitor) await workspace.dropStaleKeyring("mgr.keyring", `mgr.${effects.nodeId}`, MANAGER);
 }
 
 export async function isMember(workspace: Workspace): Promise<boolean> {
@@ -88,10 +100,7 @@ async function createMonitor(workspace: Workspace): Promise<void> {
     const founders = local.monitors.flatMap((monitor) => ["--addv", monitor.nodeId, formatAddress(monitor)]);
     await workspace.runTool("monmaptool", ["--create", "--clobber", "--fsid", local.fsid, "--enable-all-features", ...founders, map]);
   }
-  const entries = [
-    formatKeyring("mon.", await effects.readKey("mon."), ["mon"]),
-    formatKeyring(ADMIN, await effects.readKey(ADMIN), ["mon", "mgr", "osd"]),
-  ];
+  const entries = await Promise.all([MONITOR_KEY, ADMIN].map(async (name) => formatKeyring(name, await effects.readKey(name))));
   await writeFile(keyring, entries.join(""), { mode: 0o600 });
   try {
     await workspace.runTool("ceph-mon", ["--mkfs", "--id", effects.nodeId, "--mon-data", store, "--monmap", map, "--keyring", keyring]);

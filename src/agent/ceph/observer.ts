@@ -3,6 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import { sortedRows } from "../../model/resource.ts";
+import { findCeph, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import type { CephClient } from "../../storage/ceph/client.ts";
 import { askManager, type CephMaps, type Manager, readMaps, readStats, type Summary } from "../../storage/ceph/maps.ts";
@@ -54,6 +55,7 @@ export class CephObserver {
     const signature = JSON.stringify([
       [crush_version, osds.map((osd) => [osd.up, osd.in, osd.up_from]), pools.map(({ pg_num, size }) => [pg_num, size])],
       [stats === null, manager.active_name, summary.quorum_names, maps.monitors.map(({ nodeId }) => view.nodes.get(nodeId)?.run), disks],
+      findCeph(view)?.keys[MONITOR_KEY]?.generation, // The monitors restart for a new key.
     ]);
     if (signature !== this.#steady.signature) {
       this.#steady = { signature, sinceMs: this.#clock.monotonicMs() };

@@ -1,6 +1,6 @@
 /** The directory of this node's Ceph daemons, and the operations that all of them need. */
 import { existsSync } from "node:fs";
-import { chmod, mkdir, readFile, stat } from "node:fs/promises";
+import { chmod, mkdir, readFile, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { conflict, unavailable } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -9,7 +9,8 @@ import type { Logger } from "../../base/log.ts";
 import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import type { ServiceManager, ServiceStatus } from "../../base/process/services.ts";
 import type { Store } from "../../cluster/store.ts";
-import { type Ceph, CEPH_CLIENT, type CephDisk, findCeph, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
+import { ADMIN_KEY, type Ceph, type CephDisk, findCeph, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
+import { getClientKey } from "../../model/ceph/keys.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { CephClient, type CephCommand } from "../../storage/ceph/client.ts";
@@ -27,7 +28,7 @@ export interface WorkspaceEffects {
   dataDir: string;
   store: Pick<Store, "view" | "read">;
   services: ServiceManager;
-  /** See `deriveCephKey`. A node that is not a voter has to ask one, and gets only the client's key and those of its own disks. */
+  /** By the names in `Ceph.keys`. A node that is not a voter has to ask one, and gets only its own keys. */
   readKey: (entity: string) => Promise<string>;
   log: Logger;
 }
@@ -43,7 +44,7 @@ export interface DaemonSpec {
 
 export const CEPH_DIR = "ceph";
 export const SERVICE_PREFIX = "roost-ceph-";
-export const ADMIN = "client.admin";
+export const ADMIN = ADMIN_KEY;
 const USER = "ceph";
 const TIMEOUT_MS = 5_000;
 const TOOL_TIMEOUT_MS = 300_000;
@@ -92,6 +93,20 @@ export class Workspace {
     return path;
   }
 
+  /** If the file does not have the state's key, deletes it and stops its daemon, whose next start writes it again. */
+  async dropStaleKeyring(file: string, keyName: string, service: string | null): Promise<void> {
+    const [{ services, readKey, log }, path] = [this.effects, this.path(file)];
+    const isStale = async (): Promise<boolean> => {
+      const text = await readFile(path, "utf8").catch(ignore("ENOENT", null));
+      return text === null ? service !== null && (await services.list(service)).length > 0 : !text.includes(await readKey(keyName));
+    };
+    // The file may be newer than this node's replica.
+    if (!(await isStale()) || !(await requireCurrent(this.effects, this.local).then(isStale))) return;
+    log.info("replacing a Ceph key", { key: keyName });
+    await rm(path, { force: true });
+    if (service !== null) await services.stop(service);
+  }
+
   async runTool(program: string, args: readonly string[]): Promise<string> {
     const env = { ...cleanEnvironment(), CEPH_CONF: this.path("ceph.conf") };
     return (await runProgram(program, args, { env, timeoutMs: TOOL_TIMEOUT_MS })).stdout;
@@ -100,12 +115,11 @@ export class Workspace {
   /** Only monitors with quorum respond. */
   async ask(words: CephCommand): Promise<Buffer> {
     const stored = /^key = (\S+)$/m.exec(await readFile(this.path("admin.keyring"), "utf8").catch(ignore("ENOENT", "")))?.[1];
-    const entity = stored === undefined ? `client.${CEPH_CLIENT}` : ADMIN;
-    const client = new CephClient({
-      monitors: formatMonitorHosts(this.local.monitors),
-      entity,
-      key: stored ?? (await this.effects.readKey(entity)),
-    });
+    const [{ store, nodeId, readKey }, monitors] = [this.effects, formatMonitorHosts(this.local.monitors)];
+    const { role, removing } = store.view().nodes.get(nodeId) ?? {};
+    // A demoted node's admin key may have been rotated since. A node that is being removed loses its client key instead.
+    const entity = stored !== undefined && (role === "voter" || removing) ? ADMIN : getClientKey(findCeph(store.view())!, nodeId);
+    const client = new CephClient({ monitors, entity, key: entity === ADMIN ? stored! : await readKey(entity) });
     try {
       return await client.command(words, { timeoutMs: TIMEOUT_MS });
     } catch (cause) {

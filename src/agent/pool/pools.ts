@@ -8,6 +8,8 @@ import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
+import { findCeph } from "../../model/ceph/ceph.ts";
+import { getClientKey } from "../../model/ceph/keys.ts";
 import type { Node, PoolStatus } from "../../model/node/node.ts";
 import { NO_MARKER } from "../../storage/dir/pool-marker.ts";
 import { chooseNode } from "../../model/node/choose.ts";
@@ -39,7 +41,7 @@ interface Effects {
   runDir?: string;
   iscsi?: IscsiHost;
   protectsMounts?: boolean;
-  readSecrets?: (pool: Pool) => Promise<Record<string, string>>;
+  readSecrets?: (pool: Pool, cephEntity?: string) => Promise<Record<string, string>>;
   clock: Clock;
   log: Logger;
 }
@@ -189,13 +191,15 @@ export class PoolManager {
   async #open(pool: Pool, marking: MarkerPolicy): Promise<void> {
     const named = (row: { name: string; state?: string } | undefined): string | null =>
       row === undefined || row.state === "removed" ? null : row.name;
+    const cephEntity = () => (pool.managed === true ? getClientKey(findCeph(this.#store.view())!, this.#nodeId) : undefined);
     const opened = await openPool(pool, {
       nodeId: this.#nodeId,
       mayInitialise: marking !== "never",
       takeOver: marking === "take-over",
       hostDirs: this.#allowedDirs,
       ...this.#host,
-      secrets: async () => (await this.#readSecrets?.(pool)) ?? {},
+      secrets: async () => (await this.#readSecrets?.(pool, cephEntity())) ?? {},
+      cephEntity,
       rawFiles: () => listRawFiles(this.#store.view(), pool, this.#nodeId),
       nodeName: (id) => named(this.#store.view().nodes.get(id)),
       poolName: (id) => named(this.#store.view().pools.get(id)),

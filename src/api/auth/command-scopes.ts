@@ -145,6 +145,8 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "ca.rotate": CLUSTER,
   "ceph.add-disks": CLUSTER,
   "ceph.init": CLUSTER,
+  "ceph.rotate-keys": CLUSTER,
+  "ceph.set-keys": CLUSTER,
   "ceph.remove-disks": CLUSTER,
   "ceph.report": CLUSTER,
   "claims.shorten": CLUSTER,

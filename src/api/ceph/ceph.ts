@@ -15,6 +15,7 @@ export const storageService: ApiHandlers<"StorageService"> = {
   GetStorage: getStorage,
   ...initMethods,
   ...hostMethods,
+  RotateStorageKeys: ({ requestId }, context) => proposeOnce(context, requestId, () => ({ type: "ceph.rotate-keys" })),
 
   DeleteStorageDisks: ({ node: name, disks, all, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {

@@ -3,11 +3,12 @@ import type { BlockDevice } from "../../agent/ceph/disks.ts";
 import type { StorageHost } from "../../agent/ceph/host.ts";
 import { asRoostError, denied } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
+import { decryptCephKey } from "../../cluster/secrets/resource-secrets.ts";
 import type { HostDisk__Output } from "../../gen/roost/v1/storage.ts";
 import { formatNodeState, isResponsive, type Node } from "../../model/node/node.ts";
-import { CEPH_CLIENT, CEPH_SEED, findCeph, listNodeDisks } from "../../model/ceph/ceph.ts";
+import { ADMIN_KEY, findCeph, listNodeDisks, MONITOR_KEY } from "../../model/ceph/ceph.ts";
+import { getClientNode } from "../../model/ceph/keys.ts";
 import type { View } from "../../model/view.ts";
-import { deriveCephKey } from "../../storage/ceph/keys.ts";
 import { type ApiHandlers, type CallContext, nodeCaller, readState, timeLeftMs } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { checkErasable } from "../../model/volume/host-disk.ts";
@@ -38,12 +39,13 @@ export const hostMethods: ApiHandlers<"StorageService", "ListHostDisks" | "Inspe
   async GetStorageKey({ entity }, context) {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const node = context.identity.kind === "node" ? view.nodes.get(context.identity.nodeId) : undefined;
-    const ceph = findCeph(view);
     const isHost = node !== undefined && node.state !== "removed" && node.witness !== true;
     const disks = isHost ? listNodeDisks(view, node.id).filter(({ phase }) => phase !== "lost") : [];
-    if (ceph === null || !isHost || ![`client.${CEPH_CLIENT}`, ...disks.map(({ id }) => `osd.${id}`)].includes(entity))
-      throw denied("node-not-assigned", "a node can read only the client key of the cluster storage and the keys of its own disks");
-    return { secrets: { [entity]: deriveCephKey(context.vault.open(view, { place: CEPH_SEED, text: ceph.seed }), entity) } };
+    // A demoted node may still have a monitor, whose store has every key anyway.
+    const own = findCeph(view)?.monitors.some(({ nodeId }) => nodeId === node?.id) === true ? [MONITOR_KEY, ADMIN_KEY] : [];
+    if (!isHost || !([...own, ...disks.map(({ id }) => `osd.${id}`)].includes(entity) || getClientNode(entity) === node.id))
+      throw denied("node-not-assigned", "a node can read only its own client keys of the cluster storage, and the keys of its own daemons");
+    return { secrets: { [entity]: decryptCephKey(context.vault, view, entity) } };
   },
 };
 

@@ -3,15 +3,12 @@ import { MIN_DISK_BYTES } from "../../agent/ceph/disks.ts";
 import { conflict, invalid, precondition } from "../../base/errors.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes, MIB } from "../../base/units.ts";
-import { sealSecret } from "../../cluster/secrets/vault.ts";
 import type { AddStorageDisksRequest__Output, InitStorageResponse, StoragePlan__Output } from "../../gen/roost/v1/storage.ts";
 import { parseCidr } from "../../model/network/ipv4.ts";
-import { type Ceph, CEPH_CLIENT, CEPH_SEED, findCeph, type NewCephDisk } from "../../model/ceph/ceph.ts";
-import { poolSecretPath } from "../../model/pool/pool.ts";
+import { type Ceph, findCeph, type NewCephDisk } from "../../model/ceph/ceph.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import { deriveCephKey } from "../../storage/ceph/keys.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { findNode } from "../lookup.ts";
 import { inspectHosts, listHosts } from "./hosts.ts";
@@ -41,13 +38,7 @@ export const initMethods: ApiHandlers<"StorageService", "InitStorage" | "AddStor
       planner.addProblem(null, monitors.length === 0, message, "choose three hosts as voters; see `roost docs nodes`");
     }
     return await carryOut(context, request, planner, (disks) => {
-      const [seed, poolId] = [Buffer.from(context.newSecret(32)).toString("base64"), context.newId()];
-      const clientKey = sealSecret(view.cluster, {
-        place: poolSecretPath(poolId, "key"),
-        text: deriveCephKey(seed, `client.${CEPH_CLIENT}`),
-      });
-      const secrets = { seed: sealSecret(view.cluster, { place: CEPH_SEED, text: seed }), clientKey };
-      return { type: "ceph.init", fsid: context.newId(), ...secrets, poolId, network, profile, monitors, disks };
+      return { type: "ceph.init", fsid: context.newId(), poolId: context.newId(), network, profile, monitors, disks };
     });
   },
 

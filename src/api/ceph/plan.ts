@@ -7,7 +7,7 @@ import type { HostDisk__Output, StoragePlan__Output, StorageProblem__Output } fr
 import type { Node } from "../../model/node/node.ts";
 import { getNodeLimits, sumClaims } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
-import { type Ceph, findCeph } from "../../model/ceph/ceph.ts";
+import { type Ceph, checkCephVersion, findCeph, VERSION_HINT } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { type HostInspection, type InspectedHost, toHostDisk } from "./hosts.ts";
 
@@ -101,7 +101,7 @@ export class StoragePlanner {
     return this.#hosts.find((other) => other.node !== node && other.devices.some((one) => wwn !== "" && one.wwn === wwn))?.node;
   }
 
-  #checkHost({ node, missingPackages, address, freeBytes, skewMs }: InspectedHost, disks: number): void {
+  #checkHost({ node, missingPackages, cephVersion, address, freeBytes, skewMs }: InspectedHost, disks: number): void {
     const { profile, network, fileSizeBytes } = this.#selection;
     const isInit = findCeph(this.#view) === null;
     if (disks === 0 && !isInit) return;
@@ -115,6 +115,10 @@ export class StoragePlanner {
         "packages are missing",
         `run \`apt-get install --no-install-recommends ${missingPackages.join(" ")}\` there`,
       );
+    // Even a point release can create keys that the one before it cannot read.
+    const other = this.#hosts.find((host) => checkCephVersion("", host.cephVersion) === null && host.cephVersion !== cephVersion);
+    const problem = checkCephVersion("it", cephVersion) ?? (other && `it has Ceph ${cephVersion}, unlike ${other.node.name}`);
+    if (missingPackages.length === 0 && problem !== undefined) this.addProblem(node, isInit && isNeeded, problem, VERSION_HINT);
     if (address === "")
       this.addProblem(node, isNeeded, `it has no address in ${network ?? "the cluster network"}`, "give it one, or bring the link up");
     const neededMib = computeCephMemoryMib(profile, { hasMonitor, disks });

@@ -12,6 +12,7 @@ import {
   findCeph,
   findCurrentStatus,
 } from "../../model/ceph/ceph.ts";
+import { describeKeyWork } from "../../model/ceph/keys.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CallContext } from "../context.ts";
@@ -48,6 +49,7 @@ function toStorage(
     findings: findings.map((finding) => toFinding(view, finding)),
     pool: CLUSTER_POOL,
     fsid,
+    keyNotes: describeKeyWork(view, ceph),
     network: network ?? "",
     replicas: DEFAULT_REPLICAS,
     ...measureCapacity(view),

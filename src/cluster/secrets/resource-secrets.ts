@@ -1,6 +1,8 @@
 /** The secrets of pools, backup stores, clouds and sources. Only voters can decrypt them, so any other node that needs one asks a voter. */
+import { unavailable } from "../../base/errors.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
+import { findCeph, getKeyPlace } from "../../model/ceph/ceph.ts";
 import { POOL } from "../../model/resources/pool.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
@@ -19,9 +21,23 @@ export function decryptPoolSecrets(vault: Vault, view: View, pool: Pool): Record
 }
 
 /** Decrypts them on a voter, and asks the voters on any other node. @throws RoostError if no voter responds */
-export async function readPoolSecrets(vault: Vault, tls: TlsIdentity, view: View, pool: Pool): Promise<Record<string, string>> {
+export async function readPoolSecrets(vault: Vault, tls: TlsIdentity, view: View, pool: Pool, cephEntity?: string) {
+  if (cephEntity !== undefined) return { key: await readCephKey(vault, tls, view, cephEntity) };
   if (pool.secrets === undefined || vault.canRead(view)) return decryptPoolSecrets(vault, view, pool);
   return await askVoters(tls, view, (client, limits) => client.call("PoolService", "GetPoolSecrets", { poolId: pool.id }, limits));
+}
+
+/** @throws RoostError `precondition` if this node does not have the cluster's key */
+export function decryptCephKey(vault: Pick<Vault, "open">, view: View, name: string): string {
+  const key = findCeph(view)?.keys[name];
+  if (key === undefined) throw unavailable("no-ceph-key", "the cluster storage has not created this key yet", "see `roost storage show`");
+  return vault.open(view, { place: getKeyPlace(name, key.generation), text: key.secret });
+}
+
+/** Decrypts it on a voter, and asks the voters on any other node. @throws RoostError `denied` unless it is one of this node's keys */
+export async function readCephKey(vault: Vault, tls: TlsIdentity, view: View, entity: string): Promise<string> {
+  if (vault.canRead(view)) return decryptCephKey(vault, view, entity);
+  return (await askVoters(tls, view, (client, limits) => client.call("StorageService", "GetStorageKey", { entity }, limits)))[entity]!;
 }
 
 /** Requests secrets from any voter. */

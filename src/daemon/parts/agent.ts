@@ -128,7 +128,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   const hostDirs = { allowed: config.poolDirs.split(","), data: await realpath(config.data) };
   const known = await KnownPools.open(join(config.data, "pools"));
   const hostAccess = { hostDirs, readSecret: () => certificate.tls.key };
-  const readSecrets = (pool: Pool) => readPoolSecrets(vault, certificate.tls, replica.view(), pool);
+  const readSecrets = (pool: Pool, entity?: string) => readPoolSecrets(vault, certificate.tls, replica.view(), pool, entity);
   const runDir = join(process.getuid?.() === 0 ? "/run" : tmpdir(), "roost-pools", nodeId);
   const iscsi = await openIscsi(context, replica, runDir, (name) => pools.byName.get(name));
   const protectsMounts = process.getuid?.() === 0 && runsOnHost(config.driver);

@@ -2,10 +2,9 @@
 import { CephDaemons } from "../../agent/ceph/daemons.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { ignore, runInBackground } from "../../base/failures.ts";
-import { askVoters } from "../../cluster/secrets/resource-secrets.ts";
+import { readCephKey } from "../../cluster/secrets/resource-secrets.ts";
 import type { Store } from "../../cluster/store.ts";
-import { CEPH_SEED, findCeph } from "../../model/ceph/ceph.ts";
-import { deriveCephKey } from "../../storage/ceph/keys.ts";
+import { findCeph } from "../../model/ceph/ceph.ts";
 import type { PartContext } from "./context.ts";
 
 const INTERVAL_MS = 1_000;
@@ -19,12 +18,13 @@ export interface CephPart {
 export async function startCephDaemons(context: PartContext, store: Store, removed: Promise<void>): Promise<CephPart> {
   const { config, identity, certificate, vault, services, stopping, controllers, clock } = context;
   const log = context.log.child("ceph");
-  const readKey = async (entity: string): Promise<string> => {
-    const view = store.view();
-    if (vault.canRead(view)) return deriveCephKey(vault.open(view, { place: CEPH_SEED, text: findCeph(view)!.seed }), entity);
-    return (await askVoters(certificate.tls, view, (client, limits) => client.call("StorageService", "GetStorageKey", { entity }, limits)))[
-      entity
-    ]!;
+  // The keyring files are checked every second.
+  const known = new Map<string, { secret: string | undefined; key: string }>();
+  const readKey = async (name: string): Promise<string> => {
+    const secret = findCeph(store.view())?.keys[name]?.secret;
+    if (secret === undefined || known.get(name)?.secret !== secret)
+      known.set(name, { secret, key: await readCephKey(vault, certificate.tls, store.view(), name) });
+    return known.get(name)!.key;
   };
   let notify = (): void => {};
   const effects = { nodeId: identity.nodeId, dataDir: config.data, store, services, readKey, clock, log };

@@ -13,15 +13,23 @@ import type { View } from "../view.ts";
 
 /** The pool that `roost storage init` creates. */
 export const CLUSTER_POOL = "cluster";
-/** The Ceph user of QEMU and of the pool driver. It can do nothing but use RBD images. */
+/** Starts the names of the Ceph users of QEMU and of the pool driver. */
 export const CEPH_CLIENT = "roost";
 /** A manager takes one of these TCP ports, and an OSD four. */
 export const DAEMON_PORTS = { first: 6800, last: 7099 };
+export const [MONITOR_KEY, ADMIN_KEY] = ["mon.", "client.admin"];
+/** The major versions whose commands, options and output the agents know. */
+const RELEASES: Readonly<Record<number, string>> = { 16: "Pacific", 17: "Quincy", 18: "Reef", 19: "Squid", 20: "Tentacle" };
+export const VERSION_HINT = `install the same version on all hosts; roost supports Ceph ${Object.keys(RELEASES).join(", ")}`;
 
 export interface Ceph {
   fsid: string;
-  /** Every cephx key is derived from it (src/storage/ceph/keys.ts). Encrypted, so only voters can read it. */
-  seed: string;
+  /** By name (./keys.ts). The coordinator creates them. */
+  keys: Record<string, CephKey>;
+  /** When the keys were last rotated. A counter would repeat after an older state is restored. */
+  keyGeneration: number;
+  /** A node has stopped voting since then. */
+  areKeysExposed?: boolean;
   /** The CIDR of the storage network. Null: Ceph uses each node's cluster address. */
   network: string | null;
   /** `trial`: small caches, for OSDs in files. */
@@ -36,6 +44,16 @@ export interface Ceph {
   status: CephStatus | null;
   createdAtMs: number;
   revision: number;
+}
+
+export interface CephKey {
+  /** Encrypted, so only voters can read it. */
+  secret: string;
+  generation: number;
+  /** The OSD that started in this epoch has the previous key. */
+  upFrom?: number;
+  /** For a client key that has been replaced: its node's claims, and the ids of the open tasks, at that moment. */
+  usedBy?: string[];
 }
 
 /** A disk of a node, and the OSD on it. */
@@ -133,6 +151,12 @@ export function findCeph(view: Pick<View, "ceph">): Ceph | null {
   return view.ceph.get("self") ?? null;
 }
 
+/** Why a host's Ceph is not supported, or null. @param version empty if it could not be read */
+export function checkCephVersion(host: string, version: string): string | null {
+  if (Number.parseInt(version) in RELEASES) return null;
+  return version === "" ? `\`ceph-osd --version\` fails on ${host}` : `${host} has Ceph ${version}, which roost does not support`;
+}
+
 /** As in Ceph's `mon_host` option. */
 export function formatMonitorHosts(monitors: readonly CephMonitor[]): string {
   const hosts = monitors.map(({ address }) => `v2:${address.includes(":") ? `[${address}]` : address}:${MONITOR_PORT}`);
@@ -164,8 +188,11 @@ export function findCurrentStatus(view: Pick<View, "nodes" | "ceph" | "cluster">
   return isWatched && status?.problem === undefined ? status : null;
 }
 
-export const CEPH_SEED = "ceph/seed";
+export function getKeyPlace(name: string, generation: number): string {
+  return `ceph/${name}/${generation}`;
+}
 
 export function mapCephSecrets(ceph: Ceph, replace: (secret: Secret) => string): Ceph {
-  return { ...ceph, seed: replace({ place: CEPH_SEED, text: ceph.seed }) };
+  const map = (name: string, { generation, secret }: CephKey): string => replace({ place: getKeyPlace(name, generation), text: secret });
+  return { ...ceph, keys: Object.fromEntries(Object.entries(ceph.keys).map(([name, key]) => [name, { ...key, secret: map(name, key) }])) };
 }

@@ -12,6 +12,7 @@ import { computeUsableBytes, formatRecovery, FULL_RATIO, listFailureDomains, mea
 import { formatDisk } from "../ceph/progress.ts";
 import { isDiskUp } from "../ceph/safety.ts";
 import { type Ceph, type CephDisk, type CephStatus, CLUSTER_POOL, findCeph, findCoordinator, listNodeDisks } from "../ceph/ceph.ts";
+import { checkCephVersion, VERSION_HINT } from "../ceph/ceph.ts";
 import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
@@ -311,6 +312,8 @@ function setupFindings({ ceph, nodes }: Facts): Finding[] {
     const todo = `make sure that ${MIN_MONITORS} voters have Ceph installed and an address in the storage network; \`roost doctor --host\` shows what a host lacks`;
     found.push(report("storage-few-monitors", "warning", what, todo));
   }
+  const unsupported = nodes.flatMap(({ name, info }) => (info?.ceph && checkCephVersion(name, info.ceph.version)) ?? []);
+  if (unsupported.length > 0) found.push(report("storage-unsupported", "warning", unsupported.join("; "), VERSION_HINT));
   // Point releases of one major version work together.
   const releases = Map.groupBy(
     nodes.filter(({ info }) => info?.ceph !== undefined),

@@ -104,6 +104,7 @@ const TITLES = {
   "storage-offline": ({ where }) => `The storage on ${where} is offline`,
   "storage-stale": () => "The status of the cluster storage is out of date",
   "storage-unavailable": () => "The cluster storage is not responding",
+  "storage-unsupported": () => "The installed Ceph version is not supported",
   "storage-versions": () => "The nodes have different Ceph versions",
   unasked: ({ where }) => `Node ${where} could not be inspected`,
   "undo-fails": ({ subject }) => `Rollback is failing in ${subject}`,

@@ -4,9 +4,10 @@ import { formatList } from "../../base/text/words.ts";
 import { parseCidr, rangesOverlap } from "../../model/network/ipv4.ts";
 import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
+import { getClientKey, getClientNode, listClaimIds } from "../../model/ceph/keys.ts";
 import { formatDisk } from "../../model/ceph/progress.ts";
 import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
-import { type Ceph, CEPH_CLIENT, type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk } from "../../model/ceph/ceph.ts";
+import { type Ceph, type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { CLUSTER_POOL_KIND } from "../../model/pool/drivers.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -17,7 +18,7 @@ import type { Transaction } from "../transaction.ts";
 import { putDisk, startStorageTask } from "./tasks.ts";
 
 export function init(tx: Transaction, command: Command<"ceph.init">): CommandResult {
-  const { fsid, seed, poolId, clientKey, network, profile, monitors, disks } = command;
+  const { fsid, poolId, network, profile, monitors, disks } = command;
   tx.requireCluster();
   if (tx.get("ceph", "self") !== undefined)
     throw precondition("storage-already-set-up", "the cluster storage is already set up", "add disks with `roost storage disk add`");
@@ -36,11 +37,11 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
     const hint = "choose another subnet for `--network`";
     throw precondition("overlaps-storage-network", `${network} overlaps network ${shared.name}, so guests could reach the storage`, hint);
   }
-  for (const secret of [seed, clientKey]) requireSealedText(tx, secret);
   const created = { createdAtMs: tx.atMs, revision: tx.index };
-  tx.put("ceph", "self", { fsid, seed, network, profile, monitors, isFormed: false, poolId, status: null, ...created });
-  const settings = { monitors: formatMonitorHosts(monitors), pool: CEPH_POOL, user: CEPH_CLIENT };
-  const pool = { id: poolId, name: CLUSTER_POOL, kind: CLUSTER_POOL_KIND, shared: true, settings, secrets: { key: clientKey } };
+  const keys = { keys: {}, keyGeneration: tx.atMs };
+  tx.put("ceph", "self", { fsid, ...keys, network, profile, monitors, isFormed: false, poolId, status: null, ...created });
+  const settings = { monitors: formatMonitorHosts(monitors), pool: CEPH_POOL };
+  const pool = { id: poolId, name: CLUSTER_POOL, kind: CLUSTER_POOL_KIND, shared: true, settings };
   tx.put("pools", poolId, { ...pool, managed: true, ...created });
   tx.emit("pool.created", poolId, CLUSTER_POOL, msg("cluster-storage-pool"));
   const added = createDisks(tx, disks);
@@ -127,6 +128,33 @@ export function report(
   const hosts = formatMonitorHosts(monitors);
   if (pool !== undefined && monitors.length > 0 && pool.settings?.["monitors"] !== hosts)
     tx.put("pools", pool.id, { ...pool, settings: { ...pool.settings, monitors: hosts }, revision: tx.index });
+  return {};
+}
+
+export function rotateKeys(tx: Transaction): CommandResult {
+  const { areKeysExposed: _, ...ceph } = requireCeph(tx);
+  // Monitors with different keys cannot form a quorum, and each one gets the new key from its agent.
+  const ready = tx.rows("nodes", (node) => isResponsive(node) && ceph.status?.quorum.includes(node.id) === true);
+  if (ready.length < ceph.monitors.length)
+    throw precondition("storage-at-risk", "rotating the keys needs all storage monitors and their agents", "check `roost storage show`");
+  tx.put("ceph", "self", { ...ceph, keyGeneration: Math.max(tx.atMs, ceph.keyGeneration + 1), revision: tx.index });
+  return {};
+}
+
+export function setKeys(tx: Transaction, { revision, created, deleted }: Command<"ceph.set-keys">): CommandResult {
+  const ceph = requireCeph(tx);
+  if (revision !== ceph.revision) throw conflict("storage-changed", "the cluster storage changed after it was inspected");
+  const keys = new Map(Object.entries(ceph.keys).filter(([name]) => !deleted.includes(name)));
+  const tasks = tx.rows("tasks", ({ endedAtMs, object }) => endedAtMs === null && object.kind !== "storage").map(({ id }) => id);
+  for (const { name, ...key } of created) {
+    requireSealedText(tx, key.secret);
+    const [nodeId, previous] = [getClientNode(name), getClientKey(ceph, getClientNode(name))];
+    // A node applies this command before any later claim or task, so those get the new key.
+    if (nodeId !== "" && keys.has(previous))
+      keys.set(previous, { ...keys.get(previous)!, usedBy: [...tx.rows("vms").flatMap((vm) => listClaimIds(vm, nodeId)), ...tasks] });
+    keys.set(name, { ...key, generation: ceph.keyGeneration });
+  }
+  tx.put("ceph", "self", { ...ceph, keys: Object.fromEntries(keys), revision: tx.index });
   return {};
 }
 

@@ -36,8 +36,9 @@ export function seal(tx: Transaction, command: Command<"secrets.seal">): Command
     if (provider.revision > command.revision) throw keyChangedError();
     tx.put("provider", "self", { ...mapProviderSecrets(provider, sealed), revision: tx.index });
   }
-  // The seed never changes, so the row's revision does not matter.
-  for (const ceph of tx.rows("ceph", () => true)) tx.put("ceph", "self", mapCephSecrets(ceph, sealed));
+  // A Ceph key that was replaced since then has another place, so the row's revision does not matter.
+  const exposed = Object.keys(cluster.keyring?.copies ?? {}).some((id) => !(id in command.keyring.copies)) && { areKeysExposed: true };
+  for (const ceph of tx.rows("ceph")) tx.put("ceph", "self", { ...mapCephSecrets(ceph, sealed), ...exposed });
   for (const { kind, row, mapSecrets } of listResourcesWithSecrets(tx.state)) {
     if ((row.revision ?? 0) > command.revision) throw keyChangedError();
     tx.put(apiNames(kind).table as ResourceTable, resourceKey(row), { ...mapSecrets(sealed), revision: tx.index } as never);

@@ -106,13 +106,17 @@ export const CEPH_COMMANDS = {
   /** Sets up the cluster storage and its pool. `seed` and `clientKey`, which becomes the pool's secret `key`, are encrypted. */
   "ceph.init": command({
     fsid: text,
-    seed: text,
     poolId: text,
-    clientKey: text,
     network: nullable(text),
     profile: oneOf("production", "trial"),
     monitors: list(cephMonitorSchema),
     disks: list(newCephDiskSchema),
+  }),
+  "ceph.rotate-keys": command({}),
+  "ceph.set-keys": command({
+    revision: wholeNumber,
+    created: list(object({ name: text, secret: text, upFrom: optional(wholeNumber) })),
+    deleted: list(text),
   }),
   "ceph.add-disks": command({ disks: list(newCephDiskSchema) }),
   /** Working disks are drained first. Removing failed ones needs consent if they may hold the last copy of some data. */

@@ -27,7 +27,7 @@ export interface OsdPool {
   crush_rule: number;
   pg_num: number;
   pg_num_target: number;
-  application_metadata: Record<string, unknown>;
+  application_metadata: Record<string, Record<string, string>>;
 }
 
 export interface CrushBucket {
@@ -54,8 +54,8 @@ export interface CephMaps {
   monitors: CephMonitor[];
   osdMap: { crush_version: number; require_osd_release: string; osds: Osd[]; pools: OsdPool[] };
   crush: CrushMap;
-  /** The names of the cephx keys. */
-  entities: string[];
+  /** The cephx keys. */
+  entities: { entity: string; key: string; caps: Record<string, string> }[];
   /** The global options of the central configuration. */
   config: Record<string, string>;
   /** The releases that the monitors and OSDs are running, such as `reef`. */
@@ -94,10 +94,10 @@ const TO_MANAGER = { daemon: "mgr", timeoutMs: 3_000 } as const;
 export async function readMaps(client: CephClient): Promise<CephMaps> {
   // Before the CRUSH map, so that `crush_version` is never newer than that.
   const osdMap = await client.query<CephMaps["osdMap"]>({ prefix: "osd dump" });
-  const [{ mons }, crush, { auth_dump: keys }, options, { mon = {}, osd = {} }] = await Promise.all([
+  const [{ mons }, crush, { auth_dump: entities }, options, { mon = {}, osd = {} }] = await Promise.all([
     client.query<{ mons: { name: string; public_addr: string }[] }>({ prefix: "mon dump" }),
     client.query<CrushMap>({ prefix: "osd crush dump" }),
-    client.query<{ auth_dump: { entity: string }[] }>({ prefix: "auth ls" }),
+    client.query<{ auth_dump: CephMaps["entities"] }>({ prefix: "auth ls" }),
     client.query<{ section: string; name: string; value: string }[]>({ prefix: "config dump" }),
     client.query<{ mon?: object; osd?: object }>({ prefix: "versions" }),
   ]);
@@ -108,7 +108,7 @@ export async function readMaps(client: CephClient): Promise<CephMaps> {
     monitors: monitors.toSorted((a, b) => (a.nodeId < b.nodeId ? -1 : 1)),
     osdMap,
     crush,
-    entities: keys.map(({ entity }) => entity),
+    entities,
     config: Object.fromEntries(options.filter(({ section }) => section === "global").map(({ name, value }) => [name, value])),
     releases: [...new Set(releases)],
   };

@@ -4,7 +4,7 @@ import { isResponsive } from "../../model/node/node.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/ceph/layout.ts";
 import { isDiskStaying } from "../../model/ceph/safety.ts";
-import { type Ceph, CEPH_CLIENT, type CephMonitor, findCeph, listMonitorNodes } from "../../model/ceph/ceph.ts";
+import { type Ceph, type CephMonitor, findCeph, listMonitorNodes } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephCommand } from "./client.ts";
@@ -25,8 +25,6 @@ export interface Observation {
 
 export type CephStep =
   | { kind: "command"; words: CephCommand }
-  | { kind: "create-key"; entity: string; caps: Record<string, string> }
-  | { kind: "register-osd"; diskId: string }
   /** It fails unless the map still has that version. */
   | { kind: "set-crush-map"; source: string; version: number }
   | { kind: "purge-osd"; osd: Osd; acceptsLoss: boolean };
@@ -42,8 +40,6 @@ export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
   osd_pool_default_pg_autoscale_mode: "off",
 };
 
-const CLIENT_CAPS = { mon: "profile rbd", osd: "profile rbd", mgr: "profile rbd" };
-const MANAGER_CAPS = { mon: "profile mgr", osd: "allow *", mds: "allow *" };
 /** Replicas of placement groups for each disk. Ceph recommends 100. */
 const GROUPS_PER_DISK = { production: 100, trial: 16 };
 const MIN_GROUPS = 8;
@@ -54,10 +50,9 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
   const source = formatCrushMap(planCrushMap(view, maps));
   const isCrushCurrent = source === formatCrushMap(maps.crush);
   return [
-    ...planKeys(view, maps),
     ...sortedRows(view.cephDisks)
       .filter(({ id, phase }) => phase === "adding" && !maps.osdMap.osds.some(({ uuid }) => uuid === id))
-      .map(({ id }): CephStep => ({ kind: "register-osd", diskId: id })),
+      .map(({ id }) => command("osd new", { uuid: id })),
     ...Object.entries(CENTRAL_CONFIG)
       .filter(([name, value]) => maps.config[name] !== value && Number(maps.config[name]) !== Number(value))
       .map(([name, value]) => command("config set", { who: "global", name, value })),
@@ -73,20 +68,6 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
 
 function command(prefix: string, args: Record<string, unknown>): CephStep {
   return { kind: "command", words: { prefix, ...args } };
-}
-
-function planKeys(view: View, { entities }: CephMaps): CephStep[] {
-  const wanted = [
-    { entity: `client.${CEPH_CLIENT}`, caps: CLIENT_CAPS },
-    ...listMonitorNodes(view).map(({ id }) => ({ entity: `mgr.${id}`, caps: MANAGER_CAPS })),
-  ];
-  const obsolete = sortedRows(view.nodes).filter(
-    ({ id, role, leftOut }) => role !== "voter" && leftOut === undefined && entities.includes(`mgr.${id}`),
-  );
-  return [
-    ...wanted.filter(({ entity }) => !entities.includes(entity)).map((key): CephStep => ({ kind: "create-key", ...key })),
-    ...obsolete.map(({ id }) => command("auth rm", { entity: `mgr.${id}` })),
-  ];
 }
 
 function planPool(view: View, { profile }: Ceph, { osdMap, crush }: CephMaps, wanted: DataPool): CephStep[] {
@@ -105,12 +86,14 @@ function planPool(view: View, { profile }: Ceph, { osdMap, crush }: CephMaps, wa
     return isTooEarly ? [] : [command("osd pool create", { pool, ...layout })];
   }
   const set = (name: string, value: unknown): CephStep => command("osd pool set", { pool, var: name, val: String(value) });
+  const isOpenToClients = pool === CEPH_POOL || current.application_metadata["rbd"]?.["owner"] === "roost";
   const ruleId = crush.rules.find(({ rule_name }) => rule_name === pool)?.rule_id;
   return [
     ...(current.crush_rule === ruleId ? [] : [set("crush_rule", pool)]),
     ...(current.size === replicas ? [] : [set("size", replicas)]),
     ...(current.min_size === getMinReplicas(replicas) ? [] : [set("min_size", getMinReplicas(replicas))]),
     ...("rbd" in current.application_metadata ? [] : [command("osd pool application enable", { pool, app: "rbd" })]),
+    ...(isOpenToClients ? [] : [command("osd pool application set", { pool, app: "rbd", key: "owner", value: "roost" })]),
     ...(current.pg_num_target >= groups ? [] : [set("pg_num", groups)]),
   ];
 }

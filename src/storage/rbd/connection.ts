@@ -33,6 +33,7 @@ export class RbdConnection {
   /** Starts the name of every image and record. The Ceph pool may also hold those of other programs and other clusters. */
   readonly prefix: string;
   #login: Promise<Login> | null = null;
+  #entity = "";
 
   constructor(pool: Pool, options: ResolvedOpenOptions) {
     this.pool = pool;
@@ -105,22 +106,26 @@ export class RbdConnection {
   }
 
   #logIn(): Promise<Login> {
-    return (this.#login ??= this.#readKey().catch((error: unknown) => {
+    const entity = this.options.cephEntity?.() ?? `client.${this.pool.settings?.["user"] ?? ""}`;
+    // The previous client finishes its calls, and disconnects once it is idle.
+    if (entity !== this.#entity) [this.#entity, this.#login] = [entity, null];
+    return (this.#login ??= this.#readKey(entity).catch((error: unknown) => {
       this.#login = null;
       throw error;
     }));
   }
 
-  async #readKey(): Promise<Login> {
-    const { id, name, settings: { monitors = "", user = "" } = {} } = this.pool;
+  async #readKey(entity: string): Promise<Login> {
+    const { id, name, settings: { monitors = "" } = {} } = this.pool;
+    const user = entity.slice("client.".length);
     const key = (await this.options.secrets?.())?.["key"];
     if (key === undefined) throw unavailable("no-ceph-key", `pool ${name} has no key`);
-    const secretPath = join(this.options.runDir ?? tmpdir(), `rbd-${id}.key`);
+    const secretPath = join(this.options.runDir ?? tmpdir(), `rbd-${id}-${user}.key`);
     await mkdir(dirname(secretPath), { recursive: true });
     await writeDurably(secretPath, key);
     return {
-      client: new CephClient({ monitors, entity: `client.${user}`, key, options: LIBRBD_OPTIONS }),
-      auth: { user, secretId: toUuid(id), secretPath },
+      client: new CephClient({ monitors, entity, key, options: LIBRBD_OPTIONS }),
+      auth: { user, secretId: toUuid(`${id} ${user}`), secretPath },
     };
   }
 }
@@ -129,7 +134,7 @@ export function hasCode(error: unknown, code: string): error is CephError {
   return error instanceof CephError && error.code === code;
 }
 
-/** The same on all nodes, because a migrating domain refers to its secret by it. */
+/** Each user has its own libvirt secret, so that a VM that starts during a rotation cannot get one user's name and another's key. */
 function toUuid(text: string): string {
   return createHash("sha256")
     .update(text)

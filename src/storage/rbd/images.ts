@@ -87,7 +87,9 @@ export class RbdImages {
       // Not with the signal, because the image could then appear after its cleanup.
       const error = await this.#ceph.call("create_image", args).catch((thrown: unknown) => thrown);
       if (error === null) return;
-      if (!hasCode(error, "ENXIO") || want.dataPool === this.#ceph.cephPool || signal?.aborted === true) throw error;
+      // Clients may use a new pool only once the coordinator has tagged it.
+      const isPending = hasCode(error, "ENXIO") || hasCode(error, "EPERM");
+      if (!isPending || want.dataPool === this.#ceph.cephPool || signal?.aborted === true) throw error;
       await sleep(DATA_POOL_POLL_MS, signal);
     }
     const hint = "check `roost storage show`";

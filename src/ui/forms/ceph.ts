@@ -139,6 +139,17 @@ export async function addStorageDisk(node = ""): Promise<Form> {
   };
 }
 
+export function rotateStorageKeys(): Form {
+  return {
+    title: "Rotate keys",
+    about: "Replaces all keys of the cluster storage. VMs keep running.",
+    fields: {},
+    call: () => post("/storage/rotate-keys", {}),
+    command: () => formatCommand(["storage", "rotate-keys"]),
+    plan: () => ["The monitors would restart together, and then the disks' daemons, one node at a time."],
+  };
+}
+
 function hasFailed({ state }: StorageDisk__Output): boolean {
   return state === "down" || state === "unknown" || state === "removing";
 }

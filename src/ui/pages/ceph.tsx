@@ -191,7 +191,7 @@ function DiskUsage({ disk: { node, osd, usedBytes, sizeBytes } }: { disk: Storag
   );
 }
 
-function Details({ storage: { pool, network, monitors, versions, fsid } }: { storage: Storage__Output }): JSX.Element {
+function Details({ storage: { pool, network, monitors, versions, fsid, keyNotes } }: { storage: Storage__Output }): JSX.Element {
   const list = (state: string): string[] => monitors.filter((monitor) => monitor.state === state).map(({ node }) => node);
   const up = list("up");
   const others = Object.entries({ down: "out of quorum", unknown: "unknown" }).flatMap(([state, label]) =>
@@ -212,9 +212,15 @@ function Details({ storage: { pool, network, monitors, versions, fsid } }: { sto
             </>
           }
         />
+        {keyNotes.length > 0 && <DetailRow name="Keys" value={<Prose text={keyNotes.join("; ")} />} />}
         <DetailRow name="Ceph version" value={versions.join(", ") || "–"} />
         <DetailRow name="Ceph cluster ID" value={fsid} />
       </dl>
+      <div class="acts">
+        <FormButton role="admin" form={(forms) => forms.rotateStorageKeys()}>
+          Rotate keys
+        </FormButton>
+      </div>
     </section>
   );
 }

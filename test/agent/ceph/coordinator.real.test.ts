@@ -3,8 +3,8 @@ import { execFileSync } from "node:child_process";
 import t from "tap";
 import { CephCoordinator } from "../../../src/agent/ceph/coordinator.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { decryptCephKey } from "../../../src/cluster/secrets/resource-secrets.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
-import { deriveCephKey } from "../../../src/storage/ceph/keys.ts";
 import { readMaps } from "../../../src/storage/ceph/maps.ts";
 import { storageCluster } from "../../support/cluster/storage.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
@@ -13,12 +13,14 @@ import { cephMissing, startCeph } from "../../support/real/ceph.ts";
 await t.test("the coordinator converges, and deletes only what is certainly unused", { skip: cephMissing, timeout: 240_000 }, async (t) => {
   const ceph = await startCeph();
   t.teardown(() => ceph.stop());
-  const { store, state, node, editNode, disk, ask } = await storageCluster(4);
+  const { store, state, node, editNode, disk, ask, addKeys, server } = await storageCluster(4);
+  await addKeys({ "mon.": ceph.keys["mon."]!, "client.admin": ceph.keys["client.admin"]! });
   const clock = new ManualClock();
-  const admin = { client: () => ceph.admin, deriveKey: (entity: string) => deriveCephKey("seed", entity) };
+  const readKey = (name: string): string => decryptCephKey(server.vault, state, name);
+  const admin = { client: () => ceph.admin, readKey, restoreKey: async () => {} };
   const coordinator = new CephCoordinator({ nodeId: node("n1").id, store, admin, clock, log: silentLogger });
   const converge = async (): Promise<void> => {
-    for (let rounds = 0; await coordinator.runRound(); rounds++) if (rounds > 10) throw new Error("the coordinator does not converge");
+    for (let rounds = 0; await coordinator.runRound(); rounds++) if (rounds > 15) throw new Error("the coordinator does not converge");
   };
 
   await ceph.createPool("roost.2");
@@ -40,7 +42,10 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
     [...state.cephDisks.values()].map(({ osdId }) => osdId ?? 0).toSorted((a, b) => a - b),
     [1, 2, 3, 4],
   );
-  t.ok(maps.entities.includes(`mgr.${node("n3").id}`) && !maps.entities.includes(`mgr.${node("n4").id}`), "only voters have a manager");
+  const entities = maps.entities.map(({ entity }) => entity);
+  t.ok(entities.includes(`mgr.${node("n3").id}`) && !entities.includes(`mgr.${node("n4").id}`), "only voters have a manager");
+  t.ok(entities.includes("osd.0") && entities.includes("client.roost"), "keys that the state does not know are left alone");
+  t.equal(entities.filter((entity) => entity.startsWith("client.roost.")).length, 4, "each node has its own client key");
   t.ok(maps.crush.buckets.some(({ name }) => name === "zone-east"));
   t.same(
     maps.osdMap.osds.filter((osd) => osd.state.includes("noout")).map(({ uuid }) => uuid),
@@ -49,6 +54,10 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
   t.match(maps.osdMap.pools, { length: 2, 0: { pool_name: "roost", size: 3, min_size: 2 }, 1: { pool_name: "roost.2" } });
   t.ok(status?.checks.some(({ code }) => code === "OSD_UNKNOWN"));
   t.ok(status!.totalBytes > 0 && status!.groups.total > 0);
+
+  editNode("n3", { role: "follower" });
+  await converge();
+  t.notMatch(JSON.stringify((await readMaps(ceph.admin)).entities), `mgr.${node("n3").id}`, "a demoted node loses its manager's key");
 
   await ask({ type: "ceph.remove-disks", diskIds: [disk("n4")!.id], replacement: null });
   for (let rounds = 0; disk("n4") !== undefined && rounds < 20; rounds++) {

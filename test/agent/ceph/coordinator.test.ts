@@ -8,14 +8,16 @@ import { storageCluster } from "../../support/cluster/storage.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
 
 await t.test("a coordinator that cannot reach Ceph hands over to the next voter, and then stays quiet", async (t) => {
-  const { store, state, node, report } = await storageCluster();
+  const { store, state, node, report, addKeys } = await storageCluster();
+  await addKeys();
   await report();
   let reconnects = 0;
   const client = {
     query: () => Promise.reject(unavailable("injected", "cannot connect")),
     close: () => reconnects++,
   } as unknown as CephClient;
-  const effects = { store, admin: { client: () => client, deriveKey: () => "" }, clock: new ManualClock(), log: silentLogger };
+  const admin = { client: () => client, readKey: () => "", restoreKey: async () => {} };
+  const effects = { store, admin, clock: new ManualClock(), log: silentLogger };
   const tried: string[] = [];
   for (let round = 0; round < 5; round++) {
     const { id: nodeId, name } = findCoordinator(state, node("n1").id)!;

@@ -12,6 +12,9 @@ import { systemClock as clock } from "../../../src/base/clock.ts";
 import { silentLogger as log } from "../../../src/base/log.ts";
 import { createProcessLauncher, Services } from "../../../src/base/process/services.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
+import { getClientKey } from "../../../src/model/ceph/keys.ts";
+import { openPool } from "../../../src/storage/drivers.ts";
+import type { StoragePool } from "../../../src/storage/pool.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
 
 export async function startLocalCluster(t: Test) {
@@ -34,7 +37,7 @@ export async function startLocalCluster(t: Test) {
     const dataDir = join(base, name);
     mkdirSync(dataDir);
     const services = new Services(join(dataDir, "services"), createProcessLauncher(join(dataDir, "log")), clock);
-    const readKey = async (entity: string): Promise<string> => admin.deriveKey(entity);
+    const readKey = async (entity: string): Promise<string> => admin.readKey(entity);
     const daemons = new CephDaemons({ nodeId: node(name).id, dataDir, store, services, readKey, clock, log, onChange() {} });
     const path = (...file: string[]): string => join(dataDir, "ceph", findCeph(state)!.fsid, ...file);
     const kill = (prefix = "roost-"): Promise<unknown> =>
@@ -66,5 +69,17 @@ export async function startLocalCluster(t: Test) {
       timeoutMs,
       { everyMs: 300 },
     );
-  return { ...cluster, admin, subnet, hosts, until };
+  /** The pool `cluster`, as a node's agent opens it. */
+  const openClusterPool = (name: string): Promise<StoragePool> => {
+    const cephEntity = (): string => getClientKey(findCeph(state)!, node(name).id);
+    const secrets = async () => ({ key: admin.readKey(cephEntity()) });
+    const options = { nodeId: node(name).id, runDir: join(base, "run", name), mayInitialise: false, limits: { statusMs: 30_000 } };
+    return openPool(state.pools.get(findCeph(state)!.poolId)!, { ...options, cephEntity, secrets });
+  };
+  const isClean = (): boolean => {
+    const { status } = findCeph(state)!;
+    if (status === null || status.problem !== undefined || status.unsettled === true) return false;
+    return status.groups.total > 0 && status.groups.clean === status.groups.total && status.spareNodes.length === hosts.length;
+  };
+  return { ...cluster, admin, subnet, hosts, until, openClusterPool, isClean };
 }

@@ -3,21 +3,15 @@
  * same moment. The writer keeps the old libraries, as a running VM does.
  */
 import { execFileSync, spawn } from "node:child_process";
-import { existsSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
-import t, { type Test } from "tap";
+import t from "tap";
 import { ensureUnpacked } from "../../../scripts/lab/alternate-release.ts";
 import { run } from "../../../scripts/lab/run.ts";
-import { findCeph } from "../../../src/model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../../src/model/pool/storage-policy.ts";
 import { cephMissing } from "../../support/real/ceph.ts";
 import { startLocalCluster } from "./local-cluster.ts";
-import { shell } from "./loop-devices.ts";
-
-/** Python stands for the bindings that the coordinator uses. */
-const PROGRAMS = ["ceph-mon", "ceph-mgr", "ceph-osd", "ceph-bluestore-tool", "crushtool", "monmaptool", "python3"];
+import { installPrograms, overlayPrograms } from "./other-release.ts";
 
 const CONNECT = `
 import itertools, sys, time, rados, rbd
@@ -41,27 +35,6 @@ with rbd.Image(pool, "blocks", read_only=True) as image:
     print([number for number in range(int(sys.argv[2])) if image.read(number * SIZE, SIZE) != block(number)])
 `;
 
-/** Replaces the programs by renaming, as dpkg does, but in an overlay. Each new one runs with `root`'s /usr, and so with its own plugins. */
-function installPrograms(root: string): void {
-  for (const name of PROGRAMS) {
-    const path = `/usr/bin/${name}`;
-    const script = `#!/bin/sh\nexec unshare --mount sh -c 'mount --bind "$0/usr" /usr && exec "$@"' "${root}" ${path} "$@"\n`;
-    writeFileSync(`${path}.new`, script, { mode: 0o755 });
-    renameSync(`${path}.new`, path);
-  }
-}
-
-/** Keeps changes to /usr/bin from the host. Call it before a daemon starts, so that the daemon sees its program replaced. */
-function overlayPrograms(t: Test): void {
-  const dir = mkdtempSync(join(tmpdir(), "roost-overlay-"));
-  shell(`mount -t tmpfs tmpfs ${dir}; mkdir ${dir}/upper ${dir}/work
-    mount -t overlay -o lowerdir=/usr/bin,upperdir=${dir}/upper,workdir=${dir}/work overlay /usr/bin`);
-  t.teardown(() => {
-    shell(`umount --lazy /usr/bin ${dir}`);
-    rmSync(dir, { recursive: true });
-  });
-}
-
 const missing =
   cephMissing ||
   ((process.getuid?.() !== 0 || !existsSync("/usr/bin/mmdebstrap")) && "needs root and mmdebstrap") ||
@@ -83,7 +56,7 @@ try {
 
 await t.test("an upgrade from Ceph 16 to 18 loses no acknowledged write", { skip, timeout: 900_000 }, async (t) => {
   overlayPrograms(t);
-  const { state, admin, node, hosts, until } = await startLocalCluster(t);
+  const { admin, node, hosts, until, isClean } = await startLocalCluster(t);
   const query = <T>(prefix: string): Promise<T> => admin.client()!.query<T>({ prefix });
   const readRequiredRelease = async (): Promise<string> => (await query<{ require_osd_release: string }>("osd dump")).require_osd_release;
   /** The number of daemons of each type that are running this major version. */
@@ -92,11 +65,6 @@ await t.test("an upgrade from Ceph 16 to 18 loses no acknowledged write", { skip
     const count = (type: string): number =>
       Object.entries(versions[type] ?? {}).find(([version]) => version.startsWith(`ceph version ${major}.`))?.[1] ?? 0;
     return { mon: count("mon"), mgr: count("mgr"), osd: count("osd") };
-  };
-  const isClean = (): boolean => {
-    const { status } = findCeph(state)!;
-    if (status === null || status.problem !== undefined || status.unsettled === true) return false;
-    return status.groups.total > 0 && status.groups.clean === status.groups.total && status.spareNodes.length === hosts.length;
   };
   await until("the storage to form", isClean, 180_000);
   await until("the managers", async () => (await countDaemons(16)).mgr === 3);

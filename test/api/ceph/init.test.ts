@@ -8,6 +8,7 @@ import type { RpcClient } from "../../../src/base/rpc/client.ts";
 import type { InitStorageRequest__Output, StoragePlan__Output } from "../../../src/gen/roost/v1/storage.ts";
 import { findPortConflict } from "../../../src/model/network/port-forward.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
+import { getClientKey } from "../../../src/model/ceph/keys.ts";
 import { preferredPool } from "../../../src/model/pool/pool.ts";
 import { errorWith } from "../../support/messages.ts";
 import { cliHost } from "../../support/api/cli.ts";
@@ -27,6 +28,7 @@ async function setUp(size = 3, existing?: TestCluster) {
     state.write({ table: "nodes", key: row.id, row: { ...row, role: "voter", info: { ...row.info!, memoryMib: 8_192 } } });
   const hosts = nodeIds.map((_, index): StorageHost & { aheadMs: number } => ({
     missingPackages: [],
+    cephVersion: "18.2.7",
     address: `10.0.0.${index + 1}`,
     freeBytes: 10 * GIB,
     aheadMs: 0,
@@ -104,6 +106,25 @@ await t.test("a dry run lists all that the hosts lack", async (t) => {
   ]);
 });
 
+await t.test("only one supported version of Ceph forms the storage, but any may add disks to it", async (t) => {
+  const { hosts, init, blank, as } = await setUp();
+  const refusals = {
+    "21.2.0": /Ceph 21.2.0, which roost does not support/,
+    "15.2.17": /does not support/,
+    "": /--version` fails/,
+    "18.2.4": /18.2.7, unlike n2/,
+  };
+  for (const [version, reason] of Object.entries(refusals)) {
+    hosts[1]!.cephVersion = version;
+    await t.rejects(init(), reason);
+  }
+  hosts[1]!.cephVersion = "18.2.7";
+  await init();
+  hosts[1]!.cephVersion = "21.2.0";
+  const { plan } = await storageService.AddStorageDisks({ ...blank, nodes: [], disks: [{ node: "n2", device: "/dev/loop0" }] }, as());
+  t.match(plan?.problems, [{ node: "n2", message: /does not support/, blocking: false }]);
+});
+
 await t.test("two hosts are pointed to replicas", async (t) => {
   const { init } = await setUp(2);
   t.match(await init({ fileSizeBytes: 4 * GIB }).catch((error: unknown) => error), { hint: /roost docs replicas/ });
@@ -111,14 +132,18 @@ await t.test("two hosts are pointed to replicas", async (t) => {
 
 await t.test("a node gets only the keys that it needs", async (t) => {
   const cluster = await storageCluster(4);
-  const { node, disk } = cluster;
+  const { node, disk, state, editNode, addKeys } = cluster;
+  await addKeys();
+  const getClient = (name: string): string => getClientKey(findCeph(state)!, node(name).id);
   const as = () => cluster.as();
   const read = async (entity: string, context = { ...as(), identity: { kind: "node", nodeId: node("n4").id } } as ReturnType<typeof as>) =>
     await storageService.GetStorageKey({ entity }, context);
-  for (const entity of ["client.roost", `osd.${disk("n4")!.id}`]) t.ok((await read(entity)).secrets?.[entity]);
-  for (const entity of ["client.admin", "mon.", `mgr.${node("n4").id}`, `osd.${disk("n1")!.id}`])
+  for (const entity of [getClient("n4"), `osd.${disk("n4")!.id}`]) t.ok((await read(entity)).secrets?.[entity]);
+  for (const entity of [getClient("n1"), "client.admin", "mon.", `mgr.${node("n4").id}`, `osd.${disk("n1")!.id}`])
     await t.rejects(read(entity), errorWith("node-not-assigned"));
-  await t.rejects(read("client.roost", as()), errorWith("node-not-assigned"), "not even an admin");
+  await t.rejects(read(getClient("n4"), as()), errorWith("node-not-assigned"), "not even an admin");
+  editNode("n4", { state: "removed" });
+  await t.rejects(read(getClient("n4")), errorWith("node-not-assigned"), "nor a removed node");
 });
 
 await t.test("the CLI shows the plan, and asks before it formats", async (t) => {

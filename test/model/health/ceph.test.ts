@@ -25,6 +25,7 @@ const NODE_DOWN_CHECKS = checks("MON_DOWN", "OSD_DOWN", "OSD_HOST_DOWN", "PG_DEG
 async function formed(size = 3) {
   const cluster = await storageCluster(size);
   const { state, node, editNode, disk, report, store } = cluster;
+  await cluster.addKeys();
   const pools = [{ poolId: findCeph(state)!.poolId, available: true, problem: "", totalBytes: 95 * GIB, freeBytes: GIB }];
   for (const { name, info } of state.nodes.values()) editNode(name, { info: { ...info!, pools } });
   await report({}, { registered: [...state.cephDisks.keys()].map((diskId, osdId) => ({ diskId, osdId })) });
@@ -164,6 +165,10 @@ t.test("setup and other checks", async (t) => {
   setCeph("n3", { version: "19.2.1" });
   await report({}, { monitors: monitors.slice(0, 2) });
   t.same(found(), ["storage-few-monitors cluster", "storage-versions cluster"]);
+  for (const version of ["21.2.0", ""]) {
+    setCeph("n3", { version });
+    t.match([assess().health, found()], ["warning", { 1: "storage-unsupported cluster" }], `version "${version}" only warns`);
+  }
   setCeph("n3", { version: "18.2.1" });
   await report({ checks: checks("MON_CLOCK_SKEW") });
   t.equal(assess().summary, "The clocks of the storage monitors differ");

@@ -1,9 +1,8 @@
 /** What the `rbd` driver does beyond the contracts. */
 import t from "tap";
 import { sleep } from "../../../src/base/async/timeout.ts";
-import { deriveCephKey } from "../../../src/storage/ceph/keys.ts";
 import type { AttachRequest, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
-import { cephMissing, startCeph } from "../../support/real/ceph.ts";
+import { cephMissing, createCephKey, startCeph } from "../../support/real/ceph.ts";
 import { faultOf } from "../support.ts";
 import { connect, type OpenClient, openOnTwoNodes, openRbd, qemuIo, RBD_BYTES, rbdRow, run } from "./support.ts";
 
@@ -37,7 +36,7 @@ await t.test("the rbd driver", { skip: cephMissing }, async (t) => {
     const { key } = (await ceph.admin.query<[{ key: string }]>({ prefix: "auth get-or-create", entity: "client.other", caps }))[0];
     await ceph.createPool("other");
     const unreachable = explain({ monitors: "127.0.0.1:1" });
-    t.match(await explain({}, deriveCephKey("wrong", "client.roost")), /rejected the key of client.roost/);
+    t.match(await explain({}, createCephKey()), /rejected the key of client.roost/);
     t.match(await explain({ pool: "none" }), /no pool named none/);
     t.match(await explain({ user: "other" }, key), /does not allow client.other to use pool roost/);
     t.match(await unreachable, /is not responding/);

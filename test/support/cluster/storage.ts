@@ -1,7 +1,9 @@
 /** A cluster state with cluster storage, and a stand-in for the coordinator's reports. */
 import { randomUUID } from "node:crypto";
+import { sealSecret } from "../../../src/cluster/secrets/vault.ts";
 import type { Node } from "../../../src/model/node/node.ts";
-import { type CephDisk, type CephStatus, findCeph, type NewCephDisk } from "../../../src/model/ceph/ceph.ts";
+import { type CephDisk, type CephStatus, findCeph, getKeyPlace, type NewCephDisk } from "../../../src/model/ceph/ceph.ts";
+import { planKeys } from "../../../src/model/ceph/keys.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { EMPTY_STATUS } from "../../../src/storage/ceph/status.ts";
 import { type TestCluster, testCluster } from "../api/cluster.ts";
@@ -37,14 +39,7 @@ export async function storageCluster(size = 3, existing?: TestCluster) {
   }
   const monitors = names.slice(0, 3).map((name, index) => ({ nodeId: node(name).id, address: `10.0.0.${index + 1}` }));
   const disks = names.map((name) => newDisk(name, "/dev/sdb"));
-  const settings = {
-    fsid: randomUUID(),
-    seed: "seed",
-    poolId: randomUUID(),
-    clientKey: "key",
-    network: null,
-    profile: "production",
-  } as const;
+  const settings = { fsid: randomUUID(), poolId: randomUUID(), network: null, profile: "production" } as const;
   const { taskIds: [initTaskId = ""] = [] } = await ask({ type: "ceph.init", ...settings, monitors, disks });
 
   /** Reports a healthy storage, except for what is given. `down` are ids of disks. */
@@ -71,5 +66,12 @@ export async function storageCluster(size = 3, existing?: TestCluster) {
       ...more,
     });
   };
-  return { ...cluster, state, ask, node, editNode, newDisk, disk, monitors, initTaskId, report };
+  /** Stores these keys, or else a stand-in for every key that is due. */
+  const addKeys = (keys = Object.fromEntries(planKeys(state, findCeph(state)!).due.map((name) => [name, `key of ${name}`]))) => {
+    const { revision, keyGeneration } = findCeph(state)!;
+    const seal = (name: string, text: string): string => sealSecret(state.cluster, { place: getKeyPlace(name, keyGeneration), text });
+    const created = Object.entries(keys).map(([name, key]) => ({ name, secret: seal(name, key) }));
+    return ask({ type: "ceph.set-keys", revision, created, deleted: [] });
+  };
+  return { ...cluster, state, ask, addKeys, node, editNode, newDisk, disk, monitors, initTaskId, report };
 }

@@ -9,13 +9,14 @@ import { sleep } from "../../../src/base/async/timeout.ts";
 import { CEPH_CLIENT } from "../../../src/model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../../src/model/pool/storage-policy.ts";
 import { CephClient, type CephConnection } from "../../../src/storage/ceph/client.ts";
-import { deriveCephKey } from "../../../src/storage/ceph/keys.ts";
 
 /** For tap's `skip` option. */
 export const cephMissing = !existsSync("/usr/bin/ceph-osd") && "needs Ceph: run `node scripts/packages.ts`";
 
 export interface TestCeph {
   admin: CephClient;
+  /** By entity. */
+  keys: Record<string, string>;
   /** A user with the `rbd` profile. */
   user: CephConnection;
   /** For `ceph -c` and `rbd -c`, as the administrator. */
@@ -27,6 +28,10 @@ export interface TestCeph {
 
 const START_TIMEOUT_MS = 120_000;
 
+export function createCephKey(): string {
+  return execFileSync("ceph-authtool", ["--gen-print-key"], { encoding: "utf8" }).trim();
+}
+
 /** @param address where it listens. Every address in 127.0.0.0/8 is local, so by default it takes a random one, and tests can run side by side. */
 export async function startCeph({
   address = `127.${randomInt(1, 255)}.${randomInt(255)}.1`,
@@ -36,7 +41,8 @@ export async function startCeph({
   const [fsid, osdUuid] = [randomUUID(), randomUUID()];
   const monitors = `v2:${address}:3300`;
   const configPath = join(dir, "ceph.conf");
-  const key = (entity: string): string => deriveCephKey(fsid, entity);
+  const keys: Record<string, string> = {};
+  const key = (entity: string): string => (keys[entity] ??= createCephKey());
   const entry = (entity: string, caps: Record<string, string>): string =>
     [`[${entity}]`, `key = ${key(entity)}`, ...Object.entries(caps).map(([daemon, cap]) => `caps ${daemon} = "${cap}"`), ""].join("\n");
   const all = { mon: "allow *", osd: "allow *", mgr: "allow *" };
@@ -84,7 +90,14 @@ export async function startCeph({
     await stop();
     throw error;
   }
-  return { admin, user: { monitors, entity: `client.${CEPH_CLIENT}`, key: key(`client.${CEPH_CLIENT}`) }, configPath, createPool, stop };
+  return {
+    admin,
+    keys,
+    user: { monitors, entity: `client.${CEPH_CLIENT}`, key: key(`client.${CEPH_CLIENT}`) },
+    configPath,
+    createPool,
+    stop,
+  };
 }
 
 function formatConfig({ dir, fsid, address, sizeBytes }: { dir: string; fsid: string; address: string; sizeBytes: number }): string {

@@ -14,7 +14,7 @@ export function addHostDisks({ server }: TestCluster): void {
     aliases: [`/dev/disk/by-id/ata-${name}`],
     ...(name === "sdd" && { signatures: ["ext4"] }),
   }));
-  const host = { missingPackages: [], address: "10.1.0.1", freeBytes: TIB, devices };
+  const host = { missingPackages: [], cephVersion: "18.2.7", address: "10.1.0.1", freeBytes: TIB, devices };
   const { nodeClient } = server.hooks;
   server.hooks.inspectStorageHost = async () => host;
   const inspect = async () => ({ ...(await server.hooks.inspectStorageHost(null)), startedAtMs: Date.now(), endedAtMs: Date.now() });
@@ -66,7 +66,7 @@ export async function addStorage(cluster: TestCluster, problem?: string): Promis
     [1, 2].map((slot) => ({ id: server.newId(), nodeId, device: `/dev/disk/by-id/nvme-PM9A3_S64G${i}0${slot}`, sizeBytes: 1.75 * TIB })),
   );
   const monitors = nodeIds.slice(0, 3).map((nodeId, i) => ({ nodeId, address: `10.1.0.${i + 1}` }));
-  const ids = { fsid: server.newId(), poolId: server.newId(), seed: "seed", clientKey: "key" };
+  const ids = { fsid: server.newId(), poolId: server.newId() };
   await store.propose({ type: "ceph.init", ...ids, network: "10.1.0.0/24", profile: "production", monitors, disks }, { actor: "user:ann" });
   await reportStorage(cluster);
   if (problem !== undefined) await reportStorage(cluster, problem);

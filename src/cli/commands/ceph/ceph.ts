@@ -10,6 +10,7 @@ import { ANY_ERRNO, ignore } from "../../../base/failures.ts";
 import { CONFIG_RULES } from "../../../model/node/config.ts";
 import type { GlobalOptions } from "../../client/session.ts";
 import { Exit } from "../../exit.ts";
+import { confirm, YES } from "../../input/confirm.ts";
 
 export function addStorageCommands(program: RoostCommand, io: Io, listDir: (path: string) => Promise<string[]>): void {
   const group = program
@@ -20,6 +21,16 @@ export function addStorageCommands(program: RoostCommand, io: Io, listDir: (path
   const disk = group.command("disk").description("Manage the disks of the cluster storage");
   addDiskCommands(disk);
   addDiskRemovalCommands(disk);
+  group
+    .command("rotate-keys")
+    .description("Replace all keys of the cluster storage, while VMs keep running")
+    .option(...YES)
+    .addHelpText("after", "\nExample:\n  roost storage rotate-keys\n")
+    .sessionAction(async ({ call, io: sessionIo, printResult }, { yes = false }: { yes?: boolean }) => {
+      await confirm(sessionIo, ["The storage daemons will restart. VMs keep running."], "Rotate the keys?", yes);
+      const response = await call("StorageService", "RotateStorageKeys", {});
+      await printResult("RotateStorageKeysResponse", response, "Rotating the keys. `roost storage show` says what is left to do.\n");
+    });
   addCephCommand(group, io, listDir);
 }
 

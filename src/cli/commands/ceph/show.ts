@@ -70,6 +70,7 @@ function formatStorage(io: Io, storage: Storage__Output, isWide: boolean): strin
     ["Network", storage.network || "shared with the cluster network"],
     ["Monitors", `${isUnknown ? "unknown" : `${up} of ${monitors.length} in quorum`}: ${names.join(", ")}`],
     ["Ceph", `${storage.versions.join(", ")}${isWide ? ` (fsid ${storage.fsid})` : ""}`],
+    ...storage.keyNotes.map((note): [string, string] => ["Keys", note]),
     ...tasks.map((task): [string, string] => ["Task", `${task.id} ${task.action} ${task.objectName}, ${formatTaskLine(io, task)}`]),
   ]);
   const disks = isWide || storage.disks.length <= MAX_DISK_ROWS ? storage.disks : collapseHealthy(storage.disks);

@@ -55,7 +55,7 @@ const SECRET_SHAPES: readonly RegExp[] = [
   // Join tokens, API tokens, sessions, login links, backup keys and recovery keys.
   /()\b(?:roost(?:1\.|_[0-9a-f]{32}_|-session\.|-signed\.|-backup-key-)[\w.=@~-]+|[0-9a-f]{8}(?:-[0-9a-f]{8}){7})/g,
   // Password hashes, and keys of Ceph and WireGuard.
-  /()(?:\$(?:[156y]|2[aby])\$[\w./$=]+|\bAQ[\w+/]{36}==|(?<![\w+/])[\w+/]{43}=(?![\w=]))/g,
+  /()(?:\$(?:[156y]|2[aby])\$[\w./$=]+|\bAQ[\w+/]{36}==|\bAg[\w+/]{57}=|(?<![\w+/])[\w+/]{43}=(?![\w=]))/g,
   /(\b[a-z][\w+.-]*:\/\/)[^\s/@"]+(?=@)/gi,
   /(\b[a-z][\w+.-]*:\/\/[^\s"?]*\?)[^\s"\\]+/gi,
   /(\b(?:Bearer|Basic) )[\w.~+/=-]{8,}/g,

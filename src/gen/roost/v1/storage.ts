@@ -15,8 +15,10 @@ export interface StorageService {
   ListHostDisks: Rpc<ListHostDisksRequest__Output, ListHostDisksResponse__Output>;
   /** Used between nodes: what the serving node's host offers the cluster storage. */
   InspectStorageHost: Rpc<InspectStorageHostRequest__Output, InspectStorageHostResponse__Output>;
-  /** Returns the client key, or the key of one of its disks, to the agent of a node that is not a voter. No user can call it. */
+  /** Returns one of its own keys to the agent of a node that is not a voter. No user can call it. */
   GetStorageKey: Rpc<GetStorageKeyRequest__Output, GetStorageKeyResponse__Output>;
+  /** Starts to replace every key of the cluster storage. VMs keep running. `Storage.key_notes` says what is left to do. */
+  RotateStorageKeys: Rpc<RotateStorageKeysRequest__Output, RotateStorageKeysResponse__Output>;
   /** Removes disks from the cluster storage, after moving the data off those that work. Refused if it could cost the last copy of some data. */
   DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
   /** Adds a disk and removes another of the same node, in one task. Unlike a removal alone, this also works on three nodes with one disk each. */
@@ -36,6 +38,14 @@ export interface GetStorageResponse__Output {
   read: ReadInfo__Output | null;
 }
 export type GetStorageResponse = Sent<GetStorageResponse__Output>;
+
+export interface RotateStorageKeysRequest__Output {
+  requestId: string;
+}
+export type RotateStorageKeysRequest = Sent<RotateStorageKeysRequest__Output>;
+
+export type RotateStorageKeysResponse__Output = Record<never, never>;
+export type RotateStorageKeysResponse = Sent<RotateStorageKeysResponse__Output>;
 
 export interface DeleteStorageDisksRequest__Output {
   /** Required. */
@@ -82,6 +92,8 @@ export interface Storage__Output {
   pool: string;
   /** Ceph's id of the cluster. */
   fsid: string;
+  /** What is left to do until only current keys are valid. Empty if nothing is. */
+  keyNotes: string[];
   /** The CIDR of the storage network. Empty if storage traffic uses the cluster network. */
   network: string;
   /** The number of replicas of a volume with the default storage policy. */
@@ -261,6 +273,8 @@ export type InspectStorageHostRequest = Sent<InspectStorageHostRequest__Output>;
 
 export interface InspectStorageHostResponse__Output {
   missingPackages: string[];
+  /** Empty if it cannot be read. */
+  cephVersion: string;
   /** Empty if the host has none in the network. */
   address: string;
   /** On the file system of the data directory. */

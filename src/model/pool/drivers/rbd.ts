@@ -4,6 +4,8 @@ import type { PoolDriver } from "../driver.ts";
 
 const MONITOR = /^(?:v[12]:)?(?:\[([\da-f:.]+)\]|([a-z\d][a-z\d.-]*))(?::(\d{1,5}))?(?:\/0)?$/i;
 const CEPH_NAME = /^\w[\w.-]{0,99}$/;
+/** The types `aes` and `aes256k`. */
+const KEY = /^(?:AQ[A-Za-z\d+/]{36}=|Ag[A-Za-z\d+/]{57})=$/;
 
 export const RBD_DRIVER: PoolDriver = {
   label: "Existing Ceph cluster (RBD)",
@@ -25,7 +27,7 @@ export const RBD_DRIVER: PoolDriver = {
     key: {
       about: "the user's key, as printed by `ceph auth get-key`",
       isSecret: true,
-      validate: (key) => (/^AQ[A-Za-z\d+/]{36}==$/.test(key) ? null : "expected 40 characters, as printed by `ceph auth get-key`"),
+      validate: (key) => (KEY.test(key) ? null : "expected 40 or 60 characters, as printed by `ceph auth get-key`"),
     },
   },
   hasFiles: false,
