@@ -11,7 +11,7 @@ import { unmanagedUsage, isResponsive, type Node } from "../model/node/node.ts";
 import { nodeUsage, computeUsage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import { getVdcName } from "../model/access/vdc.ts";
-import { measureCapacity } from "../model/ceph/capacity.ts";
+import { measureCapacity, measureSafeCapacity } from "../model/ceph/capacity.ts";
 import { findCeph, findCurrentStatus } from "../model/ceph/ceph.ts";
 import type { RoleLoad } from "../model/service/load.ts";
 import { isReady, listMembers } from "../model/service/service.ts";
@@ -339,6 +339,7 @@ function storageMetrics(view: View, nowMs: number): Metric[] {
       })),
     ),
     gauge("roost_storage_usable_bytes", "Data that the cluster storage can hold with three replicas.", one(usableBytes)),
+    gauge("roost_storage_safe_bytes", "Data that can heal after any one failure.", one(measureSafeCapacity(view).safeBytes)),
     gauge("roost_storage_used_bytes", "Data in the cluster storage, not counting replicas.", one(usedBytes)),
     gauge("roost_storage_recovery_bytes", "Data that is waiting to be copied between disks.", one(status?.recovery?.leftBytes)),
     gauge("roost_storage_degraded_ratio", "Share of the placement groups that lack a replica.", share(status?.groups.degraded)),

@@ -319,6 +319,16 @@ const RULES = {
     storedOnlyIfSet: true,
     about: "Timeout for importing an image into a pool, including the download.",
   },
+  "storage.minReplicas": {
+    kind: "number",
+    initial: 2,
+    min: 1,
+    max: 2,
+    among: [1, 2],
+    storedOnlyIfSet: true,
+    about:
+      "Fewest replicas with which the cluster storage serves I/O. With 1, every volume accepts writes while a single replica is left, and loses them if that disk fails.",
+  },
   "tasks.kept": {
     kind: "number",
     initial: 10_000,

@@ -19,6 +19,7 @@ import * as backupStore from "./backup/store-tasks.ts";
 import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
 import * as ceph from "./ceph/ceph.ts";
+import { recordLayouts } from "./ceph/layouts.ts";
 import * as certificates from "./node/certificates.ts";
 import * as cloud from "./cloud/clouds.ts";
 import { refuseHostOnlyCommand } from "./cloud/instances.ts";
@@ -331,6 +332,7 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     refuseHostOnlyCommand(tx, command);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, storeUserData(tx, command));
     settle(tx, REACTIONS);
+    recordLayouts(tx, { mayWeaken: isRefusable(type) });
     const [failure] = tx.failures;
     if (isRefusable(type)) {
       requireWithinLimits(tx, command);

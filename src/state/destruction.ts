@@ -21,6 +21,7 @@ import { isHypervisorJob } from "../model/task/definitions.ts";
 import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/task.ts";
 import type { ResourceTable } from "../model/resources.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../model/vm/vm.ts";
+import { listLayoutLosses } from "./ceph/layouts.ts";
 import type { Command } from "./commands.ts";
 import { listNodeBoundVms } from "./node/removal.ts";
 import type { CommandResult } from "./outcome.ts";
@@ -49,6 +50,7 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   vmBackups: (_tx, row, after) => (row.deleting !== true && after?.deleting === true ? [deleted(row.id, `backup ${row.id}`)] : []),
   diskReplicas: listReplicaLosses,
   nodes: listNodeLosses,
+  ceph: listLayoutLosses,
   cephDisks: listCephLosses,
   services: listServiceLosses,
   // Tasks destroy things too. They are read from the command's result, because a repeated request changes no row.
@@ -58,7 +60,6 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   backups: null,
   bench: null,
   callers: null,
-  ceph: null,
   cluster: null,
   digests: null,
   edges: null,

@@ -3,6 +3,7 @@ import t from "tap";
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
 import type { GetStorageResponse__Output } from "../../src/gen/roost/v1/storage.ts";
+import { getFullRatios } from "../../src/model/ceph/safety.ts";
 import { cephMissing } from "../support/real/ceph.ts";
 import { runCeph, storageClusterForTest } from "../support/real/cluster-storage.ts";
 import { SOON_MS } from "../support/real/e2e.ts";
@@ -34,8 +35,8 @@ t.test("each cause is one finding", { skip: cephMissing || (await labSkipReason(
     for (const [stage, ratio] of Object.entries(ratios)) await runCeph(n1, "osd", `set-${stage}-ratio`, String(ratio));
   };
   await setRatios({ nearfull: 0.01, backfillfull: 0.02, full: 0.03 });
-  await expect("storage-full");
-  await setRatios({ full: 0.95, backfillfull: 0.9, nearfull: 0.85 });
+  await expect("storage-full", "storage-check");
+  await setRatios(getFullRatios([{ sizeBytes: 4 * 2 ** 30 }]));
   await expect();
 
   await cluster.lab.setStorageLink(n3, "down");

@@ -1,7 +1,10 @@
 /** The configuration file of a node's Ceph daemons, and the memory that they need. Pure. */
 import { MIB } from "../../base/units.ts";
-import { type Ceph, DAEMON_PORTS, formatMonitorHosts } from "../../model/ceph/ceph.ts";
+import { type Ceph, DAEMON_PORTS, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
 import { CEPH_POOL } from "../../model/pool/storage-policy.ts";
+import { getNodeLimits, sumClaims } from "../../model/placement/capacity.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import type { View } from "../../model/view.ts";
 import { STARTUP_TIMEOUTS } from "../../storage/ceph/timeouts.ts";
 
 type Options = Readonly<Record<string, string | number | boolean>>;
@@ -32,6 +35,16 @@ const PROFILES: Readonly<Record<Ceph["profile"], { monitorMib: number; diskMib: 
 
 export function computeCephMemoryMib(profile: Ceph["profile"], { hasMonitor, disks }: { hasMonitor: boolean; disks: number }): number {
   return (hasMonitor ? PROFILES[profile].monitorMib : 0) + disks * PROFILES[profile].diskMib;
+}
+
+/** A trial ends once its last file has been replaced with a disk, and every node has the memory for full caches. */
+export function canEndTrial(view: View, { profile, monitors }: Ceph): boolean {
+  if (profile !== "trial" || [...view.cephDisks.values()].some(({ device }) => device === null)) return false;
+  return [...view.nodes.values()].every((node) => {
+    const daemons = { hasMonitor: monitors.some(({ nodeId }) => nodeId === node.id), disks: listNodeDisks(view, node.id).length };
+    const addedMib = computeCephMemoryMib("production", daemons) - computeCephMemoryMib("trial", daemons);
+    return addedMib === 0 || addedMib <= getNodeLimits(node, getSettings(view)).memoryMib - sumClaims(view, node.id).memoryMib;
+  });
 }
 
 /** Every path is below `dir`, so that nothing is shared with another Ceph cluster on the host. */

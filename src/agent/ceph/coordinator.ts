@@ -19,6 +19,7 @@ import { type CephStep, type Observation, planCeph } from "../../storage/ceph/pl
 import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../storage/ceph/status.ts";
 import type { CephAdmin } from "./admin.ts";
 import { createFoundingKeys, reconcileKeys } from "./keys.ts";
+import { canEndTrial } from "./config.ts";
 import { CephObserver } from "./observer.ts";
 
 export interface CoordinatorEffects {
@@ -32,7 +33,9 @@ export interface CoordinatorEffects {
 type Report = Omit<Command<"ceph.report">, "type" | "revision">;
 
 const READ_TIMEOUT_MS = 5_000;
-const POOL_CLEANUP_MS = 10 * 60_000;
+const UPKEEP_MS = 10 * 60_000;
+/** Placement groups that one round of balancing may move. */
+const MAX_MOVES = 10;
 
 export class CephCoordinator {
   readonly #effects: CoordinatorEffects;
@@ -79,7 +82,11 @@ export class CephCoordinator {
     if (hasNewKeys !== false) observer.forgetMaps();
     if (hasNewKeys === true) return true;
     await this.#report(ceph, await this.#buildReport(client, observer, ceph, seen));
-    await this.#deleteUnusedPools(client, seen);
+    if (clock.monotonicMs() - this.#cleanedMs >= UPKEEP_MS) {
+      this.#cleanedMs = clock.monotonicMs();
+      await this.#deleteUnusedPools(client, seen);
+      await this.#balance(client, seen);
+    }
     const mayAct = planCeph(store.view(), ceph, seen).length > 0 && (await this.#confirmRole(ceph));
     const steps = mayAct ? planCeph(store.view(), ceph, seen) : [];
     let hasChanged = false;
@@ -129,6 +136,7 @@ export class CephCoordinator {
     const spareNodes = await observer.listSpareNodes(client, view, seen).catch(ignore("RoostError", []));
     const status = toCephStatus(view, seen, ceph.status ?? EMPTY_STATUS, spareNodes);
     const report: Report = { monitors, status, registered: [], drained: [], purged: [] };
+    if (canEndTrial(view, ceph)) report.endsTrial = true;
     for (const { id, osdId, phase } of sortedRows(view.cephDisks)) {
       const osd = osdMap.osds.find(({ uuid }) => uuid === id);
       if (osd === undefined) {
@@ -147,7 +155,7 @@ export class CephCoordinator {
     const { monitors, status, registered, drained, purged } = report;
     const hasNews =
       registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
-    if (!hasNews && ceph.status !== null) {
+    if (!hasNews && report.endsTrial !== true && ceph.status !== null) {
       if (isDeepEqual(status, ceph.status) || clock.monotonicMs() - this.#reportedMs < getReportDelayMs(ceph.status, status)) return;
     }
     try {
@@ -159,14 +167,21 @@ export class CephCoordinator {
     }
   }
 
+  /** CRUSH fills disks unevenly, and the fullest one limits the capacity. Ceph's own balancer is a module that Debian 13 cannot load. */
+  async #balance(client: CephClient, { isSettled, stats, maps }: Observation): Promise<void> {
+    const isClean = isSettled && stats?.groups.num_pg_by_state.every(({ name }) => name.startsWith("active+clean")) === true;
+    if (!isClean || !maps.osdMap.pools.some(({ pool_name }) => pool_name === CEPH_POOL)) return;
+    const moves = await client.call<number>("balance_pool", { pool: CEPH_POOL, max_changes: MAX_MOVES }, { timeoutMs: 30_000 });
+    if (moves > 0) this.#effects.log.info("balancing the storage disks", { moves });
+  }
+
   /** The rows may be older than Ceph, so only Ceph can tell that a pool is not needed. */
   async #deleteUnusedPools(client: CephClient, { maps }: Observation): Promise<void> {
-    const { store, clock, log } = this.#effects;
-    if (clock.monotonicMs() - this.#cleanedMs < POOL_CLEANUP_MS) return;
-    this.#cleanedMs = clock.monotonicMs();
+    const { store, log } = this.#effects;
     for (const { name } of listUnusedPools(store.view(), maps)) {
       if (await client.call<boolean>("is_pool_used", { pool: name, metadata_pool: CEPH_POOL }, { timeoutMs: 30_000 })) continue;
       if (!listUnusedPools(await store.read({ timeoutMs: READ_TIMEOUT_MS }), maps).some((pool) => pool.name === name)) continue;
+      await client.command({ prefix: "osd pool set", pool: name, var: "nodelete", val: "false" });
       await client.command({ prefix: "osd pool rm", pool: name, pool2: name, yes_i_really_really_mean_it: true });
       log.info("deleted an unused Ceph pool", { pool: name });
     }

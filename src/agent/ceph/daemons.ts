@@ -1,6 +1,6 @@
 /** Keeps this node's Ceph daemons running as its replica of the state says (docs/design/network-storage.md). */
 import { existsSync } from "node:fs";
-import { readlink } from "node:fs/promises";
+import { readFile, readlink } from "node:fs/promises";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -14,7 +14,7 @@ import type { View } from "../../model/view.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
 import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
-import { deleteOsd, isPurged, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
+import { deleteOsd, isPurged, isResized, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
 import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
 
 export interface DaemonEffects extends WorkspaceEffects {
@@ -25,7 +25,7 @@ export interface DaemonEffects extends WorkspaceEffects {
 
 interface DaemonState {
   problem: string | null;
-  /** Its program has been replaced since it started. */
+  /** Since it started, its program has been replaced, the trial has ended, or its disk has grown. */
   isOutdated: boolean;
 }
 
@@ -138,7 +138,12 @@ export class CephDaemons {
     this.#launch(daemon, async () => {
       const status = await reconcile();
       const program = status === null || status.pid === null ? "" : await readlink(`/proc/${status.pid}/exe`).catch(ignore(ANY_ERRNO, ""));
-      this.#setState(daemon, status && { problem: status.problem, isOutdated: program.endsWith(" (deleted)") });
+      const env = program === "" ? "" : await readFile(`/proc/${status?.pid}/environ`, "latin1").catch(ignore(ANY_ERRNO, ""));
+      const hasTrialEnded = env.includes("ROOST_CEPH_PROFILE=trial") && this.#workspace?.local.profile === "production";
+      const disk = program === "" ? undefined : this.#effects.store.view().cephDisks.get(daemon);
+      const isOutdated =
+        program.endsWith(" (deleted)") || hasTrialEnded || (disk !== undefined && (await isResized(this.#workspace!, disk)));
+      this.#setState(daemon, status && { problem: status.problem, isOutdated });
     });
   }
 

@@ -18,6 +18,7 @@ export interface BlockDevice {
   sizeBytes: number;
   model: string;
   wwn: string;
+  rotational: boolean;
   /** A whole, fixed, local disk. Others are used only if they are named. */
   isPlain: boolean;
   /** What is on it and on its partitions, with UUIDs, so that a confirmation to erase one disk does not fit another. */
@@ -35,6 +36,7 @@ interface ListedDevice {
   size: number;
   ro: boolean;
   rm: boolean;
+  rota: boolean;
   model: string | null;
   wwn: string | null;
   tran: string | null;
@@ -84,7 +86,7 @@ export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice):
 }
 
 async function listDevices(only?: string): Promise<ListedDevice[]> {
-  const columns = "NAME,TYPE,SIZE,RO,RM,MODEL,WWN,TRAN,MOUNTPOINT";
+  const columns = "NAME,TYPE,SIZE,RO,RM,ROTA,MODEL,WWN,TRAN,MOUNTPOINT";
   const target = only === undefined ? [] : [await realpath(only)];
   const { stdout } = await runProgram("lsblk", ["--json", "--bytes", "--paths", "--output", columns, ...target], LIMIT);
   const { blockdevices = [] } = JSON.parse(stdout || "{}") as { blockdevices?: ListedDevice[] };
@@ -107,6 +109,7 @@ async function inspect(device: ListedDevice, aliases: ReadonlyMap<string, string
     sizeBytes: size,
     model: device.model?.trim() ?? "",
     wwn: type === "disk" ? (device.wwn ?? "") : "",
+    rotational: device.rota,
     isPlain:
       type === "disk" && /^\/dev\/(?:sd|vd|xvd|nvme)/.test(name) && !rm && !["usb", "iscsi", "fc", "tcp", "rdma"].includes(tran ?? ""),
     signatures: partitions.length === 0 ? [] : ["partitions"],

@@ -1,11 +1,13 @@
 /** This node's OSDs. All that an OSD needs is in the label on its disk, so its directory is rebuilt before each start. */
-import { mkdir, readdir, realpath, rm, symlink, truncate, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, readdir, readFile, realpath, rm, stat, symlink, truncate, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
 import { nullIfMissing, precondition } from "../../base/errors.ts";
+import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
-import type { CephDisk } from "../../model/ceph/ceph.ts";
+import { type CephDisk, hasGrown } from "../../model/ceph/ceph.ts";
+import { TOO_FULL_TO_START } from "../../model/ceph/safety.ts";
 import type { View } from "../../model/view.ts";
 import { type BlockDevice, eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "./disks.ts";
 import { requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
@@ -13,6 +15,8 @@ import { checkErasable } from "../../model/volume/host-disk.ts";
 
 export const OSD_PREFIX = `${SERVICE_PREFIX}osd-`;
 const REPLACE_HINT = "replace it with `roost storage disk replace`";
+/** A full OSD logs one of these, and then aborts with some 200 more lines. */
+const OUT_OF_SPACE = /bluefs _allocate allocation failed|bluefs enospc|No space left on device not handled/;
 
 /** Resolves to null if the OSD should not be running. */
 export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promise<ServiceStatus | null> {
@@ -28,6 +32,7 @@ export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promis
     type: "osd",
     id: String(osdId),
     args: ["--osd-data", dir, "--keyring", keyring, "--public-addr", address, "--cluster-addr", address],
+    explainExit: (output) => (OUT_OF_SPACE.test(output) ? TOO_FULL_TO_START : undefined),
     async prepare() {
       await workspace.writeKeyring(`osd-${id}`, `osd.${osdId}`, `osd.${id}`);
       await rm(dir, { recursive: true, force: true });
@@ -36,9 +41,19 @@ export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promis
       if (labeled === null || !(await isFormatted(workspace, labeled))) return [dir, keyring, await format(workspace, disk, labeled, dir)];
       await workspace.runTool("ceph-bluestore-tool", ["prime-osd-dir", "--dev", labeled, "--path", dir, "--no-mon-config"]);
       await symlink(labeled, join(dir, "block"));
+      if (await isResized(workspace, disk))
+        await workspace.runTool("ceph-bluestore-tool", ["bluefs-bdev-expand", "--path", dir, "--no-mon-config"]);
       return [dir, keyring, labeled];
     },
   });
+}
+
+/** True if the device or file has grown beyond its row. It does no I/O to the disk, which may hang. */
+export function isResized(workspace: Workspace, disk: CephDisk): Promise<boolean> {
+  const measure = async (path: string): Promise<number> =>
+    disk.device === null ? (await stat(path)).size : 512 * Number(await readFile(`/sys/class/block/${basename(path)}/size`, "utf8"));
+  const measured = realpath(workspace.path(`osd-${disk.id}`, "block")).then(measure);
+  return measured.then((sizeBytes) => hasGrown(disk, sizeBytes), ignore(ANY_ERRNO, false));
 }
 
 /** The ids of the disks that have files here. */

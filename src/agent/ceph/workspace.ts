@@ -40,6 +40,7 @@ export interface DaemonSpec {
   args: string[];
   /** Runs before each start, and returns the paths that the daemon must own. */
   prepare: () => Promise<string[]>;
+  explainExit?: (output: string) => string | undefined;
 }
 
 export const CEPH_DIR = "ceph";
@@ -134,7 +135,7 @@ export class Workspace {
   }
 
   /** Starts the daemon, or restarts it if its arguments have changed. */
-  async ensure({ name, type, id, args, prepare }: DaemonSpec): Promise<ServiceStatus> {
+  async ensure({ name, type, id, args, prepare, explainExit }: DaemonSpec): Promise<ServiceStatus> {
     const identity = [`ceph-${type}`, "--foreground", "--conf", this.path("ceph.conf"), "--id", id, ...args] as const;
     const isUnprivileged = await canDropPrivileges(this.effects.dataDir);
     const status = await this.effects.services.ensure({
@@ -142,7 +143,8 @@ export class Workspace {
       description: `Ceph ${type}.${id} of the cluster storage`,
       command: [...identity, ...(isUnprivileged ? ["--setuser", USER, "--setgroup", USER] : [])],
       // By default, a daemon's address includes its PID. If that repeats after a reboot, its peers miss the restart and never finish peering.
-      env: { CEPH_USE_RANDOM_NONCE: "1" },
+      env: { CEPH_USE_RANDOM_NONCE: "1", ROOST_CEPH_PROFILE: this.local.profile },
+      explainExit,
       prepare: async () => {
         const owned = [this.path("run"), ...(await prepare())];
         this.effects.log.info("starting a Ceph daemon", { daemon: `${type}.${id}` });

@@ -75,7 +75,7 @@ export function inspectHosts(context: CallContext, nodes: readonly Node[], netwo
 }
 
 export function toHostDisk(view: View, node: Node, found: BlockDevice): HostDisk__Output {
-  const { path, aliases, sizeBytes, model, signatures, isPlain } = found;
+  const { path, aliases, sizeBytes, model, signatures, isPlain, rotational } = found;
   const obstacle = checkErasable(node, path) ?? found.obstacle;
   const isMember =
     found.osdUuids.some((id) => view.cephDisks.has(id)) ||
@@ -87,5 +87,5 @@ export function toHostDisk(view: View, node: Node, found: BlockDevice): HostDisk
       : signatures.length > 0
         ? ["has-data", `it contains ${formatList([...new Set(signatures.map((signature) => signature.replace(/ \S{8,}$/, "")))])}`]
         : ["available", isPlain ? "" : "it is not a fixed local disk, so it is used only if you name it"];
-  return { node: node.name, device: path, stablePath: aliases[0] ?? path, sizeBytes, model, state, reason, signatures };
+  return { node: node.name, device: path, stablePath: aliases[0] ?? path, sizeBytes, model, state, reason, signatures, rotational };
 }

@@ -57,6 +57,8 @@ export const initMethods: ApiHandlers<"StorageService", "InitStorage" | "AddStor
 export async function resolveNewDisks(context: CallContext, view: View, request: DiskRequest): Promise<NewCephDisk[]> {
   const { planner } = await planDisks(context, view, request, requireCeph(view));
   rejectProblems(planner.toPlan());
+  const hint = "to do that, add the new disk with `roost storage disk add`, and then delete the old one";
+  if (planner.isMixing) throw precondition("storage-preflight-failed", "this would mix hard disks with SSDs", hint);
   return toNewDisks(context, planner);
 }
 
@@ -118,11 +120,12 @@ function rejectProblems({ problems: [first] }: StoragePlan__Output): void {
 }
 
 function toNewDisks(context: CallContext, planner: StoragePlanner): NewCephDisk[] {
-  return planner.disks.map(({ node, disk: { stablePath, sizeBytes, signatures } }) => ({
+  return planner.disks.map(({ node, disk: { stablePath, sizeBytes, signatures, rotational } }) => ({
     id: context.newId(),
     nodeId: node.id,
     device: stablePath || null,
     sizeBytes,
+    ...(rotational && { rotational }),
     ...(signatures.length > 0 && { wipe: signatures }),
   }));
 }

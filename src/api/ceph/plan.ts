@@ -8,6 +8,9 @@ import type { Node } from "../../model/node/node.ts";
 import { getNodeLimits, sumClaims } from "../../model/placement/capacity.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { type Ceph, checkCephVersion, findCeph, VERSION_HINT } from "../../model/ceph/ceph.ts";
+import { findFullestDisk } from "../../model/ceph/capacity.ts";
+import { getFullRatios } from "../../model/ceph/safety.ts";
+import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import { type HostInspection, type InspectedHost, toHostDisk } from "./hosts.ts";
 
@@ -29,16 +32,36 @@ export class StoragePlanner {
   readonly #view: View;
   readonly #selection: DiskSelection;
   readonly #hosts: InspectedHost[];
+  /** The values of `rotational` that the automatic selection takes. */
+  readonly #types: Set<boolean>;
+  /** The named disks would mix hard disks with SSDs for the first time. */
+  readonly isMixing: boolean;
 
   constructor(view: View, selection: DiskSelection, hosts: readonly HostInspection[]) {
     this.#view = view;
     this.#selection = selection;
     this.#hosts = hosts.filter((host) => "devices" in host);
+    const members = [...view.cephDisks.values()];
+    const own = new Set(members.flatMap(({ device, rotational = false }) => (device === null ? [] : rotational)));
+    const countHosts = (rotational: boolean): number =>
+      this.#hosts.filter((host) => this.#listAvailable(host).some((one) => one.rotational === rotational)).length;
+    this.#types = own.size > 0 ? own : new Set([countHosts(false) < Math.min(DEFAULT_REPLICAS, countHosts(true))]);
     for (const host of hosts) {
       const isNamed = selection.named.some(({ nodeId }) => nodeId === host.node.id);
       if ("failure" in host) this.addProblem(host.node, isNamed, host.failure, "add its disks later with `roost storage disk add`");
       else this.#checkHost(host, this.#chooseDisks(host));
     }
+    const added = this.disks.map(({ disk }) => disk);
+    this.isMixing =
+      own.size < 2 && new Set([...own, ...added.flatMap(({ device, rotational }) => (device === "" ? [] : rotational))]).size > 1;
+    if (this.isMixing) this.addProblem(null, false, "this mixes hard disks with SSDs, which slows down every volume");
+    const [before, after] = [getFullRatios(members), getFullRatios([...members, ...added])];
+    if (after.full < before.full && (findFullestDisk(view, findCeph(view)?.status ?? null)?.ratio ?? 0) > after.nearfull)
+      this.addProblem(null, true, `so small a disk would make writes stop at ${Math.round(100 * after.full)}% full`, "use a larger one");
+  }
+
+  #listAvailable({ node, devices }: InspectedHost): BlockDevice[] {
+    return devices.filter((one) => one.isPlain && toHostDisk(this.#view, node, one).state === "available");
   }
 
   addProblem(node: Node | null, blocking: boolean, message: string, hint = ""): void {
@@ -55,26 +78,27 @@ export class StoragePlanner {
     const all = listed.flatMap(({ node, devices }) =>
       devices.filter(({ isPlain }) => isPlain).map((one) => toHostDisk(this.#view, node, one)),
     );
+    const explain = ({ reason, rotational }: HostDisk__Output): string =>
+      reason || (this.#types.has(rotational) ? "" : "hard disks are mixed with SSDs only if you name them");
     return {
       id: createHash("sha256").update(chosen).digest("base64url").slice(0, 16),
       disks,
-      skipped: all.filter((disk) => !isChosen(disk) && disk.state !== "member"),
+      skipped: all.filter((disk) => !isChosen(disk) && disk.state !== "member").map((disk) => ({ ...disk, reason: explain(disk) })),
       problems: this.#problems.toSorted((a, b) => Number(b.blocking) - Number(a.blocking)),
     };
   }
 
   /** Returns how many it has chosen. */
-  #chooseDisks({ node, devices }: InspectedHost): number {
+  #chooseDisks(host: InspectedHost): number {
+    const { node, devices } = host;
     const { named, fileSizeBytes, wipe } = this.#selection;
     const before = this.disks.length;
     if (fileSizeBytes > 0) {
-      const file = { device: "", stablePath: "", model: "", reason: "", signatures: [] };
+      const file = { device: "", stablePath: "", model: "", reason: "", signatures: [], rotational: false };
       this.disks.push({ node, disk: { ...file, node: node.name, sizeBytes: fileSizeBytes, state: "available" } });
       return 1;
     }
-    const chosen = new Set(
-      named.length > 0 ? [] : devices.filter((one) => one.isPlain && toHostDisk(this.#view, node, one).state === "available"),
-    );
+    const chosen = new Set(named.length > 0 ? [] : this.#listAvailable(host).filter(({ rotational }) => this.#types.has(rotational)));
     for (const { device: path } of named.filter(({ nodeId }) => nodeId === node.id)) {
       const device = devices.find((one) => one.path === path || one.aliases.includes(path));
       if (device === undefined) this.addProblem(node, true, `it has no disk ${path}`, "list the disks with `roost storage disk list`");

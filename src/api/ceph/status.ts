@@ -2,7 +2,7 @@
 import type { GetStorageRequest__Output, GetStorageResponse, Storage, StorageDisk, StorageMonitor } from "../../gen/roost/v1/storage.ts";
 import { assessStorage, findDaemonProblem, listStorageNodes, listStorageTasks, type StorageHealth } from "../../model/health/ceph.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
-import { countHosts, measureCapacity, measureRecovery } from "../../model/ceph/capacity.ts";
+import { countHosts, measureCapacity, measureRecovery, measureSafeCapacity } from "../../model/ceph/capacity.ts";
 import {
   type Ceph,
   type CephDisk,
@@ -53,6 +53,8 @@ function toStorage(
     network: network ?? "",
     replicas: DEFAULT_REPLICAS,
     ...measureCapacity(view),
+    ...measureSafeCapacity(view),
+    trial: ceph.profile === "trial",
     recovery: status === null ? null : measureRecovery(status),
     monitors: monitors
       .map(({ nodeId, address }) => ({ node: nodeName(view, nodeId), address, state: getMonitorState(view, status, nodeId) }))

@@ -21,6 +21,8 @@ export interface ServiceSpec {
   env?: Readonly<Record<string, string>>;
   /** Runs before each start. If it throws, the start has failed. */
   prepare?: () => Promise<void>;
+  /** Finds the reason for an exit in the end of its output. By default, that is the last line. */
+  explainExit?: ((output: string) => string | undefined) | undefined;
 }
 
 export interface ServiceStatus {
@@ -96,7 +98,7 @@ export class Services implements ServiceManager {
       let running = await this.#find(name);
       const isStable = history.startedMs === null || nowMs - history.startedMs >= STABLE_MS;
       if (running === null) {
-        if (!isStable) this.#recordFailure(history, `it exited: ${lastOutputLine(await this.#launcher.readOutput(name)) || "no output"}`);
+        if (!isStable) this.#recordFailure(history, await this.#describeExit(spec));
         history.startedMs = null;
         if (nowMs >= history.retryMs) running = await this.#start(spec, history);
       } else if (isStable) Object.assign(history, { failures: 0, problem: null });
@@ -157,6 +159,11 @@ export class Services implements ServiceManager {
     return await this.#find(spec.name);
   }
 
+  async #describeExit({ name, explainExit }: ServiceSpec): Promise<string> {
+    const output = await this.#launcher.readOutput(name);
+    return explainExit?.(output) ?? `it exited: ${lastOutputLine(output) || "no output"}`;
+  }
+
   #recordFailure(history: History, problem: string): void {
     history.problem = problem;
     history.retryMs = this.#clock.monotonicMs() + backoffMs(history.failures++, RESTART_DELAY_MS.first, RESTART_DELAY_MS.most);
@@ -181,7 +188,7 @@ export function createProcessLauncher(logDir: string): ServiceLauncher {
       onStarted(pid);
     },
     readOutput: (name) =>
-      runProgram("tail", ["--bytes=4096", toLogPath(name)], { timeoutMs: READ_LOG_TIMEOUT_MS }).then(
+      runProgram("tail", ["--bytes=32768", toLogPath(name)], { timeoutMs: READ_LOG_TIMEOUT_MS }).then(
         ({ stdout }) => stdout,
         ignore("RoostError", ""),
       ),

@@ -99,7 +99,7 @@ export const systemdLauncher: ServiceLauncher = {
   findPid: mainPid,
   // With `--unit`, the last lines would be systemd's own.
   readOutput: (name) =>
-    runProgram("journalctl", [`_SYSTEMD_UNIT=${name}.service`, "--lines=20", "--output=cat"], { timeoutMs: QUERY_TIMEOUT_MS }).then(
+    runProgram("journalctl", [`_SYSTEMD_UNIT=${name}.service`, "--lines=400", "--output=cat"], { timeoutMs: QUERY_TIMEOUT_MS }).then(
       ({ stdout }) => stdout,
       ignore("RoostError", ""),
     ),

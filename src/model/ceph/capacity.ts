@@ -1,18 +1,21 @@
 /** How much the cluster storage holds, and how far its recovery has come. */
 import { formatBytes, formatDuration } from "../../base/units.ts";
+import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import { getReplicaLayout, listStorageHosts } from "./layout.ts";
-import { isDiskStaying } from "./safety.ts";
+import { listStorageHosts } from "./layout.ts";
+import { formatDisk } from "./progress.ts";
+import { getLayout } from "./redundancy.ts";
+import { getFullRatios, isDiskStaying, isDiskUp } from "./safety.ts";
 import { type CephDisk, type CephStatus, findCeph } from "./ceph.ts";
-import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
+import { DEFAULT_REPLICAS, getDataPool } from "../pool/storage-policy.ts";
 
-/** Ceph blocks writes once any disk is this full. */
-export const FULL_RATIO = 0.95;
+function isAcrossZones(view: View): boolean {
+  return getLayout(view, getDataPool())[0]?.across === "zone";
+}
 
 /** The sizes of the hosts or zones that each hold at most one replica, largest first. */
-export function listFailureDomains(view: Pick<View, "nodes">, disks: readonly CephDisk[]): number[] {
-  const hosts = listStorageHosts(view, disks);
-  const isZoned = getReplicaLayout(hosts, { replicas: DEFAULT_REPLICAS, zones: [] })[0]?.across === "zone";
+function listFailureDomains(view: View, disks: readonly CephDisk[]): number[] {
+  const [hosts, isZoned] = [listStorageHosts(view, disks), isAcrossZones(view)];
   return [...Map.groupBy(hosts, ({ nodeId, zone }) => (isZoned ? zone : nodeId)).values()]
     .map((group) => group.reduce((total, { sizeBytes }) => total + sizeBytes, 0))
     .toSorted((a, b) => b - a);
@@ -22,11 +25,94 @@ export function listFailureDomains(view: Pick<View, "nodes">, disks: readonly Ce
  * How much data fits with the default policy. The space of a domain beyond one whole copy is wasted, so for every k, the domains without the k
  * largest must hold the other replicas.
  * @param domains from `listFailureDomains`
+ * @param ratio how full the disks may get
  */
-export function computeUsableBytes(domains: readonly number[]): number {
+export function computeUsableBytes(domains: readonly number[], ratio: number): number {
   const replicas = Math.min(DEFAULT_REPLICAS, domains.length);
   const limits = Array.from({ length: replicas }, (_, k) => domains.slice(k).reduce((total, size) => total + size, 0) / (replicas - k));
-  return replicas === 0 ? 0 : Math.floor(Math.min(...limits) * FULL_RATIO);
+  return replicas === 0 ? 0 : Math.floor(Math.min(...limits) * ratio);
+}
+
+/** The disks that Ceph places data on, whether they are up or not. */
+function listDisksIn(view: View, status: CephStatus | null): CephDisk[] {
+  const out = new Set(status?.disks.flatMap(({ id, isIn }) => (isIn ? [] : id)));
+  return sortedRows(view.cephDisks).filter(({ id, phase }) => phase === "active" && !out.has(id));
+}
+
+/** The working disk that is closest to full, and how full it is, from 0 to 1. */
+export function findFullestDisk(view: View, status: CephStatus | null): { disk: CephDisk; ratio: number } | undefined {
+  const used = new Map(status?.disks.map(({ id, usedBytes }) => [id, usedBytes]));
+  const disks = listDisksIn(view, status).filter((disk) => isDiskUp(status, disk));
+  return disks.map((disk) => ({ disk, ratio: used.get(disk.id)! / disk.sizeBytes })).toSorted((a, b) => b.ratio - a.ratio)[0];
+}
+
+/**
+ * The space that one replica of all data needs. Disks fill unevenly, so it counts as if all were like the fullest. That falls short only while
+ * replicas are still being copied.
+ */
+function estimateReplicaBytes(view: View, status: CephStatus | null): number {
+  const domains = listFailureDomains(view, listDisksIn(view, status));
+  const rawBytes = (status?.usedBytes ?? 0) + (status?.recovery?.leftBytes ?? 0);
+  return Math.max(computeUsableBytes(domains, findFullestDisk(view, status)?.ratio ?? 0), rawBytes / DEFAULT_REPLICAS);
+}
+
+/** How full the fullest disk would get, from 0 to 1 or more, if these disks' replicas were restored on the others. Null if they cannot be. */
+export function predictFill(view: View, diskIds: readonly string[]): number | null {
+  const status = findCeph(view)?.status ?? null;
+  const remaining = listDisksIn(view, status).filter(({ id }) => !diskIds.includes(id));
+  const domains = listFailureDomains(view, remaining);
+  return domains.length < DEFAULT_REPLICAS ? null : estimateReplicaBytes(view, status) / computeUsableBytes(domains, 1);
+}
+
+/** Why the other disks cannot take over the replicas of these, or null if they can. Disks that are already out stay out. */
+export function checkCanTakeOut(view: View, diskIds: readonly string[]): string | null {
+  const status = findCeph(view)?.status ?? null;
+  if (status === null || status.problem !== undefined) return "the usage of the other disks is unknown";
+  const ratio = predictFill(view, diskIds);
+  if (ratio === null) return `fewer than ${DEFAULT_REPLICAS} nodes or zones would have a disk in use`;
+  return ratio > getFullRatios(view.cephDisks.values()).nearfull ? `another disk would be ${Math.ceil(100 * ratio)}% full` : null;
+}
+
+/** The disks that are down and must not be marked out, each with the reason. A node that is being drained is expected back anyway. */
+export function listHeldDisks(view: View): Map<string, string> {
+  const status = findCeph(view)?.status ?? null;
+  const down = listDisksIn(view, status).filter((disk) => !isDiskUp(status, disk) && view.nodes.get(disk.nodeId)?.drain === undefined);
+  const [held, leaving] = [new Map<string, string>(), [] as string[]];
+  for (const disks of Map.groupBy(down, ({ nodeId }) => nodeId).values()) {
+    const ids = disks.map(({ id }) => id);
+    const reason = checkCanTakeOut(view, [...leaving, ...ids]);
+    if (reason === null) leaving.push(...ids);
+    else for (const id of ids) held.set(id, reason);
+  }
+  return held;
+}
+
+/**
+ * Up to what `usedBytes` all replicas can be restored after the failure of any one disk, node or zone, and which failure sets that limit. It
+ * is empty if none does: with one node for each replica, nothing is copied when a node fails.
+ */
+export function measureSafeCapacity(view: View): { safeBytes: number; worstFailure: string } {
+  const status = findCeph(view)?.status ?? null;
+  // Of equal failures, the first by name is shown.
+  const named = listDisksIn(view, status).map((disk) => ({ disk, name: formatDisk(view, disk) }));
+  const disks = named.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(({ disk }) => disk);
+  const { nearfull } = getFullRatios(view.cephDisks.values());
+  const hosts = [...Map.groupBy(disks, ({ nodeId }) => `node ${view.nodes.get(nodeId)?.name ?? nodeId}`)];
+  const largest = hosts.map(([, own]) => own.toSorted((a, b) => b.sizeBytes - a.sizeBytes)[0]!);
+  const failures = [
+    ...hosts,
+    ...largest.map((disk) => [`disk ${formatDisk(view, disk)}`, [disk]] as [string, CephDisk[]]),
+    ...Map.groupBy(isAcrossZones(view) ? disks : [], ({ nodeId }) => `zone ${view.nodes.get(nodeId)?.zone}`),
+  ];
+  let [fitBytes, worstFailure] = [computeUsableBytes(listFailureDomains(view, disks), nearfull), ""];
+  for (const [name, lost] of failures) {
+    const remaining = disks.filter((disk) => !lost.includes(disk));
+    const domains = listFailureDomains(view, remaining);
+    const bytes = computeUsableBytes(domains, nearfull);
+    if (domains.length >= DEFAULT_REPLICAS && bytes < fitBytes) [fitBytes, worstFailure] = [bytes, name];
+  }
+  const unevenBytes = Math.max(0, estimateReplicaBytes(view, status) - measureCapacity(view).usedBytes);
+  return { safeBytes: Math.max(0, Math.round(fitBytes - unevenBytes)), worstFailure };
 }
 
 /** Disks that are down still count, so that a failure does not look like a change in capacity. */
@@ -35,7 +121,7 @@ export function measureCapacity(view: View): Record<"usableBytes" | "usedBytes" 
   const domains = listFailureDomains(view, disks);
   const rawUsedBytes = findCeph(view)?.status?.usedBytes ?? 0;
   return {
-    usableBytes: computeUsableBytes(domains),
+    usableBytes: computeUsableBytes(domains, getFullRatios(view.cephDisks.values()).full),
     usedBytes: Math.round(rawUsedBytes / Math.max(1, Math.min(DEFAULT_REPLICAS, countServingHosts(view)))),
     rawBytes: domains.reduce((total, size) => total + size, 0),
     rawUsedBytes,

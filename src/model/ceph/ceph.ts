@@ -40,6 +40,8 @@ export interface Ceph {
   isFormed: boolean;
   /** The id of the pool `cluster`, whose row is created with this one. */
   poolId: string;
+  /** Where replicas are placed, by Ceph pool. Read it with `getLayout`. */
+  layouts?: Record<string, ReplicaGroup[]>;
   /** Null until the first report. */
   status: CephStatus | null;
   createdAtMs: number;
@@ -56,6 +58,14 @@ export interface CephKey {
   usedBy?: string[];
 }
 
+/** Some of a pool's replicas. No two of them share a host, or with `across: "zone"`, a zone. */
+export interface ReplicaGroup {
+  /** Null: anywhere in the cluster. */
+  zone: string | null;
+  across: "host" | "zone";
+  replicas: number;
+}
+
 /** A disk of a node, and the OSD on it. */
 export interface CephDisk {
   /** The OSD's UUID. */
@@ -64,6 +74,8 @@ export interface CephDisk {
   /** A stable path, preferably in /dev/disk/by-id. Null: a file in the node's data directory. */
   device: string | null;
   sizeBytes: number;
+  /** A hard disk, as far as the kernel knows. */
+  rotational?: true;
   /** An operator has confirmed that these signatures may be erased. The node refuses a device that has any others. */
   wipe?: string[];
   /** Null until the coordinator has registered the OSD. */
@@ -78,7 +90,7 @@ export interface CephDisk {
   revision: number;
 }
 
-export type NewCephDisk = Pick<CephDisk, "id" | "nodeId" | "device" | "sizeBytes" | "wipe">;
+export type NewCephDisk = Pick<CephDisk, "id" | "nodeId" | "device" | "sizeBytes" | "rotational" | "wipe">;
 
 /** Ceph as the coordinator last saw it. Sizes are rounded, so that an idle cluster writes nothing to the log. */
 export interface CephStatus<T extends Text = Text> {
@@ -115,6 +127,7 @@ export const newCephDiskSchema = objectSchema<NewCephDisk>({
   nodeId: text,
   device: nullable(text),
   sizeBytes: wholeNumber,
+  rotational: optional(oneOf(true)),
   wipe: optional(list(text)),
 });
 
@@ -125,7 +138,10 @@ const cephDiskStatusSchema = object({
   isUp: flag,
   /** Ceph places data on it. */
   isIn: flag,
+  /** Of a disk that is down, as it was last seen. */
   usedBytes: number,
+  /** Its new size, if it has grown. */
+  grownBytes: optional(wholeNumber),
   /** The commit latency, if it is far above that of the other disks. */
   slowMs: optional(number),
 });
@@ -145,6 +161,11 @@ export const cephStatusSchema = objectSchema<CephStatus<string>>({
   spareNodes: list(text),
   unsettled: optional(oneOf(true)),
 });
+
+/** An OSD reports its size rounded, so small differences do not count. */
+export function hasGrown({ sizeBytes }: Pick<CephDisk, "sizeBytes">, nowBytes: number): boolean {
+  return nowBytes > 1.01 * sizeBytes;
+}
 
 /** Null until `roost storage init`. */
 export function findCeph(view: Pick<View, "ceph">): Ceph | null {

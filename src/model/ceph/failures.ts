@@ -2,7 +2,8 @@
 import { listPersistentPools } from "../placement/constraints.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
-import { getMinReplicas, getReplicaLayout, listStorageHosts, type StorageHost } from "./layout.ts";
+import { getMinReplicas, listStorageHosts } from "./layout.ts";
+import { getLayout } from "./redundancy.ts";
 import { isDiskUp } from "./safety.ts";
 import { type Ceph, findCeph } from "./ceph.ts";
 import { getBackingPool } from "../pool/backing.ts";
@@ -59,25 +60,19 @@ function assessPool(
   if (status?.problem !== undefined) return { effect: "blocked", why: "the cluster storage is not responding" };
   if (status !== null && status.groups.inactive > 0 && status.unsettled !== true)
     return { effect: "blocked", why: "some data in the cluster storage is already unavailable" };
-  const hosts = listHosts(view);
   const down = status === null ? [] : listDegradedHosts(view, ceph);
-  let left = countReplicas(hosts, pool, new Set([...lost, ...down]));
+  let left = countReplicas(view, pool, new Set([...lost, ...down]));
   // A disk that has just returned is up but lacks recent writes, and the report does not say which one that is.
   const isCatchingUp =
-    status !== null && status.groups.degraded > 0 && down.length === 0 && countReplicas(hosts, pool, new Set()) === pool.replicas;
+    status !== null && status.groups.degraded > 0 && down.length === 0 && countReplicas(view, pool, new Set()) === pool.replicas;
   if (isCatchingUp && left < pool.replicas && !(lost.length === 1 && status.spareNodes.includes(lost[0]!))) left--;
   const data = pool.name === CEPH_POOL ? "some data in the cluster storage" : `some data with the policy "${formatStoragePolicy(pool)}"`;
   if (left <= 0) return { effect: "lost", why: `${data} would have no replica left, and would be lost unless a node returns` };
-  if (left < getMinReplicas(pool.replicas))
+  if (left < getMinReplicas(view, pool.replicas))
     return { effect: "blocked", why: `${data} would have only ${left} of its ${pool.replicas} replicas, which blocks I/O` };
   const monitors = ceph.monitors.filter(({ nodeId }) => !lost.includes(nodeId) && (status?.quorum.includes(nodeId) ?? true));
   if (monitors.length > ceph.monitors.length / 2) return null;
   return { effect: "blocked", why: "the cluster storage would lose its monitor quorum, which blocks I/O" };
-}
-
-function listHosts(view: StorageView): StorageHost[] {
-  const disks = [...view.cephDisks.values()].filter(({ phase }) => phase === "active" || phase === "draining");
-  return listStorageHosts(view, disks);
 }
 
 /** Nodes with a disk that is down, unless its data has been copied to others. */
@@ -87,8 +82,10 @@ function listDegradedHosts({ cephDisks }: StorageView, { status }: Ceph): string
 }
 
 /** The pool's failure domains, in groups that each hold some replicas. */
-function listDomains(hosts: readonly StorageHost[], pool: DataPool): { replicas: number; domains: string[][] }[] {
-  return getReplicaLayout(hosts, pool).map(({ zone, across, replicas }) => {
+function listDomains(view: StorageView, pool: DataPool): { replicas: number; domains: string[][] }[] {
+  const disks = [...view.cephDisks.values()].filter(({ phase }) => phase === "active" || phase === "draining");
+  const hosts = listStorageHosts(view, disks);
+  return getLayout(view, pool).map(({ zone, across, replicas }) => {
     const eligible = hosts.filter((host) => zone === null || host.zone === zone);
     const domains = [...Map.groupBy(eligible, (host) => (across === "zone" ? host.zone : host.nodeId)).values()];
     return { replicas: Math.min(replicas, domains.length), domains: domains.map((members) => members.map(({ nodeId }) => nodeId)) };
@@ -96,10 +93,10 @@ function listDomains(hosts: readonly StorageHost[], pool: DataPool): { replicas:
 }
 
 /** The fewest replicas that any placement group has outside of the failed nodes. */
-function countReplicas(hosts: readonly StorageHost[], pool: DataPool, failed: ReadonlySet<string>): number {
+function countReplicas(view: StorageView, pool: DataPool, failed: ReadonlySet<string>): number {
   const countLeft = (replicas: number, domains: string[][]): number =>
     Math.max(0, replicas - domains.filter((nodeIds) => nodeIds.some((id) => failed.has(id))).length);
-  return listDomains(hosts, pool).reduce((total, { replicas, domains }) => total + countLeft(replicas, domains), 0);
+  return listDomains(view, pool).reduce((total, { replicas, domains }) => total + countLeft(replicas, domains), 0);
 }
 
 /** The failures of up to `count` nodes that hurt these pools or the monitors the most. If those are survived, all others are. */
@@ -111,7 +108,7 @@ export function listWorstFailures(view: StorageView, pools: readonly DataPool[],
     .map(({ nodeId }) => nodeId)
     .filter((id) => condition === "healthy" || ceph.status?.quorum.includes(id) !== false);
   const holders = pools.map((pool) =>
-    listDomains(listHosts(view), pool).flatMap(({ replicas, domains }) => {
+    listDomains(view, pool).flatMap(({ replicas, domains }) => {
       const intact = domains.filter((nodeIds) => !nodeIds.some((id) => down.has(id)));
       return intact.slice(0, Math.max(0, replicas - (domains.length - intact.length))).map(([first]) => first!);
     }),

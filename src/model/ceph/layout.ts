@@ -1,7 +1,7 @@
 /** Where the cluster storage places replicas. The coordinator writes Ceph's CRUSH rules from this, and the safety checks reason with it. */
 import type { View } from "../view.ts";
-import type { CephDisk } from "./ceph.ts";
-import type { DataPool } from "../pool/storage-policy.ts";
+import type { CephDisk, ReplicaGroup } from "./ceph.ts";
+import { allowsSingleReplica, type DataPool } from "../pool/storage-policy.ts";
 
 export interface StorageHost {
   nodeId: string;
@@ -10,17 +10,9 @@ export interface StorageHost {
   sizeBytes: number;
 }
 
-/** Some of a pool's replicas. No two of them share a host, or with `across: "zone"`, a zone. */
-export interface ReplicaGroup {
-  /** Null: anywhere in the cluster. */
-  zone: string | null;
-  across: "host" | "zone";
-  replicas: number;
-}
-
-/** I/O blocks while fewer replicas than this are available. With three or more replicas, every acknowledged write is on at least two hosts. */
-export function getMinReplicas(replicas: number): number {
-  return Math.ceil(replicas / 2);
+/** I/O blocks while fewer replicas than this are available. Every acknowledged write is on two hosts, unless the operator has allowed one. */
+export function getMinReplicas(view: Pick<View, "cluster">, replicas: number): number {
+  return allowsSingleReplica(view) ? 1 : Math.max(2, Math.ceil(replicas / 2));
 }
 
 /** The nodes that have these disks, sorted by id. */
@@ -38,7 +30,7 @@ export function listEligibleHosts(hosts: readonly StorageHost[], { zones }: Pick
   return hosts.filter(({ zone }) => zones.length === 0 || zones.includes(zone));
 }
 
-/** If the pool's zones have too few hosts left, it is placed like a pool without zones: a replica in another zone is better than none. */
+/** The best layout for these hosts; `getLayout` has the one in effect. If the pool's zones have too few, it is placed like a pool without zones. */
 export function getReplicaLayout(hosts: readonly StorageHost[], { replicas, zones }: Pick<DataPool, "replicas" | "zones">): ReplicaGroup[] {
   const eligible = listEligibleHosts(hosts, { zones });
   if (zones.length === 0 || eligible.length < replicas) {

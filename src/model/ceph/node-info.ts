@@ -10,6 +10,6 @@ export const nodeCephSchema = object({
   address: nullable(text),
   /** The daemons that should be running but are not. `daemon` is `mon`, `mgr`, or the id of a disk. */
   problems: list(object({ daemon: text, message: text })),
-  /** The daemons that are next to restart onto upgraded packages. `mon` includes the manager. */
+  /** The daemons that are next to restart, such as onto upgraded packages. `mon` includes the manager. */
   outdated: optional(oneOf("mon", "osd")),
 });

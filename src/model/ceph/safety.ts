@@ -1,7 +1,7 @@
 /** What the cluster storage can do without. These checks use the last report; the coordinator asks Ceph again before it deletes anything. */
 import { precondition } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
-import { formatBytes } from "../../base/units.ts";
+import { formatBytes, MIB } from "../../base/units.ts";
 import { isResponsive, type Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
@@ -10,8 +10,15 @@ import { listEligibleHosts, listStorageHosts } from "./layout.ts";
 import { type CephDisk, type CephStatus, findCeph, listNodeDisks } from "./ceph.ts";
 import { DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
 
-/** Ceph's `nearfull` ratio. */
-const USABLE_RATIO = 0.85;
+/**
+ * How full a disk may get. At `backfillfull`, Ceph copies no more replicas to it, and at `full`, it blocks all writes. Ceph's default
+ * percentages leave a small disk too little: it notices a limit only seconds later, and an OSD without free space cannot start.
+ */
+export function getFullRatios(disks: Iterable<Pick<CephDisk, "sizeBytes">>): Record<"nearfull" | "backfillfull" | "full", number> {
+  const smallestMib = Math.max(2_048, Math.min(...Array.from(disks, ({ sizeBytes }) => sizeBytes / MIB)));
+  const leave = (percent: number, mib: number): number => (100 - Math.max(percent, Math.ceil((100 * mib) / smallestMib))) / 100;
+  return { nearfull: leave(15, 768), backfillfull: leave(10, 640), full: leave(5, 384) };
+}
 
 export function isDiskUp(status: CephStatus | null, { id }: Pick<CephDisk, "id">): boolean {
   return status?.disks.some((disk) => disk.id === id && disk.isUp) === true;
@@ -39,7 +46,8 @@ export function requireCapacity(view: View, remaining: readonly Pick<CephDisk, "
   // A host holds at most one replica, so space beyond one copy of the data does not count.
   const usedBytes = findCeph(view)?.status?.usedBytes ?? 0;
   const copyBytes = Math.floor(usedBytes / DEFAULT_REPLICAS);
-  const usableBytes = hosts.reduce((total, { sizeBytes }) => total + Math.min(copyBytes, sizeBytes * USABLE_RATIO), 0);
+  const { nearfull } = getFullRatios(remaining);
+  const usableBytes = hosts.reduce((total, { sizeBytes }) => total + Math.min(copyBytes, sizeBytes * nearfull), 0);
   if (usableBytes < copyBytes * DEFAULT_REPLICAS)
     throw precondition(
       "storage-too-small",
@@ -47,6 +55,9 @@ export function requireCapacity(view: View, remaining: readonly Pick<CephDisk, "
       hint,
     );
 }
+
+/** The problem that a node reports for such a disk. */
+export const TOO_FULL_TO_START = "it is full, and its daemon needs free space to start";
 
 /** Why a disk that is down might hold the last copy of some data, or null if it cannot. */
 export function checkLastCopy(status: CephStatus | null): string | null {

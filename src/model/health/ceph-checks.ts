@@ -42,6 +42,10 @@ const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
     title: "Some recent writes exist only on disks that are down",
     do: "bring those disks back, and do not remove or replace them; VMs that access this data are blocked until then",
   },
+  OPTIONS_OVERRIDDEN: {
+    title: "Someone has changed Ceph options that roost relies on",
+    do: "roost leaves them as they are; restore an option with `roost storage ceph -- config rm global NAME`, and a ratio by setting it back",
+  },
   OSDMAP_FLAGS: {
     title: "Someone has paused a function of the cluster storage",
     do: "when the maintenance is over, run `roost storage ceph -- osd unset FLAG` on a voter",

@@ -8,12 +8,11 @@ import { formatText } from "../messages/format.ts";
 import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
 import { sortedRows } from "../resource.ts";
-import { computeUsableBytes, formatRecovery, FULL_RATIO, listFailureDomains, measureRecovery } from "../ceph/capacity.ts";
+import { findFullestDisk, formatRecovery, listHeldDisks, measureCapacity, measureRecovery, measureSafeCapacity } from "../ceph/capacity.ts";
 import { formatDisk } from "../ceph/progress.ts";
-import { isDiskUp } from "../ceph/safety.ts";
-import { type Ceph, type CephDisk, type CephStatus, CLUSTER_POOL, findCeph, findCoordinator, listNodeDisks } from "../ceph/ceph.ts";
-import { checkCephVersion, VERSION_HINT } from "../ceph/ceph.ts";
-import { DEFAULT_REPLICAS } from "../pool/storage-policy.ts";
+import { getFullRatios, isDiskUp, TOO_FULL_TO_START } from "../ceph/safety.ts";
+import { type Ceph, type CephDisk, type CephStatus, checkCephVersion, CLUSTER_POOL, findCeph, findCoordinator, listNodeDisks, VERSION_HINT } from "../ceph/ceph.ts";
+import { allowsSingleReplica, DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { explainChecks } from "./ceph-checks.ts";
@@ -30,9 +29,8 @@ export interface StorageHealth {
   findings: Finding[];
 }
 
-const NEARLY_FULL_RATIO = 0.8;
-/** Ceph does not copy replicas to a disk that is this full. */
-const BACKFILL_FULL_RATIO = 0.9;
+/** Warnings about space come at this share of a limit, which leaves time to add disks. */
+const EARLY_RATIO = 0.9;
 const MIN_MONITORS = 3;
 /** How long the storage may take to form, to restart, or to catch up with a node that has returned. */
 const GRACE_MS = 5 * 60_000;
@@ -122,6 +120,7 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
   const isTroubled = causes.length > 0 || facts.down.length > 0;
   return [
     ...causes,
+    ...replicaFindings(view),
     ...(local.length === 0 ? managerFindings(facts) : []),
     ...(isTroubled ? [] : setupFindings(facts)),
     ...explainChecks(status.checks, isTroubled).map((check): Finding => ({
@@ -200,9 +199,11 @@ function dataFindings(facts: Facts, nowMs: number): Finding[] {
 }
 
 /** Why the missing replicas cannot be restored, or null if they can. */
-function checkCanHeal({ status, active, down }: Facts): string | null {
+function checkCanHeal({ view, status, active, down }: Facts): string | null {
   const { size } = new Set(active.filter((disk) => !down.includes(disk)).map(({ nodeId }) => nodeId));
   if (size < DEFAULT_REPLICAS) return `only ${formatCount(size, "node has", "nodes have")} a working disk`;
+  const [held] = listHeldDisks(view).values();
+  if (held !== undefined) return held;
   return hasCheck(status, "PG_BACKFILL_FULL", "PG_RECOVERY_FULL") ? "the other disks are too full" : null;
 }
 
@@ -255,7 +256,11 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
     const check = `check ${disk.device ?? "the system disk"} with \`dmesg\` and \`smartctl\` on ${name}`;
     const replace = `if it is failing, run \`roost storage disk replace ${name} ${osd}${disk.device === null ? "" : " NEW_DEVICE"}\``;
     const isLastCopy = status.groups.inactive > 0 && status.unsettled !== true;
-    if (down.includes(disk)) {
+    if (down.includes(disk) && problem === TOO_FULL_TO_START) {
+      const enlarge = `enlarge ${disk.device ?? `its file osd-${disk.id}.img in the data directory`}, and it starts by itself`;
+      const todo = isLastCopy ? enlarge : `${enlarge}; or run \`roost storage disk replace ${name} ${osd} LARGER_DEVICE\``;
+      found.push(add("storage-disk-full", subject, `${problem}; ${describeHealing(facts)}`, todo));
+    } else if (down.includes(disk)) {
       const what = `${problem ?? "its daemon is not responding"}; ${describeHealing(facts)}`;
       found.push(
         add("storage-disk-down", subject, what, `${check}; ${isLastCopy ? "do not replace it while data is unavailable" : replace}`),
@@ -283,24 +288,30 @@ function managerFindings({ status }: Facts): Finding[] {
 }
 
 /** The fullest disk decides, because Ceph stops all writes when any disk is full. */
-function spaceFindings({ view, status, active, down }: Facts): Finding[] {
-  const up = active.filter((disk) => !down.includes(disk));
-  const getRatio = ({ id, sizeBytes }: CephDisk): number => (status.disks.find((disk) => disk.id === id)?.usedBytes ?? 0) / sizeBytes;
-  const [fullest] = up.toSorted((a, b) => getRatio(b) - getRatio(a));
+function spaceFindings({ view, status, down }: Facts): Finding[] {
+  const fullest = findFullestDisk(view, status);
   if (fullest === undefined) return [];
-  const usage = `disk ${formatDisk(view, fullest)} is ${Math.round(100 * getRatio(fullest))}% full`;
+  const { nearfull, full } = getFullRatios(view.cephDisks.values());
+  const usage = `disk ${formatDisk(view, fullest.disk)} is ${Math.round(100 * fullest.ratio)}% full`;
   const todo = `add disks with \`roost storage disk add\`; or delete unused VMs, snapshots and images, then run \`roost trash empty\``;
   if (hasCheck(status, "OSD_FULL", "POOL_FULL"))
     return [report("storage-full", "error", `${usage}, so VMs are blocked when they write; they continue once there is space`, todo)];
-  if (getRatio(fullest) >= NEARLY_FULL_RATIO || hasCheck(status, "OSD_NEARFULL", "OSD_BACKFILLFULL"))
-    return [report("storage-nearly-full", "warning", `${usage}; all writes stop when any disk is ${100 * FULL_RATIO}% full`, todo)];
-  // With one host for each replica, nothing is copied after a failure.
-  const [, ...remaining] = listFailureDomains(view, up);
-  const fitBytes = (computeUsableBytes(remaining) * BACKFILL_FULL_RATIO) / FULL_RATIO;
-  const dataBytes = status.usedBytes / DEFAULT_REPLICAS;
-  if (down.length > 0 || remaining.length < DEFAULT_REPLICAS || dataBytes <= fitBytes) return [];
-  const what = `it holds ${formatBytes(Math.round(dataBytes))}, but without its largest node or zone, only ${formatBytes(Math.round(fitBytes))} would fit with ${DEFAULT_REPLICAS} replicas`;
+  if (fullest.ratio >= nearfull - 0.05 || hasCheck(status, "OSD_NEARFULL", "OSD_BACKFILLFULL"))
+    return [report("storage-nearly-full", "warning", `${usage}; all writes stop when any disk is ${Math.round(100 * full)}% full`, todo)];
+  const [{ usedBytes }, { safeBytes, worstFailure }] = [measureCapacity(view), measureSafeCapacity(view)];
+  if (down.length > 0 || worstFailure === "" || usedBytes <= EARLY_RATIO * safeBytes) return [];
+  const what = `it holds ${formatBytes(usedBytes)}; above ${formatBytes(safeBytes)}, the replicas on ${worstFailure} cannot be restored if it fails`;
   return [report("storage-headroom", "warning", what, todo)];
+}
+
+function replicaFindings(view: View): Finding[] {
+  if (allowsSingleReplica(view)) {
+    const what = "storage.minReplicas is 1, so writes continue on a volume's last replica, and are lost if that disk fails too";
+    return [report("storage-single-replica", "warning", what, "when you can, run `roost settings set storage.minReplicas 2`")];
+  }
+  if (listDataPools(view).every(({ replicas }) => replicas > 2)) return [];
+  const what = "they block when one of their disks or nodes fails, and their nodes cannot be drained";
+  return [report("storage-two-replicas", "warning", what, "copy them with `roost volume clone --replicas 3`, and delete the originals")];
 }
 
 /** Weaknesses that are worth fixing once nothing is broken. */

@@ -69,6 +69,7 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
     case "pool-room":
       return trashRemedies(view, name, node);
     case "storage-disk-down":
+    case "storage-disk-full":
     case "storage-disk-slow":
       return checkLastCopy(findCeph(view)?.status ?? null) === null
         ? [remedy("storage disk replace", [where, subject.replace("disk ", "")])]

@@ -65,7 +65,11 @@ export function formatStoragePolicy({ replicas, thick, zones = [] }: Partial<Pol
   return `${replicas || DEFAULT_REPLICAS} replicas, ${thick === true ? "thick" : "thin"}${where}`;
 }
 
-type PolicyView = Pick<View, "volumes" | "pools" | "poolIdByName" | "nodes" | "cephDisks">;
+export function allowsSingleReplica({ cluster }: Pick<View, "cluster">): boolean {
+  return cluster?.settings["storage.minReplicas"] === 1;
+}
+
+type PolicyView = Pick<View, "cluster" | "volumes" | "pools" | "poolIdByName" | "nodes" | "cephDisks">;
 
 /** True if the pool applies policies. Elsewhere a volume keeps its policy for the day that it is moved back. */
 export function hasPolicies({ pools, poolIdByName }: Pick<View, "pools" | "poolIdByName">, pool: string): boolean {
@@ -81,6 +85,10 @@ export function validateStoragePolicy(view: PolicyView, policy: StoragePolicy, a
   if (name === CEPH_POOL) return [];
   if (replicas < MIN_REPLICAS || replicas > MAX_REPLICAS)
     return [{ field: "replicas", message: `expected ${MIN_REPLICAS} to ${MAX_REPLICAS}, not ${replicas}` }];
+  if (replicas === 2 && !allowsSingleReplica(view)) {
+    const consent = "to accept writes to a single replica in all volumes, run `roost settings set storage.minReplicas 1`";
+    return [{ field: "replicas", message: `with 2 replicas, any failure or drain would block I/O; use 3, or ${consent}` }];
+  }
   const nodeIds = new Set([...view.cephDisks.values()].filter(({ phase }) => phase === "active").map(({ nodeId }) => nodeId));
   const hostZones = [...nodeIds].map((id) => view.nodes.get(id)?.zone ?? "");
   const empty = zones.find((zone) => !hostZones.includes(zone));

@@ -25,8 +25,9 @@ export interface Loss {
    * - `requested`: it is gone, and destroying it is the purpose of the request.
    * - `only-copy`: it is gone, although the request is about something else.
    * - `unknown`: a check has failed, so it may be an only copy.
+   * - `redundancy`: nothing is gone, but the data survives fewer failures.
    */
-  kind: "recoverable" | "requested" | "only-copy" | "unknown";
+  kind: "recoverable" | "requested" | "only-copy" | "unknown" | "redundancy";
   /** The name of the VM whose deletion protection covers it. */
   protectedBy?: string;
   /** How to keep the data. */
@@ -42,7 +43,7 @@ const STOP_RETRY_MS = 60_000;
 const MAX_LISTED = 8;
 
 export function needsConsent({ kind }: Loss): boolean {
-  return kind === "only-copy" || kind === "unknown";
+  return kind === "only-copy" || kind === "unknown" || kind === "redundancy";
 }
 
 /** Stands for exactly these losses. It guards against mistakes, not attackers: anyone who may send the request is shown the code. */

@@ -6,8 +6,9 @@ import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { getClientKey, getClientNode, listClaimIds } from "../../model/ceph/keys.ts";
 import { formatDisk } from "../../model/ceph/progress.ts";
-import { checkLastCopy, checkStorageCanSpare, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
+import { checkLastCopy, checkStorageCanSpare, getFullRatios, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk } from "../../model/ceph/ceph.ts";
+import { predictFill } from "../../model/ceph/capacity.ts";
 import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { CLUSTER_POOL_KIND } from "../../model/pool/drivers.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -72,6 +73,13 @@ export function removeDisks(tx: Transaction, { diskIds, replacement }: Command<"
     const others = tx.rows("cephDisks", (disk) => disk.phase === "active" && isDiskUp(status, disk) && !diskIds.includes(disk.id));
     requireCapacity(tx.state, replacement === null ? others : [...others, replacement]);
   }
+  // Removing a failed disk restores its replicas on the others, as marking it out does.
+  const isMoving = replacement === null && !isRisky && failed.some(({ id }) => status?.disks.some((seen) => seen.id === id && seen.isIn));
+  const ratio = (isMoving ? predictFill(tx.state, diskIds) : null) ?? 0;
+  if (ratio > getFullRatios(tx.rows("cephDisks")).nearfull) {
+    const hint = "use `roost storage disk replace`, or first add a disk or free up space";
+    throw precondition("storage-too-small", `restoring the missing replicas would make another disk ${Math.ceil(100 * ratio)}% full`, hint);
+  }
   for (const disk of working) putDisk(tx, { ...disk, phase: "draining" });
   for (const disk of failed) putDisk(tx, { ...disk, phase: "lost", ...(isRisky && { acceptsLoss: true }) });
   const added = replacement === null ? [] : createDisks(tx, [replacement]);
@@ -112,7 +120,7 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead }: { dead: b
 
 export function report(
   tx: Transaction,
-  { revision, monitors, status, registered, drained, purged }: Command<"ceph.report">,
+  { revision, monitors, status, registered, drained, purged, endsTrial }: Command<"ceph.report">,
 ): CommandResult {
   const ceph = requireCeph(tx);
   if (revision !== ceph.revision) throw conflict("storage-changed", "the cluster storage changed after it was inspected");
@@ -122,8 +130,12 @@ export function report(
     else if (disk.phase === "draining" && drained.includes(disk.id)) putDisk(tx, { ...disk, phase: "lost" });
     else if (disk.phase === "adding" && isDiskUp(status, disk)) putDisk(tx, { ...disk, phase: "active" });
   }
+  for (const { id, grownBytes = 0 } of status.disks) {
+    const disk = tx.get("cephDisks", id);
+    if (disk !== undefined && grownBytes > disk.sizeBytes) putDisk(tx, { ...disk, sizeBytes: grownBytes });
+  }
   const formed = monitors.length === 0 ? {} : { monitors, isFormed: true };
-  tx.put("ceph", "self", { ...ceph, ...formed, status, revision: tx.index });
+  tx.put("ceph", "self", { ...ceph, ...formed, ...(endsTrial && { profile: "production" }), status, revision: tx.index });
   const pool = tx.get("pools", ceph.poolId);
   const hosts = formatMonitorHosts(monitors);
   if (pool !== undefined && monitors.length > 0 && pool.settings?.["monitors"] !== hosts)

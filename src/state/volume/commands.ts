@@ -131,5 +131,6 @@ export const CEPH_COMMANDS = {
     /** Ids of disks that hold no data any longer, and of those that Ceph does not know. */
     drained: list(text),
     purged: list(text),
+    endsTrial: optional(oneOf(true)),
   }),
 };

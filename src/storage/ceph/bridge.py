@@ -39,6 +39,20 @@ def set_crush_map(source, version):
         ask_monitor("osd setcrushmap", compiled.read(), prior_version=version)
 
 @operation
+def balance_pool(pool, max_changes):
+    # What the manager's balancer module does. Returns the number of changes.
+    import subprocess, tempfile
+    with tempfile.NamedTemporaryFile() as osd_map, tempfile.NamedTemporaryFile("r") as plan:
+        osd_map.write(ask_monitor("osd getmap"))
+        osd_map.flush()
+        options = ["--upmap", plan.name, "--upmap-pool", pool, "--upmap-max", str(max_changes), "--upmap-deviation", "1"]
+        subprocess.run(["osdmaptool", osd_map.name, *options], capture_output=True, check=True)
+        changes = [line.split()[2:] for line in plan]
+    for verb, group, *osds in changes:
+        ask_monitor("osd " + verb, pgid=group, **({"id": [int(osd) for osd in osds]} if osds else {}))
+    return len(changes)
+
+@operation
 def purge_osd(osd, uuid, up_from):
     osds = json.loads(ask_monitor("osd dump", format="json"))["osds"]
     if not any((one["osd"], one["uuid"], one["up_from"]) == (osd, uuid, up_from) for one in osds):

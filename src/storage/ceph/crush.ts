@@ -1,5 +1,5 @@
 /** Derives Ceph's CRUSH map from the rows. The map is replaced as a whole, because Ceph's commands cannot create rules with several steps. Pure. */
-import { getReplicaLayout } from "../../model/ceph/layout.ts";
+import { getLayout } from "../../model/ceph/redundancy.ts";
 import { isDiskStaying } from "../../model/ceph/safety.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
@@ -40,16 +40,21 @@ export function planCrushMap(view: View, maps: CephMaps): CrushMap {
     const knownZone = findParent(crush, "zone", item.id)?.name.slice(ZONE_PREFIX.length);
     return { ...item, nodeId, zone: view.nodes.get(nodeId)?.zone ?? knownZone ?? "", sizeBytes: (item.weight / WEIGHT_PER_GIB) * 2 ** 30 };
   });
-  const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
-  const top = zones.flatMap(([zone, items]) => (zone === "" ? items : [addBucket("zone", ZONE_PREFIX + zone, items)]));
-  addBucket("root", ROOT, top);
-
   const usable = hosts.filter(({ weight }) => weight > 0);
   const pools = new Map([...listDataPools(view), ...listUnusedPools(view, maps)].map((pool) => [pool.name, pool]));
+  const groups = [...pools.values()].flatMap((pool) => getLayout(view, pool, usable));
+  // A rule must find its zone even if that has no host left, and cannot use a host outside of all zones if it spreads over zones.
+  const zones = new Set([...hosts.map(({ zone }) => zone), ...groups.flatMap(({ zone }) => zone ?? [])]);
+  const top = [...zones].flatMap((zone) => {
+    const items = hosts.filter((host) => host.zone === zone);
+    return zone === "" && groups.every(({ across }) => across === "host") ? items : [addBucket("zone", ZONE_PREFIX + zone, items)];
+  });
+  addBucket("root", ROOT, top);
+
   const usedIds = new Set([0, ...crush.rules.map(({ rule_id }) => rule_id)]);
   const nextId = (id = 0): number => (usedIds.has(id) ? nextId(id + 1) : (usedIds.add(id), id));
   const rules = [...pools.values()].map((pool): CrushRule => {
-    const steps = getReplicaLayout(usable, pool).flatMap(({ zone, across, replicas }) => [
+    const steps = getLayout(view, pool, usable).flatMap(({ zone, across, replicas }) => [
       { op: "take", item_name: zone === null ? ROOT : ZONE_PREFIX + zone },
       { op: "chooseleaf_firstn", num: zone === null ? 0 : replicas, type: across },
       { op: "emit" },

@@ -1,6 +1,7 @@
 /** Reads what the coordinator needs to know about Ceph. The types name only the fields of Ceph's JSON that it uses. */
 import type { CephMonitor } from "../../model/ceph/ceph.ts";
 import { type CephClient, CephError } from "./client.ts";
+import { OWN_OPTIONS_KEY } from "./options.ts";
 
 /** `ceph status`. */
 export interface Summary {
@@ -24,6 +25,8 @@ export interface OsdPool {
   pool_name: string;
   size: number;
   min_size: number;
+  /** Separated by commas. */
+  flags_names: string;
   crush_rule: number;
   pg_num: number;
   pg_num_target: number;
@@ -56,8 +59,10 @@ export interface CephMaps {
   crush: CrushMap;
   /** The cephx keys. */
   entities: { entity: string; key: string; caps: Record<string, string> }[];
-  /** The global options of the central configuration. */
+  /** The global options of the central configuration, and the full ratios. */
   config: Record<string, string>;
+  /** The values that roost has given them. */
+  ownOptions: Record<string, string[]>;
   /** The releases that the monitors and OSDs are running, such as `reef`. */
   releases: string[];
 }
@@ -85,6 +90,7 @@ export interface CephStats {
   };
   /** By OSD id. */
   usedBytes: Map<number, number>;
+  sizeBytes: Map<number, number>;
   latencyMs: Map<number, number>;
 }
 
@@ -93,13 +99,14 @@ const TO_MANAGER = { daemon: "mgr", timeoutMs: 3_000 } as const;
 
 export async function readMaps(client: CephClient): Promise<CephMaps> {
   // Before the CRUSH map, so that `crush_version` is never newer than that.
-  const osdMap = await client.query<CephMaps["osdMap"]>({ prefix: "osd dump" });
-  const [{ mons }, crush, { auth_dump: entities }, options, { mon = {}, osd = {} }] = await Promise.all([
+  const osdMap = await client.query<CephMaps["osdMap"] & Record<`${string}_ratio`, number>>({ prefix: "osd dump" });
+  const [{ mons }, crush, { auth_dump: entities }, options, { mon = {}, osd = {} }, stored] = await Promise.all([
     client.query<{ mons: { name: string; public_addr: string }[] }>({ prefix: "mon dump" }),
     client.query<CrushMap>({ prefix: "osd crush dump" }),
     client.query<{ auth_dump: CephMaps["entities"] }>({ prefix: "auth ls" }),
-    client.query<{ section: string; name: string; value: string }[]>({ prefix: "config dump" }),
+    client.query<{ section: string; mask: string; name: string; value: string }[]>({ prefix: "config dump" }),
     client.query<{ mon?: object; osd?: object }>({ prefix: "versions" }),
+    client.query<Record<string, string>>({ prefix: "config-key dump", key: OWN_OPTIONS_KEY }),
   ]);
   const monitors = mons.map(({ name, public_addr }) => ({ nodeId: name, address: public_addr.replaceAll(/^\[|\]?:\d+\/\d+$/g, "") }));
   // Such as `ceph version 18.2.7 (6b0e988) reef (stable)`.
@@ -109,7 +116,11 @@ export async function readMaps(client: CephClient): Promise<CephMaps> {
     osdMap,
     crush,
     entities,
-    config: Object.fromEntries(options.filter(({ section }) => section === "global").map(({ name, value }) => [name, value])),
+    config: Object.fromEntries([
+      ...options.filter(({ section, mask }) => section === "global" && !mask).map(({ name, value }) => [name, value] as const),
+      ...(["nearfull_ratio", "backfillfull_ratio", "full_ratio"] as const).map((name) => [name, osdMap[name]!.toFixed(2)] as const),
+    ]),
+    ownOptions: JSON.parse(stored[OWN_OPTIONS_KEY] ?? "{}") as CephMaps["ownOptions"],
     releases: [...new Set(releases)],
   };
 }
@@ -119,13 +130,14 @@ export async function readStats(client: CephClient): Promise<CephStats | null> {
   type Perf = { osdstats: { osd_perf_infos: { id: number; perf_stats: { commit_latency_ms: number } }[] } };
   const [{ pg_ready: isReady, pg_summary: groups }, { nodes }, { osdstats }] = await Promise.all([
     client.query<{ pg_ready: boolean; pg_summary: CephStats["groups"] }>({ prefix: "pg stat" }, TO_MANAGER),
-    client.query<{ nodes: { id: number; kb_used: number }[] }>({ prefix: "osd df" }, TO_MANAGER),
+    client.query<{ nodes: { id: number; kb: number; kb_used: number }[] }>({ prefix: "osd df" }, TO_MANAGER),
     client.query<Perf>({ prefix: "osd perf" }, TO_MANAGER),
   ]);
   if (!isReady) return null;
   return {
     groups,
     usedBytes: new Map(nodes.map(({ id, kb_used }) => [id, kb_used * 1024])),
+    sizeBytes: new Map(nodes.map(({ id, kb }) => [id, kb * 1024])),
     latencyMs: new Map(osdstats.osd_perf_infos.map(({ id, perf_stats }) => [id, perf_stats.commit_latency_ms])),
   };
 }

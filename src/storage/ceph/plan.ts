@@ -3,13 +3,15 @@ import { isInCidr } from "../../model/network/ipv4.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/ceph/layout.ts";
-import { isDiskStaying } from "../../model/ceph/safety.ts";
+import { getFullRatios, isDiskStaying } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephMonitor, findCeph, listMonitorNodes } from "../../model/ceph/ceph.ts";
+import { listHeldDisks } from "../../model/ceph/capacity.ts";
 import { CEPH_POOL, type DataPool, listDataPools } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephCommand } from "./client.ts";
 import { formatCrushMap, planCrushMap } from "./crush.ts";
 import type { CephMaps, CephStats, Manager, Osd, Summary } from "./maps.ts";
+import { planOptions } from "./options.ts";
 import { isAllDataAvailable } from "./status.ts";
 import { CEPH_TIMEOUTS } from "./timeouts.ts";
 
@@ -34,6 +36,7 @@ export const CENTRAL_CONFIG: Readonly<Record<string, string>> = {
   ...CEPH_TIMEOUTS,
   auth_allow_insecure_global_id_reclaim: "false",
   mgr_stats_period: "2",
+  // The pools that are in use have the flag `nodelete`.
   mon_allow_pool_delete: "true",
   // The default of 250 leaves no room for the pools of storage policies once a disk has failed.
   mon_max_pg_per_osd: "500",
@@ -49,16 +52,16 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
   const { maps } = seen;
   const source = formatCrushMap(planCrushMap(view, maps));
   const isCrushCurrent = source === formatCrushMap(maps.crush);
+  const ratios = Object.entries(getFullRatios(view.cephDisks.values())).map(([name, ratio]) => [`${name}_ratio`, String(ratio)] as const);
   return [
     ...sortedRows(view.cephDisks)
       .filter(({ id, phase }) => phase === "adding" && !maps.osdMap.osds.some(({ uuid }) => uuid === id))
       .map(({ id }) => command("osd new", { uuid: id })),
-    ...Object.entries(CENTRAL_CONFIG)
-      .filter(([name, value]) => maps.config[name] !== value && Number(maps.config[name]) !== Number(value))
-      .map(([name, value]) => command("config set", { who: "global", name, value })),
+    ...planOptions(maps, { ...CENTRAL_CONFIG, ...Object.fromEntries(ratios) }).map((words): CephStep => ({ kind: "command", words })),
     ...(isCrushCurrent
       ? [...listDataPools(view).flatMap((pool) => planPool(view, ceph, maps, pool)), ...planPurges(view, seen)]
       : [{ kind: "set-crush-map", source, version: maps.osdMap.crush_version } as const]),
+    ...planMinSizes(view, maps),
     ...planMaintenance(view, maps),
     ...planManager(view, seen),
     ...planRelease(seen),
@@ -91,11 +94,20 @@ function planPool(view: View, { profile }: Ceph, { osdMap, crush }: CephMaps, wa
   return [
     ...(current.crush_rule === ruleId ? [] : [set("crush_rule", pool)]),
     ...(current.size === replicas ? [] : [set("size", replicas)]),
-    ...(current.min_size === getMinReplicas(replicas) ? [] : [set("min_size", getMinReplicas(replicas))]),
+    ...(current.flags_names.includes("nodelete") ? [] : [set("nodelete", true)]),
     ...("rbd" in current.application_metadata ? [] : [command("osd pool application enable", { pool, app: "rbd" })]),
     ...(isOpenToClients ? [] : [command("osd pool application set", { pool, app: "rbd", key: "owner", value: "roost" })]),
     ...(current.pg_num_target >= groups ? [] : [set("pg_num", groups)]),
   ];
+}
+
+/** The manager's pool and the unused ones follow too, because their inactive groups would count as unavailable data. */
+function planMinSizes(view: View, { osdMap }: CephMaps): CephStep[] {
+  return osdMap.pools.flatMap(({ pool_name: pool, size, min_size, application_metadata: apps }) => {
+    const isOwn = pool.split(".")[0] === CEPH_POOL || Object.keys(apps).some((app) => app.startsWith("mgr"));
+    const wanted = Math.min(size, getMinReplicas(view, size));
+    return isOwn && min_size !== wanted ? [command("osd pool set", { pool, var: "min_size", val: String(wanted) })] : [];
+  });
 }
 
 /**
@@ -111,13 +123,18 @@ function planPurges(view: View, { maps, stats, isSettled }: Observation): CephSt
   });
 }
 
-/** Ceph copies the data of an OSD that has been down for ten minutes to the others. That is wasted on a node that is expected back. */
-function planMaintenance({ cephDisks, nodes, cluster }: View, { osdMap }: CephMaps): CephStep[] {
+/**
+ * Ceph copies the data of an OSD that has been down for ten minutes to the others. That is wasted on a node that is expected back, and would
+ * block all writes if it filled another disk.
+ */
+function planMaintenance(view: View, { osdMap }: CephMaps): CephStep[] {
+  const { cephDisks, nodes, cluster } = view;
+  const held = listHeldDisks(view);
   const isClusterOff = cluster?.shutdown !== undefined || cluster?.outage !== undefined;
   return osdMap.osds.flatMap(({ osd, uuid, state }) => {
     const disk = cephDisks.get(uuid);
     if (disk === undefined) return [];
-    const isExpected = isDiskStaying(disk) && (isClusterOff || nodes.get(disk.nodeId)?.drain !== undefined);
+    const isExpected = isDiskStaying(disk) && (isClusterOff || held.has(uuid) || nodes.get(disk.nodeId)?.drain !== undefined);
     if (isExpected === state.includes("noout")) return [];
     return [command(isExpected ? "osd set-group" : "osd unset-group", { flags: "noout", who: [`osd.${osd}`] })];
   });

@@ -1,9 +1,10 @@
 /** Turns what Ceph reports into a `CephStatus`, and decides when that is worth a log entry. Pure. */
 import { sortedRows } from "../../model/resource.ts";
-import { type CephCheck, type CephDiskStatus, type CephStatus } from "../../model/ceph/ceph.ts";
+import { type CephCheck, type CephDiskStatus, type CephStatus, hasGrown } from "../../model/ceph/ceph.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CephStats } from "./maps.ts";
+import { listOverrides } from "./options.ts";
 import type { Observation } from "./plan.ts";
 
 export const EMPTY_STATUS: CephStatus<string> = {
@@ -77,13 +78,16 @@ function listDisks(view: View, { maps, stats }: Observation, before: CephStatus)
   return sortedRows(view.cephDisks).flatMap(({ id, sizeBytes }) => {
     const osd = osds.find(({ uuid }) => uuid === id);
     if (osd === undefined) return [];
-    const used = stats?.usedBytes.get(osd.osd) ?? before.disks.find((disk) => disk.id === id)?.usedBytes ?? 0;
+    // Ceph reports 0 for a disk that is down.
+    const used = stats?.usedBytes.get(osd.osd) || (before.disks.find((disk) => disk.id === id)?.usedBytes ?? 0);
+    const grownBytes = stats?.sizeBytes.get(osd.osd) ?? 0;
+    const grown = hasGrown({ sizeBytes }, grownBytes) && { grownBytes };
     const getLatency = (osdId: number): number => stats?.latencyMs.get(osdId) ?? 0;
     const others = osds.filter((other) => other !== osd && other.up === 1).map((other) => getLatency(other.osd));
     const medianMs = others.toSorted((a, b) => a - b)[others.length >> 1] ?? Infinity;
     const isSlow = osd.up === 1 && getLatency(osd.osd) > Math.max(SLOW_MS, SLOW_FACTOR * medianMs);
     const slow = isSlow && { slowMs: roundDigits(getLatency(osd.osd), 1) };
-    return [{ id, isUp: osd.up === 1, isIn: osd.in === 1, usedBytes: roundSpace(used, sizeBytes), ...slow }];
+    return [{ id, isUp: osd.up === 1, isIn: osd.in === 1, usedBytes: roundSpace(used, sizeBytes), ...grown, ...slow }];
   });
 }
 
@@ -96,6 +100,8 @@ function listChecks(view: View, { summary, maps }: Observation): CephCheck[] {
       severity: severity === "HEALTH_ERR" ? "error" : "warning",
       message: text.message,
     }));
+  const overrides = listOverrides(maps);
+  if (overrides.length > 0) checks.push({ code: "OPTIONS_OVERRIDDEN", severity: "warning", message: overrides.join(", ") });
   const unknown = maps.osdMap.osds.filter(({ uuid }) => !view.cephDisks.has(uuid)).map(({ osd }) => `osd.${osd}`);
   const message = `the cluster state has no record of ${unknown.join(", ")}; it may have been restored from an older backup`;
   return unknown.length === 0 ? checks : [...checks, { code: "OSD_UNKNOWN", severity: "warning", message }];
@@ -121,7 +127,7 @@ export function getReportDelayMs(before: CephStatus, after: CephStatus): number 
         spareNodes,
         unsettled,
         checks.map(({ code }) => code),
-        disks.map(({ id, isUp, isIn }) => [id, isUp, isIn]),
+        disks.map(({ id, isUp, isIn, grownBytes }) => [id, isUp, isIn, grownBytes]),
       ],
     ]);
   if (outline(before) !== outline(after) || before.totalBytes !== after.totalBytes) return 0;

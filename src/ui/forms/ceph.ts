@@ -9,6 +9,7 @@ import type {
   StorageDisk__Output,
   StorageProblem__Output,
 } from "../../gen/roost/v1/storage.ts";
+import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { read, send } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatNames } from "../format/text.ts";
@@ -22,8 +23,8 @@ async function listCandidates(node = ""): Promise<HostDisk__Output[]> {
   return disks.filter(({ state }) => state === "available" || state === "has-data");
 }
 
-function describeCandidate({ device, sizeBytes, model }: HostDisk__Output): string {
-  return [device, formatBytes(sizeBytes), model].filter(Boolean).join(", ");
+function describeCandidate({ device, sizeBytes, rotational, model }: HostDisk__Output): string {
+  return [device, formatBytes(sizeBytes), rotational ? "HDD" : "SSD", model].filter(Boolean).join(", ");
 }
 
 /** Asks for a typed confirmation if, and only if, a selected disk has data. */
@@ -48,9 +49,11 @@ function chooseDisks(candidates: readonly HostDisk__Output[], { preselects }: { 
   const getKey = ({ node, device }: HostDisk__Output): string => `${node}${device.replaceAll(/\W/g, "-")}`;
   const listSelected = (texts: Texts) => (usesFiles(texts) ? [] : candidates.filter((disk) => texts[getKey(disk)] === "true"));
   const erase = askToErase(listSelected);
+  const empty = candidates.filter(({ state, reason }) => state === "available" && reason === "");
+  const usesSsds = new Set(empty.flatMap(({ node, rotational }) => (rotational ? [] : node))).size >= DEFAULT_REPLICAS;
   const toCheckbox = (disk: HostDisk__Output): FormField => ({
     label: `${disk.node}: ${describeCandidate(disk)}`,
-    value: String(preselects && disk.state === "available" && disk.reason === ""),
+    value: String(preselects && empty.includes(disk) && disk.rotational !== usesSsds),
     isCheckbox: true,
     ...(disk.reason !== "" && { help: disk.reason }),
     isShown: (texts) => !usesFiles(texts),

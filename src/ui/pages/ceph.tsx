@@ -109,11 +109,14 @@ function Introduction({ hostCount }: { hostCount: number }): JSX.Element {
   );
 }
 
-function Capacity({ storage: { usedBytes, usableBytes, rawUsedBytes, rawBytes, recovery } }: { storage: Storage__Output }): JSX.Element {
+function Capacity({ storage }: { storage: Storage__Output }): JSX.Element {
+  const { usedBytes, usableBytes, safeBytes, worstFailure, rawUsedBytes, rawBytes, recovery } = storage;
+  const reserve = worstFailure && `, leaving space to heal if ${worstFailure} fails`;
   const title = recovery?.degraded === true ? "Recovery" : "Rebalancing";
   return (
     <section class="usage" aria-label="Capacity">
       <UsageMeter title="Usable capacity" used={usedBytes} total={usableBytes} describe={describeBytes} />
+      <UsageMeter title="Safe capacity" used={usedBytes} total={safeBytes} describe={(...bytes) => describeBytes(...bytes) + reserve} />
       <UsageMeter title="Raw capacity" used={rawUsedBytes} total={rawBytes} describe={describeBytes} />
       {recovery !== null && (
         <div>
@@ -191,7 +194,7 @@ function DiskUsage({ disk: { node, osd, usedBytes, sizeBytes } }: { disk: Storag
   );
 }
 
-function Details({ storage: { pool, network, monitors, versions, fsid, keyNotes } }: { storage: Storage__Output }): JSX.Element {
+function Details({ storage: { pool, network, monitors, versions, fsid, keyNotes, trial } }: { storage: Storage__Output }): JSX.Element {
   const list = (state: string): string[] => monitors.filter((monitor) => monitor.state === state).map(({ node }) => node);
   const up = list("up");
   const others = Object.entries({ down: "out of quorum", unknown: "unknown" }).flatMap(([state, label]) =>
@@ -215,6 +218,7 @@ function Details({ storage: { pool, network, monitors, versions, fsid, keyNotes 
         {keyNotes.length > 0 && <DetailRow name="Keys" value={<Prose text={keyNotes.join("; ")} />} />}
         <DetailRow name="Ceph version" value={versions.join(", ") || "–"} />
         <DetailRow name="Ceph cluster ID" value={fsid} />
+        {trial && <DetailRow name="Profile" value="Trial, with small caches" />}
       </dl>
       <div class="acts">
         <FormButton role="admin" form={(forms) => forms.rotateStorageKeys()}>

@@ -48,6 +48,7 @@ const DISPLAY: { readonly [Key in SettingKey]: SettingDisplay & RequiredChoices<
   "ha.tolerate": { ...ha, label: "Reserve capacity for node failures", choices: { 0: "None", 1: "1 node", 2: "2 nodes", 3: "3 nodes" } },
   "ha.tolerateZones": { ...ha, label: "Reserve capacity for a zone failure", choices: { 0: "No", 1: "Yes" } },
   "ha.replicaAfterMs": { ...ha, label: "Replica failover delay" },
+  "storage.minReplicas": { ...ha, advanced, label: "Minimum replicas for storage I/O", choices: { 1: "1 (risks data loss)", 2: "2" } },
   "ha.onQuorumLoss": { ...ha, label: "On quorum loss", choices: { freeze: "Freeze VMs", kill: "Stop VMs" } },
   "ha.fence": { ...ha, label: "Use fence devices", choices: { never: "Manual only", needed: "When needed", first: "Always" } },
   "ha.fenceAfterMs": { ...ha, advanced, label: "Fencing delay" },

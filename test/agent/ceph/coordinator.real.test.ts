@@ -28,6 +28,8 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
   execFileSync("rbd", ["-c", ceph.configPath, "create", "--size", "1M", "--data-pool", "roost.2", "roost/unwritten"]);
   t.equal(await ceph.admin.call("is_pool_used", { pool: "roost.2", metadata_pool: "roost" }), true, "an empty image uses its data pool");
   clock.advance(3_600_000);
+  await ceph.admin.command({ prefix: "osd pool set", pool: "roost.4", var: "nodelete", val: "true" });
+  await ceph.admin.command({ prefix: "config set", who: "global", name: "mon_max_pg_per_osd", value: "600" });
   editNode("n1", { zone: "east" });
   editNode("n2", {
     drain: { actor: "", beganMs: 0, limitMs: 0, allowRestart: false, parallel: 1, done: true, blocked: [], restarting: [] },
@@ -52,6 +54,12 @@ await t.test("the coordinator converges, and deletes only what is certainly unus
     [disk("n2")?.id],
   );
   t.match(maps.osdMap.pools, { length: 2, 0: { pool_name: "roost", size: 3, min_size: 2 }, 1: { pool_name: "roost.2" } });
+  await t.rejects(
+    ceph.admin.command({ prefix: "osd pool rm", pool: "roost", pool2: "roost", yes_i_really_really_mean_it: true }),
+    /nodelete/,
+  );
+  t.same([maps.config["mon_max_pg_per_osd"], maps.config["mgr_stats_period"]], ["600", "2"], "an administrator's option stays");
+  t.match(status?.checks.find(({ code }) => code === "OPTIONS_OVERRIDDEN")?.message, /^mon_max_pg_per_osd is 600 instead of 500$/);
   t.ok(status?.checks.some(({ code }) => code === "OSD_UNKNOWN"));
   t.ok(status!.totalBytes > 0 && status!.groups.total > 0);
 

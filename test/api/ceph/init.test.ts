@@ -16,7 +16,7 @@ import { type TestCluster, testCluster } from "../../support/api/cluster.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
 
 function device(name: string, changes: Partial<BlockDevice> = {}): BlockDevice {
-  const blank = { partitions: [], model: "", wwn: "", isPlain: true, signatures: [], osdUuids: [], obstacle: "" };
+  const blank = { partitions: [], model: "", wwn: "", rotational: false, isPlain: true, signatures: [], osdUuids: [], obstacle: "" };
   return { path: `/dev/${name}`, aliases: [`/dev/disk/by-id/ata-${name}`], sizeBytes: 100 * GIB, ...blank, ...changes };
 }
 
@@ -89,6 +89,28 @@ await t.test("a disk with data must be named and confirmed, and a mounted one is
   await t.rejects(init({ disks: name("/dev/sdb") }), /has the same disk/);
   await init({ disks: name("/dev/sdc"), wipe: true });
   t.match([...state.cephDisks.values()][0], { wipe: ["ext4 0b5e7c1a-1111"] });
+});
+
+await t.test("hard disks are mixed with SSDs only if they are named", async (t) => {
+  const { state, hosts, init, plan, name, blank, as } = await setUp();
+  for (const host of hosts) host.devices.push(device("sdd", { rotational: true }));
+  const { disks, skipped } = await plan();
+  t.same(new Set(disks.map(({ device }) => device)), new Set(["/dev/sdb"]));
+  t.match(skipped[2], { device: "/dev/sdd", rotational: true, reason: /only if you name them/ });
+  const mixed = await plan({ disks: [...name("/dev/sdb").slice(1), name("/dev/sdd")[0]!] });
+  t.match(mixed.problems, [{ message: /mixes hard disks with SSDs/, blocking: false }]);
+  hosts[0]!.devices[1]!.obstacle = "it is in use";
+  await init();
+  t.same(
+    [...state.cephDisks.values()].map(({ rotational }) => rotational),
+    [true, true, true],
+    "too few nodes have an SSD",
+  );
+  await t.rejects(async () => await storageService.AddStorageDisks({ ...blank, nodes: [] }, as()), /no disk to add/);
+  for (const row of state.nodes.values())
+    state.write({ table: "nodes", key: row.id, row: { ...row, info: { ...row.info!, memoryMib: 65_536 } } });
+  const request = { node: "n2", disk: "/dev/disk/by-id/ata-sdd", device: "/dev/sdb", wipe: false, requestId: "" };
+  await t.rejects(async () => await storageService.ReplaceStorageDisk(request, as()), /would mix/);
 });
 
 await t.test("a dry run lists all that the hosts lack", async (t) => {

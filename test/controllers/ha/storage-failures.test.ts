@@ -64,12 +64,15 @@ function cluster(zones: string[] = ["", "", ""]) {
 const inCluster = (disk: Partial<DiskDefinition> = {}): Partial<VmDefinition> => ({ disks: [{ ...diskIn("cluster"), ...disk }] });
 
 t.test("which failures block I/O or lose data", async (t) => {
-  const { effect, report } = cluster();
+  const { log, effect, report } = cluster();
   t.same(
     ["n1", "n4 n5", "n1 n2", "n1 n2 n3", "n1 n4 n5"].map((lost) => effect(lost)),
     ["none", "none", "blocked", "lost", "blocked"],
   );
-  t.same([effect("n1", { replicas: 2 }), effect("n1 n2", { replicas: 2 })], ["none", "lost"]);
+  t.same([effect("n1", { replicas: 2 }), effect("n1 n2", { replicas: 2 })], ["blocked", "lost"]);
+  log.ok({ type: "setting.update", key: "storage.minReplicas", value: 1 });
+  t.same([effect("n1", { replicas: 2 }), effect("n1 n2")], ["none", "none"], "with consent, one replica is enough");
+  log.ok({ type: "setting.update", key: "storage.minReplicas", value: 2 });
   report(DEGRADED, "d2");
   t.same([effect("n1"), effect("n2"), effect("n4"), effect("n1 n3")], ["blocked", "none", "none", "lost"], "a disk is down");
   report(DEGRADED);

@@ -9,8 +9,9 @@ import { runProgram } from "../../../src/cli/program.ts";
 import { diagnose } from "../../../src/model/health/doctor.ts";
 import { assessStorage } from "../../../src/model/health/ceph.ts";
 import type { NodeCeph } from "../../../src/model/ceph/node-info.ts";
-import { computeUsableBytes } from "../../../src/model/ceph/capacity.ts";
+import { checkCanTakeOut, computeUsableBytes, measureSafeCapacity } from "../../../src/model/ceph/capacity.ts";
 import { type CephStatus, findCeph } from "../../../src/model/ceph/ceph.ts";
+import { TOO_FULL_TO_START } from "../../../src/model/ceph/safety.ts";
 import { cliHost, LATER_MS } from "../../support/api/cli.ts";
 import { golden, transcript } from "../../support/api/golden.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
@@ -57,10 +58,10 @@ async function formed(size = 3) {
 }
 
 t.test("a host holds at most one replica", (t) => {
-  t.equal(computeUsableBytes([100, 100, 100]), 95);
-  t.equal(computeUsableBytes([1_000, 100, 100]), 95, "the large host cannot help");
-  t.equal(computeUsableBytes([1_000, 100, 100, 100, 100]), 190, "400 for the two other replicas");
-  t.equal(computeUsableBytes([]), 0);
+  t.equal(computeUsableBytes([100, 100, 100], 0.95), 95);
+  t.equal(computeUsableBytes([1_000, 100, 100], 0.95), 95, "the large host cannot help");
+  t.equal(computeUsableBytes([1_000, 100, 100, 100, 100], 0.95), 190, "400 for the two other replicas");
+  t.equal(computeUsableBytes([], 0.95), 0);
   t.end();
 });
 
@@ -142,10 +143,10 @@ t.test("blocked I/O never suggests replacing the last copy", async (t) => {
 
 t.test("space", async (t) => {
   const { fill, found, state, store } = await formed(4);
-  // Three of four disks hold 3 × 90 GiB, which is 67.5 GiB on each of four.
-  await fill(67);
+  // Three of four disks hold 3 × 85 GiB. The warning comes at 90% of that, which is 57.4 GiB on each of four.
+  await fill(57);
   t.same(found(), []);
-  await fill(68);
+  await fill(58);
   t.same(found(), ["storage-headroom cluster"]);
   await fill(80);
   t.same(found(), ["storage-nearly-full cluster"]);
@@ -158,6 +159,41 @@ t.test("space", async (t) => {
   const three = await formed();
   await three.fill(79);
   t.same(three.found(), [], "three nodes need no space to heal");
+});
+
+t.test("on three nodes, a disk's replicas must fit on the other disks of its node", async (t) => {
+  const { state, ask, newDisk, disk, report, assess, setCeph } = await formed();
+  await ask({ type: "ceph.add-disks", disks: ["n1", "n2", "n3"].map((name) => newDisk(name, "/dev/sdc")) });
+  const { id } = disk("n3")!;
+  const fill = (gib: number, { own = gib, isUp = true } = {}) => {
+    const disks = [...state.cephDisks.keys()].map((one) => ({
+      id: one,
+      isUp: isUp || one !== id,
+      isIn: true,
+      usedBytes: (one === id ? own : gib) * GIB,
+    }));
+    return report({ usedBytes: 6 * gib * GIB, disks });
+  };
+  await fill(30);
+  t.match([measureSafeCapacity(state), checkCanTakeOut(state, [id])], [{ safeBytes: 85 * GIB, worstFailure: /^disk / }, null]);
+  t.match(checkCanTakeOut(state, [id, disk("n3", "/dev/sdc")!.id]), /fewer than 3/);
+  await fill(30, { own: 35 });
+  t.equal(measureSafeCapacity(state).safeBytes, 75 * GIB, "uneven disks count like the fullest");
+  await fill(55);
+  t.match(assess().findings, [{ code: "storage-headroom", what: /holds 110 GiB; above 85 GiB/ }]);
+  await fill(55, { isUp: false });
+  t.match(assess().findings, [{ code: "storage-disk-down", what: /cannot be restored, because another disk would be 11\d% full/ }]);
+  await t.rejects(ask({ type: "ceph.remove-disks", diskIds: [id], replacement: null }), /another disk 11\d% full/);
+
+  setCeph("n3", { problems: [{ daemon: id, message: TOO_FULL_TO_START }] });
+  await fill(55, { own: 98, isUp: false });
+  t.match(assess().findings, [{ code: "storage-disk-full", what: /^it is full/, do: /^enlarge \/dev\/sdb/ }]);
+});
+
+t.test("the consent to a single replica is a warning", async (t) => {
+  const { ask, found } = await formed();
+  await ask({ type: "setting.update", key: "storage.minReplicas", value: 1 });
+  t.same(found(), ["storage-single-replica cluster"]);
 });
 
 t.test("setup and other checks", async (t) => {

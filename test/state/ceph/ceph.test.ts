@@ -1,4 +1,5 @@
 import t from "tap";
+import { canEndTrial } from "../../../src/agent/ceph/config.ts";
 import { describeTask } from "../../../src/api/messages/task-description.ts";
 import { checkStorageCanSpare } from "../../../src/model/ceph/safety.ts";
 import { findCeph, type NewCephDisk } from "../../../src/model/ceph/ceph.ts";
@@ -97,6 +98,20 @@ await t.test("cancelling a replacement keeps the old disk, and a report from bef
   await ask({ type: "task.cancel", taskId });
   t.same([describe(taskId), disk("n3")?.phase, disk("n3", "/dev/sdc")?.phase], ["cancelled", "active", "draining"]);
   await t.rejects(report({}, { revision, drained: [disk("n3")!.id] }), errorWith("storage-changed"));
+});
+
+await t.test("a trial ends once it has no file left, and the nodes have the memory", async (t) => {
+  const { state, report, disk, editNode } = await formedCluster();
+  state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, profile: "trial" } });
+  const canEnd = (memoryMib: number): boolean => {
+    for (const { name, info } of state.nodes.values()) editNode(name, { info: { ...info!, memoryMib } });
+    return canEndTrial(state, findCeph(state)!);
+  };
+  t.same([canEnd(4_096), canEnd(8_192)], [false, true]);
+  state.write({ table: "cephDisks", key: disk("n1")!.id, row: { ...disk("n1")!, device: null } });
+  t.equal(canEnd(8_192), false);
+  await report({}, { endsTrial: true });
+  t.equal(findCeph(state)!.profile, "production");
 });
 
 await t.test("a device cannot be added twice", async (t) => {

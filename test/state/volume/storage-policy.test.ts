@@ -11,6 +11,7 @@ const POOLS = ["cluster", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `
 /** n1 and n2 are in zone east, and n3 is in zone west. */
 function cluster(): CommandLog {
   const log = CommandLog.withNodes(3, { pools: POOLS });
+  log.ok({ type: "setting.update", key: "storage.minReplicas", value: 1 });
   log.ok(pool("local", false));
   log.ok(pool("cluster", true));
   log.state.write({ table: "pools", key: "p-cluster", row: { ...log.state.pools.get("p-cluster")!, managed: true } });

@@ -3,6 +3,7 @@ import { getReplicaLayout } from "../../../src/model/ceph/layout.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
 import { formatCrushMap, planCrushMap } from "../../../src/storage/ceph/crush.ts";
 import type { CephMaps } from "../../../src/storage/ceph/maps.ts";
+import { listOverrides, planOptions } from "../../../src/storage/ceph/options.ts";
 import { CENTRAL_CONFIG, type Observation, planCeph } from "../../../src/storage/ceph/plan.ts";
 import { EMPTY_STATUS, getReportDelayMs, toCephStatus } from "../../../src/storage/ceph/status.ts";
 import { GIB, storageCluster } from "../../support/cluster/storage.ts";
@@ -17,21 +18,29 @@ async function convergedCluster(size = 3) {
     pool_name: "roost",
     size: 3,
     min_size: 2,
+    flags_names: "hashpspool,nodelete",
     crush_rule: 0,
     pg_num: 128,
     pg_num_target: 128,
     application_metadata: { rbd: {} },
   };
+  const config = { ...CENTRAL_CONFIG, nearfull_ratio: "0.85", backfillfull_ratio: "0.9", full_ratio: "0.95" };
   const maps: CephMaps = {
     monitors: [...monitors],
     osdMap: { crush_version: 1, require_osd_release: "pacific", osds, pools: [pool] },
     crush: { buckets: [], rules: [] },
     entities: [],
-    config: { ...CENTRAL_CONFIG },
+    config,
+    ownOptions: Object.fromEntries(Object.entries(config).map(([name, value]) => [name, [value]])),
     releases: ["pacific"],
   };
   const groups = { num_pg_by_state: [{ name: "active+clean", num: 128 }], num_bytes: 0, total_bytes: 300 * GIB, total_used_raw_bytes: GIB };
-  const stats = { groups, usedBytes: new Map<number, number>(), latencyMs: new Map<number, number>() };
+  const stats = {
+    groups,
+    usedBytes: new Map<number, number>(),
+    sizeBytes: new Map<number, number>(),
+    latencyMs: new Map<number, number>(),
+  };
   const summary = {
     health: { checks: {} },
     quorum_names: monitors.map(({ nodeId }) => nodeId),
@@ -66,14 +75,15 @@ await t.test("no disk gets a weight that crushtool rejects, whatever size its no
 });
 
 await t.test("a change of zone moves the host, and keeps the ids on which placement depends", async (t) => {
-  const { maps, plan, editNode } = await convergedCluster();
+  const { maps, plan, ask, node } = await convergedCluster();
+  const setZone = (name: string, zone: string) => ask({ type: "node.edit", nodeId: node(name).id, labels: {}, zone, partition: null });
   const listHosts = (): number[] => maps.crush.buckets.filter(({ type_name }) => type_name === "host").map(({ id }) => id);
   plan();
   const before = listHosts();
-  for (const name of ["n1", "n2", "n3"]) editNode(name, { zone: name === "n3" ? "b" : "a" });
+  for (const name of ["n1", "n2", "n3"]) await setZone(name, name === "n3" ? "b" : "a");
   plan();
   t.match(formatCrushMap(maps.crush), "chooseleaf firstn 0 type host", "two zones cannot hold three replicas apart");
-  editNode("n2", { zone: "c" });
+  await setZone("n2", "c");
   plan();
   t.match(formatCrushMap(maps.crush), "chooseleaf firstn 0 type zone");
   t.same(listHosts(), before);
@@ -135,6 +145,57 @@ await t.test("a new release is required only once every daemon is running it", a
   t.same(plan(), ["osd require-osd-release reef"]);
   osds[0]!.up = 0;
   t.same(plan(), []);
+});
+
+await t.test("a failed disk may be marked out only while the others have space for its replicas", async (t) => {
+  const { state, osds, plan, report } = await convergedCluster(4);
+  const fail = (gib: number) =>
+    report({
+      disks: [...state.cephDisks.keys()].map((id, osd) => ({ id, isUp: osd !== 3, isIn: true, usedBytes: osd === 3 ? 0 : gib * GIB })),
+    });
+  osds[3]!.up = 0;
+  // 4 × 63 GiB on three disks are 84%, and 4 × 64 GiB are 85.3%.
+  await fail(63);
+  t.same(plan(), []);
+  await fail(64);
+  t.same(plan(), ["osd set-group noout osd.3"]);
+  osds[3]!.state.push("noout");
+  await fail(63);
+  t.same(plan(), ["osd unset-group noout osd.3"]);
+});
+
+await t.test("a single replica serves I/O only with consent, which also covers the manager's pool", async (t) => {
+  const { maps, plan, ask } = await convergedCluster();
+  const [pool] = maps.osdMap.pools;
+  maps.osdMap.pools.push(
+    { ...pool!, pool_name: "roost.2", size: 2, min_size: 1 },
+    { ...pool!, pool_name: ".mgr", application_metadata: { mgr: {} } },
+    { ...pool!, pool_name: "foreign" },
+  );
+  t.same(plan(), ["osd pool set roost.2 min_size 2"]);
+  await ask({ type: "setting.update", key: "storage.minReplicas", value: 1 });
+  t.same(plan(), ["osd pool set roost min_size 1", "osd pool set .mgr min_size 1"]);
+});
+
+await t.test("roost changes its own options, and reports those of an administrator", async (t) => {
+  const maps = { config: { full_ratio: "0.95" }, ownOptions: {} } as unknown as CephMaps;
+  const apply = (wanted: Record<string, string>, steps = Infinity): void => {
+    for (const { prefix, name, value, val, ratio } of planOptions(maps, wanted).slice(0, steps)) {
+      if (prefix === "config-key set") maps.ownOptions = JSON.parse(val as string) as CephMaps["ownOptions"];
+      else if (prefix === "config rm") delete maps.config[name as string];
+      else maps.config[(name as string | undefined) ?? "full_ratio"] = Number(value ?? ratio).toFixed(6);
+    }
+  };
+  apply({ full_ratio: "0.81", a: "1", b: "1" });
+  apply({ full_ratio: "0.81", a: "2", b: "1" }, 1);
+  maps.config["b"] = "7";
+  const wanted = { full_ratio: "0.9", a: "3", b: "3" };
+  for (let round = 0; round < 2; round++) apply(wanted);
+  t.same(maps.config, { full_ratio: "0.900000", a: "3.000000", b: "7" }, "also after an interrupted round");
+  t.same([planOptions(maps, wanted), listOverrides(maps)], [[], ["b is 7 instead of 3"]]);
+  delete maps.config["b"];
+  apply({ full_ratio: "0.9", b: "3" });
+  t.same([maps.config, listOverrides(maps)], [{ full_ratio: "0.900000", b: "3.000000" }, []]);
 });
 
 await t.test("placement groups grow with the disks", async (t) => {

@@ -7,7 +7,17 @@ const TIB = 2 ** 40;
 
 /** Gives every host two empty disks and one with a file system. */
 export function addHostDisks({ server }: TestCluster): void {
-  const blank = { partitions: [], sizeBytes: TIB, model: "PM9A3", wwn: "", isPlain: true, signatures: [], osdUuids: [], obstacle: "" };
+  const blank = {
+    partitions: [],
+    sizeBytes: TIB,
+    model: "PM9A3",
+    wwn: "",
+    rotational: false,
+    isPlain: true,
+    signatures: [],
+    osdUuids: [],
+    obstacle: "",
+  };
   const devices = ["sdb", "sdc", "sdd"].map((name) => ({
     ...blank,
     path: `/dev/${name}`,

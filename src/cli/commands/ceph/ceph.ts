@@ -40,7 +40,7 @@ export function addCephCommand(group: RoostCommand, io: Io, listDir: (path: stri
     .command("ceph <argument...>")
     .summary("Run Ceph's own CLI against the cluster storage")
     .description(
-      "Run Ceph's own CLI against the cluster storage, as root on a voter. It bypasses roost's safety checks and audit log. roost reverts changes to the CRUSH map and to the settings of its pools.",
+      "Run Ceph's own CLI against the cluster storage, as root on a voter. It bypasses roost's safety checks and audit log. roost reverts changes to the CRUSH map and to the settings of its pools, but not to the configuration.",
     )
     .addHelpText("after", "\nExamples:\n  roost storage ceph -- health detail\n  roost storage ceph -- osd df tree\n")
     .action(async (words: string[], _options: object, command: RoostCommand) => {

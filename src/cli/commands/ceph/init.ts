@@ -23,6 +23,7 @@ const COLUMNS: Column<HostDisk__Output>[] = [
   { header: "NODE", cell: ({ node }) => node },
   { header: "DEVICE", cell: ({ device }) => device || "(file)" },
   { header: "SIZE", cell: ({ sizeBytes }) => formatBytes(sizeBytes), right: true },
+  { header: "TYPE", cell: ({ device, rotational }) => (device === "" ? "" : rotational ? "HDD" : "SSD") },
   { header: "MODEL", cell: ({ model }) => model },
   { header: "STATE", cell: ({ state }) => state },
   { header: "DETAILS", cell: ({ reason }) => reason },

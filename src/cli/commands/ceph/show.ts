@@ -56,15 +56,16 @@ ${next}`;
 }
 
 function formatStorage(io: Io, storage: Storage__Output, isWide: boolean): string {
-  const { health, summary, findings, recovery, monitors, tasks } = storage;
+  const { health, summary, findings, recovery, monitors, tasks, worstFailure } = storage;
   const up = monitors.filter(({ state }) => state === "up").length;
   const isUnknown = monitors.every(({ state }) => state === "unknown");
   const names = monitors.map(({ node, state }) => (state === "up" || isUnknown ? node : `${node} (${state})`));
   const doing = recovery?.degraded === true ? "restoring replicas" : "rebalancing";
   const fields = formatFields([
     ["Health", `${colorState(io, health)}. ${summary}.`],
-    ["Pool", `${storage.pool} (${storage.replicas} replicas by default)`],
+    ["Pool", `${storage.pool} (${storage.replicas} replicas by default)${storage.trial ? ", a trial with small caches" : ""}`],
     ["Usable", formatUsage(storage.usedBytes, storage.usableBytes)],
+    ["Safe", `${formatBytes(storage.safeBytes)}${worstFailure && `, which leaves space to heal if ${worstFailure} fails`}`],
     ["Raw", formatUsage(storage.rawUsedBytes, storage.rawBytes)],
     ["Recovery", recovery === null ? "" : `${doing}, ${formatRecovery(recovery)}`],
     ["Network", storage.network || "shared with the cluster network"],

@@ -113,6 +113,12 @@ export interface Storage__Output {
   tasks: Task__Output[];
   /** The installed Ceph versions, oldest first. */
   versions: string[];
+  /** Up to this `used_bytes`, all replicas can be restored after the failure of any one disk, node or zone. */
+  safeBytes: number;
+  /** The failure that limits `safe_bytes`, such as `node n4`. Empty if no failure would move any data. */
+  worstFailure: string;
+  /** It was set up on files, and its daemons have small caches. */
+  trial: boolean;
 }
 export type Storage = Sent<Storage__Output>;
 
@@ -249,6 +255,8 @@ export interface HostDisk__Output {
   reason: string;
   /** The partition tables, file systems and other signatures on it, with their UUIDs. */
   signatures: string[];
+  /** A hard disk, as far as the kernel knows. Many virtual disks and RAID volumes claim to be one. */
+  rotational: boolean;
 }
 export type HostDisk = Sent<HostDisk__Output>;
 
@@ -300,6 +308,7 @@ export interface BlockDevice__Output {
   osdUuids: string[];
   /** Why it cannot be used even with a confirmation. */
   obstacle: string;
+  rotational: boolean;
 }
 export type BlockDevice = Sent<BlockDevice__Output>;
 

@@ -263,7 +263,7 @@ function FormBody({ form, isSent, done, close }: FormBodyProps): JSX.Element {
         </div>
       )}
       {hasFormError && (
-        <ErrorMessage what={refusal.acceptLoss === "" ? "This change is not possible." : "This change loses data."} error={refusal} />
+        <ErrorMessage what={refusal.acceptLoss === "" ? "This change is not possible." : "This change risks data loss."} error={refusal} />
       )}
       {offeredLoss !== "" && (
         <FormInput

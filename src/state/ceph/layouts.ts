@@ -1,0 +1,35 @@
+/** Records where the cluster storage places replicas, whichever command changes its disks, zones or policies. */
+import type { Ceph } from "../../model/ceph/ceph.ts";
+import { chooseLayout, describeWeakening } from "../../model/ceph/redundancy.ts";
+import { getDataPool, hasPolicies } from "../../model/pool/storage-policy.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import type { Loss } from "../../model/volume/data-loss.ts";
+import type { Volume } from "../../model/volume/volume.ts";
+import type { Transaction } from "../transaction.ts";
+
+/** `mayWeaken` means that the command will be refused unless its losses were accepted. */
+export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boolean }): void {
+  const ceph = tx.get("ceph", "self");
+  if (ceph === undefined) return;
+  const hasPolicy = ({ pool, policy }: Volume): boolean => policy !== undefined && hasPolicies(tx.state, pool);
+  const hasChanged =
+    tx.writtenRows("cephDisks").length > 0 ||
+    tx.writtenRows("nodes").some(({ id, zone }) => zone !== (tx.state.nodes.get(id)?.zone ?? zone)) ||
+    tx.writtenRows("volumes").some((volume) => hasPolicy(volume) && ceph.layouts?.[getDataPool(volume.policy).name] === undefined);
+  if (!hasChanged) return;
+  const [view, disks] = [{ nodes: new Map(tx.rows("nodes").map((node) => [node.id, node])) }, tx.rows("cephDisks")];
+  const pools = [{}, ...tx.rows("volumes", hasPolicy).map(({ policy }) => policy)].map(getDataPool);
+  const layouts: Ceph["layouts"] = {};
+  for (const pool of pools) layouts[pool.name] ??= chooseLayout(view, disks, pool, mayWeaken, ceph.layouts?.[pool.name]);
+  if (!isDeepEqual(layouts, ceph.layouts)) tx.put("ceph", "self", { ...ceph, layouts, revision: tx.index });
+}
+
+export function listLayoutLosses(_tx: Transaction, before: Ceph, after: Ceph | null): Loss[] {
+  return Object.entries(after?.layouts ?? {}).flatMap(([pool, layout]): Loss | [] => {
+    const weakening = describeWeakening(before.layouts?.[pool] ?? layout, layout);
+    if (weakening === null) return [];
+    const rescue =
+      "first give every node that has storage disks a zone with `roost node set NODE --zone ZONE`, or add a node to the zone that would lack one";
+    return { id: `${pool}/${weakening}`, kind: "redundancy", action: `${weakening} (Ceph pool ${pool})`, rescue };
+  });
+}
