@@ -36,6 +36,7 @@ export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
   "e2e/storage-day-two": 205,
   "e2e/storage-keys": 180,
   "e2e/storage-space": 235,
+  "e2e/storage-network": 210,
   "tester/lab/ceph": 400,
   "tester/lab/dir": 330,
   "web/page-forms": 200,
@@ -86,6 +87,7 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
     "web/page-accessibility",
   ],
   "It passes within the budget, but has not been run on a fresh machine.": [
+    "agent/ceph/crashes",
     "cluster/certificates/rotate-ca",
     "e2e/convert-images",
     "e2e/firmware-state",
@@ -94,6 +96,8 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
     "e2e/restore",
     "e2e/self-test",
     "e2e/self-test-disruptive",
+    "e2e/storage-link",
+    "e2e/storage-slow-monitors",
     "offline/recover",
   ],
   "It has not been run and timed since the rotation was introduced.": [

@@ -60,6 +60,8 @@ export interface AgentDeps {
   volumes: VmVolumes;
   /** @param notReady set if the hypervisor is unresponsive, in which case it is not queried */
   nodeInfo: (notReady: NotReadyReason | null) => Promise<NodeInfo>;
+  /** See `ReconcileInput.stranded`. */
+  listStranded?: () => ReadonlySet<string>;
   serialLogPath(vm: Vm): string | null;
   /** If absent, NIC scripts are not run. */
   nicsUp?: NicUpHook;
@@ -335,7 +337,8 @@ export class Agent {
     const memory = this.#cache;
     const notReady = this.#hypervisor.notReady?.why ?? null;
     const givenUp = isBlind && view.nodes.get(nodeId)?.givesUp === true ? listMigratableVms(view, nodeId) : new Set<string>();
-    const here = { vms, jobs, domains, registered, givenUp, memory: memory.vms, helped: goOn };
+    const stranded = this.#deps.listStranded?.() ?? new Set<string>();
+    const here = { vms, jobs, domains, registered, givenUp, stranded, memory: memory.vms, helped: goOn };
     const keeperCannotKill = this.#deps.driver.killRecipe === undefined;
     const plans = reconcile({ clusterId: cluster.id, nodeId, run, fresh: this.#fresh, notReady, keeperCannotKill, nowMs, ...here });
     const known = (domain: DomainStatus): boolean => {

@@ -40,7 +40,7 @@ t.test("each cause is one finding", { skip: cephMissing || (await labSkipReason(
   await expect();
 
   await cluster.lab.setStorageLink(n3, "down");
-  await expect("storage-offline");
+  await expect("storage-link");
   await n3.kill("all");
   await expect("storage-degraded");
   const { stdout } = await cluster.roost(["doctor"]);

@@ -1,6 +1,6 @@
 /** Keeps this node's Ceph daemons running as its replica of the state says (docs/design/network-storage.md). */
 import { existsSync } from "node:fs";
-import { readFile, readlink } from "node:fs/promises";
+import { readFile, readlink, realpath } from "node:fs/promises";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -15,6 +15,7 @@ import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
 import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
 import { deleteOsd, isPurged, isResized, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
+import { CephVitals } from "./vitals.ts";
 import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
 
 export interface DaemonEffects extends WorkspaceEffects {
@@ -34,10 +35,14 @@ const RESTART_TURN_MS = 15_000;
 /** Asking the monitors takes a process. */
 const RETRY_MS = 3_000;
 const PURGE_CHECK_MS = 30_000;
+const FSYNC_CHECK_MS = 2_000;
+const SMART_CHECK_MS = 30 * 60_000;
 
 export class CephDaemons {
   readonly #effects: DaemonEffects;
   readonly #version = new CephVersion();
+  readonly #vitals: CephVitals;
+  #reportedVitals = "";
   /** By `mon`, `mgr` or disk id. */
   readonly #states = new Map<string, DaemonState>();
   readonly #busy = new Map<string, Promise<void>>();
@@ -47,6 +52,7 @@ export class CephDaemons {
 
   constructor(effects: DaemonEffects) {
     this.#effects = effects;
+    this.#vitals = new CephVitals(effects);
   }
 
   /** Null if Ceph is not installed. */
@@ -60,7 +66,7 @@ export class CephDaemons {
     const outdated = this.#findOutdated();
     const memoryMib =
       local === null ? 0 : computeCephMemoryMib(local.profile, { hasMonitor: local.wantsMonitor, disks: local.disks.length });
-    return { ceph: { version, address, problems, ...(outdated !== null && { outdated }) }, memoryMib };
+    return { ceph: { version, address, ...this.#vitals.describe(problems), ...(outdated !== null && { outdated }) }, memoryMib };
   }
 
   /** Does not wait for the daemons, so that a slow disk delays none of the others. Resolves to false if there is no cluster storage. */
@@ -74,6 +80,10 @@ export class CephDaemons {
       await stopDaemons(effects, null, () => true);
       return false;
     }
+    if (local.isIsolated) {
+      this.#launch("isolation", () => stopDaemons(effects, local, () => true));
+      return true;
+    }
     const address = await this.#findAddress(local.apiAddress, local.network);
     // The link may only be down. The daemons keep running, and are reachable again when it is back.
     if (address === null) return true;
@@ -81,14 +91,21 @@ export class CephDaemons {
     const isNew = this.#workspace?.local.fsid !== local.fsid || this.#workspace.address !== address;
     await workspace.writeConfig();
     this.#workspace = workspace;
-    if (isNew) effects.onChange();
+    const vitals = JSON.stringify(this.#vitals.describe([]));
+    if (isNew || vitals !== this.#reportedVitals) effects.onChange();
+    this.#reportedVitals = vitals;
     if (findCeph(effects.store.view())?.keys[MONITOR_KEY] === undefined) return true;
     this.#launch("keys", () => refreshMonitorKeys(workspace));
     for (const { id } of local.disks)
       this.#launch(`key ${id}`, () => workspace.dropStaleKeyring(`osd-${id}.keyring`, `osd.${id}`, OSD_PREFIX + id));
-    this.#supervise("mon", () => reconcileMonitor(workspace));
+    this.#supervise("mon", () => reconcileMonitor(workspace), "mon");
     this.#supervise("mgr", () => reconcileManager(workspace));
-    for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk));
+    for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk), `osd.${disk.osdId}`);
+    if (local.wantsMonitor) this.#launch("fsync", () => this.#vitals.measureFsync(workspace.path("fsync-probe")), FSYNC_CHECK_MS);
+    for (const { id } of local.disks.filter(({ device }) => device !== null)) {
+      const link = workspace.path(`osd-${id}`, "block");
+      this.#launch(`smart ${id}`, async () => this.#vitals.readSmart(id, await realpath(link)), SMART_CHECK_MS);
+    }
     this.#launch("cleanup", () => this.#deleteRemovedDisks(workspace));
     this.#launch("upgrade", () => this.#restartOutdated(workspace));
     return true;
@@ -121,9 +138,10 @@ export class CephDaemons {
     return findStorageAddress(apiAddress, network, this.#workspace?.address ?? store.view().nodes.get(nodeId)?.info?.ceph?.address);
   }
 
-  #launch(key: string, work: () => Promise<void>): void {
+  #launch(key: string, work: () => Promise<void>, everyMs = 0): void {
     const { clock, log } = this.#effects;
     if (this.#busy.has(key) || clock.monotonicMs() < (this.#pausedUntilMs.get(key) ?? 0)) return;
+    this.#pausedUntilMs.set(key, clock.monotonicMs() + everyMs);
     const done = work().catch((error: unknown) => {
       this.#pausedUntilMs.set(key, clock.monotonicMs() + RETRY_MS);
       log.debug("failed to manage a Ceph daemon; will retry", { daemon: key, reason: asRoostError(error).message });
@@ -134,9 +152,13 @@ export class CephDaemons {
     );
   }
 
-  #supervise(daemon: string, reconcile: () => Promise<ServiceStatus | null>): void {
+  #supervise(daemon: string, reconcile: () => Promise<ServiceStatus | null>, socketName = ""): void {
     this.#launch(daemon, async () => {
       const status = await reconcile();
+      this.#vitals.observe(daemon, status);
+      const socket = this.#workspace!.path("run", `${socketName}.asok`);
+      if (socketName !== "" && typeof status?.pid === "number")
+        this.#launch(`tune ${daemon}`, () => this.#vitals.tune(socket, status.pid!));
       const program = status === null || status.pid === null ? "" : await readlink(`/proc/${status.pid}/exe`).catch(ignore(ANY_ERRNO, ""));
       const env = program === "" ? "" : await readFile(`/proc/${status?.pid}/environ`, "latin1").catch(ignore(ANY_ERRNO, ""));
       const hasTrialEnded = env.includes("ROOST_CEPH_PROFILE=trial") && this.#workspace?.local.profile === "production";

@@ -64,15 +64,15 @@ export async function listBlockDevices(only?: string): Promise<BlockDevice[]> {
 /** The device with this OSD's label, whatever its name is now. */
 export async function findOsdDevice(uuid: string): Promise<string | null> {
   // Holders come after their members, and a multipath device must be preferred to its paths.
-  for (const { name } of (await listDevices()).toReversed()) if ((await readOsdUuid(name).catch(ignore(ANY_ERRNO))) === uuid) return name;
+  for (const { name } of (await listDevices()).toReversed())
+    if ((await readOsdUuid(name).catch(ignore("RoostError"))) === uuid) return name;
   return null;
 }
 
-/** Null unless the device or file has a BlueStore label. */
-export async function readOsdUuid(path: string): Promise<string | null> {
-  await using file = await open(path, "r");
-  const { buffer } = await file.read(Buffer.alloc(64), 0, 64, 0);
-  return BLUESTORE_LABEL.exec(buffer.toString("latin1"))?.[1] ?? null;
+/** Null unless the device or file has a BlueStore label. A child process reads it, because a hung disk would never release a file thread. */
+export async function readOsdUuid(path: string, timeoutMs = LIMIT.timeoutMs): Promise<string | null> {
+  const { stdout } = await runProgram("head", ["--bytes=64", "--", path], { what: `reading ${path}`, timeoutMs });
+  return BLUESTORE_LABEL.exec(stdout)?.[1] ?? null;
 }
 
 /** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */

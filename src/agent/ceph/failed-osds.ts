@@ -12,6 +12,7 @@ import type { Controller, Requeue } from "../../cluster/controller.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { isDiskUp } from "../../model/ceph/safety.ts";
 import { findCeph } from "../../model/ceph/ceph.ts";
+import { findSlowdown } from "../../model/ceph/slowdown.ts";
 import type { CephClient } from "../../storage/ceph/client.ts";
 import type { Osd } from "../../storage/ceph/maps.ts";
 
@@ -98,23 +99,24 @@ export class OsdWatcher implements Controller {
     const { admin, log, probe = probeDaemon } = this.#effects;
     const client = admin.client();
     if (client === null) return;
+    const { factor } = findSlowdown(this.#effects.store.view());
     const listUp = async (timeoutMs: number): Promise<AddressedOsd[]> => {
       const { osds } = await client.query<{ osds: AddressedOsd[] }>({ prefix: "osd dump" }, { timeoutMs });
       const suspects = this.#listSuspectDisks();
       return osds.filter(({ uuid, up }) => up === 1 && suspects.has(uuid));
     };
-    const probed = await listUp(FIRST_QUERY_MS);
+    const probed = await listUp(factor * FIRST_QUERY_MS);
     const responses = await Promise.all(probed.map(({ public_addrs: { addrvec } }) => probe(addrvec[0]!.addr)));
     const silent = probed.filter((_, index) => !responses[index]);
     if (silent.length === 0) return;
     // A response from the monitors shows that it was not this node that was cut off.
-    const failed = (await listUp(FRESH_MS)).filter(({ uuid, up_from }) =>
+    const failed = (await listUp(factor * FRESH_MS)).filter(({ uuid, up_from }) =>
       silent.some((osd) => osd.uuid === uuid && osd.up_from === up_from),
     );
     if (failed.length === 0) return;
     const ids = failed.map(({ osd }) => String(osd));
     // Without `definitely_dead`, the other OSDs would wait for its read leases to expire.
-    await client.command({ prefix: "osd down", ids, definitely_dead: true }, { timeoutMs: FRESH_MS });
+    await client.command({ prefix: "osd down", ids, definitely_dead: true }, { timeoutMs: factor * FRESH_MS });
     for (const { uuid } of failed) this.#handled.add(uuid);
     log.warn("marked the OSDs of an unresponsive node down", { osds: ids.join(",") });
   }

@@ -11,6 +11,7 @@ import type { ServiceManager, ServiceStatus } from "../../base/process/services.
 import type { Store } from "../../cluster/store.ts";
 import { ADMIN_KEY, type Ceph, type CephDisk, findCeph, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
 import { getClientKey } from "../../model/ceph/keys.ts";
+import { isIsolated } from "../../model/ceph/links.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { CephClient, type CephCommand } from "../../storage/ceph/client.ts";
@@ -20,6 +21,7 @@ import { formatConfig, formatKeyring } from "./config.ts";
 export interface LocalCeph extends Pick<Ceph, "fsid" | "profile" | "network" | "monitors" | "isFormed"> {
   apiAddress: string;
   wantsMonitor: boolean;
+  isIsolated: boolean;
   disks: CephDisk[];
 }
 
@@ -55,7 +57,8 @@ export function selectLocalCeph(view: View, nodeId: string): LocalCeph | null {
   if (ceph === null || node === undefined || node.witness === true) return null;
   const { fsid, profile, network, monitors, isFormed } = ceph;
   const wantsMonitor = node.role === "voter" && node.removing === undefined;
-  return { fsid, profile, network, monitors, isFormed, apiAddress: node.apiAddress, wantsMonitor, disks: listNodeDisks(view, nodeId) };
+  const own = { apiAddress: node.apiAddress, wantsMonitor, isIsolated: isIsolated(view, nodeId), disks: listNodeDisks(view, nodeId) };
+  return { fsid, profile, network, monitors, isFormed, ...own };
 }
 
 /** Starting a daemon needs no quorum. But the local replica may be far behind, so nothing is stopped or formatted without this check. */

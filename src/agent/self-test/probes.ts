@@ -1,7 +1,7 @@
 /** What a self-test can only measure on the host itself. The requests name no addresses or files, so they cannot be aimed at anything else. */
 import { once } from "node:events";
 import { open, rm } from "node:fs/promises";
-import { connect, createServer, type Server } from "node:net";
+import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -14,6 +14,8 @@ import { type HangDeps, readHang, startHang } from "./hang.ts";
 
 const FSYNC = { count: 50, bytes: 4_096, limitMs: 10_000 };
 const CONNECT_TIMEOUT_MS = 3_000;
+/** Several jumbo frames. */
+const MTU_PROBE_BYTES = 64 * 1_024;
 /** In case the leader never asks for the ports to be closed. */
 const LISTEN_MS = 15_000;
 
@@ -56,8 +58,8 @@ export class NodeProbes {
   async #openPorts(ports: readonly NodePort[]): Promise<object> {
     this.#closePorts();
     this.#closeTimer = setTimeout(() => this.#closePorts(), LISTEN_MS).unref();
-    for (const { host, port } of ports.filter(({ isOnDemand }) => isOnDemand)) {
-      const server = createServer((socket) => socket.destroy()).unref();
+    for (const { host, port, checksMtu } of ports.filter(({ isOnDemand }) => isOnDemand)) {
+      const server = createServer((socket) => (checksMtu === true ? echo(socket) : socket.destroy())).unref();
       this.#listeners.push(server);
       // Either the port's owner is listening, or the other nodes will fail to connect.
       await once(server.listen({ host, port }), "listening").catch(ignore(ANY_ERRNO));
@@ -87,14 +89,24 @@ async function measureFsync(path: string): Promise<number[]> {
   return durationsMs.toSorted((a, b) => a - b);
 }
 
-async function checkPort({ host, port, purpose }: NodePort): Promise<string | null> {
+function echo(socket: Socket): void {
+  socket.setTimeout(LISTEN_MS, () => socket.destroy());
+  socket.on("error", () => socket.destroy()).pipe(socket);
+}
+
+async function checkPort({ host, port, purpose, checksMtu }: NodePort): Promise<string | null> {
   const socket = connect({ host, port });
+  let silence = "no response";
   try {
     await once(socket, "connect", { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
+    if (checksMtu !== true) return null;
+    // TCP uses the smaller MTU of the two hosts, so only a switch or router between them can drop these.
+    silence = "small packets pass, but full-size ones are lost, so the hosts' MTU is larger than that of a switch between them";
+    await once(socket.end(Buffer.alloc(MTU_PROBE_BYTES)).resume(), "end", { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
     return null;
   } catch (error) {
     const { name, code } = error as NodeJS.ErrnoException;
-    return `${joinHostPort(host, port)} (${purpose}): ${name === "AbortError" ? "no response" : code === "ECONNREFUSED" ? "refused" : code}`;
+    return `${joinHostPort(host, port)} (${purpose}): ${name === "AbortError" ? silence : code === "ECONNREFUSED" ? "refused" : code}`;
   } finally {
     socket.destroy();
   }

@@ -359,6 +359,8 @@ function planWithDomain(
         ...TEARDOWN,
         { op: "report", observed: { kind: "gone", cause: "fenced", detail: "an operator fenced its node" } },
       ]);
+    if (input.stranded?.has(vm.id) === true)
+      return plan("end", [...POWER_OFF, { op: "report", observed: { kind: "gone", cause: "stranded", detail: "" } }]);
     const before = lastKnownState(vm);
     // QEMU reopens and locks its disks only on resume. Without that, the next migration or disk resize would crash it.
     if (before === "migrating" && shouldStayPaused(vm) && (domain === "paused" || domain === "running"))

@@ -46,7 +46,9 @@ export const storageService: ApiHandlers<"StorageService"> = {
 function findDisk(view: View, node: Node, name: string): CephDisk {
   const disks = listNodeDisks(view, node.id);
   const getOsdName = ({ id, osdId }: CephDisk): string => (osdId === null ? id : `osd.${osdId}`);
-  const disk = disks.find((one) => [one.id, one.device, getOsdName(one)].includes(name));
+  // A disk that is being replaced may share its path with its successor.
+  const named = disks.filter((one) => [one.id, one.device, getOsdName(one)].includes(name));
+  const disk = named.find(isDiskStaying) ?? named[0];
   if (disk !== undefined) return disk;
   const known = disks.map((one) => `${getOsdName(one)} (${one.device ?? "file"})`);
   throw notFound(`disk of node ${node.name}`, name, known.length === 0 ? undefined : `use one of ${formatList(known, 12)}`);

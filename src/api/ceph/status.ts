@@ -1,18 +1,12 @@
 /** What `roost storage show` and the web UI show of the cluster storage. */
+import { formatCount } from "../../base/text/words.ts";
 import type { GetStorageRequest__Output, GetStorageResponse, Storage, StorageDisk, StorageMonitor } from "../../gen/roost/v1/storage.ts";
 import { assessStorage, findDaemonProblem, listStorageNodes, listStorageTasks, type StorageHealth } from "../../model/health/ceph.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { countHosts, measureCapacity, measureRecovery, measureSafeCapacity } from "../../model/ceph/capacity.ts";
-import {
-  type Ceph,
-  type CephDisk,
-  type CephDiskStatus,
-  type CephStatus,
-  CLUSTER_POOL,
-  findCeph,
-  findCurrentStatus,
-} from "../../model/ceph/ceph.ts";
+import { type Ceph, type CephDisk, type CephDiskStatus, type CephStatus, CLUSTER_POOL, findCeph, findCurrentStatus } from "../../model/ceph/ceph.ts";
 import { describeKeyWork } from "../../model/ceph/keys.ts";
+import { countCrashes } from "../../model/ceph/crashes.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import type { View } from "../../model/view.ts";
 import type { CallContext } from "../context.ts";
@@ -83,7 +77,10 @@ function toDisk(view: View, status: CephStatus | null, disk: CephDisk): StorageD
   const node = view.nodes.get(nodeId);
   const state = getDiskState(disk, seen?.isUp === true && mayHaveFailed(node) ? undefined : seen);
   const isAway = node !== undefined && !isResponsive(node) && (seen?.isUp !== true || mayHaveFailed(node));
-  const slow = seen?.slowMs === undefined ? "" : `writes take ${seen.slowMs} ms`;
+  const crashes = countCrashes(view, disk);
+  const crashed = crashes === 0 ? "" : `${formatCount(crashes, "crash", "crashes")} in the last hour`;
+  const slow = seen?.slowMs === undefined ? crashed : `writes take ${seen.slowMs} ms`;
+  const warnings = node !== undefined && isResponsive(node) ? node.info?.ceph?.smart?.[id] : undefined;
   return {
     id,
     node: nodeName(view, nodeId),
@@ -92,6 +89,8 @@ function toDisk(view: View, status: CephStatus | null, disk: CephDisk): StorageD
     state,
     sizeBytes,
     usedBytes: seen?.usedBytes ?? 0,
+    crashes,
+    smart: device === null ? "none" : warnings === undefined ? "unknown" : warnings.length === 0 ? "passed" : "warning",
     problem: isAway ? `node is ${node.state}` : ((node && findDaemonProblem(node, id)) ?? slow),
   };
 }

@@ -1,5 +1,8 @@
 /** Read-only HA reports: failure forecasts and the progress of failovers. */
 import { invalid, notFound, RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import { listVmDataPools } from "../../model/ceph/failures.ts";
+import { findSlowdown, getStorageFailoverMs } from "../../model/ceph/slowdown.ts";
 import { failoverBudgetMs, proofMs } from "../../controllers/ha/failover-budget.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { checkGuarded } from "../../controllers/ha/unguarded-nodes.ts";
@@ -60,6 +63,7 @@ export const haService: ApiHandlers<"HaService"> = {
       const haEnabled = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
       const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
       const { status, summary, running, unprotected } = evaluateClusterHa(view);
+      const slow = findSlowdown(now).nodes.map(({ name }) => name);
       const listed = (vms: typeof unprotected): HaVm[] =>
         vms.slice(0, MAX_LISTED).map(({ vm, code, reason }) => ({
           vm: vm.definition.name,
@@ -97,6 +101,8 @@ export const haService: ApiHandlers<"HaService"> = {
         lockedPools: listLockedPools(view, haEnabled),
         killedOnQuorumLoss: listUnfreezableVms(view, haEnabled).slice(0, MAX_LISTED),
         outageTolerance: computeOutageTolerance(settings, Math.max(0, ...nodes.map((node) => node.info?.electionMs ?? 0))),
+        budgetMs: failoverBudgetMs(settings, false, getStorageFailoverMs(now)),
+        budgetReason: slow.length === 0 ? "" : `the cluster storage waits for the slow system disk of ${formatList(slow)}`,
         read: info,
       };
     });
@@ -220,7 +226,8 @@ function toShortfall(view: View, one: Shortfall): HaUnsurvivableFailure {
 function toForecast(view: View, { lost, zone, leader, quorum, storage, fates, startMs, bootMs, measured }: Forecast): HaForecast {
   const settings = getSettings(view);
   const proved = proofMs(settings, leader);
-  const lockedMs = Math.max(0, ...fates.map((fate) => fate.lockedMs));
+  const isOnCeph = fates.some(({ vmId }) => listVmDataPools(view, view.vms.get(vmId)!).length > 0);
+  const lockedMs = Math.max(isOnCeph ? getStorageFailoverMs(view) : 0, ...fates.map((fate) => fate.lockedMs));
   const delayMs = fates.some(({ fate, vmId }) => fate === "recovers" && view.diskReplicas.has(vmId)) ? settings["ha.replicaAfterMs"] : 0;
   const count = (fate: string): number => fates.filter((one) => one.fate === fate).length;
   return {

@@ -1,5 +1,7 @@
 /** Converts rows to API messages. Only this directory knows the protocol types. */
 import { failoverBudgetMs } from "../../controllers/ha/failover-budget.ts";
+import { listVmDataPools } from "../../model/ceph/failures.ts";
+import { getStorageFailoverMs } from "../../model/ceph/slowdown.ts";
 import { quiescedUntilMs, listDisplayAddresses, listDisplayAddresses6 } from "../../model/vm/guest-agent.ts";
 import { hasRole } from "../../model/access/rbac.ts";
 import type { JoinToken } from "../../model/cluster/cluster.ts";
@@ -302,7 +304,8 @@ export function toFailover(view: View, vm: Vm, settings: Settings): FailoverMess
   // A node that released the VM holds no locks on its disks.
   const locked = failover.proof.kind === "release" ? null : findStaleLock(view, vm.definition, failover.fromNodeId);
   // Infinity means that the disks stay locked until the node returns, which no time estimate can cover.
-  const lockedMs = locked === null || locked.ms === Infinity ? 0 : locked.ms;
+  const storageMs = listVmDataPools(view, vm).length === 0 ? 0 : getStorageFailoverMs(view);
+  const lockedMs = Math.max(storageMs, locked === null || locked.ms === Infinity ? 0 : locked.ms);
   const { lossMs } = failover;
   const delayMs = lossMs !== undefined || view.diskReplicas.has(vm.id) ? getSettings(view)["ha.replicaAfterMs"] : 0;
   return {

@@ -32,6 +32,8 @@ export interface ServiceStatus {
   command: readonly string[] | null;
   /** Why it failed to start or exited soon after. Null while it is running, unless it keeps failing. */
   problem: string | null;
+  /** It has exited since the previous call, although nobody stopped it. */
+  hasExited?: true;
 }
 
 /** Transient systemd units on a host, and detached processes where there is no systemd. A new agent finds its predecessor's services. */
@@ -69,6 +71,7 @@ interface ProcessRecord extends ProcessId {
 interface History {
   /** Null unless this agent started it, and has not seen it exit. */
   startedMs: number | null;
+  wasRunning?: boolean;
   failures: number;
   retryMs: number;
   logCheckMs: number;
@@ -92,10 +95,11 @@ export class Services implements ServiceManager {
   ensure(spec: ServiceSpec): Promise<ServiceStatus> {
     return this.#enqueue(spec.name, async () => {
       const { name } = spec;
-      const history = this.#histories.get(name) ?? { startedMs: null, failures: 0, retryMs: 0, logCheckMs: 0, problem: null };
+      const history: History = this.#histories.get(name) ?? { startedMs: null, failures: 0, retryMs: 0, logCheckMs: 0, problem: null };
       this.#histories.set(name, history);
       const nowMs = this.#clock.monotonicMs();
       let running = await this.#find(name);
+      const hasExited = running === null && history.wasRunning === true;
       const isStable = history.startedMs === null || nowMs - history.startedMs >= STABLE_MS;
       if (running === null) {
         if (!isStable) this.#recordFailure(history, await this.#describeExit(spec));
@@ -106,7 +110,9 @@ export class Services implements ServiceManager {
         history.logCheckMs = nowMs + LOG_CHECK_MS;
         await this.#launcher.limitLog?.(name);
       }
+      history.wasRunning = running !== null;
       return {
+        ...(hasExited && { hasExited }),
         pid: running?.pid ?? null,
         command: running?.command ?? null,
         problem: running !== null && history.failures < 2 ? null : history.problem,

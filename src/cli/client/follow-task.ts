@@ -36,8 +36,9 @@ export async function followTask(session: Session, task: { id: string; name: str
       if (now === null) continue;
       const doing = formatTaskLine(io, now);
       const line = `${now.id} ${now.action}: ${doing}`;
-      const bytes =
-        now.endedAtMs === 0 ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
+      // The line of a storage task already has Ceph's own estimate.
+      const isEstimated = now.endedAtMs === 0 && now.objectKind !== "storage";
+      const bytes = isEstimated ? now.jobs.find(({ state, progress }) => state === "sent" && progress?.unit === "bytes")?.progress : null;
       const pace = formatSpeed(bytes === null || bytes === undefined ? null : speed.estimate(bytes, io.nowMs()));
       const isBetweenJobs = lastPrinted !== "" && now.endedAtMs === 0 && doing === now.state;
       if (line !== lastPrinted && !isBetweenJobs) {

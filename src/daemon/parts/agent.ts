@@ -70,6 +70,7 @@ import { BackupExports } from "../../agent/backup/exports.ts";
 import { createRestoreServices } from "./restores.ts";
 import { createLocalFiles, describeLocalFiles } from "../../agent/migration/local-disks.ts";
 import { previewHandover } from "../../model/volume/disk-transfer.ts";
+import { withIsolatedPools } from "../../model/ceph/links.ts";
 import type { View } from "../../model/view.ts";
 import { formatDiskAddress } from "../../model/volume/disk.ts";
 import type { IscsiHost } from "../../storage/iscsi/host.ts";
@@ -226,7 +227,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
       resetFor,
       isAdopted: (id) => replica.view().vms.has(id),
     });
-    return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : info;
+    return identity.witness === true ? { ...info, driver: "none", hypervisor: "" } : withIsolatedPools(replica.view(), info);
   };
   const run = newId();
   const listeners = new ApiListeners(identity.apiListen);
@@ -253,6 +254,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
         seeds,
       }),
       nodeInfo: describe,
+      listStranded: needs.ceph.listStranded,
       serialLogPath: (vm) => serialLogs.path(vm),
       flows: networks,
       nicsUp: createNicUpHook(join(config.data, "nic-scripts")),
@@ -265,7 +267,11 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     },
   );
   components.add("hypervisor", () => (identity.witness === true ? null : checkHypervisor(agent, driver.kind)));
-  for (const source of [certificate, needs.ceph, networks]) source.onChange(report);
+  for (const source of [certificate, networks]) source.onChange(report);
+  needs.ceph.onChange(() => {
+    report();
+    agent.requestReconcile();
+  });
   return {
     agent,
     pools,

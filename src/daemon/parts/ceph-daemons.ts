@@ -1,17 +1,22 @@
 /** This node's daemons of the cluster storage. They keep running when the agent stops. */
 import { CephDaemons } from "../../agent/ceph/daemons.ts";
+import { LinkMonitor } from "../../agent/ceph/links.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import { ignore, runInBackground } from "../../base/failures.ts";
 import { readCephKey } from "../../cluster/secrets/resource-secrets.ts";
 import type { Store } from "../../cluster/store.ts";
 import { findCeph } from "../../model/ceph/ceph.ts";
+import { listStrandedVms } from "../../controllers/ha/forecast.ts";
 import type { PartContext } from "./context.ts";
 
 const INTERVAL_MS = 1_000;
+const LINK_INTERVAL_MS = 2_000;
 const START_TIMEOUT_MS = 500;
 
 export interface CephPart {
   describe: CephDaemons["describe"];
+  /** The VMs that this node must release, because it is cut off from the storage. */
+  listStranded: () => ReadonlySet<string>;
   onChange(listener: () => void): void;
 }
 
@@ -49,7 +54,25 @@ export async function startCephDaemons(context: PartContext, store: Store, remov
       return { afterMs: hasWork || isNeeded() ? INTERVAL_MS : Infinity };
     },
   });
+  const links = new LinkMonitor(effects);
+  let [reportedLinks, isWatching] = ["{}", false];
+  controllers.start({
+    name: "storage-links",
+    watches: () => !isWatching && isNeeded(),
+    async reconcile() {
+      isWatching = isNeeded();
+      if (isWatching) await links.check();
+      const now = JSON.stringify(links.describe());
+      if (now !== reportedLinks || links.isStranded()) notify();
+      reportedLinks = now;
+      return { afterMs: isWatching ? LINK_INTERVAL_MS : Infinity };
+    },
+  });
   // VMs wait for their pool anyway, and a restarted agent must renew its claims soon.
   await withTimeout(loop.settled(), START_TIMEOUT_MS, "starting Ceph", clock).catch(ignore("timeout"));
-  return { describe: () => daemons.describe(), onChange: (listener) => (notify = listener) };
+  return {
+    describe: () => daemons.describe().then((own) => own && { ...own, ceph: { ...own.ceph, ...links.describe() } }),
+    listStranded: () => (links.isStranded() ? listStrandedVms(store.view(), identity.nodeId) : new Set()),
+    onChange: (listener) => (notify = listener),
+  };
 }

@@ -107,7 +107,7 @@ async function listLeftovers(): Promise<string[]> {
     ],
     [
       ceph.trim() !== "",
-      `The daemons of the cluster storage keep running until the next boot, because VMs may depend on them; to stop them now, run \`systemctl stop '${SERVICE_PREFIX}*'\``,
+      `The daemons of the cluster storage keep running until the next boot, because VMs may depend on them; to stop them now, run \`systemctl kill '${SERVICE_PREFIX}*'\``,
     ],
     [
       known !== null && known.removed !== true,

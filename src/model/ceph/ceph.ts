@@ -147,7 +147,8 @@ const cephDiskStatusSchema = object({
 });
 
 export type CephCheck = Infer<typeof cephCheckSchema>;
-const cephCheckSchema = object({ code: text, severity: oneOf("warning", "error"), message: text });
+/** `muted`: by `ceph health mute`. That hides its finding, but the safety checks still see it. */
+const cephCheckSchema = object({ code: text, severity: oneOf("warning", "error"), message: text, muted: optional(oneOf(true)) });
 
 export const cephStatusSchema = objectSchema<CephStatus<string>>({
   problem: optional(text),

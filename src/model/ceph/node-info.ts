@@ -1,5 +1,8 @@
 /** Ceph on one host. */
-import { type Infer, list, nullable, object, oneOf, optional, text } from "../../base/schema.ts";
+import { type Infer, list, nullable, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
+
+/** A daemon that crashes this often within an hour is failing. */
+export const CRASH_LIMIT = 3;
 
 /** What a node reports about Ceph on its host (`NodeInfo.ceph`). Absent if Ceph is not installed. */
 export type NodeCeph = Infer<typeof nodeCephSchema>;
@@ -12,4 +15,14 @@ export const nodeCephSchema = object({
   problems: list(object({ daemon: text, message: text })),
   /** The daemons that are next to restart, such as onto upgraded packages. `mon` includes the manager. */
   outdated: optional(oneOf("mon", "osd")),
+  /** By daemon: how often it has exited in the last hour while it was in service. */
+  crashes: optional(record(wholeNumber)),
+  /** By disk: its SMART warnings. A disk without an entry is unknown, not healthy. */
+  smart: optional(record(list(text))),
+  /** By how much its monitor's disk needs Ceph's timeouts to be multiplied (./slowdown.ts). Absent: not at all. */
+  slowdown: optional(wholeNumber),
+  /** The ids of the storage nodes that are running, but that this one cannot reach in the storage network. */
+  unreachable: optional(list(text)),
+  /** It has left the storage because of a broken link (./links.ts). */
+  isolated: optional(oneOf(true)),
 });

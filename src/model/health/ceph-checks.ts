@@ -78,7 +78,7 @@ export function explainChecks(checks: readonly CephCheck[], hasCause: boolean): 
   // Both directions use the same network, so Ceph reports a slow one twice.
   const byCode = new Map(checks.map((check) => [check.code.replace(/(?<=PING_TIME_)FRONT/, "BACK"), check]));
   return [...byCode]
-    .filter(([code]) => !EXPLAINED.test(code) && !(hasCause && SYMPTOMS.test(code)))
+    .filter(([code, { muted }]) => muted !== true && !EXPLAINED.test(code) && !(hasCause && SYMPTOMS.test(code)))
     .map(([code, { severity, message }]) => ({
       severity,
       subject: PREFIX + code,

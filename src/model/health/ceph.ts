@@ -9,6 +9,8 @@ import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
 import { sortedRows } from "../resource.ts";
 import { findFullestDisk, formatRecovery, listHeldDisks, measureCapacity, measureRecovery, measureSafeCapacity } from "../ceph/capacity.ts";
+import { checkCanRetire, isCrashLooping } from "../ceph/crashes.ts";
+import { isIsolated } from "../ceph/links.ts";
 import { formatDisk } from "../ceph/progress.ts";
 import { getFullRatios, isDiskUp, TOO_FULL_TO_START } from "../ceph/safety.ts";
 import { type Ceph, type CephDisk, type CephStatus, checkCephVersion, CLUSTER_POOL, findCeph, findCoordinator, listNodeDisks, VERSION_HINT } from "../ceph/ceph.ts";
@@ -16,6 +18,7 @@ import { allowsSingleReplica, DEFAULT_REPLICAS, listDataPools } from "../pool/st
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { explainChecks } from "./ceph-checks.ts";
+import { linkFindings } from "./ceph-links.ts";
 import type { Finding } from "./finding.ts";
 import { formatProblemTitle } from "./alert.ts";
 
@@ -108,14 +111,17 @@ function describeHealthy(view: View, ceph: Ceph): string {
 function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
   const { status } = ceph;
   const nodes = listStorageNodes(view, ceph);
+  const links = linkFindings(view);
   if (findCoordinator(view, null) === null) {
     const what = "no reachable voter has Ceph and an address in the storage network, so nothing monitors or repairs the storage";
-    return [report("storage-stale", "error", what, "bring the voters back; run `roost doctor --host` on each to see what it lacks")];
+    const todo = "bring the voters back; run `roost doctor --host` on each to see what it lacks";
+    return [...links, report("storage-stale", "error", what, todo)];
   }
-  if (status === null || status.problem !== undefined) return [describeUnavailable(ceph, nodes)];
+  if (status === null || status.problem !== undefined) return [...links, describeUnavailable(ceph, nodes)];
   const active = sortedRows(view.cephDisks).filter(({ phase }) => phase === "active");
   const facts = { view, ceph, status, nodes, active, down: active.filter((disk) => !isDiskUp(status, disk)) };
-  const local = nodes.filter((node) => isResponsive(node) && !isPlannedAway(node)).flatMap((node) => nodeFindings(facts, node));
+  const running = nodes.filter((node) => isResponsive(node) && !isPlannedAway(node) && !isIsolated(view, node.id));
+  const local = [...links, ...running.flatMap((node) => nodeFindings(facts, node))];
   const causes = [...spaceFindings(facts), ...dataFindings(facts, nowMs), ...local];
   const isTroubled = causes.length > 0 || facts.down.length > 0;
   return [
@@ -252,7 +258,8 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
     const osd = disk.osdId === null ? disk.id : `osd.${disk.osdId}`;
     const subject = `disk ${osd}`;
     const problem = findDaemonProblem(node, disk.id);
-    const { slowMs } = status.disks.find((one) => one.id === disk.id) ?? {};
+    const warnings = node.info?.ceph?.smart?.[disk.id] ?? [];
+    const { slowMs, isIn } = status.disks.find((one) => one.id === disk.id) ?? {};
     const check = `check ${disk.device ?? "the system disk"} with \`dmesg\` and \`smartctl\` on ${name}`;
     const replace = `if it is failing, run \`roost storage disk replace ${name} ${osd}${disk.device === null ? "" : " NEW_DEVICE"}\``;
     const isLastCopy = status.groups.inactive > 0 && status.unsettled !== true;
@@ -265,7 +272,15 @@ function nodeFindings(facts: Facts, node: Node): Finding[] {
       found.push(
         add("storage-disk-down", subject, what, `${check}; ${isLastCopy ? "do not replace it while data is unavailable" : replace}`),
       );
-    } else if (problem !== undefined) found.push(add("storage-daemon", subject, problem, `${log}; ${replace}`));
+    } else if (isIn === false && disk.phase === "active" && status.unsettled !== true) {
+      const what = `${problem === undefined ? "" : `${problem}; `}it has been taken out, and the other disks store its replicas`;
+      const undo = `otherwise, an hour after its last crash, run \`roost storage ceph -- osd in ${osd}\` on a voter`;
+      found.push(add("storage-disk-out", subject, what, `${check}; ${replace}; ${undo}`));
+    } else if (problem !== undefined) {
+      const obstacle = isCrashLooping(view, disk) ? checkCanRetire(view, disk) : null;
+      const what = obstacle === null ? problem : `${problem}; it stays in service, because ${obstacle}`;
+      found.push(add("storage-daemon", subject, what, `${log}; ${replace}`));
+    } else if (warnings.length > 0) found.push(add("storage-disk-smart", subject, warnings.join("; "), `${check}; ${replace}`));
     else if (slowMs !== undefined) {
       const what = `writes take ${formatDuration(slowMs)}, far longer than on the other disks, which slows down all VMs`;
       found.push(add("storage-disk-slow", subject, what, `${check}; ${replace}`));

@@ -63,6 +63,7 @@ export const VM_MESSAGES = {
   "its-node-failed": () => "its node failed",
   "start-attempt": (v: { attempt: number; max: number; why: string }) => `attempt ${v.attempt} of ${v.max}; last error: ${v.why}`,
   "claim-released": (v: { node: string }) => `${v.node} released the VM`,
+  "cut-off-from-storage": (v: { node: string }) => `${v.node} was cut off from the cluster storage`,
   "claim-expired": (v: { node: string }) => `${v.node} stopped responding`,
   "claim-fenced": (v: { node: string }) => `${v.node} was powered off`,
   "claim-ended-by-operator": (v: { user: string; node: string }) => `${v.user} confirmed that ${v.node} is powered off`,

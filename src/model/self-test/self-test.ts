@@ -12,7 +12,7 @@ export const CHECK_REMEDIES = {
   agent: "see `roost node show NODE`, and run `roost doctor --host` there",
   clock: "enable NTP on NODE (chrony or systemd-timesyncd); check it with `timedatectl`",
   fsync: "put the data directory of NODE on an SSD that VMs and backups do not keep busy",
-  ports: "open the ports in the host's firewall and on the network; see `roost docs prepare-hosts`",
+  ports: "open the ports in the host's firewall and on the network, and check the switches' MTU; see `roost docs prepare-hosts`",
   fencing: "see `roost node fencing test NODE`",
   boot: "see `roost node show NODE` and `roost log --node NODE`",
   kvm: "run `roost doctor --host` on NODE",

@@ -176,8 +176,9 @@ function createDisks(tx: Transaction, disks: readonly NewCephDisk[]): string[] {
     const node = tx.requireNode(disk.nodeId);
     if (!isResponsive(node) || node.removing !== undefined)
       throw precondition("node-not-ready", `node ${node.name} is ${node.removing === undefined ? node.state : "being removed"}`);
-    const isSame = ({ id, nodeId, device }: CephDisk): boolean =>
-      id === disk.id || (nodeId === disk.nodeId && device !== null && device === disk.device);
+    // A new disk in the bay of a failed one has the same path. Its node refuses to format the old one, which it knows by its label.
+    const isSame = ({ id, nodeId, device, phase }: CephDisk): boolean =>
+      id === disk.id || (nodeId === disk.nodeId && device !== null && device === disk.device && phase !== "lost");
     if (created.some(isSame) || tx.rows("cephDisks", isSame).length > 0) {
       const hint = "to format it again, first remove it with `roost storage disk delete`";
       throw precondition("disk-in-storage", `disk ${formatDisk(tx.state, disk)} is already part of the cluster storage`, hint);

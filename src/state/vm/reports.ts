@@ -142,6 +142,8 @@ export function onVmGone(tx: Transaction, vm: Vm, claim: Claim, observed: { caus
     }
     case "fenced":
       return releaseVm(tx, vm, recover);
+    case "stranded":
+      return releaseVm(tx, vm, { ...recover, why: msg("cut-off-from-storage", { node: tx.requireNode(claim.nodeId).name }) });
     case "destroyed":
     case "crashed":
       if (vm.definition.restart === "never") return releaseVm(tx, vm, { to: "stop", why: msg(observed.cause, { detail }) });

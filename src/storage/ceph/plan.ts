@@ -2,6 +2,7 @@
 import { isInCidr } from "../../model/network/ipv4.ts";
 import { isResponsive } from "../../model/node/node.ts";
 import { sortedRows } from "../../model/resource.ts";
+import { checkCanRetire, isCrashLooping } from "../../model/ceph/crashes.ts";
 import { getMinReplicas, listEligibleHosts, listStorageHosts } from "../../model/ceph/layout.ts";
 import { getFullRatios, isDiskStaying } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephMonitor, findCeph, listMonitorNodes } from "../../model/ceph/ceph.ts";
@@ -63,6 +64,7 @@ export function planCeph(view: View, ceph: Ceph, seen: Observation): CephStep[] 
       : [{ kind: "set-crush-map", source, version: maps.osdMap.crush_version } as const]),
     ...planMinSizes(view, maps),
     ...planMaintenance(view, maps),
+    ...planCrashLoops(view, seen),
     ...planManager(view, seen),
     ...planRelease(seen),
     ...planMonitors(view, seen),
@@ -137,6 +139,16 @@ function planMaintenance(view: View, { osdMap }: CephMaps): CephStep[] {
     const isExpected = isDiskStaying(disk) && (isClusterOff || held.has(uuid) || nodes.get(disk.nodeId)?.drain !== undefined);
     if (isExpected === state.includes("noout")) return [];
     return [command(isExpected ? "osd set-group" : "osd unset-group", { flags: "noout", who: [`osd.${osd}`] })];
+  });
+}
+
+/** The OSD keeps running, so its replicas count until the other disks have their own. Ceph does not mark it in again when it restarts. */
+function planCrashLoops(view: View, { maps, stats, isSettled }: Observation): CephStep[] {
+  if (!isSettled || stats === null || !isAllDataAvailable(stats)) return [];
+  return maps.osdMap.osds.flatMap(({ osd, uuid, in: isIn }) => {
+    const disk = view.cephDisks.get(uuid);
+    const isDue = isIn === 1 && disk !== undefined && isCrashLooping(view, disk) && checkCanRetire(view, disk) === null;
+    return isDue ? [command("osd out", { ids: [String(osd)] })] : [];
   });
 }
 

@@ -95,10 +95,11 @@ function listChecks(view: View, { summary, maps }: Observation): CephCheck[] {
   // roost needs none of the managers' Python modules. A trial runs without them, and Debian 13's Ceph cannot load any.
   const checks = Object.entries(summary.health.checks)
     .filter(([code]) => !code.startsWith("MGR_MODULE_"))
-    .map(([code, { severity, summary: text }]): CephCheck => ({
+    .map(([code, { severity, summary: text, muted }]): CephCheck => ({
       code,
       severity: severity === "HEALTH_ERR" ? "error" : "warning",
       message: text.message,
+      ...(muted === true && { muted }),
     }));
   const overrides = listOverrides(maps);
   if (overrides.length > 0) checks.push({ code: "OPTIONS_OVERRIDDEN", severity: "warning", message: overrides.join(", ") });
@@ -126,7 +127,7 @@ export function getReportDelayMs(before: CephStatus, after: CephStatus): number 
         recovery === null,
         spareNodes,
         unsettled,
-        checks.map(({ code }) => code),
+        checks.map(({ code, muted }) => [code, muted]),
         disks.map(({ id, isUp, isIn, grownBytes }) => [id, isUp, isIn, grownBytes]),
       ],
     ]);

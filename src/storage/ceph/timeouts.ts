@@ -32,3 +32,11 @@ export const CEPH_TIMEOUTS: Readonly<Record<string, string>> = {
   ms_max_backoff: "1",
   mon_client_hunt_interval_max_multiple: "2",
 };
+
+/** The timeouts for monitors on slow disks (model/ceph/slowdown.ts). */
+export function scaleTimeouts(factor: number): Record<string, number> {
+  const limits = Object.entries({ mon_lease: Infinity, mon_election_timeout: Infinity, osd_heartbeat_grace: 20, mon_mgr_beacon_grace: 30 });
+  const scaled = limits.map(([name, limit]) => [name, Math.min(limit, factor * Number(CEPH_TIMEOUTS[name]))] as const);
+  // The lease is renewed as often as before, so a monitor that has not been told yet does not time out on one that has.
+  return { mon_lease_renew_interval_factor: 0.6 / factor, ...Object.fromEntries(scaled) };
+}

@@ -154,6 +154,7 @@ function DiskTable({ disks, hasNodes }: { disks: readonly StorageDisk__Output[];
         ["Disk", ({ device }) => <span title={device}>{device.replace("/dev/disk/by-id/", "") || "File"}</span>, hasNodes ? "lo" : ""],
         ["OSD", ({ osd }) => osd || "–", hasNodes ? "" : "lo"],
         ["State", (disk) => <DiskState disk={disk} />, "text"],
+        ["SMART", ({ smart }) => (smart === "none" ? "–" : smart), "lo"],
         ["Used", (disk) => <DiskUsage disk={disk} />, "n lo"],
         ["Size", ({ sizeBytes }) => formatBytes(sizeBytes), "n lo"],
       ]}

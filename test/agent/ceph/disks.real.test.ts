@@ -3,10 +3,18 @@ import { randomUUID } from "node:crypto";
 import { constants } from "node:fs";
 import { open } from "node:fs/promises";
 import t from "tap";
-import { eraseDevice, findOsdDevice, listBlockDevices } from "../../../src/agent/ceph/disks.ts";
+import { eraseDevice, findOsdDevice, listBlockDevices, readOsdUuid } from "../../../src/agent/ceph/disks.ts";
 import { checkFormat } from "../../../src/agent/ceph/osd.ts";
 import type { CephDisk } from "../../../src/model/ceph/ceph.ts";
 import { createLoopDevice, loopMissing, shell } from "./loop-devices.ts";
+
+await t.test("a disk that never responds is an error, and holds none of the agent's file threads", async (t) => {
+  const path = `${t.testdir()}/hung`;
+  shell(`mkfifo ${path}`);
+  await Promise.all(Array.from({ length: 8 }, () => t.rejects(readOsdUuid(path, 100), /timed out|within/)));
+  await using self = await open(import.meta.filename);
+  t.ok((await self.stat()).isFile());
+});
 
 await t.test("what keeps a device from being formatted", { skip: loopMissing }, async (t) => {
   const path = createLoopDevice(t);

@@ -25,7 +25,7 @@ await t.test("the next agent finds a service, restarts it, and stops it", async 
   t.same(await services.ensure({ ...spec, command: ["true"] }), { pid: first.pid, command: spec.command, problem: null });
   process.kill(-first.pid!, "SIGKILL");
   await exited();
-  t.match(await services.ensure(spec), { pid: Number, problem: null });
+  t.match(await services.ensure(spec), { pid: Number, problem: null, hasExited: true });
   await services.stop(spec.name, 50);
   t.same(await services.list("roost-"), []);
 });

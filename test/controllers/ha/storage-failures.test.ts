@@ -7,6 +7,7 @@ import { type CephStatus, findCeph } from "../../../src/model/ceph/ceph.ts";
 import { getDataPool, type StoragePolicy } from "../../../src/model/pool/storage-policy.ts";
 import type { DiskDefinition, VmDefinition } from "../../../src/model/vm/vm.ts";
 import { planWithReserve } from "../../../src/controllers/placement/admission.ts";
+import { listStrandedVms } from "../../../src/controllers/ha/forecast.ts";
 import { createHaEvaluator } from "../../../src/controllers/ha/verdict.ts";
 import { parseWhatIf } from "../../../src/controllers/placement/what-if-script.ts";
 import { whatIf } from "../../../src/controllers/placement/what-if.ts";
@@ -107,6 +108,19 @@ t.test("the verdict and what-if", async (t) => {
     verdict: "overcommitted",
     impossible: [{ kind: "storage", vmIds: ["web"] }],
   });
+});
+
+t.test("a node that is cut off from the storage releases only the VMs that need it, and that can restart", async (t) => {
+  const { log, state, report } = cluster();
+  log.running("web", "n1", inCluster());
+  log.running("old", "n1", { disks: [diskIn("nfs")] });
+  log.running("pet", "n1", { ...inCluster(), ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } });
+  report(DEGRADED, "d2");
+  t.same([...listStrandedVms(state, "n1")], [], "the storage would block it anywhere");
+  report(DEGRADED, "d1");
+  t.same([...listStrandedVms(state, "n1")], [log.vm("web").id]);
+  log.report("web", { kind: "gone", cause: "stranded", detail: "" });
+  t.match(log.vm("web"), { state: "recovering", reason: { code: "cut-off-from-storage" }, failover: { proof: { kind: "release" } } });
 });
 
 t.test("admission looks at the layout, not at a temporary degradation", async (t) => {

@@ -124,6 +124,11 @@ t.test("trouble on a running node", async (t) => {
   const disks = ["n1", "n2", "n3"].map((name) => ({ id: disk(name)!.id, isUp: true, isIn: true, usedBytes: 0 }));
   await report({ disks: disks.map((one) => ({ ...one, ...(one.id === id && { slowMs: 400 }) })), checks: checks("SLOW_OPS") });
   t.same(found(), ["storage-disk-slow n2"]);
+  await report();
+  setCeph("n2", { smart: { [id]: ["pending sectors: 8"] } });
+  t.same(found(), ["storage-disk-smart n2"]);
+  setCeph("n2", { crashes: { [id]: 3 }, problems: [{ daemon: id, message: "it has crashed" }] });
+  t.match(assess().findings[0]!.what, /^it has crashed; it stays in service, because fewer than 3 nodes/);
 });
 
 t.test("blocked I/O never suggests replacing the last copy", async (t) => {
@@ -210,6 +215,8 @@ t.test("setup and other checks", async (t) => {
   t.equal(assess().summary, "The clocks of the storage monitors differ");
   await report({ checks: checks("OSD_SLOW_PING_TIME_BACK", "OSD_SLOW_PING_TIME_FRONT", "BRAND_NEW") });
   t.match(assess().findings, { length: 2, 1: { what: "Ceph reports: about BRAND_NEW" } });
+  await report({ checks: checks("BRAND_NEW").map((check) => ({ ...check, muted: true })) });
+  t.same(found(), [], "`ceph health mute`");
   await report({ checks: checks("MGR_DOWN") });
   t.same(found(), ["storage-stale cluster"]);
 });

@@ -173,3 +173,14 @@ await t.test("a power cut is a task until the storage is clean", async (t) => {
   await report();
   t.equal(describe(id), "done");
 });
+
+await t.test("a new disk may have the path of the failed one that it replaces, but not of a working one", async (t) => {
+  const { ask, report, disk, newDisk, state } = await storageCluster();
+  await report();
+  const { id } = disk("n2")!;
+  const replacement = newDisk("n2", "/dev/sdb");
+  await t.rejects(ask({ type: "ceph.remove-disks", diskIds: [id], replacement }), /already part of the cluster storage/);
+  await report({ down: [id] });
+  await ask({ type: "ceph.remove-disks", diskIds: [id], replacement });
+  t.same([state.cephDisks.get(id)?.phase, state.cephDisks.get(replacement.id)?.phase], ["lost", "adding"]);
+});

@@ -225,3 +225,26 @@ await t.test("managers without their Python modules are no problem", async (t) =
   seen.summary.health.checks = { MGR_MODULE_DEPENDENCY: check };
   t.same(toCephStatus(state, seen, EMPTY_STATUS, []).checks, []);
 });
+
+await t.test("a disk that keeps crashing is taken out only if the others can take over", async (t) => {
+  const crash = ({ node, disk, editNode }: Awaited<ReturnType<typeof convergedCluster>>, name: string, count: number): void => {
+    const { info } = node(name);
+    editNode(name, { info: { ...info!, ceph: { ...info!.ceph!, crashes: { [disk(name)!.id]: count } } } });
+  };
+  const three = await convergedCluster();
+  crash(three, "n3", 3);
+  t.same(three.plan(), [], "no other node could store its replicas");
+
+  const four = await convergedCluster(4);
+  crash(four, "n4", 2);
+  t.same(four.plan(), []);
+  crash(four, "n4", 3);
+  t.same(four.plan(), ["osd out 3"]);
+  await four.report({ down: [four.disk("n1")!.id] });
+  t.notMatch(four.plan().join(), "osd out", "another disk is down");
+  await four.report({ usedBytes: 280 * GIB });
+  t.same(four.plan(), [], "280 GiB would fill three disks to 93%");
+  await four.report();
+  crash(four, "n1", 3);
+  t.same(four.plan(), [], "two disks crash");
+});

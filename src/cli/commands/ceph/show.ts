@@ -87,19 +87,21 @@ function formatPercent(usedBytes: number, totalBytes: number): string {
 }
 
 function formatDisks(io: Io, disks: readonly StorageDisk__Output[]): string {
-  const rows = disks.map(({ node, device, osd, sizeBytes, usedBytes, state, problem }) => [
+  const rows = disks.map(({ node, device, osd, sizeBytes, usedBytes, smart, state, problem }) => [
     node,
     device || "file",
     osd,
     formatBytes(sizeBytes),
     usedBytes === 0 && state !== "up" ? "" : formatPercent(usedBytes, sizeBytes),
+    smart === "none" ? "" : colorState(io, smart),
     `${colorState(io, state)}${problem === "" ? "" : ` (${problem})`}`,
   ]);
-  return formatTable(["NODE", "DISK", "OSD", "SIZE", "USED", "STATE"], rows, ["SIZE", "USED"]);
+  return formatTable(["NODE", "DISK", "OSD", "SIZE", "USED", "SMART", "STATE"], rows, ["SIZE", "USED"]);
 }
 
 function collapseHealthy(disks: readonly StorageDisk__Output[]): StorageDisk__Output[] {
-  return [...Map.groupBy(disks, ({ id, node, state }) => (state === "up" ? node : id)).values()].map((group) => {
+  const groups = Map.groupBy(disks, ({ id, node, state, smart, problem }) => (state === "up" && problem === "" ? node + smart : id));
+  return [...groups.values()].map((group) => {
     const sum = (field: "sizeBytes" | "usedBytes"): number => group.reduce((total, disk) => total + disk[field], 0);
     const merged = { device: formatCount(group.length, "disk"), osd: "", sizeBytes: sum("sizeBytes"), usedBytes: sum("usedBytes") };
     return { ...group[0]!, ...(group.length > 1 && merged) };

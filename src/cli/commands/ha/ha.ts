@@ -104,6 +104,7 @@ function formatStatus(io: Io, answer: GetHaResponse__Output): string {
     ...unsurvivable.slice(0, MAX_LISTED).map((one): [string, string] => ["At risk", one.text]),
     ["Voters", `${answer.voters}${unreachable}; ${rest}`],
     ["Witness", answer.witnesses.join(", ")],
+    ["Failover", answer.budgetReason === "" ? "" : `up to ${formatSeconds(answer.budgetMs)}, because ${answer.budgetReason}`],
     ["Outages", answer.outageTolerance === null ? "" : describeOutageTolerance(answer.outageTolerance)],
   ]);
   const many = (count: number): string => (count > MAX_LISTED ? `  … and ${count - MAX_LISTED} more (use \`-o json\` to see all)\n` : "");

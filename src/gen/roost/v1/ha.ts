@@ -62,6 +62,10 @@ export interface GetHaResponse__Output {
   killedOnQuorumLoss: HaVm__Output[];
   protection: HaProtection__Output | null;
   outageTolerance: HaOutageTolerance__Output | null;
+  /** The time allowed from a failed node's last heartbeat to the start of its VMs, if it is not the leader. `locked_pools` take longer. */
+  budgetMs: number;
+  /** Why that is longer than the settings imply. Empty if it is not. */
+  budgetReason: string;
 }
 export type GetHaResponse = Sent<GetHaResponse__Output>;
 

@@ -156,6 +156,10 @@ export interface StorageDisk__Output {
   usedBytes: number;
   /** Why it is not up, if that is known. */
   problem: string;
+  /** How often its daemon has crashed in the last hour. */
+  crashes: number;
+  /** `unknown` without smartctl, or if the disk gives no verdict. `none` for a file. One of: passed, warning, unknown, none. */
+  smart: "passed" | "warning" | "unknown" | "none";
 }
 export type StorageDisk = Sent<StorageDisk__Output>;
 

@@ -73,6 +73,7 @@ function Conditions({ proof }: { proof: HaStatus }): JSX.Element {
         before restarting them.
         {fenced.length > 0 && ` ${formatNames(fenced)} would be powered off by a fence device instead.`}
         {proof.outageTolerance && ` ${describeOutageTolerance(proof.outageTolerance)}.`}
+        {proof.budgetReason !== "" && ` A failover takes up to ${Math.ceil(proof.budgetMs / 1_000)} s, because ${proof.budgetReason}.`}
       </Condition>
       <Condition
         holds="Other nodes can access all disks"

@@ -1,0 +1,82 @@
+/**
+ * Broken links in the storage network, and the nodes that leave the storage so that the others can go on (docs/design/network-storage.md).
+ * Each node reports its own links, so none of this needs a response from Ceph. Pure.
+ */
+import { listNodes } from "../node/choose.ts";
+import { isResponsive, type Node, type NodeInfo } from "../node/node.ts";
+import { getBackingPool } from "../pool/backing.ts";
+import { DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
+import type { View } from "../view.ts";
+import { type Ceph, findCeph, listNodeDisks } from "./ceph.ts";
+import { assessStorageFailure } from "./failures.ts";
+
+export function hasStorageDaemons(view: View, nodeId: string): boolean {
+  return listNodeDisks(view, nodeId).length > 0 || findCeph(view)?.monitors.some((monitor) => monitor.nodeId === nodeId) === true;
+}
+
+/** Each link once. A node that has failed altogether has no links. */
+export function listBrokenLinks(view: View): [Node, Node][] {
+  const nodes = listNodes(view.nodes.values(), { state: "responsive" });
+  const misses = (from: Node, to: Node): boolean => from.info?.ceph?.unreachable?.includes(to.id) === true;
+  const reporters = nodes.filter(({ info }) => info?.ceph?.unreachable !== undefined);
+  return reporters.flatMap((from) =>
+    nodes.filter((to) => misses(from, to) && (!misses(to, from) || from.peerId < to.peerId)).map((to): [Node, Node] => [from, to]),
+  );
+}
+
+/**
+ * The nodes without which no broken link is left, and why the storage cannot do without them and those that are still isolated, if so. It
+ * prefers the latter, so that the choice cannot swing between two sides.
+ */
+export function planIsolation(view: View): { nodes: Node[]; obstacle: string | null } {
+  const isolated = listNodes(view.nodes.values(), { state: "responsive", where: ({ info }) => info?.ceph?.isolated === true });
+  const nodes: Node[] = [];
+  for (let links = listBrokenLinks(view); links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
+    const ranked = [...Map.groupBy(links.flat(), (node) => node)].map(([node, { length }]) => {
+      const cost = [!isolated.includes(node), -length, hasStorageDaemons(view, node.id), view.claimsByNode.get(node.id)?.size ?? 0];
+      return { node, cost: [...cost.map(Number), -node.peerId] };
+    });
+    nodes.push(ranked.toSorted((a, b) => a.cost.map((value, index) => value - b.cost[index]!).find(Boolean) ?? 0)[0]!.node);
+  }
+  const ids = [...new Set([...nodes, ...isolated])].map(({ id }) => id);
+  return { nodes, obstacle: ids.length === 0 ? null : checkCanDoWithout(view, ids) };
+}
+
+/** A broken link can stall the monitors and the peering, so this goes by the disks and nodes that are running, and not by those symptoms. */
+function checkCanDoWithout(view: View, nodeIds: string[]): string | null {
+  const ceph = findCeph(view);
+  if (ceph === null || ceph.status === null) return "the state of the storage is unknown";
+  const { problem: _, ...last } = ceph.status;
+  const isRunning = (nodeId = ""): boolean => isResponsive(view.nodes.get(nodeId) ?? { state: "removed" });
+  const hasMonitor = (nodeId: string): boolean =>
+    isRunning(nodeId) && view.nodes.get(nodeId)?.info?.ceph?.problems.some(({ daemon }) => daemon === "mon") === false;
+  const status: Ceph["status"] = {
+    ...last,
+    quorum: ceph.monitors.map(({ nodeId }) => nodeId).filter(hasMonitor),
+    // A disk that is out has handed over its replicas, unless some are still missing.
+    disks: last.disks.map((disk) => ({
+      ...disk,
+      isUp: (disk.isUp && isRunning(view.cephDisks.get(disk.id)?.nodeId)) || (!disk.isIn && last.groups.degraded === 0),
+    })),
+    // With three replicas, every write is on two nodes, so even a node that is still catching up can get it from the rest.
+    spareNodes: listDataPools(view).every(({ replicas }) => replicas >= DEFAULT_REPLICAS) ? nodeIds : [],
+    unsettled: true,
+  };
+  const lost = nodeIds.filter((id) => hasStorageDaemons(view, id));
+  const { cluster, cephDisks, nodes, pools, poolIdByName, volumes } = view;
+  const rows = { cluster, cephDisks, nodes, pools, poolIdByName, volumes, ceph: new Map([["self", { ...ceph, status }]]) };
+  return assessStorageFailure(rows, lost)()?.why ?? null;
+}
+
+/** True while the node must keep its Ceph daemons stopped. That ends at once if another failure makes the storage need them. */
+export function isIsolated(view: View, nodeId: string): boolean {
+  return view.nodes.get(nodeId)?.info?.ceph?.isolated === true && planIsolation(view).obstacle === null;
+}
+
+/** An isolated node may still reach the few objects that a pool's own check reads, but it must get no VMs or jobs that need the storage. */
+export function withIsolatedPools(view: View, info: NodeInfo): NodeInfo {
+  if (info.ceph?.isolated !== true) return info;
+  const failure = { available: false, problem: "a link of the storage network has failed; see `roost storage show`" };
+  const ids = new Set([...view.pools.values()].filter((pool) => getBackingPool(view, pool).managed === true).map(({ id }) => id));
+  return { ...info, pools: info.pools.map((pool) => (ids.has(pool.poolId) ? { ...pool, ...failure } : pool)) };
+}

@@ -1,0 +1,95 @@
+/** The link monitors of several nodes, over one state. */
+import t from "tap";
+import { LinkMonitor } from "../../../src/agent/ceph/links.ts";
+import { silentLogger as log } from "../../../src/base/log.ts";
+import { findCeph } from "../../../src/model/ceph/ceph.ts";
+import { isIsolated, withIsolatedPools } from "../../../src/model/ceph/links.ts";
+import { linkFindings } from "../../../src/model/health/ceph-links.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
+import { ManualClock } from "../../support/fakes/manual-clock.ts";
+
+const DEGRADED = { total: 8, clean: 0, degraded: 8, inactive: 0 };
+
+async function network(size = 3) {
+  const cluster = await storageCluster(size);
+  const { state, store, node, editNode, report } = cluster;
+  await report();
+  const clock = new ManualClock();
+  const names = Array.from({ length: size }, (_, index) => `n${index + 1}`);
+  let broken: string[] = [];
+  const monitors = names.map((name, index) => {
+    const probeLink = async (address: string): Promise<boolean> =>
+      !broken.some((link) => link.includes(String(index + 1)) && link.includes(address.at(-1)!));
+    return { name, monitor: new LinkMonitor({ nodeId: node(name).id, store, clock, log, probeLink }) };
+  });
+  /** Returns the nodes that are isolated in the end, and those that have released their VMs at any time. @param links such as `12` */
+  const run = async (seconds: number, ...links: string[]): Promise<{ isolated: string[]; stranded: string[] }> => {
+    broken = links;
+    const stranded = new Set<string>();
+    for (let elapsed = 0; elapsed < seconds; elapsed += 2) {
+      clock.advance(2_000);
+      for (const { name, monitor } of monitors) {
+        await monitor.check();
+        const { info } = node(name);
+        const { unreachable: _, isolated: _isolated, ...ceph } = info!.ceph!;
+        editNode(name, { info: { ...info!, ceph: { ...ceph, ...monitor.describe() } } });
+        if (monitor.isStranded()) stranded.add(name);
+      }
+    }
+    return { isolated: names.filter((name) => isIsolated(state, node(name).id)), stranded: [...stranded] };
+  };
+  const lose = (name: string, more = {}) => report({ down: [cluster.disk(name)!.id], groups: DEGRADED, ...more });
+  return { ...cluster, run, lose, explain: () => linkFindings(state)[0]?.what };
+}
+
+const NOBODY = { isolated: [], stranded: [] };
+
+await t.test("a node without links releases its VMs only once the storage has gone on without it", async (t) => {
+  const { run, lose, state, node } = await network();
+  t.same(await run(4, "12", "13"), NOBODY);
+  t.same(await run(60, "12", "13"), { isolated: ["n1"], stranded: [] });
+  for (const doubt of [{ problem: "timed out" }, { unsettled: true }, { groups: { ...DEGRADED, inactive: 1 } }]) {
+    await lose("n1", doubt);
+    t.same((await run(4, "12", "13")).stranded, []);
+  }
+  await lose("n1");
+  t.same(await run(2, "12", "13"), { isolated: ["n1"], stranded: ["n1"] });
+  const pools = [{ poolId: findCeph(state)!.poolId, available: true, problem: "", totalBytes: 1, freeBytes: 1 }];
+  t.match(withIsolatedPools(state, { ...node("n1").info!, pools }).pools, [{ available: false }], "no VM is placed there again");
+});
+
+await t.test("nobody leaves if the rest could not serve I/O", async (t) => {
+  const { run, lose, explain } = await network();
+  t.same(await run(120, "12", "13", "23"), NOBODY);
+  t.same(await run(10), NOBODY);
+  await lose("n3");
+  t.same(await run(120, "12"), NOBODY);
+  t.match(explain(), /^there is no connection between n1 and n2; n2 cannot be taken out of service, because .* only 1 of its 3 replicas/);
+});
+
+await t.test("a flapping link isolates one side once, and kills nothing", async (t) => {
+  const { run, lose, explain } = await network();
+  t.same(await run(16, "12"), { isolated: ["n2"], stranded: [] });
+  await lose("n2");
+  for (let flaps = 0; flaps < 5; flaps++) {
+    t.same(await run(40), { isolated: ["n2"], stranded: [] });
+    t.same(await run(16, "12"), { isolated: ["n2"], stranded: [] });
+  }
+  t.same(await run(64), NOBODY);
+  t.equal(explain(), undefined);
+});
+
+await t.test("an isolated node returns at once if the storage needs it", async (t) => {
+  const { run, state, node, editNode } = await network();
+  await run(20, "12");
+  t.same((await run(20, "12", "13")).isolated, ["n1"], "the fault turns out to be on the other side");
+  editNode("n3", { state: "unreachable" });
+  t.notOk(isIsolated(state, node("n1").id));
+});
+
+await t.test("of the two sides, a node without storage daemons leaves", async (t) => {
+  const { run, state, disk, report } = await network(5);
+  state.write({ table: "cephDisks", key: disk("n4")!.id, row: null });
+  await report();
+  t.same(await run(40, "45"), { isolated: ["n4"], stranded: ["n4"] });
+});

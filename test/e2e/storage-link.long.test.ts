@@ -1,0 +1,30 @@
+/** Two hosts cannot exchange storage traffic, but both reach the third. Ceph alone would block all writes for as long as that lasts. */
+import t from "tap";
+import { cephMissing } from "../support/real/ceph.ts";
+import { storageClusterForTest } from "../support/real/cluster-storage.ts";
+import { labSkipReason } from "../support/real/lab.ts";
+import { LabStorage } from "../support/real/lab-storage.ts";
+import { startWriter, waitForFindings } from "../support/real/storage-writer.ts";
+
+t.setTimeout(600_000);
+t.test("one side of a broken link leaves the storage", { skip: cephMissing || (await labSkipReason()) }, async (t) => {
+  const cluster = await storageClusterForTest(t, "storage-link");
+  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const writers = await Promise.all([startWriter(cluster, "a", n1), startWriter(cluster, "b", n2)]);
+  const spared = cluster.pids([await cluster.vm("a")]);
+
+  const rules = ["dport", "sport"].map((port) => `add rule ip cut in ip saddr ${n2.ip} tcp ${port} { 3300, 6800-7099 } drop`);
+  await n1.must(["nft", ["add table ip cut", "add chain ip cut in { type filter hook input priority -10; }", ...rules].join("; ")]);
+  const sinceMs = Date.now();
+  t.comment(await waitForFindings(cluster, /^storage-link: there is no connection between n1 and n2; the I\/O of a, b is blocked/));
+  await writers[0].waitForWrites();
+  t.comment(`a was writing again after ${Date.now() - sinceMs} ms`);
+  await cluster.until("running elsewhere", ["b"], ({ state, node }) => state === "running" && node !== "n2", 120_000);
+  await writers[1].waitForWrites();
+  t.comment(`b was writing again after ${Date.now() - sinceMs} ms`);
+  await waitForFindings(cluster, /^storage-link: there is no connection between n1 and n2; the storage is running without n2$/);
+  t.same(cluster.pids([await cluster.vm("a")]), spared, "the VM on the other side was not restarted");
+  t.match(await new LabStorage(cluster.lab).run("ceph", ["osd", "blocklist", "ls"]), `${n2.ip}:0/`, "the old QEMU is blocklisted");
+  for (const writer of writers) await writer.compare(t);
+  t.same(cluster.sampler.violations, [], cluster.sampler.summary());
+});
