@@ -28,6 +28,7 @@ export const LONG_TESTS: Readonly<Record<string, number>> = {
 /** These pass, but exceed the budget. To admit one, split it into several files or make it faster. */
 export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
   "agent/ceph/growth": 200,
+  "agent/ceph/rebuild": 130,
   "cluster/certificates/expiry": 220,
   "compat/terraform/vms": 165,
   "e2e/iscsi": 165,
@@ -37,6 +38,7 @@ export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
   "e2e/storage-keys": 180,
   "e2e/storage-space": 235,
   "e2e/storage-network": 210,
+  "e2e/storage-recovery": 450,
   "tester/lab/ceph": 400,
   "tester/lab/dir": 330,
   "web/page-forms": 200,

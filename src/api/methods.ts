@@ -211,6 +211,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     GetStorageKey: { right: null, about: "cluster", nodes: "all" },
     RotateStorageKeys: needsRecentLogin(admin("cluster", "POST /storage/rotate-keys")),
     DeleteStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks/delete")),
+    RecoverStorage: needsRecentLogin(admin("cluster", "POST /storage/recover")),
     ReplaceStorageDisk: needsRecentLogin(admin("cluster", "POST /storage/disks/replace")),
   },
   VolumeService: {

@@ -76,6 +76,7 @@ export async function recover(options: RecoverOptions): Promise<RecoverReport> {
       lastIndex: log.lastIndex,
       uncertain: log.uncertain,
       hasSecrets,
+      hasClusterStorage: state.ceph.size > 0,
       nodes: [me, ...others].map(row),
     };
     if (!yes) return report;

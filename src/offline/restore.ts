@@ -66,6 +66,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
     createdAtMs: head.createdAtMs,
     vms: [...state.vms.values()].filter((vm) => vm.state !== "deleted").length,
     hasSecrets: true,
+    hasClusterStorage: state.ceph.size > 0,
     nodes: [...state.nodes.values()]
       .filter((node) => node.id !== nodeId && node.state !== "removed")
       .toSorted((a, b) => (a.name < b.name ? -1 : 1))
@@ -127,7 +128,8 @@ export async function restore(options: RestoreOptions): Promise<RestoreReport> {
 async function requireEmptyDataDir(dataDir: string): Promise<void> {
   const used = (await loadIdentity(dataDir)) !== null || existsSync(join(dataDir, "state")) || existsSync(join(dataDir, "raft"));
   if (used) {
-    const hint = "move the directory elsewhere, or choose an empty one with `--data`";
+    // The directory may also hold VM disks, and a monitor or disks of the cluster storage.
+    const hint = "move only identity.json, state and raft* out of it, because the rest may hold disks; or choose another with `--data`";
     throw precondition("node-exists", `${dataDir} already contains a node`, hint);
   }
 }

@@ -20,6 +20,7 @@ import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
 import * as ceph from "./ceph/ceph.ts";
 import { recordLayouts } from "./ceph/layouts.ts";
+import { recoverStorage } from "./ceph/recovery.ts";
 import * as certificates from "./node/certificates.ts";
 import * as cloud from "./cloud/clouds.ts";
 import { refuseHostOnlyCommand } from "./cloud/instances.ts";
@@ -68,12 +69,12 @@ import { type Command, COMMANDS, type CommandType, type Envelope, validateComman
 import { recordHistory } from "./history.ts";
 import type { CommandResult, Event, Outcome } from "./outcome.ts";
 import { eventKey } from "./events.ts";
-import { isKnownCommand, requireSupportedLevel, unknownCommandError, checkCommandLevel } from "./feature-levels.ts";
+import { checkCommandLevel, isKnownCommand, requireSupportedLevel, unknownCommandError } from "./feature-levels.ts";
 import { requireGrants } from "./access/grants.ts";
 import { limitFirewallRules } from "./network/firewalls.ts";
 import { requireQuotas } from "./access/quotas.ts";
 import { recordAudit } from "./access/audit-log.ts";
-import { findCachedOutcome, recordOutcome, checkRequestAge } from "./requests/deduplication.ts";
+import { checkRequestAge, findCachedOutcome, recordOutcome } from "./requests/deduplication.ts";
 import { createResource, deleteResource, updateResource } from "./resources.ts";
 import { adoptOrphan } from "./volume/orphans.ts";
 import { authorizeProposal, isNodeReport } from "./authorization.ts";
@@ -150,6 +151,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "ceph.set-keys": ceph.setKeys,
   "ceph.add-disks": ceph.addDisks,
   "ceph.remove-disks": ceph.removeDisks,
+  "ceph.recover": recoverStorage,
   "ceph.report": ceph.report,
   "replica.assign": diskReplicas.assign,
   "replica.behind": diskReplicas.markBehind,

@@ -280,8 +280,12 @@ function listTrashOn(tx: Transaction, { id: nodeId }: Node): string[] {
 }
 
 function listCephLosses(tx: Transaction, before: CephDisk, after: CephDisk | null): Loss[] {
-  if (before.acceptsLoss === true || after?.acceptsLoss !== true) return [];
-  const risk = checkLastCopy(tx.get("ceph", "self")?.status ?? null) ?? "";
+  if (before.acceptsLoss === true || after?.acceptsLoss !== true) {
+    if (before.phase === "lost" || after?.phase !== "lost" || tx.get("nodes", before.nodeId)?.state !== "removed") return [];
+    const action = `give up ${formatDisk(tx.state, before)}, which was kept when its node was removed`;
+    return [{ id: before.id, kind: "unknown", action, rescue: "join the host that has the disk" }];
+  }
+  const risk = checkLastCopy(tx.get("ceph", "self")?.status ?? null) ?? "no monitor can be reached";
   const action = `give up ${formatDisk(tx.state, before)}, which may hold the last copy of some data, because ${risk}`;
   return [{ id: before.id, kind: "unknown", action, rescue: "bring the failed disks or nodes back (see `roost storage show`)" }];
 }

@@ -436,7 +436,15 @@ export const READS = [
 
 /** The methods that the tester does not reach yet, by reason. */
 export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
-  "needs Ceph": ["InitStorage", "AddStorageDisks", "DeleteStorageDisks", "ReplaceStorageDisk", "RotateStorageKeys", "UpdatePool"],
+  "needs Ceph": [
+    "InitStorage",
+    "AddStorageDisks",
+    "DeleteStorageDisks",
+    "ReplaceStorageDisk",
+    "RecoverStorage",
+    "RotateStorageKeys",
+    "UpdatePool",
+  ],
   "needs a cloud": ["CreateCloud", "UpdateCloud", "DeleteCloud", "TerminateStrays", "AbandonInstances", "PublishImage"],
   "needs another hypervisor, or a VM that is not roost's": ["CreateSource", "UpdateSource", "DeleteSource", "SetSourcePower", "AdoptVm"],
   "needs a guest agent or a console": ["ConnectVm", "SetGuestPassword", "ChangeGuestKeys", "QuiesceVm", "UnquiesceVm"],

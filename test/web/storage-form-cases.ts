@@ -63,6 +63,21 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
       would: /on n3 would be replaced. Its replicas would be rebuilt/,
       shows: "removing",
     },
+    recoverStorage: {
+      ...setUp,
+      async before() {
+        const ceph = state.ceph.get("self")!;
+        state.write({ table: "ceph", key: "self", row: { ...ceph, status: { ...ceph.status!, problem: "timed out" } } });
+      },
+      press: ["Recover cluster storage"],
+      would: /Stop Ceph on all nodes, and rebuild the monitors/,
+      shows: /being (recovered|set up)/,
+      after() {
+        const { rebuild: _, ...ceph } = state.ceph.get("self")!;
+        state.write({ table: "ceph", key: "self", row: ceph });
+        return reportStorage(cluster);
+      },
+    },
     "createPool iscsi": { ...createPool, fill: { name: "luns", driver: "iscsi", "iscsi-backing": "cluster" }, shows: "luns" },
     "createPool with a secret": {
       ...createPool,

@@ -61,6 +61,8 @@ export function formatConfig(
       ms_bind_msgr1: false,
       ms_bind_port_min: DAEMON_PORTS.first,
       ms_bind_port_max: DAEMON_PORTS.last,
+      // Otherwise a host's old address stays the source of its connections, which hang once that is removed.
+      ms_bind_before_connect: true,
       ms_bind_ipv4: !isIpv6,
       ms_bind_ipv6: isIpv6,
       run_dir: `${dir}/run`,

@@ -59,7 +59,7 @@ export class CephCoordinator {
     const ceph = findCeph(store.view());
     if (ceph !== null && this.isActive && !(MONITOR_KEY in ceph.keys)) return await createFoundingKeys(this.#effects, ceph);
     const client = this.isActive ? admin.client() : null;
-    if (ceph === null || client === null) {
+    if (ceph === null || client === null || ceph.rebuild?.source === null) {
       this.#observer = null;
       return false;
     }
@@ -72,7 +72,8 @@ export class CephCoordinator {
       const before = ceph.status ?? EMPTY_STATUS;
       const quorum = before.quorum.filter((id) => id !== this.#effects.nodeId);
       const status = { ...before, quorum, spareNodes: [], problem: asRoostError(error).message };
-      if (ceph.isFormed) await this.#report(ceph, { monitors: [], status, registered: [], drained: [], purged: [] });
+      if (ceph.isFormed && ceph.rebuild === undefined)
+        await this.#report(ceph, { monitors: [], status, registered: [], drained: [], purged: [] });
       throw error;
     });
     // One step that keeps failing must not hold up the others.
@@ -155,7 +156,7 @@ export class CephCoordinator {
     const { monitors, status, registered, drained, purged } = report;
     const hasNews =
       registered.length + drained.length + purged.length > 0 || (monitors.length > 0 && !isDeepEqual(monitors, ceph.monitors));
-    if (!hasNews && report.endsTrial !== true && ceph.status !== null) {
+    if (!hasNews && report.endsTrial !== true && ceph.status !== null && ceph.rebuild === undefined) {
       if (isDeepEqual(status, ceph.status) || clock.monotonicMs() - this.#reportedMs < getReportDelayMs(ceph.status, status)) return;
     }
     try {

@@ -16,6 +16,7 @@ import { CephVersion, findStorageAddress } from "./host.ts";
 import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
 import { deleteOsd, isPurged, isResized, listLocalOsds, OSD_PREFIX, reconcileOsd } from "./osd.ts";
 import { CephVitals } from "./vitals.ts";
+import { surveyMaps } from "./recovery.ts";
 import { requireCurrent, selectLocalCeph, SERVICE_PREFIX, stopDaemons, Workspace, type WorkspaceEffects } from "./workspace.ts";
 
 export interface DaemonEffects extends WorkspaceEffects {
@@ -49,6 +50,7 @@ export class CephDaemons {
   readonly #pausedUntilMs = new Map<string, number>();
   #workspace: Workspace | null = null;
   #turnSinceMs: number | null = null;
+  #survey: NodeCeph["survey"];
 
   constructor(effects: DaemonEffects) {
     this.#effects = effects;
@@ -64,9 +66,13 @@ export class CephDaemons {
     const address = await this.#findAddress(node.apiAddress, local?.network ?? null);
     const problems = [...this.#states].flatMap(([daemon, { problem }]) => (problem === null ? [] : [{ daemon, message: problem }]));
     const outdated = this.#findOutdated();
+    const survey = local?.rebuild?.source === null && this.#survey;
     const memoryMib =
       local === null ? 0 : computeCephMemoryMib(local.profile, { hasMonitor: local.wantsMonitor, disks: local.disks.length });
-    return { ceph: { version, address, ...this.#vitals.describe(problems), ...(outdated !== null && { outdated }) }, memoryMib };
+    return {
+      ceph: { version, address, ...this.#vitals.describe(problems), ...(survey && { survey }), ...(outdated !== null && { outdated }) },
+      memoryMib,
+    };
   }
 
   /** Does not wait for the daemons, so that a slow disk delays none of the others. Resolves to false if there is no cluster storage. */
@@ -95,10 +101,16 @@ export class CephDaemons {
     if (isNew || vitals !== this.#reportedVitals) effects.onChange();
     this.#reportedVitals = vitals;
     if (findCeph(effects.store.view())?.keys[MONITOR_KEY] === undefined) return true;
+    const isSurveyed =
+      this.#survey?.rebuiltIn === local.rebuiltIn && this.#survey.copies.every(({ diskId, epoch }) => diskId === null || epoch > 0);
+    if (local.rebuild?.source === null && !isSurveyed) this.#launch("survey", () => this.#surveyMaps(workspace));
+    if (local.rebuild?.source === null || this.#busy.has("survey")) return true;
     this.#launch("keys", () => refreshMonitorKeys(workspace));
     for (const { id } of local.disks)
       this.#launch(`key ${id}`, () => workspace.dropStaleKeyring(`osd-${id}.keyring`, `osd.${id}`, OSD_PREFIX + id));
     this.#supervise("mon", () => reconcileMonitor(workspace), "mon");
+    // The new monitor may be reading one of the disks.
+    if (local.rebuild !== null) return true;
     this.#supervise("mgr", () => reconcileManager(workspace));
     for (const disk of local.disks) this.#supervise(disk.id, () => reconcileOsd(workspace, disk), `osd.${disk.osdId}`);
     if (local.wantsMonitor) this.#launch("fsync", () => this.#vitals.measureFsync(workspace.path("fsync-probe")), FSYNC_CHECK_MS);
@@ -131,6 +143,14 @@ export class CephDaemons {
         path: workspace.path(),
       });
     else await deleteMonitor(workspace);
+  }
+
+  async #surveyMaps(workspace: Workspace): Promise<void> {
+    await this.settle();
+    this.#survey = await surveyMaps(workspace);
+    this.#pausedUntilMs.set("survey", this.#effects.clock.monotonicMs() + RETRY_MS);
+    this.#states.clear();
+    this.#effects.onChange();
   }
 
   #findAddress(apiAddress: string, network: string | null): Promise<string | null> {

@@ -17,7 +17,13 @@ type NewKey = { name: string; text: string; upFrom?: number };
 /** The monitors cannot form without these two. */
 export async function createFoundingKeys(effects: CoordinatorEffects, ceph: Ceph): Promise<boolean> {
   const create = async (): Promise<string> => (await runProgram("ceph-authtool", ["--gen-print-key"], { timeoutMs: 30_000 })).stdout.trim();
-  return await storeKeys(effects, ceph, await Promise.all([ADMIN_KEY, MONITOR_KEY].map(async (name) => ({ name, text: await create() }))));
+  return await storeKeys(
+    effects,
+    ceph,
+    await Promise.all(
+      [ADMIN_KEY, MONITOR_KEY].filter((name) => !(name in ceph.keys)).map(async (name) => ({ name, text: await create() })),
+    ),
+  );
 }
 
 /** Resolves to true if it has changed anything. */

@@ -6,6 +6,7 @@ import { syncPath, writeDurably } from "../../base/files/atomic-write.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { type CephMonitor, formatMonitorHosts, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import { formatKeyring } from "./config.ts";
+import { copyFormerStore, FORMER_STORE, markStore, restoreMapsFromDisk, retireOutdatedStore } from "./recovery.ts";
 import { ADMIN, requireCurrent, SERVICE_PREFIX, type Workspace } from "./workspace.ts";
 
 const MONITOR = `${SERVICE_PREFIX}mon`;
@@ -16,6 +17,7 @@ export async function reconcileMonitor(workspace: Workspace): Promise<ServiceSta
   const { effects, local } = workspace;
   const { nodeId } = effects;
   const listed = local.monitors.find((monitor) => monitor.nodeId === nodeId);
+  await retireOutdatedStore(workspace);
   const hasStore = existsSync(workspace.path("mon"));
   if (!hasStore) await workspace.stop(MONITOR);
   if (listed === undefined && !(local.wantsMonitor && local.isFormed)) {
@@ -28,11 +30,14 @@ export async function reconcileMonitor(workspace: Workspace): Promise<ServiceSta
   }
   // After a change of address, it keeps the old one until the coordinator has removed it. Then it joins again.
   const address = formatAddress(listed ?? { nodeId, address: workspace.address });
+  // A store from a disk hands out client ids from the start again, and OSDs would take such a client's writes for repetitions. The monitor
+  // reserves this many, and skips them when it restarts without the option.
+  const skipIds = local.rebuild?.source?.diskId ? ["--mon-globalid-prealloc", String(Math.floor(local.rebuild.startedAtMs / 1_000))] : [];
   return await workspace.ensure({
     name: MONITOR,
     type: "mon",
     id: nodeId,
-    args: ["--public-addrv", address],
+    args: [...skipIds, "--public-addrv", address],
     async prepare() {
       // A monitor that has been removed refuses to start with its old store.
       const isObsolete = hasStore && listed === undefined && !(await isMember(workspace).catch(ignore("RoostError", true)));
@@ -79,23 +84,35 @@ export async function isMember(workspace: Workspace): Promise<boolean> {
 export async function deleteMonitor(workspace: Workspace): Promise<void> {
   workspace.effects.log.info("deleting the store of this node's former monitor");
   const remove = (name: string): Promise<void> => rm(workspace.path(name), { recursive: true, force: true });
-  for (const name of ["admin.keyring", "mgr.keyring", "mon.tmp"]) await remove(name);
+  for (const name of ["admin.keyring", "mgr.keyring", "mon.tmp", FORMER_STORE]) await remove(name);
   await rename(workspace.path("mon"), workspace.path("mon.tmp"));
   await remove("mon.tmp");
 }
 
 /**
- * Only the founders start from a monitor map of their own. Later, the map has to come from monitors with quorum. Otherwise, two monitors that
+ * Only the founders and the source of a rebuild start from a monitor map of their own. Later, the map has to come from monitors with quorum. Otherwise, two monitors that
  * have lost their data could elect each other and form a second, empty cluster.
  */
 async function createMonitor(workspace: Workspace): Promise<void> {
   const { effects, local } = workspace;
   await requireCurrent(effects, local);
-  const [store, map, keyring] = [workspace.path("mon.tmp"), workspace.path("monmap"), workspace.path("mon.keyring")];
+  const store = workspace.path("mon.tmp");
+  const source = local.rebuild?.source?.nodeId === effects.nodeId ? local.rebuild.source : null;
   await rm(store, { recursive: true, force: true });
   await mkdir(store, { mode: 0o700 });
+  if (source?.diskId === null) await copyFormerStore(workspace, store, formatAddress(local.monitors[0]!));
+  else await formatStore(workspace, store, source?.diskId ?? null);
+  await markStore(workspace, store);
+  await rename(store, workspace.path("mon"));
+  await syncPath(workspace.path());
+}
+
+/** @param diskId the disk whose maps it starts with */
+async function formatStore(workspace: Workspace, store: string, diskId: string | null): Promise<void> {
+  const { effects, local } = workspace;
+  const [map, keyring] = [workspace.path("monmap"), workspace.path("mon.keyring")];
   await workspace.writeKeyring("admin", ADMIN);
-  if (local.isFormed) await writeFile(map, await workspace.ask({ prefix: "mon getmap" }));
+  if (local.isFormed && diskId === null) await writeFile(map, await workspace.ask({ prefix: "mon getmap" }));
   else {
     const founders = local.monitors.flatMap((monitor) => ["--addv", monitor.nodeId, formatAddress(monitor)]);
     await workspace.runTool("monmaptool", ["--create", "--clobber", "--fsid", local.fsid, "--enable-all-features", ...founders, map]);
@@ -104,11 +121,10 @@ async function createMonitor(workspace: Workspace): Promise<void> {
   await writeFile(keyring, entries.join(""), { mode: 0o600 });
   try {
     await workspace.runTool("ceph-mon", ["--mkfs", "--id", effects.nodeId, "--mon-data", store, "--monmap", map, "--keyring", keyring]);
+    if (diskId !== null) await restoreMapsFromDisk(workspace, diskId, store, map, keyring);
   } finally {
     await rm(keyring);
   }
-  await rename(store, workspace.path("mon"));
-  await syncPath(workspace.path());
 }
 
 function formatAddress(monitor: CephMonitor): string {

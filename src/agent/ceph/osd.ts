@@ -3,6 +3,7 @@ import { mkdir, readdir, readFile, realpath, rm, stat, symlink, truncate, writeF
 import { basename, join } from "node:path";
 import { nullIfMissing, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -17,6 +18,14 @@ export const OSD_PREFIX = `${SERVICE_PREFIX}osd-`;
 const REPLACE_HINT = "replace it with `roost storage disk replace`";
 /** A full OSD logs one of these, and then aborts with some 200 more lines. */
 const OUT_OF_SPACE = /bluefs _allocate allocation failed|bluefs enospc|No space left on device not handled/;
+const LABEL_TIMEOUT_MS = 60_000;
+
+interface OsdLabel {
+  /** In bytes. */
+  size: number;
+  ceph_fsid?: string;
+  ready?: string;
+}
 
 /** Resolves to null if the OSD should not be running. */
 export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promise<ServiceStatus | null> {
@@ -35,15 +44,11 @@ export async function reconcileOsd(workspace: Workspace, disk: CephDisk): Promis
     explainExit: (output) => (OUT_OF_SPACE.test(output) ? TOO_FULL_TO_START : undefined),
     async prepare() {
       await workspace.writeKeyring(`osd-${id}`, `osd.${osdId}`, `osd.${id}`);
-      await rm(dir, { recursive: true, force: true });
-      await mkdir(dir, { mode: 0o700 });
-      const labeled = await findLabeledDevice(workspace, disk);
-      if (labeled === null || !(await isFormatted(workspace, labeled))) return [dir, keyring, await format(workspace, disk, labeled, dir)];
-      await workspace.runTool("ceph-bluestore-tool", ["prime-osd-dir", "--dev", labeled, "--path", dir, "--no-mon-config"]);
-      await symlink(labeled, join(dir, "block"));
+      const { labeled, isFormatted } = await openOsd(workspace, disk);
+      if (!isFormatted) return [dir, keyring, await format(workspace, disk, labeled, dir)];
       if (await isResized(workspace, disk))
         await workspace.runTool("ceph-bluestore-tool", ["bluefs-bdev-expand", "--path", dir, "--no-mon-config"]);
-      return [dir, keyring, labeled];
+      return [dir, keyring, labeled!];
     },
   });
 }
@@ -54,6 +59,22 @@ export function isResized(workspace: Workspace, disk: CephDisk): Promise<boolean
     disk.device === null ? (await stat(path)).size : 512 * Number(await readFile(`/sys/class/block/${basename(path)}/size`, "utf8"));
   const measured = realpath(workspace.path(`osd-${disk.id}`, "block")).then(measure);
   return measured.then((sizeBytes) => hasGrown(disk, sizeBytes), ignore(ANY_ERRNO, false));
+}
+
+/** Rebuilds the directory of an OSD that is not running. It stays empty unless the disk is formatted. */
+export async function openOsd(
+  workspace: Workspace,
+  disk: CephDisk,
+): Promise<{ dir: string; labeled: string | null; isFormatted: boolean }> {
+  const dir = workspace.path(`osd-${disk.id}`);
+  await rm(dir, { recursive: true, force: true });
+  await mkdir(dir, { mode: 0o700 });
+  const labeled = await findLabeledDevice(workspace, disk);
+  // `ceph-osd --mkfs` sets `ready` last. Without it, the OSD has never stored any data.
+  if (labeled === null || (await readOsdLabel(labeled)).ready !== "ready") return { dir, labeled, isFormatted: false };
+  await workspace.runTool("ceph-bluestore-tool", ["prime-osd-dir", "--dev", labeled, "--path", dir, "--no-mon-config"]);
+  await symlink(labeled, join(dir, "block"));
+  return { dir, labeled, isFormatted: true };
 }
 
 /** The ids of the disks that have files here. */
@@ -81,10 +102,11 @@ async function findLabeledDevice(workspace: Workspace, { id, device }: CephDisk)
   return renamed && (await realpath(renamed));
 }
 
-/** `ceph-osd --mkfs` sets `ready` last. Without it, the OSD has never stored any data. */
-async function isFormatted(workspace: Workspace, device: string): Promise<boolean> {
-  const labels = await workspace.runTool("ceph-bluestore-tool", ["show-label", "--dev", device, "--no-mon-config"]);
-  return Object.values(JSON.parse(labels) as Record<string, { ready?: string }>).some(({ ready }) => ready === "ready");
+export async function readOsdLabel(device: string): Promise<OsdLabel> {
+  const args = ["show-label", "--dev", device, "--no-mon-config"];
+  const env = { ...cleanEnvironment(), CEPH_CONF: "/dev/null" };
+  const { stdout } = await runProgram("ceph-bluestore-tool", args, { env, timeoutMs: LABEL_TIMEOUT_MS, package: "ceph-osd" });
+  return Object.values(JSON.parse(stdout) as Record<string, OsdLabel>)[0]!;
 }
 
 /** @param labeled the device on which an earlier attempt was interrupted */

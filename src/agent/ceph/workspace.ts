@@ -19,6 +19,8 @@ import { formatConfig, formatKeyring } from "./config.ts";
 
 /** The part of the state that decides which daemons a node runs. */
 export interface LocalCeph extends Pick<Ceph, "fsid" | "profile" | "network" | "monitors" | "isFormed"> {
+  rebuiltIn: number;
+  rebuild: Ceph["rebuild"] | null;
   apiAddress: string;
   wantsMonitor: boolean;
   isIsolated: boolean;
@@ -55,10 +57,20 @@ const TOOL_TIMEOUT_MS = 300_000;
 export function selectLocalCeph(view: View, nodeId: string): LocalCeph | null {
   const [ceph, node] = [findCeph(view), view.nodes.get(nodeId)];
   if (ceph === null || node === undefined || node.witness === true) return null;
-  const { fsid, profile, network, monitors, isFormed } = ceph;
+  const { fsid, profile, network, monitors, isFormed, rebuiltIn = 0, rebuild = null } = ceph;
   const wantsMonitor = node.role === "voter" && node.removing === undefined;
-  const own = { apiAddress: node.apiAddress, wantsMonitor, isIsolated: isIsolated(view, nodeId), disks: listNodeDisks(view, nodeId) };
-  return { fsid, profile, network, monitors, isFormed, ...own };
+  const own = { apiAddress: node.apiAddress, wantsMonitor, disks: listNodeDisks(view, nodeId) };
+  return {
+    fsid,
+    profile,
+    network,
+    monitors,
+    isFormed,
+    rebuiltIn,
+    rebuild,
+    isIsolated: rebuild === null && isIsolated(view, nodeId),
+    ...own,
+  };
 }
 
 /** Starting a daemon needs no quorum. But the local replica may be far behind, so nothing is stopped or formatted without this check. */

@@ -147,6 +147,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "ceph.init": CLUSTER,
   "ceph.rotate-keys": CLUSTER,
   "ceph.set-keys": CLUSTER,
+  "ceph.recover": CLUSTER,
   "ceph.remove-disks": CLUSTER,
   "ceph.report": CLUSTER,
   "claims.shorten": CLUSTER,

@@ -2,6 +2,7 @@
 import { type ApiHandlers, proposeOnce } from "../context.ts";
 import { hostMethods } from "./hosts.ts";
 import { initMethods, resolveNewDisks } from "./init.ts";
+import { recoverStorage } from "./recovery.ts";
 import { getStorage } from "./status.ts";
 import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -13,6 +14,7 @@ import { findNode } from "../lookup.ts";
 
 export const storageService: ApiHandlers<"StorageService"> = {
   GetStorage: getStorage,
+  RecoverStorage: recoverStorage,
   ...initMethods,
   ...hostMethods,
   RotateStorageKeys: ({ requestId }, context) => proposeOnce(context, requestId, () => ({ type: "ceph.rotate-keys" })),

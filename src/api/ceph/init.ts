@@ -62,14 +62,18 @@ export async function resolveNewDisks(context: CallContext, view: View, request:
   return toNewDisks(context, planner);
 }
 
-function requireCeph(view: View): Ceph {
+export function requireCeph(view: View): Ceph {
   const ceph = findCeph(view);
   if (ceph === null) throw precondition("storage-not-set-up", "the cluster storage is not set up", "set it up with `roost storage init`");
   return ceph;
 }
 
-function requireFirstInit(view: View, network: string | null): void {
+export function validateNetwork(network: string | null): void {
   if (network !== null && parseCidr(network) === null) throw invalid("network", "expected an IPv4 subnet, such as 10.1.0.0/24");
+}
+
+function requireFirstInit(view: View, network: string | null): void {
+  validateNetwork(network);
   if (findCeph(view) !== null)
     throw precondition("storage-already-set-up", "the cluster storage is already set up", "add disks with `roost storage disk add`");
   const { length } = listHosts(view);

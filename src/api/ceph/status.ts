@@ -4,7 +4,15 @@ import type { GetStorageRequest__Output, GetStorageResponse, Storage, StorageDis
 import { assessStorage, findDaemonProblem, listStorageNodes, listStorageTasks, type StorageHealth } from "../../model/health/ceph.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { countHosts, measureCapacity, measureRecovery, measureSafeCapacity } from "../../model/ceph/capacity.ts";
-import { type Ceph, type CephDisk, type CephDiskStatus, type CephStatus, CLUSTER_POOL, findCeph, findCurrentStatus } from "../../model/ceph/ceph.ts";
+import {
+  type Ceph,
+  type CephDisk,
+  type CephDiskStatus,
+  type CephStatus,
+  CLUSTER_POOL,
+  findCeph,
+  findCurrentStatus,
+} from "../../model/ceph/ceph.ts";
 import { describeKeyWork } from "../../model/ceph/keys.ts";
 import { countCrashes } from "../../model/ceph/crashes.ts";
 import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";

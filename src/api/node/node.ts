@@ -168,12 +168,14 @@ export const nodeService: ApiHandlers<"NodeService"> = {
     if (request.confirmed && !request.dead) {
       throw invalid("confirmed", "can only be used with `--dead`", "omit `--confirmed`; a running node reports its own VMs");
     }
+    if (request.keepDisks && !request.dead) throw invalid("keep_disks", "can only be used with `--dead`", "power the host off first");
     const user = actorName(context.identity);
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const found = findNode(view, request.node, "destroy");
     const nodeId = found.id;
     const proof = request.confirmed ? { kind: "operator" as const, nodeId, user } : null;
-    const { taskIds } = await propose(context, { type: "node.remove", nodeId, dead: request.dead, proof }, request.requestId);
+    const { dead, keepDisks: keepsDisks, requestId } = request;
+    const { taskIds } = await propose(context, { type: "node.remove", nodeId, dead, proof, keepsDisks }, requestId);
     await waitForRemoval(context, nodeId);
     const after = context.store.view();
     const node = toNode(after, after.nodes.get(nodeId) ?? found, context.store.leadership().leaderNodeId);

@@ -24,19 +24,19 @@ import type { Ca } from "../certificates/ca.ts";
 type VaultView = Pick<View, "cluster" | "nodes" | "fencing" | "users" | "provider" | "index">;
 
 export class Vault {
-  readonly #nodeId: string;
+  readonly nodeId: string;
   /** The node's own key. */
   own: KeyPair;
   #opened: { copy: KeyCopy; pair: KeyPair } | null = null;
 
   constructor(nodeId: string, own: KeyPair) {
-    this.#nodeId = nodeId;
+    this.nodeId = nodeId;
     this.own = own;
   }
 
   /** The key of the cluster's secrets; null if this node does not have it. */
   key({ cluster }: VaultView): KeyPair | null {
-    const copy = cluster?.keyring?.copies[this.#nodeId];
+    const copy = cluster?.keyring?.copies[this.nodeId];
     if (cluster === null || copy === undefined || copy.publicKey !== this.own.publicKey) return null;
     if (this.#opened?.copy.sealed !== copy.sealed) this.#opened = { copy, pair: unwrapClusterKey(this.own, copy, cluster.id) };
     return this.#opened.pair;
@@ -72,9 +72,9 @@ export class Vault {
   }
 
   #noKeyError({ nodes }: VaultView): RoostError {
-    const own = nodes.get(this.#nodeId);
+    const own = nodes.get(this.nodeId);
     const voters = [...nodes.values()]
-      .filter(({ id, role }) => role === "voter" && id !== this.#nodeId)
+      .filter(({ id, role }) => role === "voter" && id !== this.nodeId)
       .toSorted((a, b) => a.peerId - b.peerId);
     const why =
       own?.role === "voter"
@@ -85,7 +85,7 @@ export class Vault {
         ? `use a voter: ${formatList(voters.map(({ name, apiAddress }) => `${name} (${apiAddress})`))}`
         : "restore the decryption key with `roost cluster recovery-key use`";
     return new RoostError(
-      { kind: "precondition", code: "secrets-locked", reason: `node ${own?.name ?? this.#nodeId} ${why}`, elsewhere: true },
+      { kind: "precondition", code: "secrets-locked", reason: `node ${own?.name ?? this.nodeId} ${why}`, elsewhere: true },
       hint,
     );
   }

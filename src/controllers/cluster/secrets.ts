@@ -48,6 +48,8 @@ export function createSecretsController(
       const by = { actor: "leader", term };
       const voters = [...view.nodes.values()].filter(({ role }) => role === "voter");
       const holders = new Map(voters.flatMap(({ id, info }) => (info?.publicKey === undefined ? [] : [[id, info.publicKey] as const])));
+      // After a restore on a reinstalled host, the row still has the old key. A copy for that would lock the only voter out.
+      if (holders.has(vault.nodeId)) holders.set(vault.nodeId, vault.own.publicKey);
       // Do not rotate while a voter has not published its node key yet, as after a restore. It may be the only voter, and would get no copy.
       const isWhole = holders.size === voters.length;
       const { keyring } = cluster;

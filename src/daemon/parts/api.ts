@@ -192,7 +192,12 @@ function createHooks(
     },
     readRemoteClock,
     inspectStorageHost: (network) =>
-      inspectStorageHost(context.config.data, replica.view().nodes.get(identity.nodeId)?.apiAddress ?? identity.apiAddress, network),
+      inspectStorageHost(
+        context.config.data,
+        replica.view(),
+        replica.view().nodes.get(identity.nodeId) ?? { id: identity.nodeId, apiAddress: identity.apiAddress },
+        network,
+      ),
     inspectHost: async () => (await import("../../agent/node/discovery.ts")).inspectHost(hostDirs),
     // A witness has no pools.
     findPublished,

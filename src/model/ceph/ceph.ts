@@ -38,6 +38,12 @@ export interface Ceph {
   monitors: CephMonitor[];
   /** The monitors have had quorum. From then on, a monitor without data joins the others, and never founds a new cluster. */
   isFormed: boolean;
+  /** The revision in which the monitors were last rebuilt (./recovery.ts). */
+  rebuiltIn?: number;
+  /** Set until the rebuilt monitor has quorum. `source` is null until all of `nodeIds` have reported their copies of the maps. */
+  rebuild?: { nodeIds: string[]; startedAtMs: number; source: MapSource | null; failed: MapSource[] };
+  /** The ids of the disks that were purged last. They keep their labels, but must never be adopted. */
+  purgedDisks?: string[];
   /** The id of the pool `cluster`, whose row is created with this one. */
   poolId: string;
   /** Where replicas are placed, by Ceph pool. Read it with `getLayout`. */
@@ -64,6 +70,12 @@ export interface ReplicaGroup {
   zone: string | null;
   across: "host" | "zone";
   replicas: number;
+}
+
+/** A copy of Ceph's maps: on a disk, or with a `diskId` of null, in the store of the node's monitor. */
+export interface MapSource {
+  nodeId: string;
+  diskId: string | null;
 }
 
 /** A disk of a node, and the OSD on it. */

@@ -13,6 +13,8 @@ export const nodeCephSchema = object({
   address: nullable(text),
   /** The daemons that should be running but are not. `daemon` is `mon`, `mgr`, or the id of a disk. */
   problems: list(object({ daemon: text, message: text })),
+  /** While the monitors are being rebuilt: the epoch of the OSD map on each disk, and with a `diskId` of null, in the monitor's store. 0: unreadable. */
+  survey: optional(object({ rebuiltIn: wholeNumber, copies: list(object({ diskId: nullable(text), epoch: wholeNumber })) })),
   /** The daemons that are next to restart, such as onto upgraded packages. `mon` includes the manager. */
   outdated: optional(oneOf("mon", "osd")),
   /** By daemon: how often it has exited in the last hour while it was in service. */

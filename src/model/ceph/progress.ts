@@ -5,6 +5,7 @@ import { isResponsive } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { StorageJob, StorageTaskDisks } from "../task/storage-tasks.ts";
 import type { View } from "../view.ts";
+import { chooseMapSource, RECOVERY_HINT } from "./recovery.ts";
 import { checkLastCopy } from "./safety.ts";
 import type { Ceph, CephDisk } from "./ceph.ts";
 
@@ -18,9 +19,13 @@ export function formatDisk({ nodes }: Pick<View, "nodes">, { nodeId, device }: P
 }
 
 export function findStorageWait(view: StorageView, job: StorageJob, { added, removed }: StorageTaskDisks): string | null {
-  const { status } = view.ceph;
-  if (status === null || status.problem !== undefined || status.quorum.length === 0)
-    return `the monitors have no quorum${describeProblem(view, "mon")}`;
+  const { status, rebuild } = view.ceph;
+  if (job === "find-maps") {
+    const source = rebuild?.source === null ? chooseMapSource((id) => view.nodes.get(id)!, view.ceph) : null;
+    return typeof source === "string" ? source : null;
+  }
+  if (status === null || status.problem !== undefined || status.quorum.length === 0 || rebuild !== undefined)
+    return `the monitors have no quorum${describeProblem(view, "mon")}${view.ceph.isFormed && rebuild === undefined ? `; ${RECOVERY_HINT}` : ""}`;
   const list = (disks: CephDisk[]): string => formatList(disks.map((disk) => formatDisk(view, disk)));
   const copying = status.recovery === null ? null : `${formatBytes(status.recovery.leftBytes)} left to copy`;
   const unsteady = status.groups.inactive > 0 || status.groups.total === 0 ? "some data is not available yet" : copying;
@@ -31,6 +36,12 @@ export function findStorageWait(view: StorageView, job: StorageJob, { added, rem
     case "start-disks": {
       const disks = added.flatMap((id) => view.cephDisks.get(id) ?? []).filter(({ phase }) => phase === "adding");
       return disks.length === 0 ? null : `starting ${list(disks)}${disks.map(({ id }) => describeProblem(view, id)).join("")}`;
+    }
+    case "restart-disks": {
+      const down = status.disks.flatMap(({ id, isUp }) => (isUp ? [] : (view.cephDisks.get(id) ?? [])));
+      const awaited = down.filter(({ nodeId, phase }) => phase === "active" && isResponsive(view.nodes.get(nodeId)!));
+      if (awaited.length > 0) return `starting ${list(awaited)}${awaited.map(({ id }) => describeProblem(view, id)).join("")}`;
+      return status.unsettled === true ? "checking the replicas" : null;
     }
     case "open-pool": {
       const hosts = new Set([...view.cephDisks.values()].map(({ nodeId }) => nodeId));
@@ -49,6 +60,8 @@ export function findStorageWait(view: StorageView, job: StorageJob, { added, rem
     case "restore-replicas": {
       const down = status.disks.flatMap(({ id, isUp, isIn }) => (isUp || !isIn ? [] : (view.cephDisks.get(id) ?? [])));
       if (down.length > 0) return `starting ${list(down)}${down.map(({ id }) => describeProblem(view, id)).join("")}`;
+      if (status.checks.some(({ code }) => code === "OSD_UNKNOWN") && status.groups.clean < status.groups.total)
+        return "Ceph has disks that the cluster state does not know; take them back with `roost storage recover`";
       return unsettled ?? (status.groups.degraded > 0 ? "some data lacks a replica" : null);
     }
   }

@@ -23,6 +23,7 @@ export interface RecoverReport {
   uncertain: number;
   /** Whether the node can decrypt the cluster's secrets, which it needs to admit nodes and to use fence devices. */
   hasSecrets: boolean;
+  hasClusterStorage: boolean;
   nodes: RecoverNode[];
 }
 
@@ -66,6 +67,7 @@ export interface RestoreReport {
   vms: number;
   /** This host can read the backup's secrets; false: the recovery key is needed. */
   hasSecrets: boolean;
+  hasClusterStorage: boolean;
   /** The backup's nodes. Those not confirmed `off` must be accounted for before any VM starts. */
   nodes: { name: string; off: boolean; vms: number }[];
 }

@@ -53,7 +53,7 @@ const EXPLANATIONS: Readonly<Record<string, Explanation>> = {
   OSD_SLOW_PING_TIME_BACK: SLOW_NETWORK,
   OSD_UNKNOWN: {
     title: "The cluster storage has disks that roost does not know",
-    do: "do not erase those disks, because they may hold data; restore a newer state backup if you have one",
+    do: "do not erase those disks, because they may hold data; join their hosts, and take them back with `roost storage recover`",
   },
   PG_DAMAGED: {
     title: "Some replicas in the cluster storage are damaged",

@@ -13,8 +13,19 @@ import { checkCanRetire, isCrashLooping } from "../ceph/crashes.ts";
 import { isIsolated } from "../ceph/links.ts";
 import { formatDisk } from "../ceph/progress.ts";
 import { getFullRatios, isDiskUp, TOO_FULL_TO_START } from "../ceph/safety.ts";
-import { type Ceph, type CephDisk, type CephStatus, checkCephVersion, CLUSTER_POOL, findCeph, findCoordinator, listNodeDisks, VERSION_HINT } from "../ceph/ceph.ts";
+import {
+  type Ceph,
+  type CephDisk,
+  type CephStatus,
+  checkCephVersion,
+  CLUSTER_POOL,
+  findCeph,
+  findCoordinator,
+  listNodeDisks,
+  VERSION_HINT,
+} from "../ceph/ceph.ts";
 import { allowsSingleReplica, DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
+import { RECOVERY_HINT } from "../ceph/recovery.ts";
 import type { Task } from "../task/task.ts";
 import type { View } from "../view.ts";
 import { explainChecks } from "./ceph-checks.ts";
@@ -58,6 +69,8 @@ export function assessStorage(view: View, nowMs: number): StorageHealth | null {
     const summary = `The cluster storage is ${starting.action === "init-storage" ? "being set up" : "starting"}`;
     return { health: "forming", summary, findings: [] };
   }
+  if (ceph.rebuild !== undefined && nowMs - ceph.rebuild.startedAtMs < GRACE_MS)
+    return { health: "forming", summary: "The cluster storage is being recovered", findings: [] };
   if (view.cluster?.shutdown?.phase === "off") return { health: "unknown", summary: "The cluster is shut down", findings: [] };
   const findings = listFindings(view, ceph, nowMs).toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error"));
   const [first] = findings;
@@ -114,7 +127,8 @@ function listFindings(view: View, ceph: Ceph, nowMs: number): Finding[] {
   const links = linkFindings(view);
   if (findCoordinator(view, null) === null) {
     const what = "no reachable voter has Ceph and an address in the storage network, so nothing monitors or repairs the storage";
-    const todo = "bring the voters back; run `roost doctor --host` on each to see what it lacks";
+    const todo =
+      "bring the voters back; run `roost doctor --host` on each to see what it lacks; if the subnet has changed, run `roost storage recover --network CIDR`";
     return [...links, report("storage-stale", "error", what, todo)];
   }
   if (status === null || status.problem !== undefined) return [...links, describeUnavailable(ceph, nodes)];
@@ -159,7 +173,7 @@ function describeUnavailable({ monitors, status }: Ceph, nodes: readonly Node[])
     });
   const why = causes.length > 0 ? causes.join("; ") : (status?.problem ?? "they have never had quorum");
   const needed = `${Math.floor(monitors.length / 2) + 1} of its ${formatCount(monitors.length, "monitor")}`;
-  const todo = `get at least ${needed} running; check the storage network between the voters, and the clock and \`roost log\` on each`;
+  const todo = `get at least ${needed} running; check the storage network between the voters, and the clock and \`roost log\` on each; ${RECOVERY_HINT}`;
   return report(
     "storage-unavailable",
     "error",
@@ -177,10 +191,19 @@ function dataFindings(facts: Facts, nowMs: number): Finding[] {
     const why = down.length === 0 ? "" : `, because too many disks are down (${formatList(down.map((disk) => formatDisk(view, disk)))})`;
     const what = `${Math.ceil((100 * groups.inactive) / groups.total)}% of the data is unavailable${why}; VMs that access it are blocked`;
     const todo =
-      down.length === 0
-        ? "check the storage network; run `roost storage ceph -- health detail` on a voter"
-        : "bring those disks or their nodes back, and the VMs will continue; do not remove or replace them, because they hold the last copies";
+      down.length === 0 && new Set(facts.active.map(({ nodeId }) => nodeId)).size === 1
+        ? "only one node has disks; add another and run `roost storage disk add`, or accept a single replica with `roost settings set storage.minReplicas 1`"
+        : down.length === 0
+          ? "check the storage network; run `roost storage ceph -- health detail` on a voter"
+          : "bring those disks or their nodes back, and the VMs will continue; do not remove or replace them, because they hold the last copies";
     return [report("storage-blocked", "error", what, todo)];
+  }
+  const kept = down.filter(({ nodeId }) => view.nodes.get(nodeId)?.state === "removed").map((disk) => formatDisk(view, disk));
+  if (kept.length > 0) {
+    const todo = "join the host that has them, and run `roost storage recover`; without such a host, that command gives them up";
+    return [
+      report("storage-degraded", "warning", `the disks of a removed node are down (${formatList(kept)}); ${describeHealing(facts)}`, todo),
+    ];
   }
   const isInUse = ({ id }: CephDisk): boolean => groups.degraded > 0 || status.disks.some((disk) => disk.id === id && disk.isIn);
   const failed = nodes.filter(
@@ -189,7 +212,7 @@ function dataFindings(facts: Facts, nowMs: number): Finding[] {
   if (failed.length > 0) {
     const cause = failed.map(({ name, state }) => `${name} is ${formatNodeState(state)}`);
     const name = failed.length === 1 ? failed[0]!.name : "NODE";
-    const todo = `bring ${formatNames(failed)} back online; if a node is lost for good, run \`roost node delete ${name} --dead\` and add another`;
+    const todo = `bring ${formatNames(failed)} back online; if a node is lost for good, run \`roost node delete ${name} --dead\` and add another; if only its system disk is, see \`roost docs storage-recovery\``;
     return [report("storage-degraded", "warning", `node ${formatList(cause)}; ${describeHealing(facts)}`, todo)];
   }
   if (groups.degraded === 0 || down.length > 0 || unsettled === true) return [];

@@ -13,6 +13,10 @@ export const STORAGE_TASKS = {
     jobs: ["start-monitors", "restore-replicas"],
     labels: ["restart storage pool", "Restarting storage pool", "Restarted storage pool"],
   },
+  "recover-storage": {
+    jobs: ["find-maps", "start-monitors", "restart-disks"],
+    labels: ["recover storage pool", "Recovering storage pool", "Recovered storage pool"],
+  },
 } as const;
 
 export type StorageAction = keyof typeof STORAGE_TASKS;
@@ -27,6 +31,8 @@ export interface StorageTaskDisks {
 const RULE: JobRule = { limit: null, undo: null, pool: null, takes: "none", onFailure: "rollback", repeatable: true };
 
 export const STORAGE_JOBS: Record<StorageJob, JobRule> = {
+  "find-maps": RULE,
+  "restart-disks": RULE,
   "start-monitors": RULE,
   "start-disks": RULE,
   "open-pool": RULE,

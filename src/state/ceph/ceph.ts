@@ -9,6 +9,7 @@ import { formatDisk } from "../../model/ceph/progress.ts";
 import { checkLastCopy, checkStorageCanSpare, getFullRatios, isDiskStaying, isDiskUp, requireCapacity } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephDisk, CLUSTER_POOL, formatMonitorHosts, type NewCephDisk } from "../../model/ceph/ceph.ts";
 import { predictFill } from "../../model/ceph/capacity.ts";
+import { hasLostQuorum } from "../../model/ceph/recovery.ts";
 import { CEPH_POOL, DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { CLUSTER_POOL_KIND } from "../../model/pool/drivers.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -17,6 +18,8 @@ import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { putDisk, startStorageTask } from "./tasks.ts";
+
+const MAX_PURGED_DISKS = 100;
 
 export function init(tx: Transaction, command: Command<"ceph.init">): CommandResult {
   const { fsid, poolId, network, profile, monitors, disks } = command;
@@ -32,12 +35,7 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
     throw precondition("too-few-storage-hosts", `the cluster storage needs disks on at least ${DEFAULT_REPLICAS} nodes`);
   if (monitors.length === 0 || monitors.some(({ nodeId }) => tx.requireNode(nodeId).role !== "voter"))
     throw invalid("monitors", "expected one or more voters");
-  const range = parseCidr(network ?? "");
-  const [shared] = tx.rows("networks", (other) => range !== null && rangesOverlap(range, subnetRange(other)));
-  if (shared !== undefined) {
-    const hint = "choose another subnet for `--network`";
-    throw precondition("overlaps-storage-network", `${network} overlaps network ${shared.name}, so guests could reach the storage`, hint);
-  }
+  requireOwnSubnet(tx, network);
   const created = { createdAtMs: tx.atMs, revision: tx.index };
   const keys = { keys: {}, keyGeneration: tx.atMs };
   tx.put("ceph", "self", { fsid, ...keys, network, profile, monitors, isFormed: false, poolId, status: null, ...created });
@@ -88,9 +86,9 @@ export function removeDisks(tx: Transaction, { diskIds, replacement }: Command<"
 }
 
 /** Part of a node's removal. Returns the ids of the tasks that it starts. */
-export function removeNodeDisks(tx: Transaction, node: Node, { dead }: { dead: boolean }): string[] {
+export function removeNodeDisks(tx: Transaction, node: Node, { dead, keepsDisks }: Command<"node.remove">): string[] {
   const ceph = tx.get("ceph", "self");
-  if (ceph === undefined) return [];
+  if (ceph === undefined || (dead && keepsDisks === true)) return [];
   const disks = tx.rows("cephDisks", ({ nodeId, phase }) => nodeId === node.id && phase !== "lost");
   if (!dead && disks.length > 0)
     throw precondition(
@@ -105,7 +103,9 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead }: { dead: b
     throw precondition(
       "may-hold-last-copy",
       `node ${node.name} may hold the last copy of some data, because ${risk}`,
-      `bring it or the other failed nodes back, or accept the loss of that data with \`roost storage disk delete ${node.name} --all\``,
+      hasLostQuorum(tx.state)
+        ? "if the monitors are lost for good, first run `roost storage recover`; if this node's disks have survived, pass `--keep-disks`"
+        : `bring it or the other failed nodes back, pass \`--keep-disks\`, or accept the loss with \`roost storage disk delete ${node.name} --all\``,
     );
   // The report may predate the node's failure, or only its agent may have failed.
   const needed = !dead || disks.some((disk) => isDiskUp(ceph.status, disk)) ? checkStorageCanSpare(tx.state, node.id) : null;
@@ -122,8 +122,10 @@ export function report(
   tx: Transaction,
   { revision, monitors, status, registered, drained, purged, endsTrial }: Command<"ceph.report">,
 ): CommandResult {
-  const ceph = requireCeph(tx);
-  if (revision !== ceph.revision) throw conflict("storage-changed", "the cluster storage changed after it was inspected");
+  const { rebuild, ...ceph } = requireCeph(tx);
+  // Until a source is chosen, only the old monitors can have responded.
+  if (revision !== ceph.revision || rebuild?.source === null)
+    throw conflict("storage-changed", "the cluster storage changed after it was inspected");
   for (const { diskId, osdId } of registered) putDisk(tx, { ...requireDisk(tx, diskId), osdId });
   for (const disk of tx.rows("cephDisks")) {
     if (!isDiskStaying(disk) && purged.includes(disk.id)) tx.put("cephDisks", disk.id, null);
@@ -134,8 +136,9 @@ export function report(
     const disk = tx.get("cephDisks", id);
     if (disk !== undefined && grownBytes > disk.sizeBytes) putDisk(tx, { ...disk, sizeBytes: grownBytes });
   }
-  const formed = monitors.length === 0 ? {} : { monitors, isFormed: true };
-  tx.put("ceph", "self", { ...ceph, ...formed, ...(endsTrial && { profile: "production" }), status, revision: tx.index });
+  const retired = purged.length > 0 && { purgedDisks: [...(ceph.purgedDisks ?? []), ...purged].slice(-MAX_PURGED_DISKS) };
+  const formed = monitors.length === 0 ? rebuild && { rebuild } : { monitors, isFormed: true };
+  tx.put("ceph", "self", { ...ceph, ...formed, ...retired, ...(endsTrial && { profile: "production" }), status, revision: tx.index });
   const pool = tx.get("pools", ceph.poolId);
   const hosts = formatMonitorHosts(monitors);
   if (pool !== undefined && monitors.length > 0 && pool.settings?.["monitors"] !== hosts)
@@ -189,7 +192,16 @@ function createDisks(tx: Transaction, disks: readonly NewCephDisk[]): string[] {
   return created.map(({ id }) => id);
 }
 
-function requireCeph(tx: Transaction): Ceph {
+export function requireOwnSubnet(tx: Transaction, network: string | null): void {
+  const range = parseCidr(network ?? "");
+  const [shared] = tx.rows("networks", (other) => range !== null && rangesOverlap(range, subnetRange(other)));
+  if (shared !== undefined) {
+    const hint = "choose another subnet for `--network`";
+    throw precondition("overlaps-storage-network", `${network} overlaps network ${shared.name}, so guests could reach the storage`, hint);
+  }
+}
+
+export function requireCeph(tx: Transaction): Ceph {
   const ceph = tx.get("ceph", "self");
   if (ceph === undefined)
     throw precondition("storage-not-set-up", "the cluster storage is not set up", "set it up with `roost storage init`");

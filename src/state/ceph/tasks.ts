@@ -2,6 +2,7 @@
 import { precondition } from "../../base/errors.ts";
 import type { Node } from "../../model/node/node.ts";
 import { findStorageWait } from "../../model/ceph/progress.ts";
+import { chooseMapSource } from "../../model/ceph/recovery.ts";
 import { isDiskStaying } from "../../model/ceph/safety.ts";
 import { type Ceph, type CephDisk, CLUSTER_POOL } from "../../model/ceph/ceph.ts";
 import { getTaskDisks, type StorageAction, type StorageJob, type StorageTaskDisks } from "../../model/task/storage-tasks.ts";
@@ -41,7 +42,16 @@ export function followStorageNode(tx: Transaction, { key, before, after }: Chang
   if (ceph === undefined || after === undefined) return;
   const isThere = ({ nodeId }: { nodeId: string }): boolean => nodeId === key;
   if (after.run !== before?.run && (ceph.monitors.some(isThere) || tx.rows("cephDisks", isThere).length > 0)) invalidateStatus(tx);
+  if (ceph.rebuild?.source === null) chooseFounder(tx);
   advanceStorageTasks(tx);
+}
+
+function chooseFounder(tx: Transaction): void {
+  const ceph = tx.get("ceph", "self")!;
+  const source = chooseMapSource((id) => tx.get("nodes", id)!, ceph);
+  if (typeof source === "string") return;
+  const monitors = [{ nodeId: source.nodeId, address: tx.get("nodes", source.nodeId)!.info!.ceph!.address! }];
+  tx.put("ceph", "self", { ...ceph, monitors, rebuild: { ...ceph.rebuild!, source }, revision: tx.index });
 }
 
 export function advanceStorageTasks(tx: Transaction): void {
@@ -87,7 +97,7 @@ function measureProgress({ name, progress }: Job, { status }: Ceph): JobProgress
 
 /** Reverts what the task has not finished yet. @throws RoostError `precondition` if nothing can be reverted */
 export function cancelStorageTask(tx: Transaction, task: Task): void {
-  if (task.action === "restart-storage") return;
+  if (task.action === "restart-storage" || task.action === "recover-storage") return;
   const ceph = invalidateStatus(tx);
   if (task.action === "init-storage") return abandonInit(tx, task, ceph);
   const { added, removed } = getTaskDisks(task);

@@ -94,6 +94,8 @@ export const NODE_COMMANDS = {
     dead: flag,
     /** Only with `dead`: an operator says that the machine is off, which ends its claims. */
     proof: nullable(operatorProofSchema),
+    /** Only with `dead`: its disks of the cluster storage wait to be adopted by another node. */
+    keepsDisks: optional(flag),
   }),
   /** The node has left the Raft membership. */
   "node.removed": command({ nodeId: text }, { byLeader: true }),

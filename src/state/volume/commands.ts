@@ -121,6 +121,8 @@ export const CEPH_COMMANDS = {
   "ceph.add-disks": command({ disks: list(newCephDiskSchema) }),
   /** Working disks are drained first. Removing failed ones needs consent if they may hold the last copy of some data. */
   "ceph.remove-disks": command({ diskIds: list(text), replacement: nullable(newCephDiskSchema) }),
+  /** Adopts the disks that have been `found`. With `rebuilds`, it also replaces the monitors, and sets the storage network. */
+  "ceph.recover": command({ found: list(newCephDiskSchema), rebuilds: flag, network: nullable(text) }),
   /** What the coordinator saw. Refused unless the `ceph` row still has the `revision` that it had before the coordinator looked. */
   "ceph.report": command({
     revision: wholeNumber,

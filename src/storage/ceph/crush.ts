@@ -30,12 +30,16 @@ export function planCrushMap(view: View, maps: CephMaps): CrushMap {
   // Placement depends on the ids of buckets, so they must not change.
   let lowestId = Math.min(0, ...crush.buckets.map(({ id }) => id));
   const buckets: CrushBucket[] = [];
+  const places = Map.groupBy(listOsdPlaces(view, maps), ({ nodeId }) => nodeId);
   const addBucket = (type: string, name: string, items: CrushBucket["items"]): CrushBucket["items"][number] => {
-    const id = crush.buckets.find((bucket) => bucket.name === name)?.id ?? --lowestId;
+    // A reinstalled host is a new node. It takes over its predecessor's id, so that its data stays where it is.
+    const former = type === "host" ? findParent(crush, "host", items[0]!.id) : undefined;
+    const isVacant = former !== undefined && !places.has(former.name) && !buckets.some((bucket) => bucket.id === former.id);
+    const id = crush.buckets.find((bucket) => bucket.name === name)?.id ?? (isVacant ? former.id : --lowestId);
     buckets.push({ id, name, type_name: type, items });
     return { id, weight: items.reduce((total, { weight }) => total + weight, 0) };
   };
-  const hosts = [...Map.groupBy(listOsdPlaces(view, maps), ({ nodeId }) => nodeId)].map(([nodeId, osds]) => {
+  const hosts = [...places].map(([nodeId, osds]) => {
     const item = addBucket("host", nodeId, osds);
     const knownZone = findParent(crush, "zone", item.id)?.name.slice(ZONE_PREFIX.length);
     return { ...item, nodeId, zone: view.nodes.get(nodeId)?.zone ?? knownZone ?? "", sizeBytes: (item.weight / WEIGHT_PER_GIB) * 2 ** 30 };

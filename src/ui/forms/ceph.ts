@@ -6,6 +6,7 @@ import type {
   HostDisk__Output,
   InitStorageResponse__Output,
   ListHostDisksResponse__Output,
+  RecoverStorageResponse__Output,
   StorageDisk__Output,
   StorageProblem__Output,
 } from "../../gen/roost/v1/storage.ts";
@@ -203,5 +204,20 @@ export function removeStorageDisk(disk: StorageDisk__Output): Form {
     call: () => post("/storage/disks/delete", { node, disks: [id] }),
     command: () => formatCommand(["storage", "disk", "delete", node, osd || id]),
     plan: () => [`${name} would be removed. ${describeMove(disk)}`],
+  };
+}
+
+export function recoverStorage(): Form {
+  return {
+    title: "Recover cluster storage",
+    about:
+      "Rebuilds monitors that have lost quorum for good, and takes back the disks of reinstalled hosts. Bring all surviving hosts back first.",
+    verb: "Recover storage",
+    isFinal: true,
+    fields: { network: { label: "New storage network (optional)", placeholder: "10.1.0.0/24", help: "only if its subnet has changed" } },
+    call: ({ network }) => post("/storage/recover", { network }),
+    command: ({ network }) => formatCommand(["storage", "recover"], { network: network || false }),
+    plan: ({ steps }: RecoverStorageResponse__Output) => steps,
+    pin: ({ steps }: RecoverStorageResponse__Output) => ({ steps }),
   };
 }

@@ -106,15 +106,20 @@ export async function fenceNode({ id, name }: Node): Promise<Form> {
 export function removeNode(node: Node): Form {
   const dead = isNodeDown(node);
   const options = { kept: "Remove the node only if no VM would lose data", lost: "The host is powered off: discard its local disks" };
+  const keepField = { label: "Keep its cluster storage disks for a reinstalled host", isCheckbox: true, isWide: true } as const;
   return {
     title: `Remove ${node.name}`,
     about: "This cannot be undone. The host can rejoin only as a new node.",
     verb: `Remove ${node.name} permanently`,
     isFinal: true,
     confirms: node.name,
-    fields: dead ? { vms: { label: "VMs and disks on this node", options, isWide: true } } : {},
-    call: ({ vms }) => ({ method: "DELETE", path: `/nodes/${node.id}?dead=${dead}&confirmed=${vms === "lost"}` }),
-    command: ({ vms }) => formatCommand(["node", "remove", node.name], { dead, confirmed: vms === "lost" }),
+    fields: dead ? { vms: { label: "VMs and disks on this node", options, isWide: true }, keep: keepField } : {},
+    call: ({ vms, keep }) => ({
+      method: "DELETE",
+      path: `/nodes/${node.id}?dead=${dead}&confirmed=${vms === "lost"}&keepDisks=${keep === "true"}`,
+    }),
+    command: ({ vms, keep }) =>
+      formatCommand(["node", "remove", node.name], { dead, confirmed: vms === "lost", keepDisks: keep === "true" }),
     redirectTo: () => "/nodes",
   };
 }

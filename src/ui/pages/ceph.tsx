@@ -36,9 +36,16 @@ export function ClusterStorage(): JSX.Element {
             {formatCount(disks.length, "disk")} on {formatCount(nodeCount, "node")}, with {replicas} replicas of each volume by default.
           </p>
         </div>
-        <FormButton kind="main" role="admin" form={(forms) => forms.addStorageDisk()}>
-          Add disk
-        </FormButton>
+        <div class="acts">
+          {storage.health !== "ok" && (
+            <FormButton role="admin" form={(forms) => forms.recoverStorage()}>
+              Recover cluster storage
+            </FormButton>
+          )}
+          <FormButton kind="main" role="admin" form={(forms) => forms.addStorageDisk()}>
+            Add disk
+          </FormButton>
+        </div>
       </div>
       <Capacity storage={storage} />
       {findings.length + tasks.length > 0 && (

@@ -183,3 +183,10 @@ t.test("password hashes and the secrets of the identity provider and alert recei
   t.equal(open(PROVIDER_SECRET, state.provider.get("self")?.secret), "hunter3");
   t.equal(open(receiverSecretPath("ops"), state.receivers.get("ops")?.secret), "https://x.org/hunter4");
 });
+
+t.test("a voter that was restored with a new node key keeps its copy, although its row still has the old key", async (t) => {
+  const { log, look, password } = await cluster();
+  log.hello("n1", { publicKey: newKeyPair().publicKey });
+  await look();
+  t.equal(password("n1"), "hunter2");
+});

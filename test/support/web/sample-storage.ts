@@ -24,7 +24,7 @@ export function addHostDisks({ server }: TestCluster): void {
     aliases: [`/dev/disk/by-id/ata-${name}`],
     ...(name === "sdd" && { signatures: ["ext4"] }),
   }));
-  const host = { missingPackages: [], cephVersion: "18.2.7", address: "10.1.0.1", freeBytes: TIB, devices };
+  const host = { missingPackages: [], cephVersion: "18.2.7", address: "10.1.0.1", freeBytes: TIB, devices, strayOsds: [] };
   const { nodeClient } = server.hooks;
   server.hooks.inspectStorageHost = async () => host;
   const inspect = async () => ({ ...(await server.hooks.inspectStorageHost(null)), startedAtMs: Date.now(), endedAtMs: Date.now() });

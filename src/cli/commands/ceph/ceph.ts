@@ -3,6 +3,7 @@ import type { RoostCommand } from "../../command.ts";
 import type { Io } from "../../io.ts";
 import { addDiskCommands, addStorageInitCommand } from "./init.ts";
 import { addDiskRemovalCommands } from "./removal.ts";
+import { addStorageRecoverCommand } from "./recover.ts";
 import { addStorageShowCommand } from "./show.ts";
 import { join, resolve } from "node:path";
 import { precondition } from "../../../base/errors.ts";
@@ -18,6 +19,7 @@ export function addStorageCommands(program: RoostCommand, io: Io, listDir: (path
     .description("Set up and manage the cluster storage, which replicates VM disks across the hosts' own disks");
   addStorageInitCommand(group);
   addStorageShowCommand(group);
+  addStorageRecoverCommand(group);
   const disk = group.command("disk").description("Manage the disks of the cluster storage");
   addDiskCommands(disk);
   addDiskRemovalCommands(disk);

@@ -16,6 +16,9 @@ import { parseIntOption, splitList } from "../../../base/text/option-values.ts";
 
 /** Allows for a large state over a slow link. */
 const BACKUP_TIMEOUT_MS = 600_000;
+const STORAGE_HINT =
+  "Once all surviving hosts are back, run `roost storage recover` if `roost storage show` asks for it. Do not remove any disks before.\n";
+
 /** The `roost up` options that also apply to a restored node. */
 const NODE_OPTION_KEYS = ["data", "name", "listen", "advertise", "zone", "labels"] as const satisfies readonly ConfigKey[];
 
@@ -221,6 +224,7 @@ function formatRecover(answer: RecoverReport): string {
     lines.push(
       `No VMs will be scheduled while the state of ${unknown.join(", ")} is unknown. Confirm that each node is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
+  if (answer.hasClusterStorage) lines.push(STORAGE_HINT);
   return lines.join("");
 }
 
@@ -261,6 +265,7 @@ function formatRestore(answer: RestoreReport): string {
     lines.push(
       `No VMs will start while the state of ${unknown.join(", ")} is unknown. Confirm that each node is powered off, then pass \`--off\` now or run \`roost node fence\` later.\n`,
     );
+  if (answer.hasClusterStorage) lines.push(STORAGE_HINT);
   // The restored cluster cannot wait for nodes that it has never heard of, so the operator has to check them.
   lines.push(
     "VMs created after the backup are not in it and will be stopped if they are still running. Their disks remain, and `roost doctor --fix` registers them as volumes.\n",

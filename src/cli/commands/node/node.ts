@@ -278,27 +278,30 @@ function addDelete(node: RoostCommand, io: Io): void {
     .description("Permanently remove a node from the cluster and revoke its certificate.")
     .option("--dead", "Remove a node that is unreachable and will not return")
     .option("--confirmed", "With --dead, confirm that the host is powered off, so that its VMs restart elsewhere immediately")
+    .option("--keep-disks", "With --dead, keep its storage disks for `roost storage recover`")
     .option(...YES)
     .option(...WAIT)
-    .sessionAction(async (session, text: string, options: { dead?: boolean; confirmed?: boolean; yes?: boolean; wait?: boolean }) => {
-      const found = await getObject(session, "node", text);
-      rejectShortPrefix("node", text, found);
-      const { name } = found;
-      const { dead = false, confirmed = false, yes = false, wait = false } = options;
-      const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token.`;
-      // --confirmed is already a confirmation, so do not ask again.
-      await confirm(io, [loss], "Remove the node?", yes || confirmed);
-      await changeNodes(session, [found], async (id) => {
-        const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed });
-        if (answer.taskId !== "" && wait) await followTask(session, { id: answer.taskId, name });
-        else if (answer.taskId !== "")
-          io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);
-        if (answer.node?.removing !== true) return answer;
-        if (wait) return { node: await waitForRemoval(session, found) };
-        io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);
-        return answer;
-      });
-    });
+    .sessionAction(
+      async (session, text: string, options: Partial<Record<"dead" | "confirmed" | "keepDisks" | "yes" | "wait", boolean>>) => {
+        const found = await getObject(session, "node", text);
+        rejectShortPrefix("node", text, found);
+        const { name } = found;
+        const { dead = false, confirmed = false, keepDisks = false, yes = false, wait = false } = options;
+        const loss = `Node ${name} (${formatNodeState(found.state)}, ${found.role}) will be removed permanently. Its host can rejoin only as a new node, with a join token.`;
+        // --confirmed is already a confirmation, so do not ask again.
+        await confirm(io, [loss], "Remove the node?", yes || confirmed);
+        await changeNodes(session, [found], async (id) => {
+          const answer = await session.call("NodeService", "RemoveNode", { node: id, dead, confirmed, keepDisks });
+          if (answer.taskId !== "" && wait) await followTask(session, { id: answer.taskId, name });
+          else if (answer.taskId !== "")
+            io.err(`Its disks are being removed from the cluster storage. Follow that with \`roost task watch ${answer.taskId}\`.\n`);
+          if (answer.node?.removing !== true) return answer;
+          if (wait) return { node: await waitForRemoval(session, found) };
+          io.err(`Removal of ${name} is waiting for quorum or for a replacement voter. Check progress with \`roost node show ${name}\`.\n`);
+          return answer;
+        });
+      },
+    );
 }
 
 async function waitForRemoval(session: Session, { id, name }: Node__Output): Promise<Node__Output> {

@@ -23,7 +23,28 @@ export interface StorageService {
   DeleteStorageDisks: Rpc<DeleteStorageDisksRequest__Output, DeleteStorageDisksResponse__Output>;
   /** Adds a disk and removes another of the same node, in one task. Unlike a removal alone, this also works on three nodes with one disk each. */
   ReplaceStorageDisk: Rpc<ReplaceStorageDiskRequest__Output, ReplaceStorageDiskResponse__Output>;
+  /** Rebuilds the monitors if they have no quorum, and takes back disks that are on another node than the state says. It formats nothing. */
+  RecoverStorage: Rpc<RecoverStorageRequest__Output, RecoverStorageResponse__Output>;
 }
+
+export interface RecoverStorageRequest__Output {
+  /** The new IPv4 subnet of the storage network. By default, it stays the same. */
+  network: string;
+  /** Only returns the steps. */
+  dryRun: boolean;
+  requestId: string;
+  /** The steps that the user has confirmed, if any. The request fails if it would take others now. */
+  steps: string[];
+}
+export type RecoverStorageRequest = Sent<RecoverStorageRequest__Output>;
+
+export interface RecoverStorageResponse__Output {
+  /** One sentence for each. Empty in the response to a repeated request. */
+  steps: string[];
+  /** Empty in a dry run. */
+  taskId: string;
+}
+export type RecoverStorageResponse = Sent<RecoverStorageResponse__Output>;
 
 export interface GetStorageRequest__Output {
   consistency: Consistency;
@@ -295,8 +316,18 @@ export interface InspectStorageHostResponse__Output {
   /** By the host's clock. */
   startedAtMs: number;
   endedAtMs: number;
+  /** The host's disks that belong to this cluster storage, but not to this node. */
+  strayOsds: StrayOsd__Output[];
 }
 export type InspectStorageHostResponse = Sent<InspectStorageHostResponse__Output>;
+
+export interface StrayOsd__Output {
+  id: string;
+  /** Empty for a file in the node's data directory. */
+  device: string;
+  sizeBytes: number;
+}
+export type StrayOsd = Sent<StrayOsd__Output>;
 
 export interface BlockDevice__Output {
   path: string;

@@ -1,0 +1,63 @@
+/** `roost storage recover`: finds what is left of the cluster storage, and says how it would be put together again. */
+import { conflict, invalid, precondition } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import type { RecoverStorageRequest__Output, RecoverStorageResponse } from "../../gen/roost/v1/storage.ts";
+import type { NewCephDisk } from "../../model/ceph/ceph.ts";
+import { formatDisk } from "../../model/ceph/progress.ts";
+import { hasLostQuorum, listAbandonedDisks } from "../../model/ceph/recovery.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { inspectHosts, listHosts } from "./hosts.ts";
+import { requireCeph, validateNetwork } from "./init.ts";
+
+export async function recoverStorage(request: RecoverStorageRequest__Output, context: CallContext): Promise<RecoverStorageResponse> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  const earlier = findCachedResult(context, view, request.requestId);
+  if (earlier !== null) return { taskId: earlier.taskIds?.[0] ?? "" };
+  const ceph = requireCeph(view);
+  const rebuilds = hasLostQuorum(view);
+  const network = request.network || ceph.network;
+  validateNetwork(network);
+  if (!rebuilds && network !== ceph.network) throw invalid("network", "can be changed only while the monitors have no quorum");
+
+  const found = new Map<string, NewCephDisk>();
+  const mayTake = (id: string, name: string): boolean => {
+    const known = view.cephDisks.get(id);
+    const owner = view.nodes.get(known?.nodeId ?? "");
+    if (known?.phase === "lost" || ceph.purgedDisks?.includes(id) === true || (owner !== undefined && isResponsive(owner))) return false;
+    // Several hosts may see one disk.
+    return !found.has(id) || owner?.name === name;
+  };
+  for (const host of await inspectHosts(context, listHosts(view).filter(isResponsive), network)) {
+    const { id: nodeId, name } = host.node;
+    if ("failure" in host) throw precondition("disk-inspection-failed", `node ${name}: ${host.failure}`, "try again when it is ready");
+    const disks = host.strayOsds.filter(({ id }) => mayTake(id, name));
+    const isNeeded = disks.length > 0 || [...ceph.monitors, ...view.cephDisks.values()].some((one) => one.nodeId === nodeId);
+    if (isNeeded && host.missingPackages.length > 0)
+      throw precondition("storage-preflight-failed", `node ${name} lacks packages`, `install ${host.missingPackages.join(" ")} there`);
+    if (isNeeded && host.address === "") {
+      const hint = "give it one; if the storage network has a new subnet, pass that with `--network`";
+      throw precondition("storage-preflight-failed", `node ${name} has no address in ${network}`, hint);
+    }
+    for (const { id, device, sizeBytes } of disks) found.set(id, { id, nodeId, device: device || null, sizeBytes });
+  }
+
+  const abandoned = listAbandonedDisks(view, [...found.keys()], rebuilds);
+  const list = (disks: NewCephDisk[]): string => formatList(disks.map((disk) => formatDisk(view, disk)));
+  const steps = [
+    found.size > 0 && `Take back ${list([...found.values()])}, with all data.`,
+    rebuilds && "Stop Ceph on all nodes, and rebuild the monitors from the newest maps that a monitor or a disk has.",
+    abandoned.length > 0 && `Give up ${list(abandoned)} for good. To avoid that, first bring the missing hosts back.`,
+  ].filter((step) => step !== false);
+  if (steps.length === 0)
+    throw precondition("nothing-to-recover", "the monitors have quorum, and no host has a disk to take back", "see `roost storage show`");
+  if (request.dryRun) return { steps };
+  if (request.steps.length > 0 && request.steps.join() !== steps.join())
+    throw conflict("storage-changed", "the plan has changed since you confirmed it", "review it, and try again");
+  const { taskIds = [] } = await propose(
+    context,
+    { type: "ceph.recover", found: [...found.values()], rebuilds, network },
+    request.requestId,
+  );
+  return { steps, taskId: taskIds[0] ?? "" };
+}

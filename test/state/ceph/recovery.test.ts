@@ -1,0 +1,58 @@
+import t from "tap";
+import { findCeph, type MapSource } from "../../../src/model/ceph/ceph.ts";
+import { chooseMapSource } from "../../../src/model/ceph/recovery.ts";
+import type { Command } from "../../../src/state/commands.ts";
+import { storageCluster } from "../../support/cluster/storage.ts";
+
+const REBUILD: Command = { type: "ceph.recover", found: [], rebuilds: true, network: null };
+
+await t.test("the newest maps are chosen, once every node has reported", async (t) => {
+  const { state, node, editNode } = await storageCluster(4);
+  const choose = (epochs: Record<string, [monitor: number, disk: number] | null>, failed: MapSource[] = []) => {
+    for (const [name, pair] of Object.entries(epochs)) {
+      const copies = (pair ?? []).map((epoch, index) => ({ diskId: index === 0 ? null : "disk", epoch }));
+      const { info } = node(name);
+      editNode(name, { info: { ...info!, ceph: { ...info!.ceph!, survey: { rebuiltIn: pair === null ? 6 : 7, copies } } } });
+    }
+    const rebuild = { nodeIds: Object.keys(epochs).map((name) => node(name).id), startedAtMs: 0, source: null, failed };
+    const source = chooseMapSource((id) => state.nodes.get(id)!, { ...findCeph(state)!, rebuiltIn: 7, rebuild });
+    return typeof source === "string" ? source : `${state.nodes.get(source.nodeId)!.name} ${source.diskId ?? "monitor"}`;
+  };
+  t.equal(choose({ n1: [9, 9], n2: null }), "reading the maps on n2", "a report from an earlier rebuild does not count");
+  t.equal(choose({ n1: [0, 9], n2: [9, 9], n3: [8, 9] }), "n2 monitor");
+  t.equal(choose({ n1: [8, 8], n4: [0, 9], n2: [8, 9] }), "n2 disk");
+  t.match(choose({ n1: [8, 8], n4: [0, 9] }), /only n4 has the newest maps; if you trust it, make it a voter/);
+  t.match(choose({ n1: [9, 9], n2: [9, 0] }), /cannot read a disk of n2/, "it may have newer maps");
+  t.equal(choose({ n1: [9, 9], n4: [99, 9] }), "n1 monitor", "a node that never had a monitor is not believed");
+  t.equal(
+    choose({ n1: [9, 9], n2: [9, 9] }, [{ nodeId: node("n1").id, diskId: null }]),
+    "n2 monitor",
+    "a source that has failed is skipped",
+  );
+});
+
+await t.test("a rebuild needs every node to be accounted for, and consent for the disks that miss it", async (t) => {
+  const { state, ask, report, editNode, disk } = await storageCluster();
+  await t.rejects(ask(REBUILD), /has never formed/);
+  await report();
+  editNode("n3", { state: "unreachable" });
+  await t.rejects(ask(REBUILD, { acceptsLoss: true }), /n3 may still be running a part of the cluster storage/);
+  editNode("n3", { state: "fenced" });
+  await t.rejects(ask(REBUILD), /give up n3:\/dev\/sdb/);
+  await ask(REBUILD, { acceptsLoss: true });
+  t.same([disk("n2")!.phase, disk("n3")!.phase, findCeph(state)!.rebuild!.nodeIds.length], ["active", "lost", 2]);
+  await t.rejects(report(), /changed after it was inspected/, "the old monitors cannot end it");
+});
+
+await t.test("the disks of a removed node can be kept, and are given up only with consent", async (t) => {
+  const { state, ask, report, node, editNode, disk } = await storageCluster(4);
+  await report();
+  const { id, nodeId } = disk("n4")!;
+  editNode("n4", { state: "fenced" });
+  await ask({ type: "node.remove", nodeId, dead: true, proof: null, keepsDisks: true });
+  editNode("n4", { state: "removed" });
+  await t.rejects(ask({ ...REBUILD, rebuilds: false } as Command), /give up n4:\/dev\/sdb, which was kept/);
+  const found = [{ id, nodeId: node("n1").id, device: "/dev/sdc", sizeBytes: 1 }];
+  await ask({ type: "ceph.recover", found, rebuilds: false, network: null });
+  t.match(state.cephDisks.get(id), { ...found[0], phase: "active" });
+});
