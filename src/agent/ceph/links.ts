@@ -5,7 +5,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Store } from "../../cluster/store.ts";
 import { DAEMON_PORTS, findCeph } from "../../model/ceph/ceph.ts";
-import { hasStorageDaemons, isIsolated, planIsolation } from "../../model/ceph/links.ts";
+import { isIsolated, listDaemonHosts, planIsolation } from "../../model/ceph/links.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import { listNodes } from "../../model/node/choose.ts";
 
@@ -27,6 +27,9 @@ const CHOSEN_MS = 6_000;
 const STRANDED_MS = 15_000;
 /** A link that flaps faster than this stalls the other nodes only once. */
 const STABLE_MS = 60_000;
+/** The prediction can be wrong. If the storage stays blocked this long without the node, it returns, and does not leave again for a while. */
+const HARM_MS = 60_000;
+const HOLD_MS = 10 * 60_000;
 
 export class LinkMonitor {
   readonly #effects: LinkEffects;
@@ -34,6 +37,8 @@ export class LinkMonitor {
   #failures = new Map<string, number>();
   #chosenSinceMs: number | null = null;
   #isolatedUntilMs = -Infinity;
+  #harmlessMs = 0;
+  #heldUntilMs = -Infinity;
 
   constructor(effects: LinkEffects) {
     this.#effects = effects;
@@ -51,14 +56,17 @@ export class LinkMonitor {
     const status = findCeph(store.view())?.status ?? null;
     if (clock.monotonicMs() - (this.#chosenSinceMs ?? Infinity) < CHOSEN_MS + STRANDED_MS || status === null) return false;
     const isServing = status.problem === undefined && status.unsettled !== true && status.groups.inactive === 0;
-    const isCountedOn = status.disks.some(({ id, isUp }) => isUp && store.view().cephDisks.get(id)?.nodeId === nodeId);
-    return isServing && !isCountedOn && this.describe().unreachable !== undefined && isIsolated(store.view(), nodeId);
+    const serving = new Set(status.disks.flatMap(({ id, isUp }) => (isUp ? (store.view().cephDisks.get(id)?.nodeId ?? []) : [])));
+    // A monitor that is out of reach blocks no I/O.
+    const isBlocked = this.describe().unreachable?.some((id) => serving.has(id)) === true;
+    return isServing && !serving.has(nodeId) && isBlocked && isIsolated(store.view(), nodeId);
   }
 
   async check(): Promise<void> {
     const { store, nodeId, clock, log, probeLink = isReachable } = this.#effects;
+    const hosts = listDaemonHosts(store.view());
     const peers = listNodes(store.view().nodes.values(), { state: "responsive" }).filter(
-      ({ id, info }) => id !== nodeId && info?.ceph !== undefined && hasStorageDaemons(store.view(), id),
+      ({ id, info }) => id !== nodeId && info?.ceph !== undefined && hosts.has(id),
     );
     // A node has no address while its interface has no carrier.
     const results = await Promise.all(
@@ -69,10 +77,14 @@ export class LinkMonitor {
     this.#failures = new Map(failed.map(({ id }) => [id, (this.#failures.get(id) ?? 0) + 1]));
     const { nodes, obstacle } = planIsolation(store.view());
     const nowMs = clock.monotonicMs();
-    const isChosen = obstacle === null && nodes.some(({ id }) => id === nodeId);
     const wasIsolated = nowMs < this.#isolatedUntilMs;
+    const status = findCeph(store.view())?.status;
+    if (!wasIsolated || (status?.problem === undefined && status?.groups.inactive === 0)) this.#harmlessMs = nowMs;
+    else if (nowMs - this.#harmlessMs > HARM_MS) this.#heldUntilMs = nowMs + HOLD_MS;
+    const isAllowed = obstacle === null && nowMs >= this.#heldUntilMs;
+    const isChosen = isAllowed && nodes.some(({ id }) => id === nodeId);
     this.#chosenSinceMs = isChosen ? (this.#chosenSinceMs ?? nowMs) : null;
-    if (obstacle !== null) this.#isolatedUntilMs = -Infinity;
+    if (!isAllowed) this.#isolatedUntilMs = -Infinity;
     else if (isChosen && (wasIsolated || nowMs - this.#chosenSinceMs! >= CHOSEN_MS)) this.#isolatedUntilMs = nowMs + STABLE_MS;
     if (!wasIsolated && nowMs < this.#isolatedUntilMs) log.warn("leaving the cluster storage until this node's links work again");
   }

@@ -85,11 +85,18 @@ export class CephVitals {
     const { factor } = findSlowdown(this.#effects.store.view());
     if (this.#tuned.get(socketPath) === `${pid} ${factor}`) return;
     this.#tuned.delete(socketPath);
-    for (const [name, value] of Object.entries(scaleTimeouts(factor))) {
-      const words = factor === 1 ? { prefix: "config unset", var: name } : { prefix: "config set", var: name, val: [String(value)] };
+    const ask = async (prefix: string, words: { var: string; val?: string[] }): Promise<string> => {
       const socket = connect({ path: socketPath, signal: AbortSignal.timeout(5_000) });
-      socket.write(`${JSON.stringify(words)}\0`);
-      if ((await text(socket)).includes("ERROR")) throw unavailable("ceph-failed", `Ceph refused to change ${name}`);
+      socket.write(`${JSON.stringify({ prefix, ...words })}\0`);
+      const reply = await text(socket);
+      if (reply.includes("ERROR")) throw unavailable("ceph-failed", `Ceph refused ${prefix} ${words.var}`);
+      return reply;
+    };
+    for (const [name, value] of Object.entries(scaleTimeouts(factor))) {
+      if (factor === 1) await ask("config unset", { var: name });
+      // An administrator may have chosen a longer timeout.
+      else if (name.endsWith("_factor") || !(Number(/: ?"([\d.]+)"/.exec(await ask("config get", { var: name }))?.[1]) >= value))
+        await ask("config set", { var: name, val: [String(value)] });
     }
     this.#tuned.set(socketPath, `${pid} ${factor}`);
   }

@@ -7,17 +7,21 @@ import { isResponsive, type Node, type NodeInfo } from "../node/node.ts";
 import { getBackingPool } from "../pool/backing.ts";
 import { DEFAULT_REPLICAS, listDataPools } from "../pool/storage-policy.ts";
 import type { View } from "../view.ts";
-import { type Ceph, findCeph, listNodeDisks } from "./ceph.ts";
+import { type Ceph, findCeph } from "./ceph.ts";
 import { assessStorageFailure } from "./failures.ts";
 
-export function hasStorageDaemons(view: View, nodeId: string): boolean {
-  return listNodeDisks(view, nodeId).length > 0 || findCeph(view)?.monitors.some((monitor) => monitor.nodeId === nodeId) === true;
+/** The ids of the nodes that have a monitor or a disk. */
+export function listDaemonHosts(view: View): Set<string> {
+  return new Set([...(findCeph(view)?.monitors ?? []), ...view.cephDisks.values()].map(({ nodeId }) => nodeId));
+}
+
+function misses(from: Node, to: Node): boolean {
+  return from.info?.ceph?.unreachable?.includes(to.id) === true;
 }
 
 /** Each link once. A node that has failed altogether has no links. */
 export function listBrokenLinks(view: View): [Node, Node][] {
   const nodes = listNodes(view.nodes.values(), { state: "responsive" });
-  const misses = (from: Node, to: Node): boolean => from.info?.ceph?.unreachable?.includes(to.id) === true;
   const reporters = nodes.filter(({ info }) => info?.ceph?.unreachable !== undefined);
   return reporters.flatMap((from) =>
     nodes.filter((to) => misses(from, to) && (!misses(to, from) || from.peerId < to.peerId)).map((to): [Node, Node] => [from, to]),
@@ -30,20 +34,23 @@ export function listBrokenLinks(view: View): [Node, Node][] {
  */
 export function planIsolation(view: View): { nodes: Node[]; obstacle: string | null } {
   const isolated = listNodes(view.nodes.values(), { state: "responsive", where: ({ info }) => info?.ceph?.isolated === true });
-  const nodes: Node[] = [];
-  for (let links = listBrokenLinks(view); links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
-    const ranked = [...Map.groupBy(links.flat(), (node) => node)].map(([node, { length }]) => {
-      const cost = [!isolated.includes(node), -length, hasStorageDaemons(view, node.id), view.claimsByNode.get(node.id)?.size ?? 0];
+  const [all, hosts, nodes] = [listBrokenLinks(view), listDaemonHosts(view), [] as Node[]];
+  // One node's word is enough only against itself, so that it cannot take the others out.
+  const accusers = Map.groupBy(all.filter(([from]) => hosts.has(from.id)), ([, to]) => to);
+  const listSuspects = ([from, to]: [Node, Node]): Node[] => (misses(to, from) || (accusers.get(to)?.length ?? 0) > 1 ? [from, to] : [from]);
+  for (let links = all; links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
+    const ranked = [...Map.groupBy(links.flatMap(listSuspects), (node) => node)].map(([node, { length }]) => {
+      const cost = [!isolated.includes(node), -length, hosts.has(node.id), view.claimsByNode.get(node.id)?.size ?? 0];
       return { node, cost: [...cost.map(Number), -node.peerId] };
     });
     nodes.push(ranked.toSorted((a, b) => a.cost.map((value, index) => value - b.cost[index]!).find(Boolean) ?? 0)[0]!.node);
   }
   const ids = [...new Set([...nodes, ...isolated])].map(({ id }) => id);
-  return { nodes, obstacle: ids.length === 0 ? null : checkCanDoWithout(view, ids) };
+  return { nodes, obstacle: ids.length === 0 ? null : checkCanDoWithout(view, ids, isolated.length > 0) };
 }
 
 /** A broken link can stall the monitors and the peering, so this goes by the disks and nodes that are running, and not by those symptoms. */
-function checkCanDoWithout(view: View, nodeIds: string[]): string | null {
+function checkCanDoWithout(view: View, nodeIds: string[], hasBegun: boolean): string | null {
   const ceph = findCeph(view);
   if (ceph === null || ceph.status === null) return "the state of the storage is unknown";
   const { problem: _, ...last } = ceph.status;
@@ -53,17 +60,17 @@ function checkCanDoWithout(view: View, nodeIds: string[]): string | null {
   const status: Ceph["status"] = {
     ...last,
     quorum: ceph.monitors.map(({ nodeId }) => nodeId).filter(hasMonitor),
-    // A disk that is out has handed over its replicas, unless some are still missing.
-    disks: last.disks.map((disk) => ({
-      ...disk,
-      isUp: (disk.isUp && isRunning(view.cephDisks.get(disk.id)?.nodeId)) || (!disk.isIn && last.groups.degraded === 0),
-    })),
+    disks: last.disks.map((disk) => ({ ...disk, isUp: disk.isUp && isRunning(view.cephDisks.get(disk.id)?.nodeId) })),
     // With three replicas, every write is on two nodes, so even a node that is still catching up can get it from the rest.
     spareNodes: listDataPools(view).every(({ replicas }) => replicas >= DEFAULT_REPLICAS) ? nodeIds : [],
     unsettled: true,
   };
-  const lost = nodeIds.filter((id) => hasStorageDaemons(view, id));
-  const { cluster, cephDisks, nodes, pools, poolIdByName, volumes } = view;
+  const hosts = listDaemonHosts(view);
+  const lost = nodeIds.filter((id) => hosts.has(id));
+  // A disk that is out has handed over its replicas, unless some are still missing. Once an isolation has begun, that is its own doing.
+  const out = new Set(last.disks.flatMap(({ id, isIn }) => (isIn || (last.groups.degraded > 0 && !hasBegun) ? [] : id)));
+  const cephDisks = new Map([...view.cephDisks].filter(([id]) => !out.has(id)));
+  const { cluster, nodes, pools, poolIdByName, volumes } = view;
   const rows = { cluster, cephDisks, nodes, pools, poolIdByName, volumes, ceph: new Map([["self", { ...ceph, status }]]) };
   return assessStorageFailure(rows, lost)()?.why ?? null;
 }

@@ -3,7 +3,7 @@ import t from "tap";
 import { LinkMonitor } from "../../../src/agent/ceph/links.ts";
 import { silentLogger as log } from "../../../src/base/log.ts";
 import { findCeph } from "../../../src/model/ceph/ceph.ts";
-import { isIsolated, withIsolatedPools } from "../../../src/model/ceph/links.ts";
+import { isIsolated, planIsolation, withIsolatedPools } from "../../../src/model/ceph/links.ts";
 import { linkFindings } from "../../../src/model/health/ceph-links.ts";
 import { storageCluster } from "../../support/cluster/storage.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
@@ -92,4 +92,31 @@ await t.test("of the two sides, a node without storage daemons leaves", async (t
   state.write({ table: "cephDisks", key: disk("n4")!.id, row: null });
   await report();
   t.same(await run(40, "45"), { isolated: ["n4"], stranded: ["n4"] });
+});
+
+await t.test("one node's word takes out no other node", async (t) => {
+  const { state, node, editNode } = await network(5);
+  const { info } = node("n1");
+  editNode("n1", { info: { ...info!, ceph: { ...info!.ceph!, unreachable: [node("n5").id] } } });
+  t.match(planIsolation(state).nodes, [{ name: "n1" }]);
+});
+
+await t.test("an isolation that blocks the storage after all ends, and is not repeated at once", async (t) => {
+  const { run, lose } = await network();
+  t.same((await run(16, "12")).isolated, ["n2"]);
+  await lose("n2", { problem: "timed out" });
+  t.same(await run(70, "12"), NOBODY);
+  t.same(await run(120, "12"), NOBODY);
+});
+
+await t.test("a disk that has handed over its replicas does not end an isolation", async (t) => {
+  const { run, report, disk, state } = await network(5);
+  const show = (down: string[], groups = {}) => {
+    const disks = [...state.cephDisks.keys()].map((id) => ({ id, isUp: !down.includes(id), isIn: id !== disk("n4")!.id, usedBytes: 0 }));
+    return report({ disks, ...groups });
+  };
+  await show([disk("n4")!.id]);
+  t.same((await run(16, "15")).isolated, ["n5"]);
+  await show([disk("n4")!.id, disk("n5")!.id], { groups: DEGRADED });
+  t.same((await run(16, "15")).isolated, ["n5"]);
 });

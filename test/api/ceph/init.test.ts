@@ -28,6 +28,7 @@ async function setUp(size = 3, existing?: TestCluster) {
     state.write({ table: "nodes", key: row.id, row: { ...row, role: "voter", info: { ...row.info!, memoryMib: 8_192 } } });
   const hosts = nodeIds.map((_, index): StorageHost & { aheadMs: number } => ({
     missingPackages: [],
+    strayOsds: [],
     cephVersion: "18.2.7",
     address: `10.0.0.${index + 1}`,
     freeBytes: 10 * GIB,

@@ -46,7 +46,8 @@ function cluster(zones: string[] = ["", "", ""]) {
     const status = { ...EMPTY_STATUS, quorum: nodeIds, disks, ...changes };
     const rest = {
       fsid: "",
-      seed: "",
+      keys: {},
+      keyGeneration: 0,
       network: null,
       profile: "trial",
       isFormed: true,
