@@ -9,7 +9,7 @@ import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { checkStorageCanSpare } from "../../model/ceph/safety.ts";
-import { findCeph, listMonitorNodes, listNodeDisks, MONITOR_KEY } from "../../model/ceph/ceph.ts";
+import { findCeph, findCurrentStatus, listMonitorNodes, listNodeDisks, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
@@ -106,7 +106,8 @@ export class CephDaemons {
     if (local.rebuild?.source === null && !isSurveyed) this.#launch("survey", () => this.#surveyMaps(workspace));
     if (local.rebuild?.source === null || this.#busy.has("survey")) return true;
     this.#launch("keys", () => refreshMonitorKeys(workspace));
-    for (const { id } of local.disks)
+    // After a restore, Ceph may not have the state's keys yet, and guests still depend on these disks.
+    for (const { id } of findCurrentStatus(effects.store.view()) === null ? [] : local.disks)
       this.#launch(`key ${id}`, () => workspace.dropStaleKeyring(`osd-${id}.keyring`, `osd.${id}`, OSD_PREFIX + id));
     this.#supervise("mon", () => reconcileMonitor(workspace), "mon");
     // The new monitor may be reading one of the disks.

@@ -4,6 +4,7 @@ import { sealSecret } from "../../cluster/secrets/vault.ts";
 import { ADMIN_KEY, type Ceph, getKeyPlace, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import { getClientNode, planKeys } from "../../model/ceph/keys.ts";
 import { checkStorageCanSpare } from "../../model/ceph/safety.ts";
+import { isResponsive } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { CephClient } from "../../storage/ceph/client.ts";
@@ -66,8 +67,9 @@ function chooseNextKeys(view: View, ceph: Ceph, { maps, isSettled }: Observation
   const running = due.filter((name) => name in ceph.keys && findOsd(maps, name)?.up === 1);
   if (running.length < due.length) return due.filter((name) => !running.includes(name));
   const getNodeId = (name: string): string => view.cephDisks.get(findOsd(maps, name)!.uuid)!.nodeId;
+  const mayRestart = (id: string): boolean => isResponsive(view.nodes.get(id)!) && checkStorageCanSpare(view, id) === null;
   const isRestartPending = maps.osdMap.osds.some(({ uuid, up, up_from }) => up === 1 && ceph.keys[`osd.${uuid}`]?.upFrom === up_from);
-  const next = isSettled && !isRestartPending ? running.map(getNodeId).find((id) => checkStorageCanSpare(view, id) === null) : undefined;
+  const next = isSettled && !isRestartPending ? running.map(getNodeId).find(mayRestart) : undefined;
   return running.filter((name) => getNodeId(name) === next);
 }
 

@@ -115,7 +115,10 @@ async function formatStore(workspace: Workspace, store: string, diskId: string |
   if (local.isFormed && diskId === null) await writeFile(map, await workspace.ask({ prefix: "mon getmap" }));
   else {
     const founders = local.monitors.flatMap((monitor) => ["--addv", monitor.nodeId, formatAddress(monitor)]);
-    await workspace.runTool("monmaptool", ["--create", "--clobber", "--fsid", local.fsid, "--enable-all-features", ...founders, map]);
+    // A cluster that has been upgraded still has `aes` keys, which a new map of 19.2.6 or later would refuse.
+    const hasOldKeys = (await effects.readKey(ADMIN)).startsWith("AQ") && !(await effects.readKey(MONITOR_KEY)).startsWith("AQ");
+    const options = ["--enable-all-features", ...(hasOldKeys ? ["--auth-allowed-ciphers", "aes,aes256k"] : [])];
+    await workspace.runTool("monmaptool", ["--create", "--clobber", "--fsid", local.fsid, ...options, ...founders, map]);
   }
   const entries = await Promise.all([MONITOR_KEY, ADMIN].map(async (name) => formatKeyring(name, await effects.readKey(name))));
   await writeFile(keyring, entries.join(""), { mode: 0o600 });

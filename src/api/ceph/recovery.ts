@@ -39,7 +39,10 @@ export async function recoverStorage(request: RecoverStorageRequest__Output, con
       const hint = "give it one; if the storage network has a new subnet, pass that with `--network`";
       throw precondition("storage-preflight-failed", `node ${name} has no address in ${network}`, hint);
     }
-    for (const { id, device, sizeBytes } of disks) found.set(id, { id, nodeId, device: device || null, sizeBytes });
+    for (const { id, device, sizeBytes } of disks) {
+      const { rotational = false } = host.devices.find(({ osdUuids }) => osdUuids.includes(id)) ?? {};
+      found.set(id, { id, nodeId, device: device || null, sizeBytes, ...(rotational && { rotational }) });
+    }
   }
 
   const abandoned = listAbandonedDisks(view, [...found.keys()], rebuilds);

@@ -6,7 +6,7 @@ import { listStorageHosts } from "./layout.ts";
 import { formatDisk } from "./progress.ts";
 import { getLayout } from "./redundancy.ts";
 import { getFullRatios, isDiskStaying, isDiskUp } from "./safety.ts";
-import { type CephDisk, type CephStatus, findCeph } from "./ceph.ts";
+import { type CephDisk, type CephStatus, findCeph, type NewCephDisk } from "./ceph.ts";
 import { DEFAULT_REPLICAS, getDataPool } from "../pool/storage-policy.ts";
 
 function isAcrossZones(view: View): boolean {
@@ -14,7 +14,7 @@ function isAcrossZones(view: View): boolean {
 }
 
 /** The sizes of the hosts or zones that each hold at most one replica, largest first. */
-function listFailureDomains(view: View, disks: readonly CephDisk[]): number[] {
+function listFailureDomains(view: View, disks: readonly NewCephDisk[]): number[] {
   const [hosts, isZoned] = [listStorageHosts(view, disks), isAcrossZones(view)];
   return [...Map.groupBy(hosts, ({ nodeId, zone }) => (isZoned ? zone : nodeId)).values()]
     .map((group) => group.reduce((total, { sizeBytes }) => total + sizeBytes, 0))
@@ -57,10 +57,10 @@ function estimateReplicaBytes(view: View, status: CephStatus | null): number {
 }
 
 /** How full the fullest disk would get, from 0 to 1 or more, if these disks' replicas were restored on the others. Null if they cannot be. */
-export function predictFill(view: View, diskIds: readonly string[]): number | null {
+export function predictFill(view: View, diskIds: readonly string[], added: readonly NewCephDisk[] = []): number | null {
   const status = findCeph(view)?.status ?? null;
   const remaining = listDisksIn(view, status).filter(({ id }) => !diskIds.includes(id));
-  const domains = listFailureDomains(view, remaining);
+  const domains = listFailureDomains(view, [...remaining, ...added]);
   return domains.length < DEFAULT_REPLICAS ? null : estimateReplicaBytes(view, status) / computeUsableBytes(domains, 1);
 }
 

@@ -36,8 +36,12 @@ export function planIsolation(view: View): { nodes: Node[]; obstacle: string | n
   const isolated = listNodes(view.nodes.values(), { state: "responsive", where: ({ info }) => info?.ceph?.isolated === true });
   const [all, hosts, nodes] = [listBrokenLinks(view), listDaemonHosts(view), [] as Node[]];
   // One node's word is enough only against itself, so that it cannot take the others out.
-  const accusers = Map.groupBy(all.filter(([from]) => hosts.has(from.id)), ([, to]) => to);
-  const listSuspects = ([from, to]: [Node, Node]): Node[] => (misses(to, from) || (accusers.get(to)?.length ?? 0) > 1 ? [from, to] : [from]);
+  const accusers = Map.groupBy(
+    all.filter(([from]) => hosts.has(from.id)),
+    ([, to]) => to,
+  );
+  const listSuspects = ([from, to]: [Node, Node]): Node[] =>
+    misses(to, from) || (accusers.get(to)?.length ?? 0) > 1 ? [from, to] : [from];
   for (let links = all; links.length > 0; links = links.filter((link) => !link.includes(nodes.at(-1)!))) {
     const ranked = [...Map.groupBy(links.flatMap(listSuspects), (node) => node)].map(([node, { length }]) => {
       const cost = [!isolated.includes(node), -length, hosts.has(node.id), view.claimsByNode.get(node.id)?.size ?? 0];

@@ -71,13 +71,10 @@ export function removeDisks(tx: Transaction, { diskIds, replacement }: Command<"
     const others = tx.rows("cephDisks", (disk) => disk.phase === "active" && isDiskUp(status, disk) && !diskIds.includes(disk.id));
     requireCapacity(tx.state, replacement === null ? others : [...others, replacement]);
   }
-  // Removing a failed disk restores its replicas on the others, as marking it out does.
-  const isMoving = replacement === null && !isRisky && failed.some(({ id }) => status?.disks.some((seen) => seen.id === id && seen.isIn));
-  const ratio = (isMoving ? predictFill(tx.state, diskIds) : null) ?? 0;
-  if (ratio > getFullRatios(tx.rows("cephDisks")).nearfull) {
-    const hint = "use `roost storage disk replace`, or first add a disk or free up space";
-    throw precondition("storage-too-small", `restoring the missing replicas would make another disk ${Math.ceil(100 * ratio)}% full`, hint);
-  }
+  // A replacement of the same size only restores the previous state.
+  const isShrinking = disks.some(({ sizeBytes }) => sizeBytes > (replacement?.sizeBytes ?? 0));
+  if (isShrinking && !isRisky)
+    requireSpaceWithout(tx, disks, replacement, "replace it with a disk that is as large, or first add a disk or free up space");
   for (const disk of working) putDisk(tx, { ...disk, phase: "draining" });
   for (const disk of failed) putDisk(tx, { ...disk, phase: "lost", ...(isRisky && { acceptsLoss: true }) });
   const added = replacement === null ? [] : createDisks(tx, [replacement]);
@@ -114,6 +111,7 @@ export function removeNodeDisks(tx: Transaction, node: Node, { dead, keepsDisks 
     throw precondition("storage-at-risk", `node ${node.name} cannot be removed now: ${needed}`, hint);
   }
   if (disks.length === 0) return [];
+  requireSpaceWithout(tx, disks, null, "first add disks or free up space; until then, `--keep-disks` removes only the node");
   for (const disk of disks) putDisk(tx, { ...disk, phase: "lost" });
   return [startStorageTask(tx, "remove-storage-disks", formatDisks(tx, disks), { removed: disks.map(({ id }) => id) }).id];
 }
@@ -171,6 +169,15 @@ export function setKeys(tx: Transaction, { revision, created, deleted }: Command
   }
   tx.put("ceph", "self", { ...ceph, keys: Object.fromEntries(keys), revision: tx.index });
   return {};
+}
+
+/** Removing a disk restores its replicas on the others, as marking it out does. */
+function requireSpaceWithout(tx: Transaction, disks: readonly CephDisk[], replacement: NewCephDisk | null, hint: string): void {
+  const ids = disks.flatMap(({ id, phase }) => (phase === "active" ? id : []));
+  if (requireCeph(tx).status?.disks.some(({ id, isIn }) => isIn && ids.includes(id)) !== true) return;
+  const ratio = predictFill(tx.state, ids, replacement === null ? [] : [replacement]) ?? 0;
+  if (ratio > getFullRatios(tx.rows("cephDisks")).nearfull)
+    throw precondition("storage-too-small", `restoring the missing replicas would make another disk ${Math.ceil(100 * ratio)}% full`, hint);
 }
 
 function createDisks(tx: Transaction, disks: readonly NewCephDisk[]): string[] {

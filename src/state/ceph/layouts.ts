@@ -1,7 +1,10 @@
 /** Records where the cluster storage places replicas, whichever command changes its disks, zones or policies. */
+import { computeUsableBytes } from "../../model/ceph/capacity.ts";
+import { listStorageHosts } from "../../model/ceph/layout.ts";
+import { getFullRatios, isDiskStaying } from "../../model/ceph/safety.ts";
 import type { Ceph } from "../../model/ceph/ceph.ts";
 import { chooseLayout, describeWeakening } from "../../model/ceph/redundancy.ts";
-import { getDataPool, hasPolicies } from "../../model/pool/storage-policy.ts";
+import { DEFAULT_REPLICAS, getDataPool, hasPolicies } from "../../model/pool/storage-policy.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import type { Volume } from "../../model/volume/volume.ts";
@@ -20,7 +23,15 @@ export function recordLayouts(tx: Transaction, { mayWeaken }: { mayWeaken: boole
   const [view, disks] = [{ nodes: new Map(tx.rows("nodes").map((node) => [node.id, node])) }, tx.rows("cephDisks")];
   const pools = [{}, ...tx.rows("volumes", hasPolicy).map(({ policy }) => policy)].map(getDataPool);
   const layouts: Ceph["layouts"] = {};
-  for (const pool of pools) layouts[pool.name] ??= chooseLayout(view, disks, pool, mayWeaken, ceph.layouts?.[pool.name]);
+  const zones = Map.groupBy(listStorageHosts(view, disks.filter(isDiskStaying)), ({ zone }) => zone);
+  const sizes = [...zones.values()].map((hosts) => hosts.reduce((total, { sizeBytes }) => total + sizeBytes, 0)).toSorted((a, b) => b - a);
+  // A small zone would have to hold a whole replica of everything.
+  const fitsZones = computeUsableBytes(sizes, getFullRatios(disks).nearfull) * DEFAULT_REPLICAS >= (ceph.status?.usedBytes ?? 0);
+  for (const pool of pools) {
+    const current = ceph.layouts?.[pool.name];
+    const next = layouts[pool.name] ?? chooseLayout(view, disks, pool, mayWeaken, current);
+    layouts[pool.name] = current?.[0]?.across === "host" && next[0]?.across === "zone" && !fitsZones ? current : next;
+  }
   if (!isDeepEqual(layouts, ceph.layouts)) tx.put("ceph", "self", { ...ceph, layouts, revision: tx.index });
 }
 

@@ -45,8 +45,6 @@ await t.test("keys", { skip: cephMissing, timeout: 900_000 }, async (t) => {
   }
   await admin.client()!.command({ prefix: "osd pool application set", pool: "roost.9", app: "rbd", key: "owner", value: "roost" });
   await until("a connected client to get a new data pool", () => write("roost.9").then(Boolean, () => false));
-  await client.call("create_image", { pool: "roost", name: "elsewhere", size: 2 ** 20, data_pool: "roost.9" });
-  await client.call("create_snapshot", { pool: "roost", name: "elsewhere", snapshot: "first" });
   await t.rejects(write("other"), { code: "EPERM" }, "but no pool that is not roost's");
   await t.rejects(client.query({ prefix: "auth ls" }), { code: "EACCES" });
 

@@ -184,3 +184,14 @@ await t.test("a new disk may have the path of the failed one that it replaces, b
   await ask({ type: "ceph.remove-disks", diskIds: [id], replacement });
   t.same([state.cephDisks.get(id)?.phase, state.cephDisks.get(replacement.id)?.phase], ["lost", "adding"]);
 });
+
+await t.test("neither a dead node's removal nor a new zone may fill the other disks", async (t) => {
+  const { state, ask, report, node, editNode, disk } = await formedCluster(5);
+  await report({ usedBytes: 360 * GIB });
+  for (const [index, zone] of [..."aabbc"].entries())
+    await ask({ type: "node.edit", nodeId: node(`n${index + 1}`).id, labels: {}, zone, partition: null });
+  t.match(findCeph(state)!.layouts, { roost: [{ across: "host" }] }, "zone c could not hold a whole replica");
+  editNode("n5", { state: "fenced" });
+  await report({ usedBytes: 360 * GIB, down: [disk("n5")!.id], groups: DEGRADED });
+  await t.rejects(ask({ type: "node.remove", nodeId: node("n5").id, dead: true, proof: null }), errorWith("storage-too-small", "90% full"));
+});
