@@ -160,7 +160,7 @@ t.test("recovery of the cluster storage", { skip: cephMissing || (await labSkipR
       await roost(`node set n2 --address ${address}`);
       await until("the monitor to move", ({ monitors }) => monitors.some((one) => one.address === address && isUp(one)));
     });
-    await waitFor("the old address to be given up", async () => !(await n2.must(`ss -Htnp src ${n2.ip}`)).includes("ceph-"), STEP_MS);
+    await waitFor("the old address to be given up", async () => !/ceph-|python|qemu/.test(await n2.must(`ss -Htnp src ${n2.ip}`)), STEP_MS);
   });
 
   await step("the whole rack gets new addresses", async () => {

@@ -4,6 +4,7 @@ import { readFile, readlink, realpath } from "node:fs/promises";
 import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
 import type { Node } from "../../model/node/node.ts";
@@ -11,6 +12,7 @@ import { listNodes } from "../../model/node/choose.ts";
 import { checkStorageCanSpare } from "../../model/ceph/safety.ts";
 import { findCeph, findCurrentStatus, listMonitorNodes, listNodeDisks, MONITOR_KEY } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
+import { listHostAddresses } from "../../network/host-interfaces.ts";
 import { computeCephMemoryMib } from "./config.ts";
 import { CephVersion, findStorageAddress } from "./host.ts";
 import { deleteMonitor, isMember, reconcileManager, reconcileMonitor, refreshMonitorKeys } from "./monitor.ts";
@@ -50,6 +52,7 @@ export class CephDaemons {
   readonly #pausedUntilMs = new Map<string, number>();
   #workspace: Workspace | null = null;
   #turnSinceMs: number | null = null;
+  #formerAddress: string | null = null;
   #survey: NodeCeph["survey"];
 
   constructor(effects: DaemonEffects) {
@@ -96,6 +99,8 @@ export class CephDaemons {
     const workspace = new Workspace(effects, local, address);
     const isNew = this.#workspace?.local.fsid !== local.fsid || this.#workspace.address !== address;
     await workspace.writeConfig();
+    if (this.#workspace !== null && this.#workspace.address !== address) this.#formerAddress = this.#workspace.address;
+    if (this.#formerAddress !== null) this.#launch("connections", () => this.#closeDeadConnections(this.#formerAddress!));
     this.#workspace = workspace;
     const vitals = JSON.stringify(this.#vitals.describe([]));
     if (isNew || vitals !== this.#reportedVitals) effects.onChange();
@@ -144,6 +149,13 @@ export class CephDaemons {
         path: workspace.path(),
       });
     else await deleteMonitor(workspace);
+  }
+
+  /** Clients cannot choose their source address. Once the host has given it up, their connections would hang for a quarter of an hour. */
+  async #closeDeadConnections(address: string): Promise<void> {
+    if (listHostAddresses().some((own) => own.address === address)) return;
+    await runProgram("ss", ["--kill", "--tcp", "src", `[${address}]`], { timeoutMs: 5_000, package: "iproute2" });
+    this.#formerAddress = null;
   }
 
   async #surveyMaps(workspace: Workspace): Promise<void> {

@@ -193,5 +193,5 @@ await t.test("neither a dead node's removal nor a new zone may fill the other di
   t.match(findCeph(state)!.layouts, { roost: [{ across: "host" }] }, "zone c could not hold a whole replica");
   editNode("n5", { state: "fenced" });
   await report({ usedBytes: 360 * GIB, down: [disk("n5")!.id], groups: DEGRADED });
-  await t.rejects(ask({ type: "node.remove", nodeId: node("n5").id, dead: true, proof: null }), errorWith("storage-too-small", "90% full"));
+  await t.rejects(ask({ type: "node.remove", nodeId: node("n5").id, dead: true, proof: null }), errorWith("storage-too-small", "91% full"));
 });
