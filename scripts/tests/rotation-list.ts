@@ -5,6 +5,7 @@
 
 /** By the path between `test/` and `.long.test.ts`. */
 export const LONG_TESTS: Readonly<Record<string, number>> = {
+  "agent/ceph/growth": 75,
   "agent/ceph/keys": 85,
   "agent/vm/host-disks": 1,
   "daemon/cluster-shutdown": 25,
@@ -28,7 +29,6 @@ export const LONG_TESTS: Readonly<Record<string, number>> = {
 
 /** These pass, but exceed the budget. To admit one, split it into several files or make it faster. */
 export const OVER_BUDGET_TESTS: Readonly<Record<string, number>> = {
-  "agent/ceph/growth": 200,
   "agent/ceph/rebuild": 130,
   "cluster/certificates/expiry": 220,
   "compat/terraform/vms": 165,
