@@ -45,15 +45,15 @@ export class CephVitals {
     this.#neededMs.set(effects.store.view().nodes.get(effects.nodeId)?.info?.ceph?.slowdown ?? 1, effects.clock.monotonicMs());
   }
 
-  /** @param problems those of the daemons that are not running now */
+  /** @param problems those of the daemons that are not running now. Readers take the first, and a count says more than a stack trace. */
   describe(problems: NodeCeph["problems"]): Pick<NodeCeph, "problems" | "crashes" | "smart" | "slowdown"> {
     const nowMs = this.#effects.clock.monotonicMs();
     this.#crashes = this.#crashes.filter(({ atMs }) => nowMs - atMs < CRASH_WINDOW_MS);
     const crashes = [...Map.groupBy(this.#crashes, ({ daemon }) => daemon)].map(([daemon, { length }]) => [daemon, length] as const);
-    const looping = crashes.filter(([daemon, count]) => count >= CRASH_LIMIT && !problems.some((problem) => problem.daemon === daemon));
+    const looping = crashes.filter(([, count]) => count >= CRASH_LIMIT);
     const slowdown = Math.max(...[...this.#neededMs].map(([factor, atMs]) => (nowMs - atMs < FSYNC.holdMs ? factor : 1)));
     return {
-      problems: [...problems, ...looping.map(([daemon, count]) => ({ daemon, message: `it has crashed ${count} times in the last hour` }))],
+      problems: [...looping.map(([daemon, count]) => ({ daemon, message: `it has crashed ${count} times in the last hour` })), ...problems],
       ...(crashes.length > 0 && { crashes: Object.fromEntries(crashes) }),
       ...(this.#smart.size > 0 && { smart: Object.fromEntries(this.#smart) }),
       ...(slowdown > 1 && { slowdown }),

@@ -19,7 +19,8 @@ await t.test("an exit is a crash if the daemon was in service, and counts for an
   exit(2);
   t.strictSame(vitals.describe([]), { problems: [], crashes: { [id]: 2 } });
   exit(1);
-  t.same(vitals.describe([]).problems, [{ daemon: id, message: "it has crashed 3 times in the last hour" }]);
+  const [first] = vitals.describe([{ daemon: id, message: "it exited" }]).problems;
+  t.same(first, { daemon: id, message: "it has crashed 3 times in the last hour" });
   clock.advance(3_600_000);
   t.strictSame(vitals.describe([]), { problems: [] });
 });
