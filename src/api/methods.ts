@@ -205,6 +205,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   StorageService: {
     GetStorage: view("cluster", "GET /storage"),
     InitStorage: needsRecentLogin(admin("cluster", "POST /storage")),
+    DeleteStorage: needsRecentLogin(admin("cluster", "DELETE /storage")),
     AddStorageDisks: needsRecentLogin(admin("cluster", "POST /storage/disks")),
     ListHostDisks: admin("node", "GET /storage/host-disks"),
     InspectStorageHost: allowVoters(admin("node", null)),

@@ -1767,6 +1767,7 @@ export const comments: Readonly<Record<string, string>> = {
   "StorageRecovery.leftMs": "0 if unknown.",
   "StorageRecovery.percent": "The share of the data that has all its replicas in place, from 0 to 100.",
   "StorageService.AddStorageDisks": "Formats disks and adds them to the cluster storage.",
+  "StorageService.DeleteStorage": "Deletes the cluster storage and its pool, which must be empty. Its daemons stop, and its disks and files are left as they are.",
   "StorageService.DeleteStorageDisks": "Removes disks from the cluster storage, after moving the data off those that work. Refused if it could cost the last copy of some data.",
   "StorageService.GetStorage": "Returns the health, capacity, monitors and disks of the cluster storage. Without quorum, it returns the serving node's last known state.",
   "StorageService.GetStorageKey": "Returns one of its own keys to the agent of a node that is not a voter. No user can call it.",

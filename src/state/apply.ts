@@ -149,6 +149,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "ceph.init": ceph.init,
   "ceph.rotate-keys": ceph.rotateKeys,
   "ceph.set-keys": ceph.setKeys,
+  "ceph.delete": ceph.remove,
   "ceph.add-disks": ceph.addDisks,
   "ceph.remove-disks": ceph.removeDisks,
   "ceph.recover": recoverStorage,

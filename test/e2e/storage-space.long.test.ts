@@ -96,4 +96,11 @@ t.test("the cluster storage runs out of space", { skip: cephMissing || (await la
   await roost("vm stop writer --force --wait");
   const [stored, acknowledged] = [countBlocks(await storage.readDisk("writer", "vda")), countAcknowledged()];
   t.ok(stored >= acknowledged, `Ceph has ${stored} blocks without a gap, and had acknowledged ${acknowledged}`);
+
+  t.match(await cluster.roost(["storage", "delete", "--yes"]), { stderr: /still holds 1 volume/ });
+  await roost("vm delete writer --yes --wait");
+  await roost("storage delete --yes");
+  const isCeph = ({ argv }: { argv: string[] }): boolean => /ceph-(?:mon|mgr|osd)$/.test(argv[0] ?? "");
+  await waitFor("the daemons to stop", () => !cluster.lab.nodes.some((node) => node.processes().some(isCeph)), STEP_MS);
+  t.pass("the empty trial is deleted");
 });

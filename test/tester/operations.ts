@@ -438,6 +438,7 @@ export const READS = [
 export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
   "needs Ceph": [
     "InitStorage",
+    "DeleteStorage",
     "AddStorageDisks",
     "DeleteStorageDisks",
     "ReplaceStorageDisk",

@@ -79,6 +79,15 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
       },
     },
     "createPool iscsi": { ...createPool, fill: { name: "luns", driver: "iscsi", "iscsi-backing": "cluster" }, shows: "luns" },
+    deleteStorage: {
+      ...setUp,
+      async before() {
+        state.write({ table: "pools", key: state.poolIdByName.get("luns")!, row: null });
+      },
+      press: ["Delete cluster storage"],
+      would: /cluster: deleted/,
+      shows: "The cluster storage is not set up.",
+    },
     "createPool with a secret": {
       ...createPool,
       wrong: ["iscsi-san-lun", "first"],
@@ -92,9 +101,6 @@ export function listStorageCases(cluster: AutoCluster): Record<string, Case> {
         "iscsi-san-password": "https://localhost/a-long-secret",
       },
       after() {
-        // There is no command that removes the cluster storage.
-        state.write({ table: "ceph", key: "self", row: null });
-        for (const key of state.cephDisks.keys()) state.write({ table: "cephDisks", key, row: null });
         for (const { id, object } of state.tasks.values())
           if (object.kind === "storage") state.write({ table: "tasks", key: id, row: null });
         for (const { id, kind } of state.pools.values()) if (kind !== "dir") state.write({ table: "pools", key: id, row: null });

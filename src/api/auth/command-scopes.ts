@@ -148,6 +148,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "ceph.rotate-keys": CLUSTER,
   "ceph.set-keys": CLUSTER,
   "ceph.recover": CLUSTER,
+  "ceph.delete": CLUSTER,
   "ceph.remove-disks": CLUSTER,
   "ceph.report": CLUSTER,
   "claims.shorten": CLUSTER,

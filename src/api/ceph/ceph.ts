@@ -1,5 +1,5 @@
 /** The service of the cluster storage, and how disks are taken out of it. */
-import { type ApiHandlers, proposeOnce } from "../context.ts";
+import { type ApiHandlers, propose, proposeOnce } from "../context.ts";
 import { hostMethods } from "./hosts.ts";
 import { initMethods, resolveNewDisks } from "./init.ts";
 import { recoverStorage } from "./recovery.ts";
@@ -18,6 +18,8 @@ export const storageService: ApiHandlers<"StorageService"> = {
   ...initMethods,
   ...hostMethods,
   RotateStorageKeys: ({ requestId }, context) => proposeOnce(context, requestId, () => ({ type: "ceph.rotate-keys" })),
+
+  DeleteStorage: ({ requestId }, context) => propose(context, { type: "ceph.delete" }, requestId).then(() => ({})),
 
   DeleteStorageDisks: ({ node: name, disks, all, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {

@@ -1,6 +1,6 @@
 /** Appliers for the cluster storage. They record what should exist; the coordinator (src/storage/ceph/) carries it out and reports. */
 import { conflict, invalid, precondition, RoostError } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
+import { formatCount, formatList } from "../../base/text/words.ts";
 import { parseCidr, rangesOverlap } from "../../model/network/ipv4.ts";
 import { subnetRange } from "../../model/network/network.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
@@ -17,7 +17,7 @@ import { requireSealedText } from "../cluster/secrets.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { putDisk, startStorageTask } from "./tasks.ts";
+import { forgetStorage, putDisk, startStorageTask } from "./tasks.ts";
 
 const MAX_PURGED_DISKS = 100;
 
@@ -45,6 +45,17 @@ export function init(tx: Transaction, command: Command<"ceph.init">): CommandRes
   tx.emit("pool.created", poolId, CLUSTER_POOL, msg("cluster-storage-pool"));
   const added = createDisks(tx, disks);
   return { ids: added, taskIds: [startStorageTask(tx, "init-storage", CLUSTER_POOL, { added }).id] };
+}
+
+export function remove(tx: Transaction): CommandResult {
+  const ceph = requireCeph(tx);
+  const { length } = tx.rows("volumes", ({ pool, state }) => pool === CLUSTER_POOL && state !== "deleting");
+  if (length > 0) {
+    const hint = "move or delete its VMs, volumes, snapshots and images, then run `roost trash empty`";
+    throw precondition("in-use", `the cluster storage still holds ${formatCount(length, "volume")}`, hint);
+  }
+  forgetStorage(tx, ceph);
+  return {};
 }
 
 export function addDisks(tx: Transaction, { disks }: Command<"ceph.add-disks">): CommandResult {

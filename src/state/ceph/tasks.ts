@@ -125,9 +125,14 @@ function abandonInit(tx: Transaction, task: Task, ceph: Ceph): void {
       `task ${task.id} can no longer be cancelled, because the cluster storage has already formed`,
       "replace a disk that does not start with `roost storage disk replace`",
     );
+  forgetStorage(tx, ceph, task.id);
+}
+
+/** @param taskId a task that is already being cancelled */
+export function forgetStorage(tx: Transaction, ceph: Ceph, taskId = ""): void {
   tx.put("ceph", "self", null);
   deleteResource(tx, { type: "resource.delete", kind: "pool", key: ceph.poolId });
   for (const { id } of tx.rows("cephDisks")) tx.put("cephDisks", id, null);
   for (const other of tx.listOpenTasks(ceph.fsid))
-    if (other.id !== task.id) updateTask(tx, other, { kind: "cancel", by: tx.envelope.actor });
+    if (other.id !== taskId) updateTask(tx, other, { kind: "cancel", by: tx.envelope.actor });
 }

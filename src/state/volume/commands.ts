@@ -118,6 +118,8 @@ export const CEPH_COMMANDS = {
     created: list(object({ name: text, secret: text, upFrom: optional(wholeNumber) })),
     deleted: list(text),
   }),
+  /** Refused unless its pool is empty. */
+  "ceph.delete": command({}),
   "ceph.add-disks": command({ disks: list(newCephDiskSchema) }),
   /** Working disks are drained first. Removing failed ones needs consent if they may hold the last copy of some data. */
   "ceph.remove-disks": command({ diskIds: list(text), replacement: nullable(newCephDiskSchema) }),

@@ -14,7 +14,7 @@ import { DEFAULT_REPLICAS } from "../../model/pool/storage-policy.ts";
 import { read, send } from "../client/api.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatNames } from "../format/text.ts";
-import { choices, type Form, type FormField, listHostNames, post } from "./form.ts";
+import { choices, deleteForm, type Form, type FormField, listHostNames, post } from "./form.ts";
 
 type Texts = Record<string, string>;
 
@@ -124,6 +124,13 @@ export async function initStorage(): Promise<Form> {
     command: (texts) => formatCommand(["storage", "init"], { ...toFlags(texts), network: texts["network"] || false }),
     redirectTo: () => "/cluster-storage",
   };
+}
+
+export function deleteStorage(): Form {
+  return deleteForm("cluster storage", "Its pool must be empty. Its daemons stop. Its disks and files are not erased.", "/storage", [
+    "storage",
+    "delete",
+  ]);
 }
 
 export async function addStorageDisk(node = ""): Promise<Form> {

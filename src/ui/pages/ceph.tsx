@@ -232,6 +232,9 @@ function Details({ storage: { pool, network, monitors, versions, fsid, keyNotes,
         <FormButton role="admin" form={(forms) => forms.rotateStorageKeys()}>
           Rotate keys
         </FormButton>
+        <FormButton role="admin" form={(forms) => forms.deleteStorage()}>
+          Delete cluster storage
+        </FormButton>
       </div>
     </section>
   );

@@ -100,6 +100,12 @@ await t.test("cancelling a replacement keeps the old disk, and a report from bef
   await t.rejects(report({}, { revision, drained: [disk("n3")!.id] }), errorWith("storage-changed"));
 });
 
+await t.test("an empty storage can be deleted, which ends its tasks", async (t) => {
+  const { state, ask, describe, initTaskId } = await formedCluster();
+  await ask({ type: "ceph.delete" });
+  t.same([state.ceph.size, state.cephDisks.size, state.poolIdByName.has("cluster"), describe(initTaskId)], [0, 0, false, "cancelled"]);
+});
+
 await t.test("a trial ends once it has no file left, and the nodes have the memory", async (t) => {
   const { state, report, disk, editNode } = await formedCluster();
   state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, profile: "trial" } });

@@ -2,7 +2,7 @@
 import type { RoostCommand } from "../../command.ts";
 import type { Io } from "../../io.ts";
 import { addDiskCommands, addStorageInitCommand } from "./init.ts";
-import { addDiskRemovalCommands } from "./removal.ts";
+import { addDiskRemovalCommands, addStorageDeleteCommand } from "./removal.ts";
 import { addStorageRecoverCommand } from "./recover.ts";
 import { addStorageShowCommand } from "./show.ts";
 import { join, resolve } from "node:path";
@@ -18,6 +18,7 @@ export function addStorageCommands(program: RoostCommand, io: Io, listDir: (path
     .command("storage")
     .description("Set up and manage the cluster storage, which replicates VM disks across the hosts' own disks");
   addStorageInitCommand(group);
+  addStorageDeleteCommand(group);
   addStorageShowCommand(group);
   addStorageRecoverCommand(group);
   const disk = group.command("disk").description("Manage the disks of the cluster storage");

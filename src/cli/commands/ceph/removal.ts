@@ -12,6 +12,21 @@ interface RemovalOptions {
   wait?: boolean;
 }
 
+export function addStorageDeleteCommand(group: RoostCommand): void {
+  group
+    .command("delete")
+    .alias("rm")
+    .summary("Delete the cluster storage")
+    .description("Delete the cluster storage and its pool, which must be empty. Its daemons stop. Its disks and files are not erased.")
+    .option(...YES)
+    .sessionAction(async (session, { yes = false }: RemovalOptions) => {
+      await confirm(session.io, ["The cluster storage and its pool will be deleted."], "Delete?", yes);
+      await session.call("StorageService", "DeleteStorage", {});
+      if (session.isStructured) await session.print({});
+      else session.io.out("cluster: deleted; to free its files, remove the directory `ceph` from each node's data directory\n");
+    });
+}
+
 export function addDiskRemovalCommands(disk: RoostCommand): void {
   disk
     .command("delete <node> [disk...]")

@@ -9,6 +9,8 @@ export interface StorageService {
   GetStorage: Rpc<GetStorageRequest__Output, GetStorageResponse__Output>;
   /** Sets up the cluster storage and its pool `cluster` on three or more hosts. */
   InitStorage: Rpc<InitStorageRequest__Output, InitStorageResponse__Output>;
+  /** Deletes the cluster storage and its pool, which must be empty. Its daemons stop, and its disks and files are left as they are. */
+  DeleteStorage: Rpc<DeleteStorageRequest__Output, DeleteStorageResponse__Output>;
   /** Formats disks and adds them to the cluster storage. */
   AddStorageDisks: Rpc<AddStorageDisksRequest__Output, AddStorageDisksResponse__Output>;
   /** Lists the hosts' disks, and whether the cluster storage can use them. */
@@ -142,6 +144,14 @@ export interface Storage__Output {
   trial: boolean;
 }
 export type Storage = Sent<Storage__Output>;
+
+export interface DeleteStorageRequest__Output {
+  requestId: string;
+}
+export type DeleteStorageRequest = Sent<DeleteStorageRequest__Output>;
+
+export type DeleteStorageResponse__Output = Record<never, never>;
+export type DeleteStorageResponse = Sent<DeleteStorageResponse__Output>;
 
 export interface StorageRecovery__Output {
   leftBytes: number;
