@@ -148,10 +148,10 @@ t.test("recovery of the cluster storage", { skip: cephMissing || (await labSkipR
 
   /** Adds the address first, so that the old one stays the source of connections until it is removed. */
   const renumber = async (node: LabNode, address: string, meanwhile = async (): Promise<void> => {}): Promise<void> => {
-    const link = /^\d+: (\S+)/.exec(await node.must(`ip -o address show to ${node.ip}`))![1]!;
+    const [, link, old] = /^\d+: (\S+) +inet (\S+)/.exec(await node.must(`ip -o address show to ${subnet}.0/24`))!;
     await node.must(`echo 1 > /proc/sys/net/ipv4/conf/${link}/promote_secondaries && ip address add ${address}/24 dev ${link}`);
     await meanwhile();
-    await node.must(`ip address delete ${node.ip}/24 dev ${link}`);
+    await node.must(`ip address delete ${old} dev ${link}`);
   };
 
   await step("one node gets a new address", async () => {

@@ -194,7 +194,7 @@ await t.test("a new disk may have the path of the failed one that it replaces, b
 await t.test("neither a dead node's removal nor a new zone may fill the other disks", async (t) => {
   const { state, ask, report, node, editNode, disk } = await formedCluster(5);
   await report({ usedBytes: 360 * GIB });
-  for (const [index, zone] of [..."aabbc"].entries())
+  for (const [index, zone] of ["a", "a", "b", "b", "c"].entries())
     await ask({ type: "node.edit", nodeId: node(`n${index + 1}`).id, labels: {}, zone, partition: null });
   t.match(findCeph(state)!.layouts, { roost: [{ across: "host" }] }, "zone c could not hold a whole replica");
   editNode("n5", { state: "fenced" });
