@@ -45,7 +45,6 @@ interface MaxCapacity {
   overheadMib: number;
   largest: { node: Node; memoryMib: number };
   widest: { node: Node; cpus: number };
-  hugePagesMib: number;
   /** Sorted. */
   archs: string[];
 }
@@ -62,7 +61,6 @@ function computeMaxCapacity(view: View, onlyNode: Node | null): MaxCapacity | nu
     overheadMib: getVmOverheadMib(view),
     largest: limits.reduce((a, b) => (b.memoryMib > a.memoryMib ? b : a)),
     widest: limits.reduce((a, b) => (b.cpus > a.cpus ? b : a)),
-    hugePagesMib: Math.max(...nodes.map((node) => node.info?.hugePagesMib ?? 0)),
     archs: [...new Set(nodes.map((node) => node.info?.arch ?? ""))].toSorted(),
   };
 }
@@ -169,14 +167,9 @@ function validateProbeRefs(definition: VmDefinition, view: View): Violation[] {
   return violations;
 }
 
-function validateSize(definition: VmDefinition, { nodes, settings, overheadMib, largest, widest, hugePagesMib }: MaxCapacity): Violation[] {
+function validateSize(definition: VmDefinition, { nodes, settings, overheadMib, largest, widest }: MaxCapacity): Violation[] {
   const [memoryMib, cpus] = [countMemory(definition), roundCpus(countCpus(definition))];
   const violations: Violation[] = [];
-  if (definition.hugePages === true && definition.memoryMib > hugePagesMib) {
-    const [asked, most] = formatMibPair(definition.memoryMib, hugePagesMib);
-    const message = `${asked} of huge pages do not fit on any node (at most ${most}); reserve more with \`sysctl vm.nr_hugepages\``;
-    violations.push({ field: "memory", message });
-  }
   const where = (node: Node): string => (nodes === 1 ? `node ${node.name} has` : `the largest node, ${node.name}, has`);
   if (!fits(overheadMib, memoryMib, largest.memoryMib)) {
     const { info } = largest.node;

@@ -27,7 +27,6 @@ t.test("a VM on huge pages needs almost none of the other memory, which excludes
   t.match(check(testVm("plain", { memoryMib: 512 })), { code: "memory" });
   const validate = createViewValidator(testView([node], []), null);
   t.same(validate(testVm("huge", HUGE).definition), [], "it can be created");
-  t.match(validate(testVm("huger", { ...HUGE, memoryMib: 2_048 }).definition), [{ message: /2 GiB of huge pages do not fit on any node/ }]);
 });
 
 t.test("failover capacity counts them", async (t) => {

@@ -85,6 +85,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
         lastIndex: 40,
         uncertain: 1,
         hasSecrets: true,
+        hasClusterStorage: false,
         nodes,
       };
     },
@@ -129,6 +130,7 @@ export async function cliHost(nodes = 1, foundedMs = 1_000_000): Promise<CliHost
         createdAtMs: 1_000_000,
         vms: 3,
         hasSecrets: true,
+        hasClusterStorage: false,
         nodes,
       };
     },
