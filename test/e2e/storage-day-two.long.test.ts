@@ -96,7 +96,10 @@ t.test("day two of the cluster storage", { skip: cephMissing || (await labSkipRe
   await until("the failed disk to be down", (storage) => findDisk(storage, third).state === "down");
   await roost(`node drain ${first.name}`);
   await cluster.untilNodes("waiting", [first.name], ({ state, storageWait }) => state === "draining" && storageWait !== "");
-  await roost(`storage disk replace ${third.name} ${failed.osd} --yes --wait`);
+  // Right after the failure, the other disks are still peering, so the failed one might hold the last copy.
+  const replace = `storage disk replace ${third.name} ${failed.osd} --yes`;
+  await waitFor("the data to be available", async () => (await cluster.roost(`${replace} --dry-run`.split(" "))).code === 0, STEP_MS);
+  await roost(`${replace} --wait`);
   await check("a failed disk is replaced on three nodes", 3);
   await cluster.untilNodes("in maintenance", [first.name], ({ state }) => state === "maintenance");
   t.match(await runCeph(first, "osd", "dump"), /noout/, "a drain waits for the storage, and sets noout");
