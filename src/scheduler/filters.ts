@@ -6,7 +6,7 @@ import { requiredMachineType } from "../model/vm/machine-layout.ts";
 import { findTargetBlocker } from "../model/placement/migration-blockers.ts";
 import type { Node } from "../model/node/node.ts";
 import { getAwaitedHome } from "../model/cluster/shutdown.ts";
-import { PLACEMENT_CHECKS, findLocalPool, listRequiredPools } from "../model/placement/constraints.ts";
+import { PLACEMENT_CHECKS, findLocalPool, findTarget, listRequiredPools } from "../model/placement/constraints.ts";
 import type { PlacementContext, Rejection } from "../model/placement/constraints.ts";
 import { getSpaceLevel } from "../model/pool/pool.ts";
 import { findAttachedVolume } from "../model/volume/volume.ts";
@@ -47,6 +47,7 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   "node-not-ready": (_context, vm) => (vm.isCanary === true ? "canary" : ""),
   "start-order": (context, vm) => describeStartWait(context.view, vm) ?? "",
   outage: (context, vm) => getAwaitedHome(context.view, vm) ?? "",
+  target: (_context, vm) => findTarget(vm) ?? "",
   architecture: (_context, vm) => vm.definition.arch,
   cpu: (_context, vm) =>
     JSON.stringify([vm.definition.cpu ?? null, requiredMachineType(vm), vm.memoryImage?.isComplete && vm.memoryImage.host]),

@@ -35,7 +35,8 @@ export function exportPlanFile(state: State, { history }: { history: boolean }):
     zones: [...state.zoneRoles].map(([name, role]) => ({ name, role })),
     nodes: listNodes(state.nodes.values(), { state: "member", where: ({ info }) => info !== null }).map((node) => nodeEntry(state, node)),
     vms: [...state.vms.values()].toSorted((a, b) => a.number - b.number).map((vm) => vmEntry(state, vm)),
-    policies: [...state.policies.values()].map((policy) => policyEntry(state, policy)),
+    // A plan file has no clouds.
+    policies: [...state.policies.values()].flatMap((policy) => (policy.target.kind === "clouds" ? [] : policyEntry(state, policy))),
   };
   if (history) file["recording"] = toRecording(state);
   return `${JSON.stringify(file, redact, 1)}\n`;
@@ -106,7 +107,7 @@ function vmEntry(state: State, vm: Vm): Fields {
     node,
     state: claim !== null || node === undefined ? undefined : off ? "stopped" : vm.state === "recovering" ? "recovering" : "pending",
     // A cloud VM never competes for a host.
-    hold: vm.desired.hold || vm.instance !== undefined || (off && node === undefined) ? true : undefined,
+    hold: vm.desired.hold || (vm.instance ?? vm.definition.target) !== undefined || (off && node === undefined) ? true : undefined,
     requestedNode: nodeName(vm.desired.nodeId),
     ha: vm.underHa ? undefined : false,
     priority: definition.ha.priority === 0 ? undefined : definition.ha.priority,

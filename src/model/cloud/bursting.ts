@@ -1,11 +1,12 @@
-/** Chooses a cloud for a VM that no host fits. The applier decides with it, and the leader uses it to see whether that is worth a proposal. Pure. */
+/** Chooses a cloud for a VM that no host fits, or whose target or policy refuses all hosts. The applier decides with it, and the leader uses it to see whether that is worth a proposal. Pure. */
 import { getVdcName } from "../access/vdc.ts";
 import type { Micros } from "../pricing/money.ts";
+import { listVmPolicies } from "../placement/policy.ts";
 import type { View } from "../view.ts";
 import type { PendingReason, Vm } from "../vm/vm.ts";
 import type { VmInstance } from "../vm/records.ts";
 import { type Cloud, findCloud, listCloudVms, sumCostPerHour } from "./cloud.ts";
-import { getOffer, listAllowedClouds, listCloudBlockers } from "./offer.ts";
+import { getOffer, isBoundToClouds, listAllowedClouds, listCloudBlockers } from "./offer.ts";
 import { checkTunnel } from "../edge/cloud-gateway.ts";
 import { diskVolumeId } from "../volume/volume.ts";
 import { formatText } from "../messages/format.ts";
@@ -41,11 +42,14 @@ export class CloudPlacer {
   /** The choice counts against the cloud's caps in later calls. @param hostReasons why the hosts refused the VM */
   choose(vm: Vm, hostReasons: readonly PendingReason[]): CloudVerdict {
     const { instance, definition } = vm;
-    if (instance === undefined && definition.clouds === undefined) return { choice: null, reasons: [] };
-    const obstacle = instance === undefined ? this.#checkVm(vm, hostReasons) : null;
+    const policies = listVmPolicies(this.#view, vm.id);
+    if (instance === undefined && definition.clouds === undefined && !isBoundToClouds(definition, policies))
+      return { choice: null, reasons: [] };
+    const allowed = listAllowedClouds(this.#view, definition, policies);
+    const obstacle = instance === undefined ? this.#checkVm(vm, hostReasons, allowed) : null;
     if (obstacle !== null) return { choice: null, reasons: [toReason(obstacle)] };
     const own = findCloud(this.#view, vm);
-    const results = (own === undefined ? listAllowedClouds(this.#view, definition) : [own]).map((cloud) => this.#checkCloud(vm, cloud));
+    const results = (own === undefined ? allowed : [own]).map((cloud) => this.#checkCloud(vm, cloud));
     const [choice = null] = results.filter((one) => "cloudId" in one).toSorted((a, b) => a.costPerHour - b.costPerHour);
     if (choice !== null) {
       const used = this.#getUsed(choice.cloudId);
@@ -55,7 +59,7 @@ export class CloudPlacer {
     return { choice, reasons: results.filter((one) => "code" in one).map(toReason) };
   }
 
-  #checkVm({ id, definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[]): Message | null {
+  #checkVm({ id, definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[], allowed: readonly Cloud[]): Message | null {
     const codes = hostReasons.map(({ code }) => code);
     if (desired.nodeId !== null) return msg("no-cloud-node-requested");
     // A restored disk has data before the VM has ever run.
@@ -63,7 +67,7 @@ export class CloudPlacer {
     if (hasDisk || homeNodeId !== null || memoryImage !== undefined) return msg("no-cloud-data-on-hosts");
     if (codes.includes("outage") || codes.includes("start-order") || (codes.length > 0 && codes.every((code) => TRANSIENT_CODES.has(code))))
       return msg("no-cloud-hosts-starting");
-    if (listAllowedClouds(this.#view, definition).length === 0) return msg("no-cloud-allowed", { vdc: getVdcName(definition) });
+    if (allowed.length === 0) return msg("no-cloud-allowed", { vdc: getVdcName(definition) });
     const blocker = listCloudBlockers(this.#view, definition)[0]?.message ?? checkTunnel(this.#view, definition);
     return blocker === null ? null : quoteVerdict("cloud-blocked", blocker);
   }
@@ -105,18 +109,25 @@ function toReason(detail: Message): PendingReason<Text> {
 
 /** A VM that can start only in its cloud is not waiting for a host. */
 export function mergeReasons(vm: Vm, hostReasons: readonly PendingReason[], { reasons }: CloudVerdict): PendingReason<Text>[] {
-  return vm.instance === undefined ? [...hostReasons, ...reasons] : reasons;
+  return vm.instance === undefined ? [...hostReasons.filter(({ code }) => code !== "target"), ...reasons] : reasons;
 }
 
 /** Why a VM was placed in a cloud, and not in the others. */
 export function describeChoice(
   view: View,
-  { instance }: Vm,
+  vm: Vm,
   { cloudId, type }: CloudChoice,
   others: readonly PendingReason<Text>[],
 ): Message {
-  const placed = msg("placed-in-cloud", { cloud: view.clouds.get(cloudId)?.name ?? "", type, hasDisk: instance !== undefined });
+  const placed = msg("placed-in-cloud", { cloud: view.clouds.get(cloudId)?.name ?? "", type, why: explainLocation(view, vm) });
   return joinMessages([placed, ...others.map(({ detail }) => detail)], "; ");
+}
+
+function explainLocation(view: View, { id, instance, definition }: Vm): Message {
+  if (instance !== undefined) return msg("disk-in-cloud");
+  if (definition.target !== undefined) return msg("cloud-is-target");
+  const policy = listVmPolicies(view, id).find((one) => isBoundToClouds(definition, [one]));
+  return policy === undefined ? msg("no-host-fits") : msg("cloud-by-policy", { policy: policy.name });
 }
 
 export function explainClouds(view: View, { claim, definition, history, instance, pendingReasons }: Vm): string[] {

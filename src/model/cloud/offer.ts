@@ -6,6 +6,8 @@ import { getVdcName } from "../access/vdc.ts";
 import { findNetworkByName } from "../network/network.ts";
 import { sortedRows } from "../resource.ts";
 import { parseImageName } from "../image/catalog.ts";
+import { allowsCloud, type Policy } from "../placement/policy.ts";
+import type { Micros } from "../pricing/money.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { ANY_CLOUD, type Cloud, type InstanceType } from "./cloud.ts";
@@ -13,20 +15,33 @@ import { isCloudInitText } from "../vm/user-data.ts";
 
 export type Offer = { ok: true; image: string; type: InstanceType } | { ok: false; detail: string };
 
-/** The clouds that the VM allows and that its vdc may use, in the same order on every replica. */
-export function listAllowedClouds(view: Pick<View, "clouds">, definition: VmDefinition): Cloud[] {
-  const { clouds } = definition;
-  if (clouds === undefined) return [];
+/** True if the VM's target or one of its policies keeps it off the hosts. */
+export function isBoundToClouds({ target }: VmDefinition, policies: readonly Policy[]): boolean {
+  return target !== undefined || policies.some((policy) => policy.target.kind === "clouds" && policy.strength === "must");
+}
+
+/** The clouds that the VM and its policies allow, and that its vdc may use, in the same order on every replica. */
+export function listAllowedClouds(view: Pick<View, "clouds">, definition: VmDefinition, policies: readonly Policy[] = []): Cloud[] {
+  const { target, clouds = [] } = definition;
+  const isOpen = clouds.includes(ANY_CLOUD) || isBoundToClouds(definition, policies);
+  const isNamed = (name: string): boolean => (target === undefined ? isOpen || clouds.includes(name) : name === target);
   const isAllowed = ({ name, vdcs }: Cloud): boolean =>
-    (clouds.includes(name) || clouds.includes(ANY_CLOUD)) && vdcs.includes(getVdcName(definition));
+    isNamed(name) && vdcs.includes(getVdcName(definition)) && policies.every((policy) => allowsCloud(policy, name));
   return sortedRows(view.clouds).filter(isAllowed);
+}
+
+/** What a VM that is bound to clouds would cost in the cheapest. Undefined if it may run on a host, or no cloud can run it. */
+export function findTargetCost(view: Pick<View, "clouds">, definition: VmDefinition, policies: readonly Policy[]): Micros | undefined {
+  const clouds = isBoundToClouds(definition, policies) ? listAllowedClouds(view, definition, policies) : [];
+  const costs = clouds.map((cloud) => getOffer(cloud, definition)).flatMap((offer) => (offer.ok ? offer.type.costPerHour : []));
+  return costs.length === 0 ? undefined : Math.min(...costs);
 }
 
 /** Ignores the cloud's caps. */
 export function getOffer(cloud: Cloud, definition: VmDefinition): Offer {
   const { cpus, memoryMib } = definition;
   const source = getBootSource(definition) ?? "";
-  const name = parseImageName(source);
+  const name = definition.targetImage ?? parseImageName(source);
   const images = new Map(Object.entries(cloud.images));
   const image = images.get(source) ?? images.get(name ?? source) ?? (cloud.driver === "roost" ? name : null);
   if (image === null) return { ok: false, detail: `cloud ${cloud.name} has no image for ${name ?? source}` };
@@ -38,13 +53,13 @@ export function getOffer(cloud: Cloud, definition: VmDefinition): Offer {
   return { ok: false, detail: `cloud ${cloud.name} has no instance type with ${cpus} vCPUs and ${formatMib(memoryMib)}` };
 }
 
-/** The `POOL/FILE` that the cloud's image stands in for. */
-function getBootSource({ disks, boot }: VmDefinition): string | null {
-  return disks[0]?.source ?? boot?.kernel ?? null;
+/** What the cloud's image stands in for: a `POOL/FILE`, or just a name. */
+function getBootSource({ targetImage, disks, boot }: VmDefinition): string | null {
+  return targetImage ?? disks[0]?.source ?? boot?.kernel ?? null;
 }
 
-export function fitsAnyCloud(view: View, definition: VmDefinition): boolean {
-  return listAllowedClouds(view, definition).some((cloud) => getOffer(cloud, definition).ok);
+export function fitsAnyCloud(view: View, definition: VmDefinition, policies: readonly Policy[] = []): boolean {
+  return listAllowedClouds(view, definition, policies).some((cloud) => getOffer(cloud, definition).ok);
 }
 
 /** The parts of a definition that no cloud can provide. */
@@ -70,17 +85,19 @@ export function listCloudBlockers(view: View, definition: VmDefinition): Violati
 
 /** Finds what would keep the VM out of a cloud that it names. */
 export function validateClouds(definition: VmDefinition, view: View): Violation[] {
-  if (definition.clouds === undefined) return [];
+  const { target, clouds = [] } = definition;
+  if (target === undefined && clouds.length === 0) return [];
+  if (target !== undefined && clouds.length > 0) return [{ field: "clouds", message: "cannot be combined with `target`" }];
   const blockers = listCloudBlockers(view, definition);
   if (blockers.length > 0) return blockers;
-  const usable = listAllowedClouds(view, { ...definition, clouds: [ANY_CLOUD] });
+  const usable = sortedRows(view.clouds).filter(({ vdcs }) => vdcs.includes(getVdcName(definition)));
+  const field = target === undefined ? "clouds" : "target";
   const names = usable.map(({ name }) => name);
-  return definition.clouds.flatMap((name) => {
-    if (name === ANY_CLOUD) return [];
+  return (target === undefined ? clouds.filter((name) => name !== ANY_CLOUD) : [target]).flatMap((name) => {
     const cloud = usable.find((one) => one.name === name);
     const missing = `vdc ${getVdcName(definition)} has no cloud named ${JSON.stringify(name)}${didYouMean(name, names)}`;
-    if (cloud === undefined) return { field: "clouds", message: `${missing}; list the clouds with \`roost cloud list\`` };
+    if (cloud === undefined) return { field, message: `${missing}; list the clouds with \`roost cloud list\`` };
     const offer = getOffer(cloud, definition);
-    return offer.ok ? [] : { field: "clouds", message: `${offer.detail}; an admin can add one with \`roost cloud set ${name}\`` };
+    return offer.ok ? [] : { field, message: `${offer.detail}; an admin can add one with \`roost cloud set ${name}\`` };
   });
 }

@@ -13,13 +13,17 @@ export const CLOUD_MESSAGES = {
   "no-cloud-node-requested": () => "no cloud is used, because a node was requested",
   "no-cloud-data-on-hosts": () => "no cloud is used, because the VM has data on the hosts",
   "no-cloud-hosts-starting": () => "no cloud is used while the hosts are getting ready",
-  "no-cloud-allowed": (v: { vdc: string }) => `vdc ${v.vdc} has no cloud that the VM allows`,
+  "no-cloud-allowed": (v: { vdc: string }) => `vdc ${v.vdc} has no cloud that the VM and its policies allow`,
   "cloud-not-granted": (v: { vdc: string; cloud: string }) => `vdc ${v.vdc} may no longer use cloud ${v.cloud}`,
   "named-cloud-unavailable": (v: { cloud: string; problem: string }) => `cloud ${v.cloud} is unavailable: ${v.problem}`,
   "cloud-vm-limit": (v: { cloud: string; maxVms: number }) => `cloud ${v.cloud} has reached its limit of VMs (${v.maxVms})`,
   "cloud-cost-limit": (v: { cloud: string; maxCostPerHour: number }) =>
     `cloud ${v.cloud} would exceed its cost limit (${formatRate(fromMicros(v.maxCostPerHour))} per hour)`,
   "cloud-backing-off": (v: { cloud: string; why: string }) => `cloud ${v.cloud} will be retried: ${v.why}`,
-  "placed-in-cloud": (v: { cloud: string; type: string; hasDisk: boolean }) =>
-    `placed in cloud ${v.cloud}${v.type && ` as ${v.type}`}, because ${v.hasDisk ? "its disk is there" : "no host fits"}`,
+  "placed-in-cloud": (v: { cloud: string; type: string; why: string }) =>
+    `placed in cloud ${v.cloud}${v.type && ` as ${v.type}`}, because ${v.why}`,
+  "disk-in-cloud": () => "its disk is there",
+  "cloud-is-target": () => "that is its target",
+  "cloud-by-policy": (v: { policy: string }) => `policy ${v.policy} requires it`,
+  "no-host-fits": () => "no host fits",
 };

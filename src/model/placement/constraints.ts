@@ -43,6 +43,7 @@ export type RejectionCode =
   | "requested-node"
   | "start-order"
   | "outage"
+  | "target"
   | "partition"
   | "architecture"
   | "cpu"
@@ -106,6 +107,11 @@ export function getSettings({ cluster }: Pick<View, "cluster">): Settings {
   return settings;
 }
 
+/** The cloud that the VM must start in. A VM whose disks were restored to the hosts stays there, whatever its definition says. */
+export function findTarget({ definition, homeNodeId }: Vm): string | null {
+  return homeNodeId === null ? (definition.target ?? null) : null;
+}
+
 /** A host is best tested before it returns to service. */
 export function acceptsCanaries({ state, removing, lapsed }: Node): boolean {
   return (state === "ready" || state === "disabled" || state === "maintenance") && removing === undefined && lapsed === undefined;
@@ -141,6 +147,15 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
       const home = getAwaitedHome(context.view, vm);
       if (home === null || home === node.id) return null;
       return rejection("outage", node, `after the power outage, the VM is waiting for ${nodeName(context.view, home)}, where it last ran`);
+    },
+  },
+  {
+    code: "target",
+    kind: "fixed",
+    about: "the VM's target is not a cloud",
+    check: (_context, vm, node) => {
+      const target = findTarget(vm);
+      return target === null ? null : rejection("target", node, `the VM's target is cloud ${target}`);
     },
   },
   {

@@ -88,7 +88,7 @@ export function findContradiction(view: ConflictView, policies: readonly Policy[
     return found;
   };
   for (const [policy, ids] of members) {
-    if (policy.target.kind === "vms") continue;
+    if (policy.target.kind === "vms" || policy.target.kind === "clouds") continue;
     for (const node of nodes) if (!satisfiesPolicy(view, policy, node, NO_NODES)) for (const id of ids) allowedOf(id).delete(node.id);
     const stuck = ids.find((id) => allowedOf(id).size === 0);
     if (stuck !== undefined) return `no eligible node remains for ${vmName(view, stuck)}`;

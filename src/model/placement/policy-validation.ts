@@ -12,7 +12,7 @@ export const POLICY_LIMITS = { policies: 1_000, members: 1_000, targets: 1_000, 
 const ZONE_ROLES: readonly string[] = ["primary", "secondary"];
 
 /** Returns all violations, with field names as in the API's Policy. The caller checks that the policy's name is unique. */
-export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles">): Violation[] {
+export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" | "zoneRoles" | "clouds">): Violation[] {
   const violations: Violation[] = [];
   const add = (field: string, message: string): void => void violations.push({ field, message });
   if (!isValidName(policy.name)) add("name", `expected ${NAME_RULE}`);
@@ -28,10 +28,10 @@ export function validatePolicy(policy: Policy, view: Pick<View, "vms" | "nodes" 
 
 function validateTarget(
   { target, strength }: Policy,
-  view: Pick<View, "nodes" | "zoneRoles">,
+  view: Pick<View, "nodes" | "zoneRoles" | "clouds">,
   add: (field: string, message: string) => void,
 ): void {
-  if (target.kind !== "nodes" && (strength === "must-not" || strength === "prefer-not"))
+  if ((target.kind === "zones" || target.kind === "vms") && (strength === "must-not" || strength === "prefer-not"))
     add("rule", `${strength} only applies to nodes; use must or prefer with zones and affinities`);
   switch (target.kind) {
     case "nodes": {
@@ -55,6 +55,14 @@ function validateTarget(
           `zone ${JSON.stringify(zone)} not found${didYouMean(zone, names)}; available: ${[...names, ...ZONE_ROLES].join(", ")}`,
         );
       }
+      return;
+    }
+    case "clouds": {
+      const names = [...view.clouds.values()].map(({ name }) => name).toSorted();
+      if (strength !== "must" && strength !== "must-not") add("rule", "expected must or must-not for clouds");
+      for (const [i, name] of target.clouds.entries())
+        if (!names.includes(name))
+          add(`clouds[${i}]`, `cloud ${JSON.stringify(name)} not found${didYouMean(name, names)}; list the clouds with \`roost cloud list\``);
       return;
     }
     case "vms":

@@ -10,11 +10,12 @@ export type ZoneRole = "primary" | "secondary";
 
 export const zoneRoleSchema = oneOf("primary", "secondary");
 
-/** Nodes or zones, never both. A zone is given by its name, or by its role in an active-active pair. */
+/** Nodes, zones or clouds. Clouds are given by name. A zone is given by its name, or by its role in an active-active pair. */
 export type PolicyTarget = Infer<typeof policyTargetSchema>;
 const policyTargetSchema = tagged("kind", {
   nodes: { nodeIds: list(text), labels: optional(record(text)) },
   zones: { zones: list(text) },
+  clouds: { clouds: list(text) },
   vms: { rule: oneOf("same-node", "different-nodes") },
 });
 
@@ -27,7 +28,7 @@ export const newPolicySchema = object({
   members: list(text),
   /** VMs with all these labels are members too. Absent or empty matches none. */
   memberLabels: optional(record(text)),
-  /** `must-not` and `prefer-not` are only for policies about nodes. */
+  /** `must-not` and `prefer-not` are only for policies about nodes, and `must-not` for those about clouds. */
   strength: oneOf("must", "must-not", "prefer", "prefer-not"),
   /** Orders preferences: highest weight first, then lowest id. */
   weight: number,
@@ -39,12 +40,15 @@ type PolicyView = Pick<View, "vms" | "nodes" | "policies" | "zoneRoles">;
 /** Where VMs are, if that differs from the view: VM id → node id, null for a VM that has left. */
 export type LocationOverrides = ReadonlyMap<string, string | null>;
 
-/** The enabled policies of which the VM is a member. Preferences are in order of weight. */
+/**
+ * The enabled policies of which the VM is a member. Preferences are in order of weight. Those about clouds end once the VM has data on the hosts,
+ * because they would then keep it from failing over.
+ */
 export function listVmPolicies(view: PolicyView, vmId: string): Policy[] {
   const vm = view.policies.size === 0 ? undefined : view.vms.get(vmId);
   if (vm === undefined) return [];
   return [...view.policies.values()]
-    .filter((policy) => policy.enabled && isPolicyMember(policy, vm))
+    .filter((policy) => policy.enabled && isPolicyMember(policy, vm) && (policy.target.kind !== "clouds" || vm.homeNodeId === null))
     .sort((a, b) => b.weight - a.weight || (a.id < b.id ? -1 : 1));
 }
 
@@ -99,9 +103,16 @@ export function satisfiesPolicy(view: PolicyView, policy: Policy, node: Node, ot
       return isTargetNode(target, node) === (policy.strength === "must" || policy.strength === "prefer");
     case "zones":
       return target.zones.some((zone) => zone === node.zone || zone === view.zoneRoles.get(node.zone));
+    case "clouds":
+      return policy.strength === "must-not";
     case "vms":
       return target.rule === "same-node" ? others.size === 0 || others.has(node.id) : !others.has(node.id);
   }
+}
+
+/** Only policies about clouds apply to a cloud. */
+export function allowsCloud({ target, strength }: Policy, name: string): boolean {
+  return target.kind !== "clouds" || target.clouds.includes(name) === (strength === "must");
 }
 
 /** The ready nodes on which other members are, for a policy between VMs. Empty for other policies. */
@@ -134,6 +145,8 @@ export function describePolicy(view: PolicyView, policy: Policy): string {
       return `policy ${policy.name}: ${wish} be on ${describeNodes(view, target)}`;
     case "zones":
       return `policy ${policy.name}: ${wish} be in zone ${target.zones.join(" or ")}`;
+    case "clouds":
+      return `policy ${policy.name}: ${wish} be in cloud ${target.clouds.join(" or ")}`;
     case "vms":
       return `policy ${policy.name}: ${wish} be on ${target.rule === "same-node" ? "the same node" : "different nodes"}`;
   }

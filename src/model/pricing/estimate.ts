@@ -1,10 +1,12 @@
 /** What a change would cost per month, for dry runs. Pure. */
 import type { CostEstimate__Output } from "../../gen/roost/v1/pricing.ts";
-import type { Service } from "../service/service.ts";
+import { findTargetCost } from "../cloud/offer.ts";
+import { listVmPolicies } from "../placement/policy.ts";
+import type { Role, Service } from "../service/service.ts";
 import { volumeReference } from "../volume/volume.ts";
 import { isOwnDisk } from "../volume/own-disk.ts";
 import type { View } from "../view.ts";
-import { isSameSpec, type Vm, type VmDefinition } from "../vm/vm.ts";
+import { isSameSpec, type Vm } from "../vm/vm.ts";
 import { fromMicros, HOURS_PER_MONTH } from "./money.ts";
 import { type Allocation, computeHourlyCost, getCurrency, getRates } from "./rates.ts";
 import { countCpus, roundCpus } from "../vm/cpu-share.ts";
@@ -20,9 +22,9 @@ export function estimateCost(before: View, after: View): CostEstimate__Output | 
   const [priceBefore, priceAfter] = [createPricer(before), createPricer(after)];
   const total = (price: Pricer, rows: readonly Vm[], owners: readonly Service[], count: "min" | "max" | "current"): number => {
     const costs = [
-      ...rows.map((vm) => price(vm.nextDefinition ?? vm.definition, vm)),
+      ...rows.map((vm) => price(vm)),
       ...owners.flatMap(({ roles, counts }) =>
-        roles.map((role) => price(role.definition) * (count === "current" ? (counts[role.name] ?? role.min) : role[count])),
+        roles.map((role) => price(role) * (count === "current" ? (counts[role.name] ?? role.min) : role[count])),
       ),
     ];
     return fromMicros(Math.round(costs.reduce((sum, cost) => sum + cost, 0) * HOURS_PER_MONTH));
@@ -40,7 +42,7 @@ export function estimateCost(before: View, after: View): CostEstimate__Output | 
 }
 
 /** Returns micros per hour. */
-type Pricer = (definition: VmDefinition, vm?: Vm) => number;
+type Pricer = (what: Vm | Role) => number;
 
 function createPricer(view: View): Pricer {
   const rates = getRates(view.cluster?.settings);
@@ -49,12 +51,17 @@ function createPricer(view: View): Pricer {
     sourceSizes ??= new Map([...view.volumes.values()].map((volume) => [volumeReference(volume), volume.sizeBytes]));
     return sourceSizes.get(source ?? "") ?? 0;
   };
-  return ({ cpus: vcpus, cpuShare, memoryMib, disks, nics }, vm) => {
+  return (what) => {
+    const vm = "state" in what ? what : undefined;
+    const definition = vm?.nextDefinition ?? what.definition;
+    const { cpus: vcpus, cpuShare, memoryMib, disks, nics } = definition;
+    const policies = "state" in what ? listVmPolicies(view, what.id) : what.policyIds.flatMap((id) => view.policies.get(id) ?? []);
+    const cloudCostPerHour = vm?.instance?.costPerHour ?? findTargetCost(view, definition, policies);
     const cpus = roundCpus(countCpus({ cpus: vcpus, cpuShare }));
     const allocations: Allocation[] = [
-      { vm: { cpus, memoryMib, ...(vm?.instance && { cloudCostPerHour: vm.instance.costPerHour }) } },
+      { vm: { cpus, memoryMib, ...(cloudCostPerHour !== undefined && { cloudCostPerHour }) } },
       // An instance's disks are not in any pool.
-      ...(vm?.instance === undefined ? disks : []).filter(isOwnDisk).map(({ pool, sizeBytes, volumeId = "", source }) => ({
+      ...(cloudCostPerHour === undefined ? disks : []).filter(isOwnDisk).map(({ pool, sizeBytes, volumeId = "", source }) => ({
         storage: { pool, bytes: sizeBytes ?? view.volumes.get(volumeId)?.sizeBytes ?? findSourceSize(source) },
       })),
       ...nics.flatMap(({ network = "" }): Allocation | [] =>

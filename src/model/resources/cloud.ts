@@ -16,7 +16,7 @@ import {
   sumCostPerHour,
 } from "../cloud/cloud.ts";
 import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
-import type { ResourceKind } from "../resource.ts";
+import { type ResourceKind, sortedRows } from "../resource.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_MAX_VMS = 10;
@@ -147,8 +147,13 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       throw alreadyExists("node", name, "choose another name");
   },
   summarize: ({ driver, region, endpoint }) => msg("cloud", { driver, location: region || endpoint }),
-  usedBy: ({ id }, view) => [
-    ...listCloudVms(view, id).map(({ definition }) => `VM ${definition.name}`),
+  usedBy: ({ id, name }, view) => [
+    ...sortedRows(view.vms).flatMap(({ instance, definition }) =>
+      instance?.cloudId === id || definition.target === name ? `VM ${definition.name}` : [],
+    ),
+    ...sortedRows(view.policies).flatMap((policy) =>
+      policy.target.kind === "clouds" && policy.target.clouds.includes(name) ? `policy ${policy.name}` : [],
+    ),
     ...listExportTasks(view, id).map((task) => `task ${task.id}`),
   ],
   mapSecrets: (cloud, replace) => ({ ...cloud, secret: replace({ place: `cloud/${cloud.id}/secret`, text: cloud.secret }) }),

@@ -14,12 +14,12 @@ type Spec = Omit<Policy, "revision">;
 
 const RULES = ["must", "must-not", "prefer", "prefer-not"] as const;
 const AFFINITIES = ["different-nodes", "same-node"] as const;
-const NO_TARGET = { nodes: [], nodeLabels: {}, zones: [], place: "" };
+const NO_TARGET = { nodes: [], nodeLabels: {}, zones: [], clouds: [], place: "" };
 
 export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
   name: "policy",
   plural: "policies",
-  description: "Placement policies keep VMs together, apart, or on certain nodes. They apply whenever a VM starts or migrates.",
+  description: "Placement policies keep VMs together, apart, on certain nodes, or in certain clouds. They apply whenever a VM starts or migrates.",
   table: { prefix: "16", readByScheduler: true },
   limit: POLICY_LIMITS.policies,
   scope: "cluster",
@@ -45,7 +45,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
     rule: {
       type: "text",
       label: "Rule",
-      help: "how strict the policy is; must-not and prefer-not only apply to nodes",
+      help: "how strict the policy is; must-not applies to nodes and clouds, and prefer-not to nodes",
       choices: RULES,
       required: true,
     },
@@ -71,6 +71,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       label: "Zones",
       help: "zones to run in, by name or by role (primary or secondary); cannot be combined with nodes",
     },
+    clouds: { type: "list", picks: "clouds", label: "Clouds", help: "clouds or datacenters that new VMs must, or must not, run in" },
     weight: { type: "integer", label: "Weight", help: "when preferences conflict, the higher weight wins", default: "1" },
     enabled: { type: "boolean", label: "Enabled", help: "whether the scheduler follows the policy", default: "true" },
   },
@@ -81,6 +82,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       "Keep VMs together": { sets: { place: "same-node" }, allows: ["zones"] },
       "Use or avoid nodes": { allows: ["nodes", "nodeLabels"] },
       "Run in zones": { needs: ["zones"] },
+      "Use or avoid clouds": { needs: ["clouds"] },
     },
   },
   columns: [
@@ -126,6 +128,7 @@ export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
       nodes: target.kind === "nodes" ? target.nodeIds.map((nodeId) => view.nodes.get(nodeId)?.name ?? nodeId) : [],
       nodeLabels: target.kind === "nodes" ? (target.labels ?? {}) : {},
       zones: target.kind === "zones" ? target.zones : [],
+      clouds: target.kind === "clouds" ? target.clouds : [],
       place: target.kind === "vms" ? target.rule : "",
       vms: listPolicyMembers(view, policy).map(vmName),
       violations: [],
@@ -173,11 +176,12 @@ export function parsePolicy(input: Policy__Output, context: SpecContext<Policy>)
   const strength = choose("rule", input.rule, RULES);
   const members = resolve("members", input.members, context.findVm);
   const hasNodes = input.nodes.length > 0 || !isUnset(input.nodeLabels);
-  if ([hasNodes, input.zones.length > 0, input.place !== ""].filter(Boolean).length !== 1)
-    violations.push({ field: "", message: "expected exactly one target: nodes (or node-labels), zones, or place" });
+  if ([hasNodes, input.zones.length > 0, input.clouds.length > 0, input.place !== ""].filter(Boolean).length !== 1)
+    violations.push({ field: "", message: "expected exactly one target: nodes (or node-labels), zones, clouds, or place" });
   let target: PolicyTarget = { kind: "vms", rule: "different-nodes" };
   if (hasNodes) target = { kind: "nodes", nodeIds: resolve("nodes", input.nodes, context.findNode), labels: sortKeys(input.nodeLabels) };
   else if (input.zones.length > 0) target = { kind: "zones", zones: [...new Set(input.zones)] };
+  else if (input.clouds.length > 0) target = { kind: "clouds", clouds: [...new Set(input.clouds)] };
   else if (input.place !== "") target = { kind: "vms", rule: choose("place", input.place, AFFINITIES) };
 
   const { name, enabled = true, weight = 1 } = input;
@@ -198,7 +202,8 @@ export function parsePolicy(input: Policy__Output, context: SpecContext<Policy>)
 }
 
 /** `different nodes`, `zone east`, `n1,n2 or disk=ssd` */
-function formatTarget({ place, zones, nodes, nodeLabels }: Policy__Output): string {
+function formatTarget({ place, zones, clouds, nodes, nodeLabels }: Policy__Output): string {
   if (place !== "") return place.replace("-", " ");
+  if (clouds.length > 0) return `cloud ${clouds.join(",")}`;
   return zones.length > 0 ? `zone ${zones.join(",")}` : formatSelector(nodes, nodeLabels);
 }

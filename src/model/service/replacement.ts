@@ -30,8 +30,9 @@ export function checkRoleMatches(view: View, role: Role): string | null {
   return checkNodes({ ...view, nodes, vms: new Map(), claimsByNode: new Map() }, role, "");
 }
 
-function checkNodes(view: View, { definition }: Role, id: string): string | null {
-  if (view.cluster === null || fitsAnyCloud(view, definition)) return null;
+function checkNodes(view: View, { definition, policyIds }: Role, id: string): string | null {
+  const policies = policyIds.flatMap((policyId) => view.policies.get(policyId) ?? []);
+  if (view.cluster === null || fitsAnyCloud(view, definition, policies)) return null;
   const nics = definition.nics.map((nic) => {
     const network = findNetworkByName(view, nic.network ?? "");
     return network === null ? nic : { ...nic, bridge: networkBridgeName(network) };

@@ -26,7 +26,7 @@ export const MAX_START_DELAY_MS = 30 * 60_000;
 type Consumer = "vm create" | "vm set" | "vm show" | "form" | "hypervisor" | "uploaded template";
 
 /** The form that edits it. */
-export type VmFieldTopic = "cpus" | "memory" | "machine" | "start";
+export type VmFieldTopic = "cpus" | "memory" | "machine" | "start" | "placement";
 
 interface VmField<Received> {
   type: FieldType<Received>;
@@ -156,6 +156,24 @@ const VM_FIELDS = {
     live: true,
     usedBy: EDITABLE,
   },
+  target: {
+    type: checkedText("cloud", (value, key, errors) => errors.name(key, value)),
+    topic: "placement",
+    label: "Target",
+    help: "Run in this cloud or datacenter, even if a host fits",
+    default: "the hosts",
+    example: "aws",
+    live: true,
+    usedBy: ["vm create", "vm set", "vm show"],
+  },
+  targetImage: {
+    type: checkedText("image", (value, key, errors) => errors.name(key, value)),
+    topic: "placement",
+    label: "Target image",
+    help: "Instead of a disk, use an image that only the target has, by its name in `roost cloud show`",
+    example: "windows-2022",
+    usedBy: ["vm create", "vm show"],
+  },
 } as const satisfies { [Name in keyof VmDefinition__Output]?: VmField<VmDefinition__Output[Name]> };
 
 type VmFields = typeof VM_FIELDS;
@@ -231,6 +249,7 @@ type Storing<Received, Stored> = FieldType<Received> & { schema: Schema<Stored> 
 interface Checks {
   integer(key: string, value: number, min: number, max: number, what: string): number;
   choice(key: string, value: string, choices: readonly string[], initial: string): string;
+  name(key: string, value: string): string;
   uuid(key: string, value: string): string;
   duration(key: string, value: string, maxMs: number): string | undefined;
 }

@@ -6,9 +6,9 @@ import type { VmDefinition } from "./vm.ts";
 
 type Disk = ReceivedDefinition["disks"][number];
 
-/** Removes what belongs to the original alone: its volumes, addresses, hostname, SMBIOS UUID, clouds, deletion protection and restart priority. */
+/** Removes what belongs to the original alone: its volumes, addresses, hostname, SMBIOS UUID, clouds, target, deletion protection and restart priority. */
 export function withoutIdentity(original: VmDefinition): VmDefinition {
-  const { protected: _protected, clouds: _clouds, smbiosUuid: _uuid, context, ...definition } = original;
+  const { protected: _protected, clouds: _clouds, target: _cloud, smbiosUuid: _uuid, context, ...definition } = original;
   const { hostname: _hostname, reruns: _reruns, ...firstBoot } = context ?? {};
   const disks = definition.disks.map((disk) => {
     const { pool, sizeBytes, format, target, bus, device, readonly, cache, serial, limits, type } = disk;

@@ -122,6 +122,8 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   validateHardware(definition, errors);
   validateMachine(definition, errors);
   if (definition.startDelay !== undefined && definition.startOrder === undefined) errors.add("start-delay", "requires `start-order`");
+  if (definition.targetImage !== undefined && (definition.target === undefined || definition.disks.length > 0))
+    errors.add("target-image", "requires `target`, and cannot be combined with disks");
   validateRoot(definition, errors);
   const userData = definition.context?.userData ?? "";
   const bytes = definitionBytes(

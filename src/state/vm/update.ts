@@ -24,7 +24,7 @@ import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
 import { requireImagesKept } from "./suspend.ts";
-import { requireOnHost } from "../../model/cloud/cloud.ts";
+import { findCloud, requireOnHost } from "../../model/cloud/cloud.ts";
 import { msg } from "../../model/messages/message.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
@@ -40,6 +40,7 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
     throw invalid("vdc", `a VM cannot be moved to another vdc; this one is in ${getVdcName(vm.definition)}`);
   const missing = listRequiredPools(requested).find((pool) => !tx.state.poolIdByName.has(pool));
   if (missing !== undefined) throw invalid("disks", `pool ${JSON.stringify(missing)} not found`, "list pools with `roost pool list`");
+  requireTargetKept(tx, vm, requested);
   requireDisksKept(tx, vm, requested);
   requireNvramKept(vm, requested);
   const { vm: bound, definition: wanted } = bindDisks(tx, vm, updateLeases(tx, vm.id, requested));
@@ -92,6 +93,14 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
   });
   tx.emit("vm.changed", vm.id, name, command.protected ? msg("protection-enabled") : msg("protection-disabled"));
   return { ids: [vm.id] };
+}
+
+/** A VM stays where its disk is, so another target would only mislead. */
+function requireTargetKept(tx: Transaction, vm: Vm, { target }: VmDefinition): void {
+  const cloud = findCloud(tx.state, vm)?.name;
+  if (target === undefined || target === vm.definition.target || target === cloud || (cloud ?? vm.homeNodeId) === null) return;
+  const where = cloud === undefined ? "on the hosts" : `in cloud ${cloud}`;
+  throw invalid("target", `the VM's data is ${where}, and cannot move to ${target}`, "create a new VM with that target");
 }
 
 /** An existing disk may hold the only copy of some data, so it can only grow and cannot be replaced. */

@@ -30,6 +30,8 @@ export interface Draft {
   node: string;
   /** A cloud's name, or `any`. Empty: only hosts. */
   cloud: string;
+  /** A cloud's name. Empty: the hosts. */
+  target: string;
   /** `a=1, b=2` */
   labels: string;
   user: string;
@@ -99,6 +101,10 @@ function toContext({ user, sshKeys, userData }: Draft): NonNullable<VmDefinition
   };
 }
 
+function toLocation({ target, cloud }: Draft): Pick<VmDefinition, "target" | "clouds"> {
+  return target === "" ? { ...(cloud !== "" && { clouds: [cloud] }) } : { target };
+}
+
 function toHa(draft: Draft): Pick<VmDefinition, "ha"> {
   const maxLoss = draft.maxLoss.trim();
   return draft.ha && maxLoss === "" ? {} : { ha: { ...(!draft.ha && { enabled: false }), ...(maxLoss !== "" && { maxLoss }) } };
@@ -118,7 +124,7 @@ function toOverrides(draft: Draft): VmDefinition {
     ...(Object.keys(context).length > 0 && { context }),
     ...(draft.labels !== "" && { labels: parsePairs("labels", draft.labels) }),
     vdc,
-    ...(draft.cloud !== "" && { clouds: [draft.cloud] }),
+    ...toLocation(draft),
     ...toHa(draft),
   };
 }
@@ -149,7 +155,7 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.image === "" ? {} : { context: toContext(draft) }),
     ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
-    ...(draft.cloud !== "" && { clouds: [draft.cloud] }),
+    ...toLocation(draft),
     ...toHa(draft),
   };
 }
@@ -168,6 +174,7 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^nics/, "network"],
   [/^node/, "node"],
   [/^clouds/, "cloud"],
+  [/^target/, "target"],
   [/^ha\.max-loss/, "maxLoss"],
   [/^labels/, "labels"],
   [/^(context\.)?password/, "password"],

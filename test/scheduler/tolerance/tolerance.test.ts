@@ -125,7 +125,7 @@ function survives(view: View, lost: readonly string[]): boolean {
     return [...view.policies.values()].every(({ members, strength, target }) => {
       if (!members.includes(vm.id)) return true;
       if (target.kind === "nodes") return target.nodeIds.includes(node.id) === (strength === "must");
-      if (target.kind === "zones") return true;
+      if (target.kind !== "vms") return true;
       // Members on nodes that are not ready count for nothing.
       const others = members
         .flatMap((id) => (id === vm.id ? [] : (where.get(id) ?? [])))

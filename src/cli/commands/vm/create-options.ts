@@ -8,10 +8,12 @@ import { WINDOWS_PRESET } from "../../../model/vm/hardware.ts";
 import { type OptionValues, parseKeyValues } from "../../../base/text/option-values.ts";
 import type { Session } from "../../client/session.ts";
 import { parseCpusOption } from "../../../model/vm/cpu-share.ts";
-import { listVmFields, readVmFieldOptions, toVmFieldOption, type VmFieldOptions } from "../../../model/vm/fields.ts";
+import { listVmFields, readVmFieldOptions, toVmFieldOption, type VmFieldOptions, type VmFieldTopic } from "../../../model/vm/fields.ts";
 import { CPU_OPTIONS, readCpuOptions } from "../../../model/vm/cpu-model.ts";
 
 const FIELDS = listVmFields("vm create");
+
+const listFieldOptions = (...topics: VmFieldTopic[]) => FIELDS.filter(({ topic }) => topics.includes(topic)).map(toVmFieldOption);
 
 /** Heading → flags and their help. None of these can be combined with `--file`. */
 export const DEFINITION_OPTIONS = {
@@ -21,7 +23,7 @@ export const DEFINITION_OPTIONS = {
     ["--cpus <n>", "Number of virtual CPUs; a fraction such as 0.5 limits their CPU time (default: 2)"],
     ...CPU_OPTIONS,
     ["--memory <size>", "Memory size (default: 2GiB)"],
-    ...FIELDS.filter(({ topic }) => topic !== "start").map(toVmFieldOption),
+    ...listFieldOptions("cpus", "memory", "machine"),
     ["--disk <size>", "Disk size (default: 20GiB, or the image's size if larger)"],
     ["--swap <size>", "Add a swap disk of this size"],
     ["--floppy <image>", "Add a floppy drive with a copy of an image or POOL/FILE"],
@@ -37,8 +39,8 @@ export const DEFINITION_OPTIONS = {
   ],
   "Storage policy": POLICY_OPTIONS,
   Replication: REPLICA_OPTIONS,
-  "Start order": FIELDS.filter(({ topic }) => topic === "start").map(toVmFieldOption),
-  Placement: [["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"]],
+  "Start order": listFieldOptions("start"),
+  Placement: [["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"], ...listFieldOptions("placement")],
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],
@@ -53,7 +55,8 @@ const DEFAULTS = { cpus: 2, memoryMib: 2_048, diskBytes: 20 * 2 ** 30 };
 /** Returns the definition in the format of a definition file. */
 export async function definitionFromFlags(session: Session, name: string, options: NewVmOptions): Promise<Record<string, unknown>> {
   const { image, cdrom = [], os, disk, network = [] } = options;
-  if (image === undefined && cdrom.length === 0 && disk === undefined)
+  const isEmpty = image === undefined && cdrom.length === 0 && disk === undefined;
+  if (isEmpty && options.targetImage === undefined)
     throw invalid(
       "--image",
       "required",
@@ -70,7 +73,7 @@ export async function definitionFromFlags(session: Session, name: string, option
     memory: minimums.memoryMib,
     ...(isWindows ? WINDOWS_PRESET.machine : {}),
     ...given,
-    disks: [{ ...defaults, ...first, ...(isWindows ? WINDOWS_PRESET.disk : {}) }, ...others],
+    disks: isEmpty ? others : [{ ...defaults, ...first, ...(isWindows ? WINDOWS_PRESET.disk : {}) }, ...others],
     ...(nics === undefined ? {} : { nics: nics.map((nic) => ({ ...nic, ...(isWindows ? WINDOWS_PRESET.nic : {}) })) }),
   };
 }

@@ -16,7 +16,7 @@ export interface Policy__Output {
   /** Defaults to true. */
   enabled?: boolean | undefined;
   _enabled?: "enabled" | undefined;
-  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
+  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes, but `must-not` also applies to clouds. */
   rule: string;
   /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
@@ -29,6 +29,8 @@ export interface Policy__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
+  /** Names of clouds or datacenters. The policy decides where VMs get their disks, and does not move those that have some. */
+  clouds: string[];
   /** One of: same-node, different-nodes, or empty. */
   place: string;
   revision: number;

@@ -83,7 +83,7 @@ export interface ResourceService {
   ListPolicies: Rpc<ListPoliciesRequest__Output, ListPoliciesResponse__Output>;
   /** Returns one policy. */
   GetPolicy: Rpc<GetPolicyRequest__Output, GetPolicyResponse__Output>;
-  /** Creates a policy. Placement policies keep VMs together, apart, or on certain nodes. They apply whenever a VM starts or migrates. */
+  /** Creates a policy. Placement policies keep VMs together, apart, on certain nodes, or in certain clouds. They apply whenever a VM starts or migrates. */
   CreatePolicy: Rpc<CreatePolicyRequest__Output, CreatePolicyResponse__Output>;
   /** Updates the given fields of a policy. */
   UpdatePolicy: Rpc<UpdatePolicyRequest__Output, UpdatePolicyResponse__Output>;
@@ -1006,7 +1006,7 @@ export interface CreatePolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
-  /** Required. One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
+  /** Required. One of: must, must-not, prefer, prefer-not. The negative rules need nodes, but `must-not` also applies to clouds. */
   rule: string;
   /** One of: same-node, different-nodes, or empty. */
   place: string;
@@ -1014,6 +1014,8 @@ export interface CreatePolicyRequest__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
+  /** Names of clouds or datacenters. The policy decides where VMs get their disks, and does not move those that have some. */
+  clouds: string[];
   /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
   _weight?: "weight" | undefined;
@@ -1040,7 +1042,7 @@ export interface UpdatePolicyRequest__Output {
   members: string[];
   /** VMs with all these labels are members, too. */
   memberLabels: { [key: string]: string };
-  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes. */
+  /** One of: must, must-not, prefer, prefer-not. The negative rules need nodes, but `must-not` also applies to clouds. */
   rule: string;
   /** One of: same-node, different-nodes, or empty. */
   place: string;
@@ -1048,6 +1050,8 @@ export interface UpdatePolicyRequest__Output {
   nodeLabels: { [key: string]: string };
   /** Names of zones, or `primary`, `secondary`. */
   zones: string[];
+  /** Names of clouds or datacenters. The policy decides where VMs get their disks, and does not move those that have some. */
+  clouds: string[];
   /** The priority of a preference; higher wins. Defaults to 1. */
   weight?: number | undefined;
   _weight?: "weight" | undefined;

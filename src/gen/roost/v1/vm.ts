@@ -89,6 +89,10 @@ export interface VmDefinition__Output {
   partition: string;
   /** The clouds in which the VM may run if no host fits, or `any` for all that its vdc may use. If empty, it runs only on hosts. */
   clouds: string[];
+  /** The cloud or datacenter to run in, instead of the hosts. */
+  target: string;
+  /** Instead of a disk: the target's image, by its name in that cloud's `images`. This cluster needs no copy of it. */
+  targetImage: string;
   /** An expression that a node must satisfy to run the VM. */
   requirements: string;
   /** An expression that replaces the scheduler's score. The node with the highest value wins. */

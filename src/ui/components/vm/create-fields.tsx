@@ -51,7 +51,7 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
     [];
   const clouds =
     useQuery<ListCloudsResponse__Output>("/clouds", ["cloud"]).value.value?.clouds.filter((one) => one.vdcs.includes(draft.vdc)) ?? [];
-  const cloudOptions = { "": "None", any: "Any", ...choices(clouds.map(({ name }) => name)) };
+  const cloudNames = choices(clouds.map(({ name }) => name));
   const names = networks.map(({ name }) => name);
   const fallback = names.length === 0 || names.includes("default") || draft.vdc === "default" ? "default" : names[0]!;
   // The selected network may be another vdc's.
@@ -155,9 +155,10 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         {(pools.length > 1 || draft.pool !== "" || errors.has("pool")) && input("pool", { label: "Storage pool", options: poolOptions })}
         {draft.template === "" && input("cpuModel", CPU_MODEL_FIELD)}
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
-        {hosts.length > 0 && input("node", { label: "Node", options: nodeOptions })}
-        {(clouds.length > 0 || draft.cloud !== "") &&
-          input("cloud", { label: "Cloud", options: cloudOptions, help: "Used if no host fits" })}
+        {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
+        {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
+        {(clouds.length > 0 || draft.cloud !== "") && draft.target === "" &&
+          input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}
         {hosts.length > 1 &&
           input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}
       </div>

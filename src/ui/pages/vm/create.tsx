@@ -53,6 +53,7 @@ export function CreateVm(): JSX.Element {
     ip: "",
     node: "",
     cloud: "",
+    target: "",
     labels: "",
     maxLoss: "",
     user: "",
