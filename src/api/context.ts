@@ -37,7 +37,6 @@ import type { Vm, VmDefinition } from "../model/vm/vm.ts";
 import type { Command } from "../state/commands.ts";
 import type { FilePart } from "../storage/pool.ts";
 import type { findPublished } from "../storage/images/cloud-images.ts";
-import type { openSource } from "../cloud/vsphere/source.ts";
 import { findCachedOutcome, requestTime } from "../state/requests/deduplication.ts";
 import type { CommandResult } from "../state/outcome.ts";
 import type { Consistency, ReadInfo } from "../gen/roost/v1/common.ts";
@@ -111,8 +110,6 @@ export interface Hooks {
   files: Pick<FileBrowser, "list" | "download">;
   /** Opens a cloud's driver on the serving node. The cloud's secret must be decrypted, and the caller must close the driver. */
   openCloud: (cloud: CloudSpec) => Promise<CloudDriver>;
-  /** Logs in to a source from the serving node. */
-  openSource: typeof openSource;
   /** Returns, for each VM, the errors that preparing its disks on the serving node would hit. Creates nothing. */
   checkDisks: (definitions: readonly VmDefinition[], signal: AbortSignal) => Promise<Violation[][]>;
   /** Describes an unmanaged VM on the serving node's hypervisor. */

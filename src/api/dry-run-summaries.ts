@@ -90,8 +90,8 @@ const SUMMARIES: Summaries = {
     const names = definitions.map(({ name }) => name);
     return `create ${named("VM", names)}${clause("from template", template)}${clause("from snapshot", fromSnapshot)}${clause("as a clone of", fromVm)}`;
   },
-  ImportVm: ({ name, source, inPlace }) =>
-    `import ${name ? `VM ${name}` : "the selected VMs"}${clause("from", source)}${inPlace ? ", and take the disks away from Proxmox VE" : ""}`,
+  ImportVm: ({ name, source, inPlace, moveHome, vms }) =>
+    moveHome ? `shut down ${formatList(vms)}, copy the disks to the hosts, and bar the originals from starting` : `import ${name ? `VM ${name}` : "the selected VMs"}${clause("from", source)}${inPlace ? ", and take the disks away from Proxmox VE" : ""}`,
   UpdateVm: ({ vm, definition }) => `update VM ${vm}${definition?.name === vm ? "" : clause("and rename it to", definition?.name)}`,
   StartVm: ({ vm }) => `start VM ${vm}`,
   ShutdownVm: ({ vm, force }) => `${force ? "force stop" : "shut down"} VM ${vm}`,
@@ -124,7 +124,7 @@ const SUMMARIES: Summaries = {
   DeleteService: ({ service }) => `delete service ${service} and its VMs`,
   TerminateStrays: ({ name, instances }) => `terminate ${formatList(instances) || "the stray instances"} in cloud ${name}`,
   AbandonInstances: ({ name, vms }) => `abandon the instances${clause("of", formatList(vms))} in cloud ${name}`,
-  SetSourcePower: ({ name, vm, power }) => `${power === "shutdown" ? "shut down" : `power ${power}`} VM ${vm} in source ${name}`,
+  AdoptInstances: ({ name, vms }) => `adopt ${formatList(vms) || "all VMs"} in cloud ${name}, without changing anything there`,
 
   TakeOverPool: ({ name, node }) => `take over pool ${name}${clause("on node", node)}`,
   InitStorage: () => "set up the cluster storage",

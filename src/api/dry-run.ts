@@ -37,8 +37,6 @@ const ALLOWED: ReadonlySet<string> = new Set<EffectPath>([
   "backupStores.readManifest",
   "checkDisks",
   "openCloud",
-  // SetSourcePower checks `isDryRun` itself.
-  "openSource",
   "describeUnmanaged",
   // Reads the metadata of a fence agent, without contacting the device.
   "fencing.validate",

@@ -184,16 +184,14 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   CloudService: {
     TerminateStrays: needsRecentLogin(admin("cloud", "POST /clouds/{name}/terminate-strays")),
     AbandonInstances: needsRecentLogin(admin("cloud", "POST /clouds/{name}/abandon")),
+    InspectCloud: admin("cloud", "GET /clouds/{name}/inventory"),
+    AdoptInstances: admin("cloud", "POST /clouds/{name}/adopt"),
+    GetCloudSecrets: { right: null, about: "cloud", nodes: "all" },
   },
   DiscoveryService: {
     DescribeHost: admin("node", "GET /nodes/{node}/discovery"),
     ListPoolSources: admin("node", "GET /pool-sources"),
     InspectHost: allowVoters(admin("node", null)),
-  },
-  SourceService: {
-    InspectSource: admin("source", "GET /sources/{name}/inventory"),
-    SetSourcePower: admin("source", "POST /sources/{name}/power"),
-    GetSourceSecrets: { right: null, about: "source", nodes: "all" },
   },
   PoolService: {
     GetPoolSecrets: { right: null, about: "pool", nodes: "all" },

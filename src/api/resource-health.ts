@@ -60,7 +60,6 @@ export const RESOURCE_CHECKS = {
   peerings: "A node that cannot load the rules reports that for its networks.",
   policies: "It is only read by the scheduler.",
   vdcs: "It is only a name and quotas.",
-  sources: "It is contacted only by imports, which fail with its error.",
   subscriptions: "It is a cursor, and its consumer gets an error if it has missed events.",
 } as const satisfies Record<ResourceTable | "services", readonly [Check, ...Check[]] | string>;
 

@@ -17,7 +17,6 @@ import { armSchedule, findActionDueTime, findDueTime, validateActionTimes, valid
 import { authorizeNetwork } from "./auth/network-access.ts";
 import type { CallContext } from "./context.ts";
 import { openNewStore, revealKey, waitForStore } from "./backup/stores.ts";
-import { checkSource } from "./import/source.ts";
 import { checkCloud, releaseCloud } from "./cloud/cloud.ts";
 import { addPeerKey, addVpnKeys, revealPeerKey } from "./network/network.ts";
 import { checkPoolSource } from "./pool/sources.ts";
@@ -127,7 +126,6 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
     complete: async (spec, before, _view, context) => armSchedule(spec, before, context.nowMs()),
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findActionDueTime(schedule, nowMs) ?? 0 }),
   },
-  sources: { admit: checkSource },
   vpnPeers: { complete: addPeerKey, reveal: revealPeerKey },
   vpns: { complete: addVpnKeys },
 };

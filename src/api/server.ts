@@ -59,7 +59,6 @@ import { importService } from "./import/import.ts";
 import { templateService } from "./snapshot/template.ts";
 import { cloudService } from "./cloud/cloud.ts";
 import { discoveryService } from "./node/discovery.ts";
-import { sourceService } from "./import/source.ts";
 import { activityService } from "./cluster/activity.ts";
 
 export interface ApiOptions {
@@ -119,7 +118,6 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   PolicyService: policyService,
   CloudService: cloudService,
   DiscoveryService: discoveryService,
-  SourceService: sourceService,
   PoolService: poolService,
   StorageService: storageService,
   ResourceService: resourceService,

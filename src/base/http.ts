@@ -8,6 +8,7 @@
 import { Agent, type ClientRequest, type IncomingMessage, type OutgoingHttpHeaders, request } from "node:http";
 import { Agent as TlsAgent } from "node:https";
 import type { Socket } from "node:net";
+import { Readable } from "node:stream";
 import { createSecureContext, getCACertificates, type SecureContext, TLSSocket } from "node:tls";
 
 export interface HttpOptions {
@@ -29,7 +30,8 @@ export interface HttpRequest {
   method: string;
   url: URL;
   headers?: OutgoingHttpHeaders | undefined;
-  body?: string | Buffer | readonly Buffer[] | undefined;
+  /** A stream needs a `content-length` header. */
+  body?: string | Buffer | readonly Buffer[] | Readable | undefined;
   signal?: AbortSignal;
 }
 
@@ -71,7 +73,7 @@ export class HttpClient {
       const outgoing = request(url, { method, headers, signal, agent: this.#getAgent(url), timeout: connectMs });
       const giveUp = (): void => void outgoing.destroy(Object.assign(new Error("the connection timed out"), { code: "ETIMEDOUT" }));
       const timer = timeoutMs === undefined ? undefined : setTimeout(giveUp, timeoutMs);
-      const start = (): void => writeBody(outgoing.setTimeout(silenceMs), [body].flat());
+      const start = (): void => writeBody(outgoing.setTimeout(silenceMs), body);
       outgoing.on("response", resolve).on("error", reject).on("timeout", giveUp);
       outgoing.once("close", () => {
         clearTimeout(timer);
@@ -145,7 +147,9 @@ function checkCertificate(socket: TLSSocket, pinned: string | undefined): Certif
   return new CertificateError(pinned === undefined ? String(socket.authorizationError) : null, seen[0] ?? "");
 }
 
-function writeBody(outgoing: ClientRequest, parts: readonly (string | Buffer)[]): void {
+function writeBody(outgoing: ClientRequest, body: NonNullable<HttpRequest["body"]>): void {
+  if (body instanceof Readable) return void body.on("error", (error) => outgoing.destroy(error)).pipe(outgoing);
+  const parts = [body].flat();
   // Without a length the body would be chunked, which S3 and many devices reject.
   if (parts.length > 0)
     outgoing.setHeader(

@@ -31,7 +31,6 @@ const ROOT: Overview = {
         service: "Deploy and scale groups of VMs",
         schedule: "Start, stop, snapshot or scale at set times",
         template: "Manage templates for new VMs",
-        source: "Connect to ESXi or vCenter to import VMs",
         trash: "List and purge deleted VMs",
       },
     },
@@ -85,7 +84,7 @@ const ROOT: Overview = {
       rare: {
         policy: "Manage placement policies, such as anti-affinity",
         "host-device": "Manage GPUs and other devices for pass-through",
-        cloud: "Manage clouds that run VMs when the hosts are full",
+        cloud: "Manage clouds and vSphere servers that run VMs",
         zone: "Manage availability zones",
         explain: "Explain a VM's placement or a service's size",
         "what-if": "Simulate failures and changes without applying them",

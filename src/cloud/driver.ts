@@ -4,7 +4,7 @@
  *
  * Rules for every driver:
  * - It sends each request once, with a timeout. The caller retries, because it knows whether the request is still wanted.
- * - It tags what it creates with the cluster's id, and never changes anything without that tag.
+ * - It tags what it creates with the cluster's id, and never changes anything else, unless the cluster has adopted it.
  * - It throws RoostError: `denied` for wrong credentials, `exhausted` if the cloud has no capacity, `unavailable` or `timeout` if the request was
  *   throttled or its outcome is unknown, and `invalid` if a retry cannot help.
  * - Responses are untrusted input.
@@ -12,9 +12,12 @@
 import type { Clock } from "../base/clock.ts";
 import type { RoostError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { CloudSpec } from "../model/cloud/cloud.ts";
+import type { InspectCloudResponse__Output } from "../gen/roost/v1/cloud.ts";
+import type { CloudSpec, CloudVm } from "../model/cloud/cloud.ts";
 import type { VmDevices } from "../model/cloud/devices.ts";
+import type { DescribedVm } from "../model/import/request.ts";
 import type { DeviceKind } from "../model/task/device-jobs.ts";
+import type { InstanceSize } from "../model/vm/records.ts";
 import type { ContextDefinition } from "../model/vm/vm.ts";
 
 export interface CloudContext {
@@ -23,6 +26,10 @@ export interface CloudContext {
   clusterId: string;
   clock: Clock;
   log: Logger;
+  /** The cluster's VMs in this cloud, as of now. */
+  listVms: () => CloudVm[];
+  /** Calls a method of the node's plugin with this file name, and returns its result. */
+  callPlugin: (name: string, method: `cloud.${string}`, params: object) => Promise<unknown>;
 }
 
 export interface CloudDriver {
@@ -31,8 +38,8 @@ export interface CloudDriver {
   /** This cluster's instances. A new one may be missing for a while, so absence proves nothing. Only the state `terminated` does. */
   list(): Promise<Instance[]>;
   /**
-   * Creates and starts the instance of this VM and generation, or returns it if it exists, even if it has been terminated. However often and from
-   * wherever this is called, there is at most one. The id is empty if the cloud remembers only that it was terminated.
+   * Creates the instance of this VM and generation, or returns it if it exists. However often and from wherever this is called, there is at most
+   * one. A driver that starts it must also return it once it has been terminated, with an empty id if the cloud remembers nothing else.
    */
   launch(spec: InstanceSpec): Promise<Instance>;
   /** These return once the cloud has accepted the request. `list` shows the outcome. */
@@ -45,6 +52,10 @@ export interface CloudDriver {
   readCpuLoad?(ids: readonly string[]): Promise<Map<string, number>>;
   /** Creates, updates and deletes the cloud's own network devices until they match. `wanted` covers all of the cluster's instances. */
   syncDevices?(wanted: readonly VmDevices[]): Promise<DeviceReport>;
+  /** These three are for a cloud with the trait `hypervisor`. This one resizes a stopped instance, and lifts the bar of a failed move home. */
+  prepareStart?(id: string, claim: InstanceRef, size: Partial<InstanceSize>): Promise<void>;
+  readonly snapshots?: CloudSnapshots;
+  readonly inventory?: CloudInventory;
   /** Absent: images cannot be exported to it. */
   readonly images?: CloudImages;
   /** Deletes what the driver has created besides instances, such as networks, before the cloud is deleted. It can be repeated. */
@@ -58,17 +69,13 @@ export interface InstanceRef {
   generation: number;
 }
 
-export interface InstanceSpec extends InstanceRef {
+export interface InstanceSpec extends InstanceRef, InstanceSize {
   name: string;
   vdc: string;
   /** Empty if the cloud has no instance types. */
   type: string;
-  cpus: number;
-  memoryMib: number;
   /** The cloud's own name of the image. */
   image: string;
-  /** Null: the size of the image. */
-  diskBytes: number | null;
   /** First-boot configuration, which already includes the tunnel's. */
   context: ContextDefinition;
   /** The UDP port of the instance that the cloud gateway must be able to reach. Null if the VM has no virtual network. */
@@ -90,6 +97,26 @@ export interface DeviceReport {
   failures: { device: DeviceKind; vmIds: string[]; error: RoostError }[];
   /** False if something has to wait for the cloud, so that another pass is needed soon. */
   isSettled: boolean;
+}
+
+/** A snapshot is known by a key that the caller chooses. Each call can be repeated, and returns when the cloud has finished. */
+export interface CloudSnapshots {
+  create(id: string, key: string, name: string): Promise<void>;
+  /** Leaves the instance stopped. */
+  revert(id: string, key: string): Promise<void>;
+  delete(id: string, key: string): Promise<void>;
+}
+
+/** Reads everything in the cloud, including what is not the cluster's. */
+export interface CloudInventory {
+  read(): Promise<InspectCloudResponse__Output>;
+  /** @param texts names, IDs or instance ids */
+  describeVms(texts: readonly string[]): Promise<FoundVm[]>;
+}
+
+export interface FoundVm extends DescribedVm {
+  instanceId: string;
+  isRunning: boolean;
 }
 
 export interface CloudImages {

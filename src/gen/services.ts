@@ -31,7 +31,6 @@ import type { SchedulerService } from "./roost/v1/scheduler.ts";
 import type { SelfTestService } from "./roost/v1/self_test.ts";
 import type { ServiceService } from "./roost/v1/service.ts";
 import type { SnapshotService } from "./roost/v1/snapshot.ts";
-import type { SourceService } from "./roost/v1/source.ts";
 import type { StatusService } from "./roost/v1/status.ts";
 import type { StorageService } from "./roost/v1/storage.ts";
 import type { SubscriptionService } from "./roost/v1/subscription.ts";
@@ -76,7 +75,6 @@ export interface Services {
   SelfTestService: SelfTestService;
   ServiceService: ServiceService;
   SnapshotService: SnapshotService;
-  SourceService: SourceService;
   StatusService: StatusService;
   StorageService: StorageService;
   SubscriptionService: SubscriptionService;

@@ -18,7 +18,6 @@ import { POOL } from "./resources/pool.ts";
 import { PORT_FORWARD } from "./resources/port-forward.ts";
 import { RECEIVER } from "./resources/receiver.ts";
 import { SCHEDULE } from "./resources/schedule.ts";
-import { SOURCE } from "./resources/source.ts";
 import { SUBSCRIPTION } from "./resources/subscription.ts";
 import { VDC } from "./resources/vdc.ts";
 import { VPN, VPN_PEER } from "./resources/vpn.ts";
@@ -47,7 +46,6 @@ export const RESOURCES = {
   backupSchedules: BACKUP_SCHEDULE,
   schedules: SCHEDULE,
   hostDevices: HOST_DEVICE,
-  sources: SOURCE,
 };
 
 export type ResourceTable = keyof typeof RESOURCES;

@@ -218,6 +218,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "cloud.report": cloud.report,
   "cloud.report-devices": cloud.reportDevices,
   "cloud.terminate-strays": cloud.terminateStrays,
+  "cloud.adopt": cloud.adopt,
   "cloud.abandon": cloud.abandon,
   "task.start": task.start,
   "task.cancel": task.cancel,

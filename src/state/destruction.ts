@@ -166,6 +166,8 @@ function listVmLosses(tx: Transaction, before: Vm, after: Vm | null, command: Co
 }
 
 function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: Command): Loss[] {
+  // An adopted VM that is abandoned stays in its cloud.
+  if (vm.instance?.isAdopted === true && command.type === "cloud.abandon") return [];
   // An instance has a disk even if its definition lists none.
   if (vm.instance !== undefined)
     return [deleted(`${vm.id}/instance`, `the disk of VM ${vm.definition.name}, because a cloud has no trash`)];
@@ -211,8 +213,10 @@ function abandonDisk(tx: Transaction, vm: Vm, disk: DiskDefinition): Loss {
 }
 
 /** A rollback or restore replaces disks, and removes those that were added later. */
-function listCopyLosses(tx: Transaction, { copy }: Task): Loss[] {
-  if (copy === undefined) return [];
+function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[] {
+  if (action === "roll-back-instance") return [trashed(tx, `${object.id}/instance`, `the current content of the disks of VM ${object.name}`)];
+  // A VM that moves home leaves its original intact.
+  if (copy === undefined || copy.origin.kind === "import") return [];
   const { destination, disks } = copy;
   const vm = destination.kind === "vm" ? tx.state.vms.get(destination.vmId) : undefined;
   const replaced = disks.flatMap(({ replaces = "" }) => {

@@ -3,6 +3,7 @@ import { findOwnerId } from "../model/volume/volume.ts";
 import { forgetBackupStatus } from "./backup/backups.ts";
 import { deleteFinishedTest } from "./backup/restore.ts";
 import { advanceStorageTasks, followStorageNode } from "./ceph/tasks.ts";
+import { dropInstanceSnapshots } from "./cloud/snapshots.ts";
 import { expireConsent } from "./destruction.ts";
 import { updateCloudGateways } from "./edge/cloud-gateways.ts";
 import { meterRow, meterVm, updateRates } from "./pricing/metering.ts";
@@ -35,6 +36,7 @@ export const REACTIONS: Reactions = {
     forgetBackupStatus,
     updateReplica: (tx, { key }) => updateReplica(tx, key),
     updateCloudGateways,
+    dropInstanceSnapshots,
     releaseUserData: releaseUserData("vms"),
     meterVm,
   },

@@ -31,7 +31,6 @@ const SAMPLES: Record<keyof typeof RESOURCES, [fields: object, change?: object]>
   receivers: [{ url: "https://example.org/token" }, { minSeverity: "error" }],
   subscriptions: [{}],
   clouds: [{ driver: "roost", endpoint: "192.0.2.1:7443", caFingerprint: "ab".repeat(32), secret: "token" }, { maxVms: 3 }],
-  sources: [{ address: "esx1.example.org", username: "root", password: "secret" }, { username: "roost" }],
   backupStores: [{ path: "/mnt/one" }, { vdcs: ["default"] }],
   schedules: [{ action: "snapshot", cron: "@daily", labels: { env: "dev" } }, { keep: 3 }],
   backupSchedules: [{ cron: "0 2 * * *", store: "nas", vms: ["web1"] }, { keepDaily: 7 }],

@@ -73,8 +73,6 @@ storeBackup(store.state, store.state.vms.get(store.state.vmIdByName.get("web")!)
 const connection = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "secret" } as const;
 const cloud = { id: "aws", name: "aws", ...connection, images: {}, instanceTypes: [], maxVms: 1, vdcs: ["default"], revision: 1 };
 store.state.write({ table: "clouds", key: cloud.id, row: cloud });
-const source = { id: "esx", name: "esx", address: "esx.example.org", username: "root", password: "secret", fingerprint: "", revision: 1 };
-store.state.write({ table: "sources", key: source.id, row: source });
 const [volumeId] = store.state.volumes.keys();
 
 /** A command line, its REST path, and the field of the response that it prints (all of it if absent). */

@@ -1,9 +1,8 @@
 /** The `roost` cloud driver, against the real API of a cluster in memory. */
 // @slow
 import t, { type Test } from "tap";
-import { systemClock } from "../../src/base/clock.ts";
 import { unavailable } from "../../src/base/errors.ts";
-import { silentLogger } from "../../src/base/log.ts";
+import { IDLE_CONTEXT } from "../support/fakes/cloud-context.ts";
 import type { CloudDriver, InstanceSpec } from "../../src/cloud/driver.ts";
 import { openCloudDriver } from "../../src/cloud/drivers.ts";
 import { RemoteCluster } from "../../src/cloud/roost/client.ts";
@@ -29,7 +28,7 @@ const SPEC: InstanceSpec = {
 };
 
 function open(t: Test, cloud: CloudSpec, clusterId = "home"): CloudDriver {
-  const driver = new RoostDriver({ cloud, clusterId, clock: systemClock, log: silentLogger });
+  const driver = new RoostDriver({ cloud, clusterId, ...IDLE_CONTEXT });
   t.teardown(() => driver.close());
   return driver;
 }
@@ -50,7 +49,7 @@ t.test("the contract", async (t) => {
   };
   cloudContract(t, {
     open: ({ clusterId, secret = cloud.secret }) =>
-      openCloudDriver({ cloud: { ...cloud, secret }, clusterId, clock: systemClock, log: silentLogger }),
+      openCloudDriver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT }),
     spec: { image: "debian-13" },
     loseNextLaunchResponse: () => (losesResponse = true),
   });

@@ -12,6 +12,8 @@ export interface CloudFixture {
   spec: Partial<InstanceSpec>;
   /** Makes the cloud carry out the next launch without responding. Absent: that case is skipped. */
   loseNextLaunchResponse?(): void;
+  /** The driver leaves a new instance stopped, so it need not remember terminated ones. */
+  launchesStopped?: true;
 }
 
 const TIMEOUT_MS = 60_000;
@@ -48,6 +50,12 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     return driver;
   };
 
+  /** As the job `power-on` does. */
+  const waitUntilRunning = async (driver: CloudDriver, id: string): Promise<Instance> => {
+    if (fixture.launchesStopped) await driver.start((await waitForInstance(driver, id, "stopped")).id);
+    return await waitForInstance(driver, id, "running");
+  };
+
   t.test("wrong credentials are denied, and not repeated in the error", async (t) => {
     await (await open(t)).check();
     const error = await catchError(open(t, randomUUID(), "wrong-secret").then((driver) => driver.check()));
@@ -60,7 +68,7 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     const spec = newSpec({ generation: 3, tunnelPort: 51_820 });
     const { id, ...launched } = await driver.launch(spec);
     t.has(launched, { vmId: spec.vmId, generation: 3 });
-    t.has(await waitForInstance(driver, id, "running"), { vmId: spec.vmId, generation: 3 });
+    t.has(await waitUntilRunning(driver, id), { vmId: spec.vmId, generation: 3 });
     t.match(await retry(async () => (await driver.list())[0]?.tunnelEndpoint ?? undefined), /^\d+\.\d+\.\d+\.\d+:\d+$/);
     for (const how of ["graceful", "force"] as const) {
       await driver.stop(id, how);
@@ -74,7 +82,7 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     t.equal(await driver.terminate(id), "terminated");
     t.same(await listAlive(driver), []);
     t.ok(await catchError(driver.start(id)), "a terminated instance does not start");
-    t.equal((await driver.launch(spec)).state, "terminated");
+    if (!fixture.launchesStopped) t.equal((await driver.launch(spec)).state, "terminated");
     t.same(await listAlive(driver), []);
     await driver.release?.();
   });
@@ -86,12 +94,12 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     const launched = await Promise.all([old, next, old].map((driver) => retry(() => driver.launch(spec))));
     const { id } = launched[0]!;
     t.same(new Set(launched.map((one) => one.id)), new Set([id]));
-    t.equal((await waitForInstance(next, id, "running")).tunnelEndpoint, null);
+    t.equal((await waitUntilRunning(next, id)).tunnelEndpoint, null);
     t.same(await listAlive(next), [id]);
     await terminate(next, id);
     const second = await next.launch({ ...spec, generation: 2 });
     t.not(second.id, id);
-    await waitForInstance(old, second.id, "running");
+    await waitUntilRunning(old, second.id);
     await terminate(old, second.id);
     await old.release?.();
   });
@@ -104,7 +112,7 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
     t.ok(error !== null && isRetryable(error.fault));
     const driver = await open(t, clusterId);
     const { id } = await retry(() => driver.launch(spec));
-    await waitForInstance(driver, id, "running");
+    await waitUntilRunning(driver, id);
     t.same(await listAlive(driver), [id]);
     await terminate(driver, id);
     await driver.release?.();
@@ -113,7 +121,7 @@ export function cloudContract(t: Test, fixture: CloudFixture): void {
   t.test("another cluster's instance is neither listed nor changed", async (t) => {
     const [owner, other] = [await open(t), await open(t)];
     const { id } = await owner.launch(newSpec());
-    await waitForInstance(owner, id, "running");
+    await waitUntilRunning(owner, id);
     t.same(await other.list(), []);
     t.ok(await catchError(other.stop(id, "force")));
     await catchError(other.terminate(id));

@@ -5,8 +5,7 @@ import { execFileSync } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t from "tap";
-import { systemClock } from "../../src/base/clock.ts";
-import { silentLogger } from "../../src/base/log.ts";
+import { IDLE_CONTEXT } from "../support/fakes/cloud-context.ts";
 import { Ec2Driver } from "../../src/cloud/ec2/driver.ts";
 import { newInstanceSpec } from "../contract/cloud.ts";
 import { Hosts } from "../support/real/loopback-hosts.ts";
@@ -61,7 +60,7 @@ t.test("bursting to EC2", { skip: motoMissing, timeout: TIMEOUT_MS }, async (t) 
   front.listsLate = false;
 
   const clusterId = front.launched[0]!.tags["roost:cluster"]!;
-  const other = new Ec2Driver({ cloud, clusterId, clock: systemClock, log: silentLogger });
+  const other = new Ec2Driver({ cloud, clusterId, ...IDLE_CONTEXT });
   const stray = await other.launch(newInstanceSpec({ image, type: "t3.small" }));
   await other.close();
   await until("doctor", new RegExp(`costing money: ${stray.id}`));

@@ -20,7 +20,6 @@ const PATHS = [
   "/snapshots",
   "/templates",
   "/datacenters",
-  "/sources",
   "/discovery/n1",
   "/vms/nobody",
   "/services",

@@ -3,9 +3,10 @@ import { asRoostError, notFound, precondition, RoostError } from "../../base/err
 import type { ImportSource } from "../../model/import/source.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { importDisk } from "../../storage/import/convert.ts";
+import { bar } from "../../cloud/vsphere/bar.ts";
 import { ColdCopy } from "../../cloud/vsphere/cold-copy.ts";
 import { listDisks } from "../../cloud/vsphere/hardware.ts";
-import { shutDown } from "../../cloud/vsphere/inventory.ts";
+import { formatInstanceId, parseInstanceId, shutDown } from "../../cloud/vsphere/inventory.ts";
 import { retry } from "../../cloud/vsphere/retry.ts";
 import { SoapSession } from "../../cloud/vsphere/soap.ts";
 import type { JobContext } from "../jobs/handler.ts";
@@ -16,30 +17,37 @@ type Original = Extract<ImportSource, { kind: "vsphere" }>;
 
 export async function openVsphereVm(context: JobContext, original: Original, targets: readonly ImportTarget[]): Promise<DiskSource> {
   const { view, signal, step } = context;
-  const row = view().sources.get(original.sourceId);
-  if (row === undefined) throw notFound("source", original.sourceId);
-  const session = new SoapSession(await context.decryptSource(row), signal);
-  const vm = { type: "VirtualMachine", id: original.vmId };
+  const row = view().clouds.get(original.cloudId);
+  if (row === undefined) throw notFound("cloud", original.cloudId);
+  const session = new SoapSession(await context.decryptCloud(row), signal);
+  const vm = parseInstanceId(original.instanceId);
+  // Nothing can start the VM while its task is open.
+  const { id: vmId } = context.task.object;
+  const generation = view().vms.get(vmId)?.generation ?? 0;
   const addRestartHint = (thrown: unknown): never => {
-    if (signal.aborted || !original.shutsDown) throw thrown;
+    if (signal.aborted || !original.shutsDown || original.movesHome) throw thrown;
     const { fault, hint = "import the VM again" } = asRoostError(thrown);
-    throw new RoostError(fault, `${hint}; to return to the original, run \`roost source start ${row.name} ${vm.id}\``, { cause: thrown });
+    throw new RoostError(fault, `${hint}; to return to the original, start it in vSphere`, { cause: thrown });
   };
   try {
-    await retry(signal, () => session.logIn());
     // The task may have been queued for hours.
     const config = (await retry(signal, () => session.read(vm, ["config"]))).get("config");
     const expected = targets.map(({ address, volume }) => `${address} ${volume.sizeBytes}`);
     const found = listDisks(config).map(({ address, sizeBytes }) => `${address} ${sizeBytes}`);
-    if (config.text("uuid") !== original.uuid || found.toSorted().join() !== expected.toSorted().join()) {
+    if (formatInstanceId(vm, config.text("uuid")) !== original.instanceId || found.toSorted().join() !== expected.toSorted().join()) {
       const hint = "import it again";
-      throw precondition("import-source-changed", `VM ${vm.id} in source ${row.name} has been replaced, or its disks have changed`, hint);
+      throw precondition("import-source-changed", `VM ${vm.id} in cloud ${row.name} has been replaced, or its disks have changed`, hint);
     }
     if (original.shutsDown) {
       await shutDown(session, vm, getSettings(view())["vm.shutdownTimeoutMs"]);
-      step("original powered off", `${vm.id} in source ${row.name}`);
+      step("original powered off", `${vm.id} in cloud ${row.name}`);
+    }
+    if (original.movesHome) {
+      await retry(signal, () => bar(session, vm, { vmId, generation }));
+      step("original barred from starting", `${vm.id} in cloud ${row.name}`);
     }
     const copy = await ColdCopy.start(session, vm).catch(addRestartHint);
+    if (original.movesHome && !copy.isBarred) throw precondition("vsphere-failed", `vSphere has not barred VM ${vm.id} from starting`);
     const copyDisk = async ({ address, pool, volume }: ImportTarget): Promise<number> => {
       const { format, sizeBytes, stream } = await copy.openDisk(address);
       const source = { name: `disk ${address}`, format, stream, ...(format === "raw" && { streamBytes: sizeBytes }) };

@@ -2,12 +2,11 @@
 import type { BackupStores } from "../backup/stores.ts";
 import type { CaptureVm } from "../capture/contract.ts";
 import type { CloudDriver } from "../../cloud/driver.ts";
-import type { Cloud } from "../../model/cloud/cloud.ts";
+import type { Cloud, CloudSpec } from "../../model/cloud/cloud.ts";
 import type { DiskReader, OpenDisk } from "../../storage/copy/disk-reader.ts";
 import { notFound, RoostError } from "../../base/errors.ts";
 import { type Clock, delay } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
-import type { SourceSpec } from "../../model/resources/source.ts";
 import type { Volume } from "../../model/volume/volume.ts";
 import type { Job, JobProgress, Task } from "../../model/task/task.ts";
 import type { JobParams, JobResult, WORKER_JOBS, WorkerJob } from "../../model/task/worker-jobs.ts";
@@ -41,7 +40,7 @@ export interface NodeServices {
   /** Only a voter can. The caller closes the driver. */
   openCloud: (cloud: Cloud) => Promise<CloudDriver>;
   /** Fetches the password of a source that this node is importing from. */
-  decryptSource: (source: SourceSpec) => Promise<SourceSpec>;
+  decryptCloud: (cloud: Cloud) => Promise<CloudSpec>;
   /** Opens one disk of a backup. `lastError` explains a failed read. */
   openBackupDisk: (backupId: string, target: string) => Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   backupStores: Pick<BackupStores, "use">;

@@ -1,7 +1,8 @@
-/** Runs probe and transfer plugins. Each use starts a process of its own, so an idle plugin costs nothing, and a hung one affects nothing else. */
+/** Runs probe, transfer and cloud plugins. Each use starts a process of its own, so an idle plugin costs nothing, and a hung one affects nothing else. */
 import { basename } from "node:path";
-import { asRoostError, precondition } from "../../base/errors.ts";
+import { asRoostError, precondition, unavailable } from "../../base/errors.ts";
 import { clean, Plugin } from "../../hypervisor/script/plugin.ts";
+import type { CloudMethod } from "../../hypervisor/script/protocol.ts";
 import type { NodePlugin } from "../../model/node/node.ts";
 import { findPluginScheme } from "../../model/volume/volume.ts";
 
@@ -35,4 +36,16 @@ export async function transferImage(programs: readonly string[], url: string, pa
   }
   const hint = "check its plugins with `roost driver list`";
   throw precondition("no-plugin", `this node has no plugin for ${scheme}:// URLs${problems.join("")}`, hint);
+}
+
+/** A cloud may take minutes to accept a launch. */
+const CLOUD_TIMEOUT_MS = 120_000;
+
+/** Only the node's own configuration names programs, so no API request can make it run another. */
+export async function callCloudPlugin(programs: readonly string[], name: string, method: CloudMethod, params: object): Promise<object> {
+  const program = programs.find((one) => one !== "" && basename(one) === name);
+  if (program === undefined) throw unavailable("no-plugin", `this node has no plugin named ${name}`, "add it to `--plugins` on every voter");
+  using plugin = await Plugin.start(program);
+  if ((await plugin.hello()).cloud !== true) throw unavailable("plugin-unusable", `plugin ${name} is not a cloud driver`);
+  return await plugin.call(method, params, { timeoutMs: CLOUD_TIMEOUT_MS });
 }

@@ -159,6 +159,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "ceph.report": CLUSTER,
   "claims.shorten": CLUSTER,
   "cloud.abandon": CLUSTER,
+  "cloud.adopt": { ...CLUSTER, definitions: listNewVms },
   "cloud.observe": CLUSTER,
   "cloud.report": CLUSTER,
   "cloud.report-devices": CLUSTER,

@@ -1,34 +1,54 @@
 /** What the API does for clouds besides the standard methods. */
-import { precondition, RoostError } from "../../base/errors.ts";
+import { denied, precondition, RoostError } from "../../base/errors.ts";
 import type { CloudDriver } from "../../cloud/driver.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
-import { type Cloud, listCloudVms } from "../../model/cloud/cloud.ts";
+import { type Cloud, listCloudVms, listTransferTasks } from "../../model/cloud/cloud.ts";
 import type { View } from "../../model/view.ts";
-import { type ApiHandlers, type CallContext, proposeOnce } from "../context.ts";
-import { findResource, findVm } from "../lookup.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeOnce, readState } from "../context.ts";
+import { findVm } from "../lookup.ts";
 import { CLOUD } from "../../model/resources/cloud.ts";
-import { resourceKey, type ResourceKind } from "../../model/resource.ts";
+import { isDispatched } from "../../model/task/task.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { findCloudByName, planAdoption, readInventory } from "./inventory.ts";
 
 export const cloudService: ApiHandlers<"CloudService"> = {
   TerminateStrays: ({ name, instances, requestId }, context) =>
-    proposeOnce(context, requestId, (view) => ({ type: "cloud.terminate-strays", cloudId: findCloudId(view, name), ids: instances })),
+    proposeOnce(context, requestId, (view) => ({ type: "cloud.terminate-strays", cloudId: findCloudByName(view, name, "destroy").id, ids: instances })),
 
   AbandonInstances: ({ name, vms, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
       const vmIds = vms.map((vm) => findVm(view, vm, "destroy").id);
-      return { type: "cloud.abandon", cloudId: findCloudId(view, name), vmIds };
+      return { type: "cloud.abandon", cloudId: findCloudByName(view, name, "destroy").id, vmIds };
     }),
+
+  async InspectCloud({ name }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    return await readInventory(context, view, findCloudByName(view, name));
+  },
+
+  async AdoptInstances(request, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const adopt = async () => await propose(context, await planAdoption(context, view, request), request.requestId);
+    const { ids = [] } = findCachedResult(context, view, request.requestId) ?? (await adopt());
+    return { vms: ids.flatMap((id) => context.store.view().vms.get(id)?.definition.name ?? []) };
+  },
+
+  async GetCloudSecrets({ cloudId }, context) {
+    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+    const cloud = view.clouds.get(cloudId);
+    const node = context.identity.kind === "node" ? view.nodes.get(context.identity.nodeId) : undefined;
+    const jobs = listTransferTasks(view, cloudId).flatMap((task) => task.jobs);
+    const isImporting = node !== undefined && node.state !== "removed" && jobs.some((job) => isDispatched(job) && job.nodeId === node.id);
+    if (cloud === undefined || !isImporting) throw denied("node-not-assigned", "only nodes that are importing a VM from a cloud can read its secret");
+    return { secrets: { secret: decryptCloud(context.vault, view, cloud).secret } };
+  },
 };
 
-function findCloudId(view: View, name: string): string {
-  return resourceKey(findResource(CLOUD as unknown as ResourceKind, [...view.clouds.values()], name, "destroy"));
-}
-
-const CONNECTION_FIELDS = ["endpoint", "accessKeyId", "caFingerprint", "secret"] as const;
+const CONNECTION_FIELDS = ["endpoint", "accessKeyId", "caFingerprint", "username", "fingerprint", "plugin", "options", "secret"] as const;
 
 /** Tries new credentials before they are saved. Other changes, such as a lower cap, must work while the cloud is down. */
 export async function checkCloud(spec: Cloud, before: Cloud | undefined, view: View, context: CallContext): Promise<string[]> {
-  if (CONNECTION_FIELDS.every((field) => spec[field] === before?.[field])) return [];
+  if (CONNECTION_FIELDS.every((field) => isDeepEqual(spec[field], before?.[field]))) return [];
   // A secret that was carried over from the row is still encrypted.
   const driver = await context.hooks.openCloud(spec.secret === before?.secret ? decryptCloud(context.vault, view, spec) : spec);
   try {
@@ -37,6 +57,7 @@ export async function checkCloud(spec: Cloud, before: Cloud | undefined, view: V
     return [];
   } catch (error) {
     if (!(error instanceof RoostError)) throw error;
+    if (error.fault.kind === "invalid" && error.fault.violations.every(({ field }) => field in CLOUD.fields)) throw error;
     // As a violation, it is shown at its flag, or with its file and line. As `denied`, it would seem to be about the caller.
     const field = error.fault.kind === "denied" ? "secret" : "endpoint";
     throw new RoostError({ kind: "invalid", violations: [{ field, message: error.message }] }, error.hint);

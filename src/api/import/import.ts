@@ -9,13 +9,13 @@ import { networkBridgeName } from "../../model/network/network.ts";
 import { canUseNetwork } from "../../model/network/tenancy.ts";
 import { preferredPool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
 import { checkMacs, type VmCandidate, warnUnknownBridges } from "../vm/admission.ts";
 import { chooseImportTarget } from "../image/image.ts";
 import { validateAll } from "../vm/candidates.ts";
 import type { ImportCandidate } from "./candidate.ts";
-import { listSourceCandidates } from "./source.ts";
+import { findMovingVm, listVsphereCandidates } from "./vsphere.ts";
 
 type Place = { pool: string; nodeId: string };
 
@@ -24,20 +24,23 @@ async function listCandidates(
   view: View,
   request: ImportVmRequest__Output,
   place: Place,
+  moving: Vm | null,
 ): Promise<ImportCandidate[]> {
+  if (moving !== null) return await listVsphereCandidates(context, view, request, moving);
   if (request.inPlace) return [await (await import("./in-place.ts")).planInPlace(context, view, request, place)];
-  if (request.source !== "") return await listSourceCandidates(context, view, request);
+  if (request.source !== "") return await listVsphereCandidates(context, view, request, null);
   return await (await import("./files.ts")).listFileCandidates(context, view, request, place);
 }
 
 /** Validates the definitions like those of `vm create`. A disk has no size only if it has a blocker, or its file has not been read. */
-function admit(context: CallContext, view: View, plans: readonly VmImportPlan[]): { vms: VmCandidate[]; warnings: string[] } {
+function admit(context: CallContext, view: View, plans: readonly VmImportPlan[], moving: Vm | null): { vms: VmCandidate[]; warnings: string[] } {
   const definitions = plans.map(({ definition }) => ({
     ...definition,
     disks: definition.disks?.map((disk) => ({ sizeBytes: 512, ...disk })),
   }));
+  const others = moving === null ? view : { ...view, vmIdByName: new Map<string, string>() };
   // A dry run also reports names that are taken.
-  const vms = validateAll(withDefaults<CreateVmRequest__Output>("CreateVmRequest", { definitions }), view, null, {
+  const vms = validateAll(withDefaults<CreateVmRequest__Output>("CreateVmRequest", { definitions }), others, null, {
     ...context,
     isDryRun: true,
   });
@@ -47,7 +50,7 @@ function admit(context: CallContext, view: View, plans: readonly VmImportPlan[])
   };
 }
 
-/** Not a blocker, because only the copy shows how much of a disk is in use. By then, an original in a source has been shut down. */
+/** Not a blocker, because only the copy shows how much of a disk is in use. By then, an original in vSphere has been shut down. */
 function warnAboutSpace(view: View, plans: readonly VmImportPlan[], { pool, nodeId }: Place): string[] {
   const bytes = plans.flatMap(({ disks }) => disks).reduce((sum, { sizeBytes }) => sum + sizeBytes, 0);
   const freeBytes = view.nodes.get(nodeId)?.info?.pools.find(({ poolId }) => poolId === view.poolIdByName.get(pool))?.freeBytes;
@@ -56,18 +59,20 @@ function warnAboutSpace(view: View, plans: readonly VmImportPlan[], { pool, node
 }
 
 async function importVms(request: ImportVmRequest__Output, context: CallContext): Promise<ImportVmResponse> {
-  const { name, vdc, networks, newIdentity, requestId } = request;
+  const { networks, newIdentity, requestId } = request;
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const first = findCachedResult(context, view, requestId);
   if (first !== null) {
     const plans = first.ids?.map((id) => ({ definition: { name: view.vms.get(id)?.definition.name ?? "" } }));
     return { plans: plans ?? [], taskIds: first.taskIds ?? [] };
   }
+  const moving = request.moveHome ? findMovingVm(view, request) : null;
+  const { name, vdc = "" } = moving?.definition ?? request;
   const { planVms, toBlocker } = await import("../../model/import/request.ts");
   // A path or a disk without a node must not be looked up on another node, where it is another one.
   const node = request.node || (request.inPlace || request.files[0]?.source.startsWith("/") === true ? context.nodeId : "");
   const place = chooseImportTarget(view, { pool: request.pool || (preferredPool(view, vdc) ?? ""), node }, context.nodeId);
-  const candidates = await listCandidates(context, view, request, place);
+  const candidates = await listCandidates(context, view, request, place, moving);
   const bridges = [...view.nodes.values()].flatMap(({ state, info }) => (state === "removed" ? [] : (info?.bridges ?? [])));
   const managed = new Set([...view.networks.values()].map(networkBridgeName));
   const available = {
@@ -79,7 +84,7 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   if (request.validateOnly) {
     const warnings = plans.flatMap((plan) => {
       try {
-        return plan.blockers.length === 0 ? admit(context, view, [plan]).warnings : [];
+        return plan.blockers.length === 0 ? admit(context, view, [plan], moving).warnings : [];
       } catch (thrown) {
         plan.blockers.push(toBlocker(thrown, "Definition"));
         return [];
@@ -92,10 +97,10 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
     if (reasons.length > 0)
       throw precondition("import-blocked", `cannot import ${originalName || "the VM"}: ${reasons.join(" ")}`, "nothing was created");
   }
-  const { vms: admitted, warnings } = admit(context, view, plans);
+  const { vms: admitted, warnings } = admit(context, view, plans, moving);
   const vms = admitted.map(({ id, definition }, i) => {
     const { source, label, vm } = candidates[i]!;
-    return { id, definition, source, label, addresses: vm.disks.map(({ address, file }) => (file === null ? null : address)) };
+    return { id: moving?.id ?? id, definition, source, label, addresses: vm.disks.map(({ address, file }) => (file === null ? null : address)) };
   });
   const { taskIds = [] } = await propose(context, { type: "vm.import", vms, nodeId: place.nodeId, start: request.start }, requestId);
   return { plans, taskIds, warnings: [...warnings, ...spaceWarnings] };

@@ -131,7 +131,7 @@ function validateChange(view: View, vm: Vm, received: ReceivedDefinition): VmDef
   if (vm.hardware !== undefined && received.bootOrder.length > 0)
     own.push({ field: "boot-order", message: "cannot be set on an adopted VM, which keeps its original boot order" });
   const fields = new Set(own.map(({ field }) => field));
-  const validate = createViewValidator(view, null);
+  const validate = createViewValidator(view, null, vm.instance !== undefined);
   const others = validate(checked.ok ? checked.definition : checked.partial).filter(({ field }) => !fields.has(field));
   if (!checked.ok || own.length + others.length > 0)
     throw new RoostError({ kind: "invalid", violations: [...own, ...others] }, UNCHANGED_HINT);

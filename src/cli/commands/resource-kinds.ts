@@ -18,7 +18,6 @@ const EXTRA_VERBS: Readonly<Record<string, () => Promise<AddVerbs>>> = {
   pool: async () => (await import("./pool/pool.ts")).addPoolVerbs,
   receiver: async () => (await import("./cluster/alert.ts")).addReceiverVerbs,
   schedule: async () => (await import("./schedule.ts")).addScheduleVerbs,
-  source: async () => (await import("./vm/source.ts")).addSourceVerbs,
   subscription: async () => (await import("./cluster/events.ts")).addSubscriptionVerbs,
 };
 

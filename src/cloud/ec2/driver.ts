@@ -11,8 +11,7 @@ import { describeInstances, readState, requireInstance, toInstance } from "./ins
 import { deleteVpcs, ensureSecurityGroup, ensureVpc } from "./vpc.ts";
 import { gzipSync } from "node:zlib";
 import { formatBytes } from "../../base/units.ts";
-import { toCloudConfig } from "../../model/vm/cloud-init.ts";
-import { combineUserData } from "../../model/vm/user-data.ts";
+import { renderUserData } from "../user-data.ts";
 
 const UDP = "17";
 
@@ -154,17 +153,8 @@ const MAX_USER_DATA_BYTES = 16 * 1024;
  * EC2 has no seed disk and no vendor data, so a VM's whole context goes into its user data.
  * Returns it in base64, compressed if it is too large otherwise.
  */
-export function encodeUserData({ name, context }: Pick<InstanceSpec, "name" | "context">): string {
-  const hostname = context.hostname ?? name;
-  const config = {
-    ...toCloudConfig(context),
-    hostname,
-    // Otherwise cloud-init takes it from EC2's metadata, and some distributions prefer it.
-    fqdn: hostname,
-    // The user's own part comes first and takes precedence, as it does over vendor data.
-    merge_how: "list(append)+dict(no_replace,recurse_list)+str()",
-  };
-  const text = Buffer.from(combineUserData([context.userData ?? [], `#cloud-config\n${JSON.stringify(config)}\n`].flat()));
+export function encodeUserData(spec: Pick<InstanceSpec, "name" | "context">): string {
+  const text = Buffer.from(renderUserData(spec));
   const bytes = text.length <= MAX_USER_DATA_BYTES ? text : gzipSync(text, { level: 9 });
   if (bytes.length <= MAX_USER_DATA_BYTES) return bytes.toString("base64");
   throw invalid(

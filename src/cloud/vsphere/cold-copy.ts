@@ -1,5 +1,6 @@
 /** Reads the disks of a stopped VM, and proves that it stayed stopped (docs/design/import.md). */
 import { notFound, precondition, unavailable } from "../../base/errors.ts";
+import { isBarred } from "./bar.ts";
 import { type Download, exportDisk, findFlatFile } from "./download.ts";
 import { listDisks } from "./hardware.ts";
 import { backOff, retry } from "./retry.ts";
@@ -25,6 +26,11 @@ export class ColdCopy {
     this.#session = session;
     this.#vm = vm;
     this.#properties = properties;
+  }
+
+  /** `verify` fails if this has changed. */
+  get isBarred(): boolean {
+    return isBarred(this.#properties.get("config", "cpuAllocation"));
   }
 
   /** The stream outlasts network failures and ended sessions. It throws instead of ending if its data cannot be trusted. */
@@ -92,5 +98,5 @@ function computeStamp(properties: Element): string {
     device.text("backing", "fileName"),
     device.text("backing", "contentId"),
   ]);
-  return JSON.stringify([config.text("uuid"), properties.text("runtime.bootTime"), disks]);
+  return JSON.stringify([config.text("uuid"), isBarred(config.get("cpuAllocation")), properties.text("runtime.bootTime"), disks]);
 }

@@ -5,14 +5,12 @@ import { sleep } from "../../base/async/timeout.ts";
 import { damaged, denied, precondition, unavailable } from "../../base/errors.ts";
 import { ignore, runInBackground } from "../../base/failures.ts";
 import type { VsphereDisk } from "./hardware.ts";
+import { DATASTORE_PATH, findDatacenter, toFileUrl } from "./datastores.ts";
 import { readText, sendRequest, streamBody } from "./https.ts";
 import { type Element, formatArgument, type Ref, type SoapSession } from "./soap.ts";
 
 const LEASE_POLL_MS = 250;
 const MAX_LEASE_POLLS = 1_200;
-const MAX_DEPTH = 32;
-/** `[datastore] directory/file`. The name of a datastore may contain brackets. */
-const DATASTORE_PATH = /^\[((?:[^[\]]|\[[^[\]]*\])+)\] (.+\/)?([^/]+)$/;
 const EXPORT_PATH = /^\/(?:ha-)?nfc\/[\w-]+\/[\w.-]+\.vmdk$/;
 
 export interface Download {
@@ -26,11 +24,11 @@ export interface Download {
 export async function findFlatFile(session: SoapSession, host: Ref, { device, sizeBytes }: VsphereDisk): Promise<Download | null> {
   const [, datastore, dir = "", file] = DATASTORE_PATH.exec(device.text("backing", "fileName")) ?? [];
   if (datastore === undefined || device.has("backing", "parent")) return null;
-  const { source, signal } = session;
-  const query = `dcPath=${encodeURIComponent(await findDatacenterPath(session, host))}&dsName=${encodeURIComponent(datastore)}`;
+  const { cloud, signal } = session;
+  const { path } = await findDatacenter(session, host);
   const get = async (name: string, headers = {}): Promise<[IncomingMessage, URL]> => {
-    const url = new URL(`https://${source.address}/folder/${(dir + name).split("/").map(encodeURIComponent).join("/")}?${query}`);
-    return [await sendRequest({ url, fingerprint: source.fingerprint, headers: { cookie: session.cookie, ...headers }, signal }), url];
+    const url = toFileUrl(session, path, datastore, dir + name);
+    return [await sendRequest({ url, fingerprint: cloud.fingerprint ?? "", headers: { cookie: session.cookie, ...headers }, signal }), url];
   };
   const [descriptor, descriptorUrl] = await get(file!);
   // An ended session or a rate limit says nothing about the disk.
@@ -56,21 +54,9 @@ export async function findFlatFile(session: SoapSession, host: Ref, { device, si
   };
 }
 
-/** Such as `europe/dc1`. An ESXi host is in `ha-datacenter`. */
-async function findDatacenterPath(session: SoapSession, host: Ref): Promise<string> {
-  const names: string[] = [];
-  for (let at = host, depth = 0; depth < MAX_DEPTH; depth++) {
-    const properties = await session.read(at, ["name", "parent"]);
-    if (at.type === "Datacenter" || (names.length > 0 && properties.has("parent"))) names.unshift(properties.text("name"));
-    if (!properties.has("parent")) break;
-    at = properties.get("parent").ref;
-  }
-  return names.join("/");
-}
-
 /** Has the host merge the disk's deltas into one stream, and compares that with the host's checksum. */
 export function exportDisk(session: SoapSession, vm: Ref, disk: VsphereDisk, all: readonly VsphereDisk[]): Download {
-  const { source, signal } = session;
+  const { cloud, signal } = session;
   // It spans all attempts, so it also proves that a resumed stream matches what came before.
   const hash = createHash("sha1");
   return {
@@ -83,15 +69,15 @@ export function exportDisk(session: SoapSession, vm: Ref, disk: VsphereDisk, all
         const info = await waitForLease(session, lease);
         runInBackground("renewing an export lease", renewLease(session, lease, info.number("leaseTimeout") * 1_000, ended.signal));
         const device = findDeviceUrl(info, disk, all);
-        const url = parseExportUrl(device.text("url"), source.address);
+        const url = parseExportUrl(device.text("url"), cloud.endpoint);
         if (url === null)
           throw precondition(
             "vsphere-invalid-response",
-            `${source.address} offered disk ${disk.address} at a URL that is not an export of an ESXi host`,
+            `${cloud.endpoint} offered disk ${disk.address} at a URL that is not an export of an ESXi host`,
           );
         // vCenter sends us to the VM's host. That URL carries a ticket, so the host does not get our session.
-        const isSameServer = url.host === new URL(`https://${source.address}`).host;
-        const fingerprint = isSameServer ? source.fingerprint : device.text("sslThumbprint");
+        const isSameServer = url.host === new URL(`https://${cloud.endpoint}`).host;
+        const fingerprint = isSameServer ? (cloud.fingerprint ?? "") : device.text("sslThumbprint");
         const response = await sendRequest({ url, fingerprint, headers: isSameServer ? { cookie: session.cookie } : {}, signal });
         requireSuccess(response, `disk ${disk.address}`);
         for await (const chunk of skip(streamBody(response, url, signal), offset)) {
@@ -123,11 +109,11 @@ async function waitForLease(session: SoapSession, lease: Ref): Promise<Element> 
     if (properties.text("state") !== "initializing")
       throw precondition(
         "vsphere-failed",
-        `${session.source.address} cannot export the VM: ${properties.text("error", "localizedMessage").replace(/\.$/, "")}`,
+        `${session.cloud.endpoint} cannot export the VM: ${properties.text("error", "localizedMessage").replace(/\.$/, "")}`,
       );
     await sleep(LEASE_POLL_MS, session.signal);
   }
-  throw unavailable("vsphere-failed", `${session.source.address} has not started the export`);
+  throw unavailable("vsphere-failed", `${session.cloud.endpoint} has not started the export`);
 }
 
 /** A lease expires unless progress is reported, even while data is flowing. */
@@ -158,14 +144,14 @@ function checkManifest(manifest: Element, key: string, hash: Hash, { address }: 
     throw damaged(`disk ${address} (its checksum differs from the host's)`, "import the VM again");
 }
 
-function requireSuccess(response: IncomingMessage, what: string): void {
+export function requireSuccess(response: IncomingMessage, what: string, transfer = "download"): void {
   const { statusCode: status = 0 } = response;
-  if (status === 200 || status === 206) return;
+  if (status >= 200 && status < 300) return;
   response.destroy();
-  const reason = `the download of ${what} failed with HTTP ${status}`;
+  const reason = `the ${transfer} of ${what} failed with HTTP ${status}`;
   // A host responds with 500 while a file is locked, and with 401 once the session has ended.
   throw status === 403
-    ? denied("vsphere-denied", reason, "give the user the privileges that `roost docs import-from-vsphere` lists")
+    ? denied("vsphere-denied", reason, "give the user the privileges that `roost docs vsphere` lists")
     : unavailable("download-failed", reason);
 }
 

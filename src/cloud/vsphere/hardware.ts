@@ -1,9 +1,10 @@
 /** Reads the configuration of a vSphere VM. */
 import { ignore } from "../../base/failures.ts";
-import type { ForeignController, ForeignNic, ForeignVm, ImportNote } from "../../model/import/foreign-vm.ts";
+import type { ForeignController, ForeignNic, ForeignVm } from "../../model/import/foreign-vm.ts";
 import { classifyOs, parseIops, parseMac } from "../../model/import/values.ts";
 import { convertVmwareUuid, normalizeNicModel } from "../../model/import/vmware.ts";
-import { readName, readVmState } from "./inventory.ts";
+import type { FoundVm } from "../driver.ts";
+import { formatInstanceId, readName, readVmState } from "./inventory.ts";
 import { listVsphereLeftovers } from "./leftovers.ts";
 import type { Element, Ref, SoapSession } from "./soap.ts";
 
@@ -43,16 +44,7 @@ export function listDisks(config: Element): VsphereDisk[] {
   return disks.toSorted((a, b) => a.order - b.order);
 }
 
-export interface VsphereVm {
-  /** The managed object ID. A server may reuse it after the VM has been deleted, so `uuid` must match too. */
-  id: string;
-  uuid: string;
-  vm: ForeignVm;
-  isRunning: boolean;
-  blockers: ImportNote[];
-}
-
-export async function describeVm(session: SoapSession, ref: Ref): Promise<VsphereVm> {
+export async function describeVm(session: SoapSession, ref: Ref): Promise<FoundVm> {
   const properties = await session.read(ref, ["name", "config", "guest.toolsRunningStatus", "runtime.connectionState"]);
   const { state } = await readVmState(session, ref);
   const config = properties.get("config");
@@ -102,7 +94,6 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<Vspher
   };
   if (disks.some(({ device }) => device.has("backing", "parent")))
     vm.unsupported.push({ subject: "Snapshots", detail: "Only the current state of the disks is imported." });
-  const stop = `\`roost source stop ${session.source.name} ${ref.id} --force\``;
   const hasNoTools = state === "running" && properties.text("guest.toolsRunningStatus") === "guestToolsNotRunning";
   const isBusShared = devices.some((device) => /^(?:virtual|physical)Sharing$/.test(device.text("sharedBus")));
   const isReadable = config.has("hardware") && properties.text("runtime.connectionState") === "connected";
@@ -110,7 +101,7 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<Vspher
     [!isReadable, "VM", "vSphere cannot read its configuration. Check that its host and datastores are connected."],
     [isBusShared, "Disks", "Other VMs can write to them during the copy. Turn off SCSI bus sharing."],
     [state === "suspended", "Power", "It is suspended, so its disks are incomplete. Resume it first."],
-    [hasNoTools, "Power", `It cannot be shut down without VMware Tools. Shut it down from inside the guest, or run ${stop}.`],
+    [hasNoTools, "Power", "It cannot be shut down without VMware Tools. Shut it down from inside the guest, or force stop it."],
     ...disks.flatMap(({ address, device }) => {
       const [subject, backing] = [`Disk ${address}`, device.get("backing")];
       return [
@@ -125,7 +116,7 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<Vspher
     }),
   ];
   const blockers = rules.flatMap(([isBlocked, subject, detail]) => (isBlocked ? { subject, detail } : []));
-  return { id: ref.id, uuid: config.text("uuid"), vm, isRunning: state === "running", blockers };
+  return { instanceId: formatInstanceId(ref, config.text("uuid")), vm, isRunning: state === "running", blockers };
 }
 
 async function describeNic(session: SoapSession, nic: Element): Promise<ForeignNic> {

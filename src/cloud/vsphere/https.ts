@@ -1,5 +1,6 @@
 /** HTTPS requests to vSphere, and what their failures mean to the user. */
 import type { IncomingMessage } from "node:http";
+import type { Readable } from "node:stream";
 import { invalid, unavailable } from "../../base/errors.ts";
 import { CertificateError, describeHttpFailure, HttpClient, readBody } from "../../base/http.ts";
 
@@ -12,15 +13,15 @@ export interface HttpsRequest {
   /** SHA-256 in hex, or the SHA-1 by which vCenter vouches for one of its hosts. Empty: verify the certificate against the node's CAs. */
   fingerprint: string;
   headers: Record<string, string>;
-  /** With a body, the method is POST. */
-  body?: string;
+  method?: "POST" | "PUT";
+  body?: string | Readable;
   signal: AbortSignal;
 }
 
-export async function sendRequest({ url, fingerprint, headers, body, signal }: HttpsRequest): Promise<IncomingMessage> {
+export async function sendRequest({ url, fingerprint, method, headers, body, signal }: HttpsRequest): Promise<IncomingMessage> {
   const client = new HttpClient({ ...TIMEOUTS, fingerprint: fingerprint || undefined });
   try {
-    return await client.send({ method: body === undefined ? "GET" : "POST", url, headers, body, signal });
+    return await client.send({ method: method ?? "GET", url, headers, body, signal });
   } catch (error) {
     throw explainFailure(error, url, signal);
   }

@@ -1,19 +1,21 @@
-/** Lists what a source has, and powers its VMs on and off. */
+/** Lists what a server has, and powers its VMs on and off. */
 import { sleep } from "../../base/async/timeout.ts";
 import { invalid, notFound, precondition, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
-import type { InspectSourceResponse__Output, SourceVm__Output } from "../../gen/roost/v1/source.ts";
+import type { InspectCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
+import { isBarred } from "./bar.ts";
 import { retry } from "./retry.ts";
-import type { Element, Ref, SoapSession } from "./soap.ts";
+import type { Element, ManagedObject, Ref, SoapSession } from "./soap.ts";
 
 const POLL_MS = 1_000;
+const STOP_HINT = "shut it down from inside the guest, or force stop it";
 const STATE_PATHS = ["name", "runtime.powerState", "summary.config"];
 
-export async function readInventory(session: SoapSession): Promise<InspectSourceResponse__Output> {
+export async function readInventory(session: SoapSession): Promise<InspectCloudResponse__Output> {
   const [hosts, datastores, vms] = await Promise.all([
     session.list("HostSystem", ["name", "runtime.connectionState", "summary.hardware"]),
     session.list("Datastore", ["name", "summary"]),
-    session.list("VirtualMachine", [...STATE_PATHS, "runtime.host", "summary.storage"]),
+    session.list("VirtualMachine", [...STATE_PATHS, "runtime.host", "summary.storage", "config.uuid", "config.cpuAllocation"]),
   ]);
   const hostNames = new Map(hosts.map(({ ref, properties }) => [ref.id, readName(properties)]));
   const sort = <T extends { name: string }>(rows: T[]): T[] =>
@@ -40,15 +42,26 @@ export async function readInventory(session: SoapSession): Promise<InspectSource
       vms.map(({ ref, properties: vm }) => ({
         id: ref.id,
         name: readName(vm),
-        state: toState(vm),
+        state: isBarred(vm.get("config.cpuAllocation")) ? "moved" : toState(vm),
         host: hostNames.get(vm.text("runtime.host")) ?? "",
         os: vm.text("summary.config", "guestFullName"),
         cpus: vm.number("summary.config", "numCpu"),
         memoryMib: vm.number("summary.config", "memorySizeMB"),
         usedBytes: vm.number("summary.storage", "committed"),
+        instanceId: formatInstanceId(ref, vm.text("config.uuid")),
+        managedAs: "",
       })),
     ),
   };
+}
+
+/** A server may reuse the ID of a deleted VM, so the UUID is part of it. Empty if vSphere cannot read the VM's configuration. */
+export function formatInstanceId({ id }: Ref, uuid: string): string {
+  return /^[\w.:-]{1,64}$/.test(id) && /^[\da-f-]{36}$/i.test(uuid) ? `${id}/${uuid}` : "";
+}
+
+export function parseInstanceId(instanceId: string): Ref {
+  return { type: "VirtualMachine", id: instanceId.split("/")[0]! };
 }
 
 /** vSphere escapes `%`, `/` and `\` in names. */
@@ -57,25 +70,26 @@ export function readName(properties: Element): string {
 }
 
 /** Only a VM that vSphere reports as powered off counts as stopped. */
-function toState(vm: Element): SourceVm__Output["state"] {
+function toState(vm: Element): InventoryVm__Output["state"] {
   const power = vm.text("runtime.powerState");
   if (power !== "poweredOff") return power === "suspended" ? "suspended" : "running";
   return vm.text("summary.config", "template") === "true" ? "template" : "stopped";
 }
 
-/** @param texts names or IDs */
+/** @param texts names, IDs or instance ids */
 export async function findVms(session: SoapSession, texts: readonly string[]): Promise<Ref[]> {
-  const all = await session.list("VirtualMachine", ["name"]);
-  const { name } = session.source;
+  const all = await session.list("VirtualMachine", ["name", "config.uuid"]);
+  const { name } = session.cloud;
   return texts.map((text) => {
-    const [found, ...others] = all.filter(({ ref, properties }) => ref.id === text || readName(properties) === text).map(({ ref }) => ref);
-    if (found === undefined) throw notFound(`VM in source ${name}`, text, `list its VMs with \`roost source discover ${name}\``);
+    const isMatch = ({ ref, properties }: ManagedObject): boolean => [ref.id, readName(properties), formatInstanceId(ref, properties.text("config.uuid"))].includes(text);
+    const [found, ...others] = all.filter(isMatch).map(({ ref }) => ref);
+    if (found === undefined) throw notFound(`VM in cloud ${name}`, text, `list its VMs with \`roost cloud discover ${name}\``);
     if (others.length === 0) return found;
-    throw invalid("vm", `source ${name} has several VMs named ${text}`, `use an ID: ${[found, ...others].map(({ id }) => id).join(", ")}`);
+    throw invalid("vm", `cloud ${name} has several VMs named ${text}`, `use an ID: ${[found, ...others].map(({ id }) => id).join(", ")}`);
   });
 }
 
-export async function readVmState(session: SoapSession, vm: Ref): Promise<{ name: string; state: SourceVm__Output["state"] }> {
+export async function readVmState(session: SoapSession, vm: Ref): Promise<{ name: string; state: InventoryVm__Output["state"] }> {
   const properties = await session.read(vm, STATE_PATHS);
   return { name: readName(properties), state: toState(properties) };
 }
@@ -83,19 +97,15 @@ export async function readVmState(session: SoapSession, vm: Ref): Promise<{ name
 /** Does nothing if the VM is already in that state. */
 export async function setPower(session: SoapSession, vm: Ref, power: "on" | "shutdown" | "off"): Promise<void> {
   const { name, state } = await readVmState(session, vm);
-  if (power === "on") return state === "running" ? undefined : await session.runTask("PowerOnVM_Task", vm);
+  if (power === "on") return state === "running" ? undefined : void (await session.runTask("PowerOnVM_Task", vm));
   if (state === "stopped" || state === "template") return;
-  if (power === "off") return await session.runTask("PowerOffVM_Task", vm);
-  const source = session.source.name;
-  if (state === "suspended") {
-    const hint = `resume it with \`roost source start ${source} ${vm.id}\``;
-    throw precondition("vm-suspended", `VM ${name} is suspended, so its disks are incomplete`, hint);
-  }
+  if (power === "off") return void (await session.runTask("PowerOffVM_Task", vm));
+  if (state === "suspended") throw precondition("vm-suspended", `VM ${name} is suspended, so its disks are incomplete`, "resume it first");
   if ((await session.read(vm, ["guest.toolsRunningStatus"])).text("guest.toolsRunningStatus") === "guestToolsNotRunning")
     throw precondition(
       "cannot-shut-down",
       `VM ${name} cannot be shut down, because VMware Tools is not running in it`,
-      formatStopHint(session, vm),
+      STOP_HINT,
     );
   await session.call("ShutdownGuest", vm);
 }
@@ -113,12 +123,8 @@ export async function shutDown(session: SoapSession, vm: Ref, timeoutMs: number)
     if (waitedMs >= timeoutMs)
       throw (
         refusal ??
-        precondition("shutdown-failed", `VM ${name} did not shut down within ${formatDuration(timeoutMs)}`, formatStopHint(session, vm))
+        precondition("shutdown-failed", `VM ${name} did not shut down within ${formatDuration(timeoutMs)}`, STOP_HINT)
       );
     await sleep(POLL_MS, session.signal);
   }
-}
-
-function formatStopHint({ source }: SoapSession, vm: Ref): string {
-  return `shut it down from inside the guest, or power it off with \`roost source stop ${source.name} ${vm.id} --force\``;
 }

@@ -18,6 +18,8 @@ const RULES: readonly LeftoverRule[] = [
       raw`[^.]+\.backing\.(?:filename|parent|devicename|network|port|opaquenetwork\w+)`,
     ),
   ],
+  // What roost has added: its tag, its bar, and the first-boot configuration, which has secrets.
+  [matchKeys(raw`roost\.\w+ guestinfo\.(?:user|meta)data(?:\.encoding)?`)],
   ...VMWARE_RULES,
   // What describes the old host, and its defaults.
   [

@@ -1,4 +1,4 @@
-/** The secrets of pools, backup stores, clouds and sources. Only voters can decrypt them, so any other node that needs one asks a voter. */
+/** The secrets of pools, backup stores and clouds. Only voters can decrypt them, so any other node that needs one asks a voter. */
 import { unavailable } from "../../base/errors.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
 import type { TlsIdentity } from "../../base/rpc/rpc.ts";
@@ -11,7 +11,6 @@ import type { BackupStoreSpec, StoreSecrets } from "../../model/backup/store.ts"
 import { BACKUP_STORE } from "../../model/resources/backup-store.ts";
 import type { CloudSpec } from "../../model/cloud/cloud.ts";
 import { CLOUD } from "../../model/resources/cloud.ts";
-import { SOURCE, type SourceSpec } from "../../model/resources/source.ts";
 
 const TIMEOUT_MS = 5_000;
 
@@ -74,16 +73,9 @@ export function decryptCloud(vault: Vault, view: View, cloud: CloudSpec): CloudS
   return CLOUD.mapSecrets?.(cloud, (secret) => vault.open(view, secret)) ?? cloud;
 }
 
-/** @throws RoostError `precondition` if this node does not have the cluster's key */
-export function decryptSource(vault: Vault, view: View, source: SourceSpec): SourceSpec {
-  return SOURCE.mapSecrets?.(source, (secret) => vault.open(view, secret)) ?? source;
-}
-
 /** Decrypts it on a voter, and asks the voters on any other node. @throws RoostError `denied` unless this node is importing from it */
-export async function readSource(vault: Vault, tls: TlsIdentity, view: View, source: SourceSpec): Promise<SourceSpec> {
-  if (vault.canRead(view)) return decryptSource(vault, view, source);
-  const secrets = await askVoters(tls, view, (client, limits) =>
-    client.call("SourceService", "GetSourceSecrets", { sourceId: source.id }, limits),
-  );
-  return { ...source, password: secrets["password"] ?? "" };
+export async function readCloud(vault: Vault, tls: TlsIdentity, view: View, cloud: CloudSpec): Promise<CloudSpec> {
+  if (vault.canRead(view)) return decryptCloud(vault, view, cloud);
+  const secrets = await askVoters(tls, view, (client, limits) => client.call("CloudService", "GetCloudSecrets", { cloudId: cloud.id }, limits));
+  return { ...cloud, secret: secrets["secret"] ?? "" };
 }

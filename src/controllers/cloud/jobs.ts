@@ -2,9 +2,11 @@
 import { backoffMs } from "../../base/backoff.ts";
 import { asRoostError, isRetryable, precondition, RoostError } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
-import type { CloudDriver, Instance, InstanceSpec } from "../../cloud/driver.ts";
+import type { CloudDriver, CloudSnapshots, Instance, InstanceSpec } from "../../cloud/driver.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import type { CloudVm } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, getInstanceSize } from "../../model/cloud/cloud.ts";
+import { getSnapshotParams } from "../../model/task/cloud-tasks.ts";
+import type { InstanceSize } from "../../model/vm/records.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { JOBS, STEPS } from "../../model/task/definitions.ts";
 import { mapDeviceJobs } from "../../model/task/device-jobs.ts";
@@ -38,6 +40,9 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   "power-off": { run: (run) => (run.task.action === "delete" ? terminate(run) : powerOff(run)) },
   reboot: { run: reboot },
   unconfigure: { run: terminate },
+  "create-snapshot": { run: createSnapshot },
+  "revert-to-snapshot": { run: (run) => run.call((driver) => getSnapshots(driver).revert(run.instanceId, getSnapshotParams(run.job).rollback!.snapshotId)) },
+  "delete-snapshot": { run: (run) => run.call((driver) => getSnapshots(driver).delete(run.instanceId, getSnapshotParams(run.job).snapshotId)) },
   ...mapDeviceJobs(() => ({ run: confirmDevice, undo: confirmDevice })),
 };
 
@@ -80,9 +85,9 @@ async function requestInstance(run: CloudJob): Promise<Instance> {
 }
 
 async function toInstanceSpec({ effects, term }: CloudSession, vm: CloudVm): Promise<InstanceSpec> {
-  const { name, cpus, memoryMib, disks, context = {} } = expandUserData(effects.store.view(), vm.definition);
+  const { name, context = {} } = expandUserData(effects.store.view(), vm.definition);
   const { generation, type, image } = vm.instance;
-  const hardware = { type, cpus, memoryMib, image, diskBytes: disks[0]?.sizeBytes ?? null };
+  const hardware = { type, image, ...getInstanceSize(vm.definition) };
   const sshKeys = [...new Set([...(context.sshKeys ?? []), ...parseKeyLines(getSettings(effects.store.view())["vm.sshKeys"])])];
   const tunnel = await effects.addTunnel(vm, { ...context, ...(sshKeys.length > 0 && { sshKeys }) }, term);
   return { vmId: vm.id, generation, name, vdc: getVdcName(vm.definition), ...hardware, ...tunnel };
@@ -103,10 +108,36 @@ async function terminate(run: CloudJob): Promise<void> {
 
 async function powerOn(run: CloudJob): Promise<void> {
   await run.waitFor(async (instance) => {
-    if (requireAlive(instance).state === "stopped") await run.call((driver) => driver.start(instance.id));
+    if (requireAlive(instance).state === "stopped") {
+      await prepareStart(run);
+      await run.call((driver) => driver.start(instance.id));
+    }
     return instance.state === "running";
   });
   run.step("instance running", run.instanceId);
+}
+
+/** Only what the definition has changed is applied, because the cloud's admins may have changed the rest. */
+async function prepareStart(run: CloudJob): Promise<void> {
+  const { vm, session, job } = run;
+  if (!CLOUD_TRAITS[session.cloud.driver].hypervisor) return;
+  const size = getInstanceSize(vm.definition);
+  const changes = Object.entries(size).filter(([key, value]) => vm.instance.size?.[key as keyof InstanceSize] !== value);
+  const claim = { vmId: vm.id, generation: job.generation };
+  await run.call(async (driver) => await driver.prepareStart?.(run.instanceId, claim, Object.fromEntries(changes)));
+  if (changes.length > 0) await session.observe(vm, { kind: "resized", size });
+}
+
+async function createSnapshot(run: CloudJob): Promise<void> {
+  const { snapshotId, name, rollback } = getSnapshotParams(run.job);
+  if (rollback !== undefined && run.vm.state === "running")
+    throw precondition("shutdown-failed", "the VM did not shut down", "nothing was changed; pass `--force` to force stop it");
+  await run.call((driver) => getSnapshots(driver).create(run.instanceId, snapshotId, name));
+}
+
+function getSnapshots({ snapshots }: CloudDriver): CloudSnapshots {
+  if (snapshots === undefined) throw new RoostError({ kind: "unsupported", what: "a snapshot in this cloud" });
+  return snapshots;
 }
 
 async function powerOff(run: CloudJob): Promise<void> {

@@ -1,7 +1,7 @@
 /** Compares a cloud's instances with the state, to notice what happens there without a job. */
 import { asRoostError } from "../../base/errors.ts";
 import type { Instance } from "../../cloud/driver.ts";
-import { type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, type CloudVm, formatLaunchKey, listCloudVms, MAX_UNWANTED } from "../../model/cloud/cloud.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { CloudSession } from "./session.ts";
 
@@ -83,6 +83,7 @@ export class CloudMonitor {
     if (!isWrong) return await session.record(vm, instance);
     if (!this.#confirm(`${instance.id} ${generation} ${instance.state}`, "change")) return;
     if (claim !== null) return await session.observe(vm, { kind: "stopped", claimGeneration: generation });
+    if (CLOUD_TRAITS[session.cloud.driver].hypervisor) return await session.observe(vm, { kind: "started", vmGeneration: generation });
     // As on a host, nothing may run without a claim. It would also cost more than the cap allows.
     await (await session.getDriver()).stop(instance.id, "graceful");
   }

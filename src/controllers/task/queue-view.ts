@@ -155,7 +155,7 @@ function poolView(view: View, connection: Connection, vdc: string): PoolView {
   const setting = recovery !== true && view.cluster?.limits?.[own] !== undefined && parseLimitKey(own) !== null ? own : base;
   const wished = Number(view.cluster?.limits?.[own] ?? view.cluster?.settings[base as "openSession"] ?? size);
   const capped = sessions !== null && sessions < wished;
-  const node = findExecutor(view, id.slice(id.indexOf("/") + 1))?.name ?? view.sources.get(id)?.name ?? id;
+  const node = findExecutor(view, id.slice(id.indexOf("/") + 1))?.name ?? id;
   if (pool === "conversion") {
     const name = id.replace(/\/.*/, () => ` on ${node}`);
     return { key, kind: pool, connection: name, vdc: "", limit: size, why: "one conversion at a time per pool", holders: [], waiting: [] };

@@ -46,8 +46,8 @@ import type { NodeInfo, NotReadyReason } from "../../model/node/node.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
 import { DEVICE_CONNECTIONS } from "../../model/task/device-jobs.ts";
 import { listClaimedVms, type Vm } from "../../model/vm/vm.ts";
-import { decryptCloud, readPoolSecrets, readSource } from "../../cluster/secrets/resource-secrets.ts";
-import { openCloudDriver } from "../../cloud/drivers.ts";
+import { decryptCloud, readPoolSecrets, readCloud } from "../../cluster/secrets/resource-secrets.ts";
+import { openCloud } from "./clouds.ts";
 import { openDiskReader } from "../../storage/copy/read-volume.ts";
 import { decryptEdgeKey } from "../../cluster/secrets/edge-keys.ts";
 import type { Controller } from "../../cluster/controller.ts";
@@ -196,8 +196,8 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     openVolume: (volume, signal) => transfers.open(volume, signal),
     readVolume: async (volume, signal) => await openDiskReader(await transfers.open(volume, signal), signal),
     openCloud: (cloud) =>
-      openCloudDriver({ cloud: decryptCloud(vault, replica.view(), cloud), clusterId: identity.clusterId, clock, log: log.child("cloud") }),
-    decryptSource: (source) => readSource(vault, certificate.tls, replica.view(), source),
+      openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
+    decryptCloud: (cloud) => readCloud(vault, certificate.tls, replica.view(), cloud),
     backupStores,
     openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),
     clock,

@@ -21,7 +21,7 @@ import { readRemoteClock } from "../../base/rpc/remote-clock.ts";
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import { runInBackground } from "../../base/failures.ts";
 import { createClient } from "../../base/rpc/client.ts";
-import { openCloudDriver } from "../../cloud/drivers.ts";
+import { openCloud } from "./clouds.ts";
 import { updateIdentity } from "../../cluster/joining/identity.ts";
 import { allowForSlowNodes } from "../../model/ha/timing.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
@@ -208,8 +208,7 @@ function createHooks(
     fencing: fencingHook(context),
     backupStores: part.backupStores,
     files: openFileBrowser(context, replica, part.backupStores, part.transfers),
-    openCloud: (cloud) => openCloudDriver({ cloud, clusterId: identity.clusterId, clock: context.clock, log: context.log.child("cloud") }),
-    openSource: async (source, signal) => (await import("../../cloud/vsphere/source.ts")).openSource(source, signal),
+    openCloud: (cloud) => openCloud(context, replica, cloud),
     async checkDisks(definitions, signal) {
       const vms = definitions.map((definition) => ({ id: newId(), definition }));
       return await checkDisks(vms, await pools.current(), { signal });

@@ -32,7 +32,7 @@ import { createTrashController } from "../../controllers/vm/trash-purge.ts";
 import type { AutoscalingPart } from "./autoscale.ts";
 import { type PartContext, publicDir } from "./context.ts";
 import { createReplicaController } from "../../controllers/replica/controller.ts";
-import { openCloudDriver } from "../../cloud/drivers.ts";
+import { openCloud } from "./clouds.ts";
 import { decryptCloud } from "../../cluster/secrets/resource-secrets.ts";
 import { CloudController } from "../../controllers/cloud/controller.ts";
 import { addTunnel } from "../../cluster/secrets/edge-keys.ts";
@@ -63,7 +63,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     log: log.child("cloud"),
     addTunnel: (vm, context, term) => addTunnel({ store: replica, vault, term }, vm, context),
     open: (cloud) =>
-      openCloudDriver({ cloud: decryptCloud(vault, replica.view(), cloud), clusterId: identity.clusterId, clock, log: log.child("cloud") }),
+      openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
   });
   stopping.onStop(() => clouds.stop());
   const asRoot = createRootContexts(context, api);

@@ -2,11 +2,11 @@
 import { realpath, stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { abortable, withTimeout } from "../../base/async/timeout.ts";
-import { asRoostError, exhausted, invalid, precondition, type RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, denied, exhausted, invalid, precondition, type RoostError, unavailable } from "../../base/errors.ts";
 import { ignore, tryParseJson } from "../../base/failures.ts";
 import { type Coprocess, startCoprocess } from "../../base/process/coprocess.ts";
 import { checkTrustedFile, type RunLimit } from "../../base/process/run.ts";
-import { type Infer, validateSchema } from "../../base/schema.ts";
+import { type Infer, object, validateSchema } from "../../base/schema.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { type Method, PROTOCOL_VERSION, RESPONSE, type Result, RESULTS } from "./protocol.ts";
 
@@ -66,7 +66,7 @@ export class Plugin implements Disposable {
       throw thrown;
     });
     if (error !== undefined) throw toError(error.code, `plugin ${this.#label}: ${clean(error.message)}`);
-    const violation = validateSchema(RESULTS[method], result);
+    const violation = validateSchema(RESULTS[method as keyof typeof RESULTS] ?? object({}), result);
     if (violation !== null) throw this.#fail(`sent an invalid response to \`${method}\`: result${clean(violation)}`);
     return result as Result<M>;
   }
@@ -106,6 +106,7 @@ function parseResponse(line: string): Infer<typeof RESPONSE> | null {
 
 function toError(code: string | undefined, reason: string): RoostError {
   if (code === "unavailable") return unavailable("plugin-failed", reason);
+  if (code === "denied") return denied("plugin-failed", reason);
   if (code === "exhausted") return exhausted("plugin-failed", reason);
   return code === "invalid" ? invalid("", reason) : precondition("plugin-failed", reason);
 }

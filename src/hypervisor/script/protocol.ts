@@ -49,6 +49,7 @@ export const RESULTS = {
     version: text,
     compute: optional(compute),
     probe: optional(flag),
+    cloud: optional(flag),
     schemes: optional(list(text)),
   }),
   list: object({ domains: list(domain) }),
@@ -64,8 +65,10 @@ export const RESULTS = {
   fetch: done,
 };
 
-export type Method = keyof typeof RESULTS;
-export type Result<M extends Method> = Infer<(typeof RESULTS)[M]>;
+/** The cloud driver checks the results of these itself. */
+export type CloudMethod = `cloud.${string}`;
+export type Method = keyof typeof RESULTS | CloudMethod;
+export type Result<M extends Method> = M extends keyof typeof RESULTS ? Infer<(typeof RESULTS)[M]> : object;
 export type PluginDomain = Infer<typeof domain>;
 
 export const RESPONSE = object({

@@ -5,8 +5,8 @@ import { listVmPolicies } from "../placement/policy.ts";
 import type { View } from "../view.ts";
 import type { PendingReason, Vm } from "../vm/vm.ts";
 import type { VmInstance } from "../vm/records.ts";
-import { type Cloud, findCloud, listCloudVms, sumCostPerHour } from "./cloud.ts";
-import { getOffer, isBoundToClouds, listAllowedClouds, listCloudBlockers } from "./offer.ts";
+import { type Cloud, CLOUD_TRAITS, findCloud, listCloudVms, sumCostPerHour } from "./cloud.ts";
+import { chooseType, getOffer, isBoundToClouds, listAllowedClouds, listCloudBlockers } from "./offer.ts";
 import { checkTunnel } from "../edge/cloud-gateway.ts";
 import { diskVolumeId } from "../volume/volume.ts";
 import { formatText } from "../messages/format.ts";
@@ -74,7 +74,9 @@ export class CloudPlacer {
 
   #checkCloud({ definition, instance, cloudFailures = [] }: Vm, cloud: Cloud): CloudChoice | Message {
     const { id, name, maxVms, maxCostPerHour = Infinity } = cloud;
-    const choice = instance ?? toChoice(cloud, getOffer(cloud, definition));
+    // An instance that can be resized may have outgrown its type.
+    const isFixed = instance !== undefined && !CLOUD_TRAITS[cloud.driver].hypervisor;
+    const choice = isFixed ? instance : toChoice(cloud, instance ? chooseType(cloud, definition, instance.image) : getOffer(cloud, definition));
     if ("code" in choice) return choice;
     if (!cloud.vdcs.includes(getVdcName(definition))) return msg("cloud-not-granted", { vdc: getVdcName(definition), cloud: name });
     if (cloud.problem !== undefined) return msg("named-cloud-unavailable", { cloud: name, problem: cloud.problem });

@@ -1,5 +1,5 @@
 /**
- * A cloud is a placement target that is not a host: an EC2 region or another roost cluster (docs/design/clouds.md). A VM that runs there has an
+ * A cloud is a placement target that is not a host: an EC2 region, another roost cluster or vSphere (docs/design/clouds.md). A VM that runs there has an
  * ordinary claim, whose `nodeId` is the cloud's id. No node has that id, so no keeper, drain, failover or capacity calculation acts on it. Pure.
  */
 import { precondition } from "../../base/errors.ts";
@@ -8,10 +8,10 @@ import type { Micros } from "../pricing/money.ts";
 import type { Task } from "../task/task.ts";
 import type { JobParams } from "../task/worker-jobs.ts";
 import type { View } from "../view.ts";
-import type { Vm } from "../vm/vm.ts";
-import type { VmInstance } from "../vm/records.ts";
+import type { Vm, VmDefinition } from "../vm/vm.ts";
+import type { InstanceSize, VmInstance } from "../vm/records.ts";
 
-export const CLOUD_DRIVERS = ["ec2", "roost"] as const;
+export const CLOUD_DRIVERS = ["ec2", "roost", "vsphere", "plugin"] as const;
 
 export type CloudDriverName = (typeof CLOUD_DRIVERS)[number];
 
@@ -27,11 +27,18 @@ export interface CloudTraits {
   devices: boolean;
   /** Images can be exported to it. */
   images: boolean;
+  /**
+   * It is a hypervisor that its own admins use too. Its VMs can be adopted, resized, snapshotted and moved home, and one that is started from
+   * outside is left running.
+   */
+  hypervisor: boolean;
 }
 
 export const CLOUD_TRAITS: Record<CloudDriverName, CloudTraits> = {
-  ec2: { vdcs: true, devices: true, images: true },
-  roost: { vdcs: false, devices: false, images: false },
+  ec2: { vdcs: true, devices: true, images: true, hypervisor: false },
+  roost: { vdcs: false, devices: false, images: false, hypervisor: false },
+  vsphere: { vdcs: false, devices: false, images: true, hypervisor: true },
+  plugin: { vdcs: false, devices: false, images: false, hypervisor: false },
 };
 
 /** In a VM's `clouds`: every cloud that its vdc may use. */
@@ -47,18 +54,25 @@ export const cloudSchema = object({
   id: text,
   name: text,
   driver: oneOf(...CLOUD_DRIVERS),
-  /** For `ec2`, a URL, or empty for the region's public endpoint. For `roost`, API addresses separated by commas. */
+  /** For `ec2`, a URL, or empty for the region's public endpoint. For `roost`, API addresses separated by commas. For `vsphere`, HOST or HOST:PORT. */
   endpoint: text,
   /** Only for `ec2`. */
   region: text,
   accessKeyId: text,
   /** Only for `roost`: the fingerprint of that cluster's CA. */
   caFingerprint: text,
-  /** The secret access key or the API token. Encrypted in the state. */
+  /** Only for `vsphere`. The fingerprint is the SHA-256 of its certificate, in lowercase hex. Without one, the node's CAs must trust it. */
+  username: optional(text),
+  fingerprint: optional(text),
+  /** Only for `plugin`: the file name of one of the node's plugins. */
+  plugin: optional(text),
+  /** Only the driver reads these. */
+  options: optional(record(text)),
+  /** The secret access key, API token or password. Encrypted in the state. */
   secret: text,
   /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. With the `roost` driver, the default is the same name. */
   images: record(text),
-  /** A VM gets the cheapest type that is large enough. If there are none, which only `roost` allows, it gets the size that it asks for. */
+  /** A VM gets the cheapest type that is large enough. If there are none, which `ec2` does not allow, it gets the size that it asks for. */
   instanceTypes: list(instanceTypeSchema),
   maxVms: wholeNumber,
   /** Absent: no limit. */
@@ -91,6 +105,20 @@ export function findCloud(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">):
   return vm.instance === undefined ? undefined : view.clouds.get(vm.instance.cloudId);
 }
 
+export function isInHypervisor(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">): boolean {
+  const cloud = findCloud(view, vm);
+  return cloud !== undefined && CLOUD_TRAITS[cloud.driver].hypervisor;
+}
+
+/** Its disks are being copied to the hosts. */
+export function isMovingHome({ instance, reservedDefinition }: Vm): boolean {
+  return instance !== undefined && reservedDefinition !== undefined;
+}
+
+export function getInstanceSize({ cpus, memoryMib, disks }: VmDefinition): InstanceSize {
+  return { cpus, memoryMib, diskBytes: disks[0]?.sizeBytes ?? null };
+}
+
 export type CloudVm = Vm & { instance: VmInstance };
 
 /** In order of creation. */
@@ -118,9 +146,14 @@ export function requireOnHost(view: Pick<View, "clouds">, vm: Vm, what: string):
   throw precondition("vm-in-cloud", `VM ${vm.definition.name} is in ${where}, where roost cannot ${what}`, hint);
 }
 
-/** The unfinished exports of images to a cloud. */
-export function listExportTasks(view: Pick<View, "tasks">, cloudId: string): Task[] {
-  const isOpen = ({ action, endedAtMs, jobs }: Task): boolean =>
-    action === "export-image" && endedAtMs === null && (jobs[0]!.params as JobParams<"export-image">).cloudId === cloudId;
-  return [...view.tasks.values()].filter(isOpen).toSorted((a, b) => a.number - b.number);
+/** The id of the cloud that the task imports a VM from, or null. */
+export function findSourceId({ copy }: Task): string | null {
+  return copy?.origin.kind === "import" && copy.origin.source.kind === "vsphere" ? copy.origin.source.cloudId : null;
+}
+
+/** The unfinished imports of VMs from a cloud, and exports of images to it. Oldest first. */
+export function listTransferTasks(view: Pick<View, "tasks">, cloudId: string): Task[] {
+  const findCloudId = (task: Task): string | null =>
+    task.action === "export-image" ? (task.jobs[0]!.params as JobParams<"export-image">).cloudId : findSourceId(task);
+  return [...view.tasks.values()].filter((task) => task.endedAtMs === null && findCloudId(task) === cloudId).toSorted((a, b) => a.number - b.number);
 }

@@ -6,7 +6,7 @@ export const TERMINATE_WARNING =
   "Their disks will be deleted. If the cluster's state was restored from a backup, they may belong to VMs that it has forgotten.";
 
 export const ABANDON_WARNING =
-  "The VMs will stop, and get new disks at their next start. Check in the cloud that their instances are gone. If one still exists, its VM can run twice.";
+  "The VMs will stop, and get new disks at their next start. Check in the cloud that their instances are gone. If one still exists, its VM can run twice. Adopted VMs are only forgotten, and stay in their cloud as they are.";
 
 /** `aws, i-0abc, t3.small, 0.0228 per hour` */
 export function formatInstance(instance: CloudInstance__Output | null): string {

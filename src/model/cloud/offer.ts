@@ -39,12 +39,16 @@ export function findTargetCost(view: Pick<View, "clouds">, definition: VmDefinit
 
 /** Ignores the cloud's caps. */
 export function getOffer(cloud: Cloud, definition: VmDefinition): Offer {
-  const { cpus, memoryMib } = definition;
   const source = getBootSource(definition) ?? "";
   const name = definition.targetImage ?? parseImageName(source);
   const images = new Map(Object.entries(cloud.images));
   const image = images.get(source) ?? images.get(name ?? source) ?? (cloud.driver === "roost" ? name : null);
   if (image === null) return { ok: false, detail: `cloud ${cloud.name} has no image for ${name ?? source}` };
+  return chooseType(cloud, definition, image);
+}
+
+/** The cheapest instance type that is large enough. */
+export function chooseType(cloud: Cloud, { cpus, memoryMib }: VmDefinition, image: string): Offer {
   if (cloud.instanceTypes.length === 0) return { ok: true, image, type: { name: "", cpus, memoryMib, costPerHour: 0 } };
   const [type] = cloud.instanceTypes
     .filter((one) => one.cpus >= cpus && one.memoryMib >= memoryMib)

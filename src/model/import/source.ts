@@ -31,6 +31,12 @@ export const importSourceSchema = tagged("kind", {
   },
   /** The name of each disk in the storage of the target pool, by its address. */
   "in-place": { names: record(text) },
-  /** `vmId` is the managed object ID. `shutsDown`: the VM was running when the import was requested. */
-  vsphere: { sourceId: text, vmId: text, uuid: text, shutsDown: flag },
+  vsphere: {
+    cloudId: text,
+    instanceId: text,
+    /** The VM was running when the import was requested. */
+    shutsDown: flag,
+    /** It is the instance of the task's VM, which must never run there again. */
+    movesHome: flag,
+  },
 });

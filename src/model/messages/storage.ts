@@ -88,7 +88,6 @@ export const STORAGE_MESSAGES = {
   "disk-removed": (v: { volume: string }) => `disk ${v.volume} was removed and moved to the trash`,
   "volume-lost": (v: { volume: string }) => `volume ${v.volume} was lost with its node`,
   "volume-detached": (v: { volume: string }) => `volume ${v.volume} was detached`,
-  "import-source": (v: { username: string; address: string }) => `${v.username} at ${v.address}`,
   "pool-on-disk": (v: { kind: string; disk: string; shared: boolean }) =>
     `${v.kind} pool that formats ${v.shared ? `the shared LUN ${v.disk} if` : `${v.disk} on every current node where`} it is empty`,
   pool: (v: { kind: string; location: string; shared: boolean }) => `${v.kind} pool at ${v.location}${v.shared ? ", shared" : ""}`,

@@ -1,5 +1,7 @@
 /** The resource kind `cloud`. The API checks the credentials before it saves the row (src/api/cloud/cloud.ts). */
 import { alreadyExists, invalid, type Violation } from "../../base/errors.ts";
+import { sortKeys } from "../../base/sort-keys.ts";
+import { formatList } from "../../base/text/words.ts";
 import { formatBytesExact, MIB, parseBytes } from "../../base/units.ts";
 import { msg } from "../messages/message.ts";
 import type { Cloud__Output } from "../../gen/roost/v1/cloud.ts";
@@ -8,24 +10,45 @@ import {
   type Cloud,
   CLOUD_DEVICES,
   CLOUD_DRIVERS,
+  type CloudDriverName,
   cloudSchema,
   type CloudSpec,
   type InstanceType,
   listCloudVms,
-  listExportTasks,
+  listTransferTasks,
   sumCostPerHour,
 } from "../cloud/cloud.ts";
 import { formatRate, fromMicros, isValidAmount, parseAmount, toMicros } from "../pricing/money.ts";
 import { type ResourceKind, sortedRows } from "../resource.ts";
+import { type Answer, isUnset } from "../resource-fields.ts";
+import { isDeepEqual } from "../vm/validate.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_MAX_VMS = 10;
 const MAX_VMS = 1_000;
+const HOST_AND_PORT = /^(?:[a-z\d][a-z\d.-]{0,252}|\[[a-f\d:]{2,39}\])(?::(\d{1,5}))?$/;
+const VSPHERE_OPTIONS = ["host", "datastore", "network"];
+
+/** The fields that only some drivers have. */
+const DRIVER_FIELDS = {
+  ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId"], allows: ["endpoint", "devices"] },
+  roost: { label: "Another roost cluster", needs: ["endpoint", "caFingerprint"], allows: [] },
+  vsphere: { label: "VMware ESXi or vCenter (experimental)", needs: ["endpoint", "username"], allows: ["fingerprint", "options"] },
+  plugin: { label: "Plugin", needs: ["plugin"], allows: ["endpoint", "options"] },
+} as const satisfies Record<CloudDriverName, Answer<keyof CloudSpec> & { label: string }>;
+
+/** If one of these changes, the secret must be given again. Otherwise whoever can change the cloud could have it sent to their own server. */
+const PEER_FIELDS: Record<CloudDriverName, readonly (keyof CloudSpec)[]> = {
+  ec2: ["endpoint"],
+  roost: ["caFingerprint"],
+  vsphere: ["endpoint", "fingerprint"],
+  plugin: ["plugin", "endpoint", "options"],
+};
 
 export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   name: "cloud",
   plural: "clouds",
-  description: "A cloud is an EC2 region or another roost cluster. VMs that allow it run there when no host fits.",
+  description: "A cloud is an EC2 region, another roost cluster, or VMware vSphere. VMs run there if it is their target, or when no host fits.",
   table: { prefix: "51" },
   limit: 32,
   scope: { sharedWith: ({ vdcs }) => vdcs },
@@ -33,10 +56,20 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   fields: {
     driver: { type: "text", label: "Driver", help: "kind of cloud", choices: CLOUD_DRIVERS, required: true, immutable: true },
     region: { type: "text", label: "Region", help: "for ec2: the region", immutable: true, example: "eu-west-1" },
-    endpoint: { type: "text", label: "Endpoint", help: "for roost: API addresses, separated by commas; for ec2: a URL, if it is not AWS" },
+    endpoint: { type: "text", label: "Endpoint", help: "for roost: API addresses, separated by commas; for vsphere: HOST or HOST:PORT; for ec2: a URL, if it is not AWS" },
     accessKeyId: { type: "text", label: "Access key ID", help: "for ec2: the access key ID" },
     caFingerprint: { type: "text", label: "CA fingerprint", help: "for roost: the fingerprint of that cluster's CA" },
-    secret: { type: "text", label: "Secret", help: "secret access key for ec2, or API token for roost", secret: true },
+    username: { type: "text", label: "Username", help: "for vsphere: user to log in as", example: "root" },
+    fingerprint: { type: "text", label: "Certificate fingerprint", help: "for vsphere: SHA-256, if the nodes do not trust its certificate" },
+    plugin: { type: "text", label: "Plugin", help: "for plugin: file name of a program in the voters' plugins" },
+    secret: { type: "text", label: "Secret", help: "secret access key for ec2, API token for roost, or password for vsphere", secret: true },
+    options: {
+      type: "labels",
+      flag: "--option",
+      label: "Options",
+      help: `for vsphere: the ${formatList(VSPHERE_OPTIONS)} of new VMs; for plugin: whatever it accepts`,
+      example: "datastore=ssd1",
+    },
     images: {
       type: "labels",
       flag: "--image",
@@ -58,14 +91,11 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   },
   advancedFields: ["vdcs", "devices"],
   questions: {
-    Type: {
-      "Amazon EC2, or compatible": { sets: { driver: "ec2" }, needs: ["region", "accessKeyId"], allows: ["endpoint", "devices"] },
-      "Another roost cluster": { sets: { driver: "roost" }, needs: ["endpoint", "caFingerprint"] },
-    },
+    Type: Object.fromEntries(Object.entries(DRIVER_FIELDS).map(([driver, { label, ...fields }]) => [label, { sets: { driver }, ...fields }])),
   },
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
-    { label: "Location", cell: ({ region, endpoint }) => region || endpoint },
+    { label: "Location", cell: ({ region, endpoint, plugin }) => region || endpoint || plugin },
     { label: "VMs", cell: ({ vms, maxVms }) => `${vms.length}/${maxVms}`, numeric: true },
     { label: "Cost/hour", cell: formatSpending, numeric: true },
     { label: "Tenants", cell: ({ vdcs }) => vdcs.join(","), wide: true },
@@ -82,23 +112,27 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
 
   schema: cloudSchema,
   toSpec(input, { before, newId }) {
-    const { name, endpoint, region, accessKeyId, caFingerprint, images, maxCostPerHour } = input;
+    const { name, region, accessKeyId, caFingerprint, username, plugin, options, images, maxCostPerHour } = input;
     const driver = CLOUD_DRIVERS.find((one) => one === input.driver);
     if (driver === undefined) throw invalid("driver", `expected one of ${CLOUD_DRIVERS.join(", ")}`);
     if (maxCostPerHour !== undefined && !isValidAmount(maxCostPerHour)) throw invalid("maxCostPerHour", "expected an amount such as 2.50");
     const devices = CLOUD_DEVICES.filter((device) => input.devices.includes(device));
     if (devices.length < new Set(input.devices).size) throw invalid("devices", `expected any of ${CLOUD_DEVICES.join(", ")}`);
-    // Otherwise whoever can change the cloud could have its stored secret sent to a server of their own.
-    const isSamePeer = driver === "roost" ? before?.caFingerprint === caFingerprint : before?.endpoint === endpoint;
-    return {
+    const spec: CloudSpec = {
       id: before?.id ?? newId(),
       name,
       driver,
-      endpoint,
+      // The URL of the vSphere Client works too.
+      endpoint: driver === "vsphere" ? input.endpoint.toLowerCase().replaceAll(/^https:\/\/|\/(?:sdk\/?|ui\/?)?$/g, "") : input.endpoint,
       region,
       accessKeyId,
       caFingerprint,
-      secret: input.secret.trim() || (isSamePeer ? (before?.secret ?? "") : ""),
+      ...(username !== "" && { username }),
+      ...(input.fingerprint !== "" && { fingerprint: input.fingerprint.replaceAll(":", "").toLowerCase() }),
+      ...(plugin !== "" && { plugin }),
+      ...(!isUnset(options) && { options: sortKeys(options) }),
+      // A password may begin or end with a space.
+      secret: driver === "vsphere" ? input.secret.replace(/\r?\n$/, "") : input.secret.trim(),
       images,
       instanceTypes: input.instanceTypes.map(parseInstanceType),
       maxVms: input.maxVms ?? DEFAULT_MAX_VMS,
@@ -106,6 +140,8 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       vdcs: input.vdcs.length === 0 ? [DEFAULT_VDC] : [...new Set(input.vdcs)].toSorted(),
       ...(devices.length > 0 && { devices }),
     };
+    const isSamePeer = before !== undefined && PEER_FIELDS[driver].every((field) => isDeepEqual(before[field], spec[field]));
+    return spec.secret === "" && isSamePeer ? { ...spec, secret: before.secret } : spec;
   },
   toMessage({ maxCostPerHour, instanceTypes, problem = "", strays = [], createdAtMs = 0, revision = 0, ...cloud }, view) {
     const { id, name, driver, endpoint, region, accessKeyId, caFingerprint, images, maxVms, vdcs } = cloud;
@@ -118,6 +154,10 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       region,
       accessKeyId,
       caFingerprint,
+      username: cloud.username ?? "",
+      fingerprint: cloud.fingerprint ?? "",
+      plugin: cloud.plugin ?? "",
+      options: cloud.options ?? {},
       secret: "",
       images,
       maxVms,
@@ -146,7 +186,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     if (before === undefined && [...view.nodes.values()].some((node) => node.name === name && node.state !== "removed"))
       throw alreadyExists("node", name, "choose another name");
   },
-  summarize: ({ driver, region, endpoint }) => msg("cloud", { driver, location: region || endpoint }),
+  summarize: ({ driver, region, endpoint, plugin = "" }) => msg("cloud", { driver, location: region || endpoint || plugin }),
   usedBy: ({ id, name }, view) => [
     ...sortedRows(view.vms).flatMap(({ instance, definition }) =>
       instance?.cloudId === id || definition.target === name ? `VM ${definition.name}` : [],
@@ -154,7 +194,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
     ...sortedRows(view.policies).flatMap((policy) =>
       policy.target.kind === "clouds" && policy.target.clouds.includes(name) ? `policy ${policy.name}` : [],
     ),
-    ...listExportTasks(view, id).map((task) => `task ${task.id}`),
+    ...listTransferTasks(view, id).map((task) => `task ${task.id}`),
   ],
   mapSecrets: (cloud, replace) => ({ ...cloud, secret: replace({ place: `cloud/${cloud.id}/secret`, text: cloud.secret }) }),
 };
@@ -181,15 +221,19 @@ function formatInstanceType({ name, cpus, memoryMib, costPerHour }: InstanceType
 
 function validateCloud(cloud: CloudSpec): Violation[] {
   const { name, driver, endpoint, region, instanceTypes, maxVms } = cloud;
-  const isEc2 = driver !== "roost";
-  const required = isEc2 ? (["region", "accessKeyId", "instanceTypes"] as const) : (["endpoint", "caFingerprint"] as const);
-  const unused = isEc2 ? (["caFingerprint"] as const) : (["region", "accessKeyId"] as const);
+  const [isEc2, isVsphere] = [driver === "ec2", driver === "vsphere"];
+  const required = [...DRIVER_FIELDS[driver].needs, ...(isEc2 ? (["instanceTypes"] as const) : [])];
+  const own = new Set([...required, ...DRIVER_FIELDS[driver].allows]);
+  const unused = new Set(Object.values(DRIVER_FIELDS).flatMap(({ needs, allows }) => [...needs, ...allows].filter((field) => !own.has(field))));
+  const [address, port = "443"] = HOST_AND_PORT.exec(endpoint) ?? [];
   const rules: (readonly [isBroken: boolean, field: string, message: string])[] = [
     [name === ANY_CLOUD, "name", `\`${ANY_CLOUD}\` is reserved, because it stands for every cloud`],
-    ...required.map((field) => [cloud[field].length === 0, field, `is required for the ${driver} driver`] as const),
-    ...unused.map((field) => [cloud[field] !== "", field, `does not apply to the ${driver} driver`] as const),
-    [!isEc2 && cloud.devices !== undefined, "devices", `does not apply to the ${driver} driver`],
-    [cloud.secret === "", "secret", `is required, and must be given again when the ${isEc2 ? "endpoint" : "CA fingerprint"} changes`],
+    ...required.map((field) => [isUnset(cloud[field]), field, `is required for the ${driver} driver`] as const),
+    ...[...unused].map((field) => [!isUnset(cloud[field]), field, `does not apply to the ${driver} driver`] as const),
+    [cloud.secret === "", "secret", "is required, and must be given again after a change that could send it to another server"],
+    [isVsphere && endpoint !== "" && (address === undefined || Number(port) > 65_535), "endpoint", "expected HOST or HOST:PORT"],
+    [!/^(?:[a-f\d]{64})?$/.test(cloud.fingerprint ?? ""), "fingerprint", "expected a SHA-256 fingerprint, which has 64 hex digits"],
+    [isVsphere && Object.keys(cloud.options ?? {}).some((key) => !VSPHERE_OPTIONS.includes(key)), "options", `expected only ${formatList(VSPHERE_OPTIONS)}`],
     [!/^[a-z0-9-]{0,32}$/.test(region), "region", "expected a region such as eu-west-1"],
     [isEc2 && !/^(?:https?:\/\/[^\s/@?#]+\/?)?$/.test(endpoint), "endpoint", "expected a URL such as https://ec2.example.org"],
     [new Set(instanceTypes.map((type) => type.name)).size < instanceTypes.length, "instanceTypes", "lists a type twice"],

@@ -53,6 +53,8 @@ export interface Snapshot {
   capturedAtMs?: number;
   /** It holds what a rollback or restore replaced, and is deleted `trash.keepMs` after `createdAtMs`. */
   inTrash?: true;
+  /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. */
+  inCloud?: true;
   /** A template without disks of its own. New VMs get its definition as it is. */
   isDefinition?: true;
   createdAtMs: number;

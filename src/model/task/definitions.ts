@@ -2,6 +2,7 @@
  * The jobs of each action, and the properties of each job. Everything about tasks is read from these two tables, and their keys are the names of
  * actions and jobs. A job that a worker runs is declared in worker-jobs.ts, with its task if it has one of its own.
  */
+import { CLOUD_JOBS, CLOUD_TASKS } from "./cloud-tasks.ts";
 import { SERVICE_JOBS, SERVICE_TASKS } from "./service-tasks.ts";
 import { STORAGE_JOBS, STORAGE_TASKS } from "./storage-tasks.ts";
 import type { HypervisorJob, Job, JobName, JobRule, TaskAction, TaskDefinition } from "./task.ts";
@@ -60,6 +61,7 @@ export const TASK_DEFINITIONS = declareTasks({
   ...WORKER_TASKS,
   ...STORAGE_TASKS,
   ...SERVICE_TASKS,
+  ...CLOUD_TASKS,
 });
 
 export function newTaskJobs(action: TaskAction): Job[] {
@@ -141,6 +143,7 @@ export const JOBS: Record<JobName, JobRule> = {
   ...WORKER_JOBS,
   ...STORAGE_JOBS,
   ...SERVICE_JOBS,
+  ...CLOUD_JOBS,
 };
 
 export function isHypervisorJob(name: JobName): name is HypervisorJob {

@@ -2,7 +2,6 @@
 import { formatList } from "../../base/text/words.ts";
 import type { Finding } from "../health/finding.ts";
 import { listPresentDevices } from "../network/devices.ts";
-import { SOURCE_DRIVER } from "../resources/source.ts";
 import { defaultSettings, type SettingKey } from "../settings.ts";
 import type { View } from "../view.ts";
 import { DEVICE_KINDS } from "./device-jobs.ts";
@@ -30,7 +29,6 @@ export function explainIgnoredLimit(view: View, key: string): string {
 function explain(view: View, base: SettingKey, kind: string | null): string {
   if (base.startsWith("backup."))
     return [...view.backupStores.values()].some(({ name }) => name === kind) ? "" : `there is no backup store named ${kind}`;
-  if (kind === SOURCE_DRIVER) return base === "openSession" ? "" : `only ${kind}.openSession applies to sources`;
   const hosts = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.witness !== true && node.info !== null);
   const nodes = hosts.filter(({ info }) => kind === null || info?.driver === kind);
   const clouds = [...view.clouds.values()].filter(({ driver }) => kind === null || driver === kind);

@@ -10,10 +10,9 @@ import type { Node } from "../node/node.ts";
 import { defaultSettings } from "../settings.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import { hasDevice } from "../network/devices.ts";
-import { findSourceId, SOURCE_DRIVER } from "../resources/source.ts";
 import type { View } from "../view.ts";
 import type { DeviceKind } from "./device-jobs.ts";
-import { type Cloud, CLOUD_TRAITS } from "../cloud/cloud.ts";
+import { type Cloud, CLOUD_TRAITS, findSourceId } from "../cloud/cloud.ts";
 
 /** What a job needs to be sent. */
 export interface Slot {
@@ -56,8 +55,8 @@ export function findJobConnection(view: View, task: Task, job: Job, node: Execut
   if (pool === null) return null;
   if (pool === "backup") return storeConnection(task.connection ?? "");
   const sourceId = findSourceId(task);
-  // What limits a download is its source, so all nodes and pools share that source's slots.
-  if (sourceId !== null) return { pool: "compute", id: sourceId, driver: SOURCE_DRIVER, sessions: null, vdcs: false };
+  // What limits a download is its source, so all nodes and pools share its slots. They are not those of its VMs' other jobs.
+  if (sourceId !== null) return { pool: "compute", id: `imports/${sourceId}`, driver: "vsphere", sessions: null, vdcs: false };
   if (pool === "conversion")
     return task.connection === null ? null : { pool, id: task.connection, driver: "", sessions: null, vdcs: false };
   if (device !== undefined) return deviceConnection(view, node, device);

@@ -1,5 +1,6 @@
 /** Chooses a job's node and generation. Shared by the orchestrator and the appliers, so that they agree. */
 import { findJobConnection, isSlotFree, getJobSlot, type Slot, type Executor, isCloud } from "./limits.ts";
+import { CLOUD_JOBS } from "./cloud-tasks.ts";
 import { isStopTask } from "./flow.ts";
 import { JOBS } from "./definitions.ts";
 import type { Job, Task } from "./task.ts";
@@ -32,7 +33,7 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   // Both nodes must have the same devices until the migration finishes.
   if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
-  if (vm.instance !== undefined && job.name === "unconfigure") return { nodeId: vm.instance.cloudId, generation: vm.generation };
+  if (vm.instance !== undefined && (job.name === "unconfigure" || job.name in CLOUD_JOBS)) return { nodeId: vm.instance.cloudId, generation: vm.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
   // Jobs for a stopped VM, such as its backup.
   if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };

@@ -8,6 +8,7 @@ import { getErrorCode, type RoostError } from "../../base/errors.ts";
 import { type Message, quoteError, quoteVerdict, type Text } from "../messages/message.ts";
 import type { HistoryEntry } from "../vm/vm.ts";
 import type { SettingKey } from "../settings.ts";
+import type { CloudJobName } from "./cloud-tasks.ts";
 import type { ServiceJob } from "./service-tasks.ts";
 import type { StorageJob } from "./storage-tasks.ts";
 import type { WorkerJob } from "./worker-jobs.ts";
@@ -18,7 +19,7 @@ import type { DeviceKind } from "./device-jobs.ts";
 export type TaskAction = keyof typeof TASK_DEFINITIONS;
 
 /** `switch-volumes` puts the copies of a rollback or restore to use. No worker runs it (src/state/volume/switch.ts). */
-export type JobName = "switch-volumes" | HypervisorJob | WorkerJob | StorageJob | ServiceJob;
+export type JobName = "switch-volumes" | HypervisorJob | WorkerJob | StorageJob | ServiceJob | CloudJobName;
 
 export type HypervisorJob = keyof typeof HYPERVISOR_JOBS;
 

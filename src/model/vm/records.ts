@@ -2,7 +2,7 @@
 import type { Micros } from "../pricing/money.ts";
 import type { Message, Text } from "../messages/message.ts";
 import type { DeviceGroup } from "../node/host-hardware.ts";
-import { flag, type Infer, list, object, oneOf, text } from "../../base/schema.ts";
+import { flag, type Infer, list, nullable, object, oneOf, text, wholeNumber } from "../../base/schema.ts";
 
 /** A VM's instance. It is set from the placement until the cloud has confirmed its termination, and so also while the VM is stopped. */
 export interface VmInstance {
@@ -20,7 +20,19 @@ export interface VmInstance {
   id?: string;
   /** The `HOST:PORT` at which the cloud gateway reaches the instance's WireGuard interface. Absent while it has none. */
   tunnelEndpoint?: string;
+  /** roost did not create it, so it has no tag, and only this row makes it the cluster's. */
+  isAdopted?: true;
+  /** In a cloud that can resize it: the size that it last had for certain. */
+  size?: InstanceSize;
 }
+
+export type InstanceSize = Infer<typeof instanceSizeSchema>;
+export const instanceSizeSchema = object({
+  cpus: wholeNumber,
+  memoryMib: wholeNumber,
+  /** Null: the size of the image. */
+  diskBytes: nullable(wholeNumber),
+});
 
 /** The last failed start of a VM in one cloud. */
 export interface CloudFailure {

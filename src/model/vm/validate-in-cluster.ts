@@ -21,10 +21,10 @@ import { isHostDisk, offersHostDisk } from "../volume/host-disk.ts";
 
 /**
  * Returns a validator for unknown references and for requests that no node could satisfy even when empty. `onlyNode` is the requested node, if any.
- * The nodes are read once for a whole batch of definitions.
+ * The nodes are read once for a whole batch of definitions. Their size does not matter to a VM that `isInCloud` already.
  */
-export function createViewValidator(view: View, onlyNode: Node | null): (definition: VmDefinition) => Violation[] {
-  const offer = computeMaxCapacity(view, onlyNode);
+export function createViewValidator(view: View, onlyNode: Node | null, isInCloud = false): (definition: VmDefinition) => Violation[] {
+  const offer = isInCloud ? null : computeMaxCapacity(view, onlyNode);
   return (definition) => [
     ...validatePoolRefs(definition, view),
     ...validateNetworkRefs(definition, view),

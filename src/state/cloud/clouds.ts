@@ -1,17 +1,24 @@
 /** Applies what the leader observes in clouds, and what operators decide about them. */
-import { denied, notFound, precondition } from "../../base/errors.ts";
-import type { Cloud } from "../../model/cloud/cloud.ts";
+import { assert, denied, invalid, notFound, precondition } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { type Cloud, getInstanceSize, isMovingHome, listCloudVms } from "../../model/cloud/cloud.ts";
+import { chooseType } from "../../model/cloud/offer.ts";
+import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
+import { isUnclaimed } from "../../model/ha/claim.ts";
+import { CLOUD_TASKS } from "../../model/task/cloud-tasks.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { VmInstance } from "../../model/vm/records.ts";
 import { listNames, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { removeVm } from "../task/effects.ts";
+import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { applyObservation, onVmGone } from "../vm/reports.ts";
 import { releaseVm } from "../vm/transitions.ts";
+import { create as createVms } from "../vm/vm.ts";
 import type { InstanceObservation } from "./commands.ts";
-import { addUnwanted, dropInstance, onLaunchRefused } from "./instances.ts";
+import { addUnwanted, dropInstance, grantCloudClaim, onLaunchRefused, requireNotMovingHome } from "./instances.ts";
 
 /** A deposed leader may still be acting on an old view, and any node can send a job's result. */
 export function requireLeader(tx: Transaction): void {
@@ -44,7 +51,14 @@ function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance,
     }
     case "stopped":
       if (claim?.generation !== observed.claimGeneration) return vm;
+      if (isMovingHome(vm)) return releaseVm(tx, vm, { to: "stop", why: msg("moving-home") });
       return applyObservation(tx, vm, claim, { kind: "gone", cause: "shutdown", detail: "" });
+    case "started": {
+      const isIdle = (vm.state === "stopped" || vm.state === "failed") && !isMovingHome(vm) && tx.listOpenTasks(vm.id).length === 0;
+      return isIdle && vm.generation === observed.vmGeneration ? claimRunningInstance(tx, vm, instance) : vm;
+    }
+    case "resized":
+      return { ...vm, instance: { ...instance, size: observed.size } };
     case "terminated": {
       if (vm.desired.deleted || (vm.claim !== null && claim === null)) return vm;
       const detail = msg("instance-terminated", { cloud: tx.get("clouds", instance.cloudId)?.name ?? "" });
@@ -52,6 +66,39 @@ function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance,
       return dropInstance(tx, claim === null ? { ...vm, reason: detail } : onVmGone(tx, vm, claim, { cause: "destroyed", detail }));
     }
   }
+}
+
+/** The claim follows the instance, so no job is needed. One that failed would be undone by cutting the power. */
+function claimRunningInstance(tx: Transaction, vm: Vm, instance: VmInstance): Vm {
+  const why = msg("instance-started", { cloud: requireCloud(tx, instance.cloudId).name });
+  const pending = tx.transitionVm({ ...vm, desired: { ...vm.desired, power: "on", hold: false } }, "pending", why);
+  assert(isUnclaimed(pending), `vm ${vm.id}: a stopped VM has a claim`);
+  const generation = Math.max(vm.generation, tx.requireCluster().generation * GENERATIONS_PER_CLUSTER_GENERATION) + 1;
+  return tx.transitionVm(tx.transitionVm(grantCloudClaim(tx, pending, instance, generation), "prolog", why), "running", why);
+}
+
+/** The VMs exist already, so the cloud's caps do not apply. */
+export function adopt(tx: Transaction, { cloudId, vms }: Command<"cloud.adopt">): CommandResult {
+  const cloud = requireCloud(tx, cloudId);
+  const owners = new Map(listCloudVms(tx.state, cloudId).map(({ instance, definition }) => [instance.id, definition.name]));
+  for (const { id, definition, instanceId, isRunning } of vms) {
+    const vdc = getVdcName(definition);
+    if (!cloud.vdcs.includes(vdc))
+      throw invalid("vdc", `vdc ${vdc} may not use cloud ${cloud.name}`, `allow that with \`roost cloud set ${cloud.name} --vdcs\``);
+    if (owners.has(instanceId)) throw precondition("already-adopted", `instance ${instanceId} is already VM ${owners.get(instanceId)}`);
+    owners.set(instanceId, definition.name);
+    const offer = chooseType(cloud, definition, "");
+    if (!offer.ok) throw precondition("no-instance-type", offer.detail, `add one with \`roost cloud set ${cloud.name}\``);
+    createVms(tx, { type: "vm.create", vms: [{ id, definition, hold: false, nodeId: null, power: "off" }] });
+    const created = tx.requireVm(id);
+    const { name: type, costPerHour } = offer.type;
+    const identity = { cloudId, id: instanceId, generation: created.generation, isLaunched: true, isAdopted: true } as const;
+    const instance = { ...identity, type, costPerHour, image: "", size: getInstanceSize(definition) };
+    const vm: Vm = { ...created, instance, underHa: false };
+    tx.putVm(isRunning ? claimRunningInstance(tx, vm, instance) : vm);
+    tx.emit("vm.changed", id, definition.name, msg("instance-adopted", { cloud: cloud.name }));
+  }
+  return { ids: vms.map(({ id }) => id) };
 }
 
 export function report(tx: Transaction, { cloudId, problem, strays, missing }: Command<"cloud.report">): CommandResult {
@@ -85,8 +132,11 @@ export function abandon(tx: Transaction, { cloudId, vmIds }: Command<"cloud.aban
   const names = [...new Set(vmIds)].map((vmId) => {
     const vm = tx.requireVm(vmId);
     if (vm.instance?.cloudId !== cloudId) throw precondition("no-instance", `VM ${vm.definition.name} has no instance in cloud ${name}`);
+    requireNotMovingHome(vm);
+    // Nothing could run them any more.
+    for (const task of tx.listOpenTasks(vm.id)) if (task.action in CLOUD_TASKS) abandonTask(tx, task, why);
     const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, vm, { to: "stop", why }));
-    if (row.desired.deleted) removeVm(tx, row);
+    if (row.desired.deleted || vm.instance.isAdopted === true) removeVm(tx, row);
     else tx.putVm({ ...row, reason: why });
     return vm.definition.name;
   });

@@ -1,5 +1,7 @@
 /** Commands for clouds. VMs are placed in them by `vm.place`, and their jobs use the ordinary task commands. */
-import { type Infer, nullable, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, nullable, object, readonlyList, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { instanceSizeSchema } from "../../model/vm/records.ts";
+import { vmDefinitionSchema } from "../../model/vm/vm.ts";
 import { command } from "../define-command.ts";
 
 export type InstanceObservation = Infer<typeof observation>;
@@ -11,6 +13,9 @@ const observation = tagged("kind", {
   present: { id: text, tunnelEndpoint: nullable(text) },
   /** Outside of any job, while the VM had the claim of this generation. */
   stopped: { claimGeneration: wholeNumber },
+  /** Outside of any job, while the VM had no claim and this generation. */
+  started: { vmGeneration: wholeNumber },
+  resized: { size: instanceSizeSchema },
   terminated: {},
 });
 
@@ -24,6 +29,11 @@ export const CLOUD_COMMANDS = {
   "cloud.report-devices": command({ cloudId: text, problem: nullable(text), resources: readonlyList(text) }, BY_LEADER),
   /** Has the leader terminate these strays. */
   "cloud.terminate-strays": command({ cloudId: text, ids: readonlyList(text) }),
+  /** Creates a VM for each of these existing instances. */
+  "cloud.adopt": command({
+    cloudId: text,
+    vms: readonlyList(object({ id: text, definition: vmDefinitionSchema, instanceId: text, isRunning: flag })),
+  }),
   /** An operator confirms that the instances of these VMs are gone, although the cloud does not. */
   "cloud.abandon": command({ cloudId: text, vmIds: readonlyList(text) }),
 };

@@ -1,6 +1,6 @@
 /** Starts the export of an image to a cloud, and records the machine image that it has become. */
 import { notFound, precondition } from "../../base/errors.ts";
-import { CLOUD_TRAITS, listExportTasks } from "../../model/cloud/cloud.ts";
+import { CLOUD_TRAITS, listTransferTasks } from "../../model/cloud/cloud.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import { groupImageCopies } from "../../model/image/image.ts";
 import { listNodesWithPool } from "../../model/volume/volume.ts";
@@ -25,7 +25,7 @@ export function exportImage(tx: Transaction, { name, cloudId }: Command<"image.e
   // The cloud's images are known by name, and another tenant could take that name once the image is deleted.
   if (copies.some(({ vdc }) => vdc !== DEFAULT_VDC))
     throw precondition("image-private", `image ${name} is private, but a cloud's images are shared by all vdcs`);
-  const running = listExportTasks(tx.state, cloudId).find(({ object }) => copies.some(({ id }) => id === object.id));
+  const running = listTransferTasks(tx.state, cloudId).find(({ object }) => copies.some(({ id }) => id === object.id));
   if (running !== undefined) return { taskIds: [running.id] };
   const voters = listNodes(tx.rows("nodes"), { state: "responsive", role: "host", where: ({ role }) => role === "voter" });
   // A local copy can be read over the network, but a voter that has its own is faster.

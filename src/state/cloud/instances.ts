@@ -1,6 +1,7 @@
 /** When a VM gets an instance, and when it loses it. */
 import { backoffMs } from "../../base/backoff.ts";
-import { formatLaunchKey, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
+import { precondition } from "../../base/errors.ts";
+import { formatLaunchKey, isMovingHome, MAX_UNWANTED, requireOnHost } from "../../model/cloud/cloud.ts";
 import { CLOUD_BACKOFF, type CloudChoice } from "../../model/cloud/bursting.ts";
 import { grantClaim, type UnclaimedVm } from "../../model/ha/claim.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -12,7 +13,7 @@ import { reassessHa } from "../vm/transitions.ts";
 
 /** A stopped cloud VM keeps its instance. */
 export function grantCloudClaim(tx: Transaction, vm: UnclaimedVm, choice: CloudChoice, generation: number): Vm {
-  const instance: VmInstance = vm.instance ?? { ...choice, generation };
+  const instance: VmInstance = { generation, ...vm.instance, ...choice };
   const claim = { nodeId: choice.cloudId, generation, deadline: false, sinceMs: tx.atMs };
   return grantClaim({ ...vm, instance, pendingReasons: [], underHa: false, warnings: [] }, claim);
 }
@@ -66,7 +67,7 @@ const HOST_ONLY: { [Type in CommandType]?: string | ((command: Command<Type>) =>
   "vm.clone": "clone it",
   "restore.start": "restore a backup over it",
   "vm-backup.create": "back it up",
-  "snapshot.create": "take a snapshot of it",
+  "snapshot.create": ({ kind }) => (kind === "template" ? "create a template from it" : undefined),
   "volume.attach": "attach a volume to it",
   "volume.detach": "detach its disk",
   "restore.attach": "attach a backup to it",
@@ -78,8 +79,15 @@ export function refuseHostOnlyCommand(tx: Transaction, command: Command): void {
   const rule = HOST_ONLY[command.type];
   const vm = rule === undefined ? undefined : tx.get("vms", getVmId(command));
   if (vm?.instance === undefined) return;
+  requireNotMovingHome(vm);
   const what = typeof rule === "function" ? rule(command as never) : rule;
   if (what !== undefined) requireOnHost(tx.state, vm, what);
+}
+
+export function requireNotMovingHome(vm: Vm): void {
+  if (!isMovingHome(vm)) return;
+  const hint = `wait for its task, or find and cancel that with \`roost vm tasks ${vm.definition.name}\``;
+  throw precondition("vm-moving-home", `VM ${vm.definition.name} is moving home`, hint);
 }
 
 function getVmId(command: Command): string {

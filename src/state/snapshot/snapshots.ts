@@ -10,6 +10,7 @@ import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+import { discardInstanceSnapshot, rollBackInstance, snapshotInstance } from "../cloud/snapshots.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
@@ -45,6 +46,8 @@ export function create(tx: Transaction, { id, name, kind, description, sourceId 
 function startSnapshot(tx: Transaction, { sourceId, ...named }: NewSnapshot): CommandResult {
   const { id, kind } = named;
   if (tx.get("snapshots", id) !== undefined) throw alreadyExists("snapshot", id);
+  const vm = kind === "vm" ? tx.requireVm(sourceId) : undefined;
+  if (vm?.instance !== undefined) return { ids: [id], taskIds: [snapshotInstance(tx, vm, named).id] };
   const source = kind === "volume" ? getVolumeSource(tx, sourceId) : getVmSource(tx, sourceId);
   // Each VM from a template gets a TPM with keys of its own.
   const included = source.disks.filter((disk) => kind !== "template" || !isTpmState(disk));
@@ -107,10 +110,12 @@ function limitError(what: string, hint: string): RoostError {
   return exhausted("too-many-snapshots", `${what}, which is the limit`, hint);
 }
 
-export function rollBack(tx: Transaction, { snapshotId, start, force }: Command<"snapshot.rollback">): CommandResult {
+export function rollBack(tx: Transaction, command: Command<"snapshot.rollback">): CommandResult {
+  const { snapshotId, start, force } = command;
   const snapshot = requireSnapshot(tx, snapshotId);
   const refusal = checkRollback(tx.state, snapshot);
   if (refusal !== null) throw refusal;
+  if (snapshot.inCloud === true) return { ids: [snapshot.source.id], taskIds: [rollBackInstance(tx, snapshot, command).id] };
   const request = { action: "rollback", source: getSnapshotSource(tx, snapshotId), start, force } as const;
   const { id } = snapshot.source;
   return snapshot.kind === "vm" ? copyIntoVm(tx, { ...request, vmId: id }) : copyIntoVolume(tx, { ...request, into: { volumeId: id } });
@@ -189,6 +194,7 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   if (copy !== undefined) return [updateTask(tx, copy, cancel).id];
   tx.emit(kind === "template" ? "template.deleted" : "snapshot.deleted", id, name, why);
   tx.put("snapshots", id, null);
+  if (snapshot.inCloud === true) return discardInstanceSnapshot(tx, snapshot);
   const imports = state === "making" ? disks.flatMap(({ volumeId }) => tx.listOpenTasks(volumeId)) : [];
   for (const task of imports) if (task.cancel === null) updateTask(tx, task, cancel);
   return discardSnapshotVolumes(tx, id, msg("part-of", { snapshot: nameSnapshot(snapshot) }));

@@ -24,7 +24,7 @@ import { pick } from "../../base/pick.ts";
 /** Queues a reconfigure if the running VM's devices differ from its definition. Returns the task ids. */
 export function requestHotplug(tx: Transaction, vm: Vm): string[] {
   const { definition, nextDefinition = definition, plugging } = vm;
-  if (vm.claim === null || vm.desired.power === "off") return [];
+  if (vm.claim === null || vm.desired.power === "off" || vm.instance !== undefined) return [];
   const expected = { ...definition, ...plugging };
   const differs = diffDefinitions(expected, nextDefinition).some((field) => listHotplugKeys(expected, nextDefinition).includes(field));
   if (!differs && vm.detachedDevices === undefined) return [];

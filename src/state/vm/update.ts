@@ -24,7 +24,9 @@ import { requestDeviceUpdate, requestHotplug } from "./hotplug.ts";
 import { redefineVm } from "./transitions.ts";
 import { bindDisks } from "../volume/attachments.ts";
 import { requireImagesKept } from "./suspend.ts";
-import { findCloud, requireOnHost } from "../../model/cloud/cloud.ts";
+import { findCloud, isInHypervisor, requireOnHost } from "../../model/cloud/cloud.ts";
+import { chooseType } from "../../model/cloud/offer.ts";
+import { requireNotMovingHome } from "../cloud/instances.ts";
 import { msg } from "../../model/messages/message.ts";
 
 export function change(tx: Transaction, { vmId, definition: requested, revision }: Command<"vm.change">): CommandResult {
@@ -47,12 +49,11 @@ export function change(tx: Transaction, { vmId, definition: requested, revision 
   const changed = diffDefinitions(vm.nextDefinition ?? vm.definition, wanted);
   // Retry the hot plug: the guest may now release a device that it held on to before.
   if (changed.length === 0) return { ids: [vm.id], taskIds: requestHotplug(tx, vm) };
-  const pending = diffDefinitions(applyLiveFields(vm.definition, wanted), wanted);
-  if (pending.length > 0) requireOnHost(tx.state, vm, `change its ${formatList(pending)}`);
+  if (vm.instance !== undefined) requireInstanceChange(tx, vm, wanted);
   requireNoDiskMove(tx, vm);
   requireImagesKept(tx, vm, wanted);
   requireNamesFree(tx, vm, wanted);
-  if (vm.claim !== null) requirePlaceable(tx, vm, wanted);
+  if (vm.claim !== null && vm.instance === undefined) requirePlaceable(tx, vm, wanted);
   requireHotAddFits(tx, vm, wanted);
 
   const now = vm.claim === null ? wanted : applyLiveFields(vm.definition, wanted);
@@ -93,6 +94,24 @@ export function protect(tx: Transaction, command: Command<"vm.protect">): Comman
   });
   tx.emit("vm.changed", vm.id, name, command.protected ? msg("protection-enabled") : msg("protection-disabled"));
   return { ids: [vm.id] };
+}
+
+/** Of what needs a restart, a cloud can change at most the size. */
+function requireInstanceChange(tx: Transaction, vm: Vm, wanted: VmDefinition): void {
+  requireNotMovingHome(vm);
+  const { cpus, memoryMib, disks } = wanted;
+  const live = applyLiveFields(vm.definition, wanted);
+  const resized = { ...live, cpus, memoryMib, disks: live.disks.map((disk, i) => ({ ...disk, sizeBytes: disks[i]?.sizeBytes ?? null })) };
+  const canResize = isInHypervisor(tx.state, vm);
+  const pending = diffDefinitions(canResize ? resized : live, wanted);
+  if (pending.length > 0) requireOnHost(tx.state, vm, `change its ${formatList(pending)}`);
+  if (!canResize || diffDefinitions(live, wanted).length === 0) return;
+  const offer = chooseType(findCloud(tx.state, vm)!, wanted, "");
+  if (!offer.ok) throw precondition("no-instance-type", offer.detail, "nothing was changed");
+  const [before, after] = [live.disks[0]?.sizeBytes ?? 0, disks[0]?.sizeBytes ?? 0];
+  if (after < before) throw invalid("disks[0].size", `expected ${formatBytesExact(before)} or more: a disk can only grow`);
+  if (after > before && tx.rows("snapshots", ({ source }) => source.id === vm.id).length > 0)
+    throw precondition("vm-has-snapshots", `its cloud cannot grow the disk of VM ${live.name} while that has snapshots`, "delete them first");
 }
 
 /** A VM stays where its disk is, so another target would only mislead. */

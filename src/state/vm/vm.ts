@@ -40,13 +40,13 @@ import { startColdMigration } from "../volume/disk-transfer.ts";
 import { skipStartQueue } from "./start-order.ts";
 import { requireNotSuspended } from "./suspended.ts";
 import { type CloudChoice, CloudPlacer, mergeReasons, describeChoice } from "../../model/cloud/bursting.ts";
-import { grantCloudClaim } from "../cloud/instances.ts";
+import { grantCloudClaim, requireNotMovingHome } from "../cloud/instances.ts";
 import { assignDevices } from "../../model/placement/host-devices.ts";
 import { countCpus } from "../../model/vm/cpu-share.ts";
 import { addSaveJobs } from "../volume/save.ts";
 import { getFairShare, hasFairShare } from "../access/fair-share.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { joinMessages, type Message, msg } from "../../model/messages/message.ts";
+import { joinMessages, type Message, msg, quoteError } from "../../model/messages/message.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -89,6 +89,7 @@ export function create(tx: Transaction, command: Command<"vm.create">): CommandR
 export function setDesired(tx: Transaction, command: Command<"vm.desire">): CommandResult {
   const vm = tx.requireVm(command.vmId);
   checkPreconditions(vm, command);
+  requireNotMovingHome(vm);
   if (command.action === "start" || command.action === "deploy") {
     requireNoShutdown(tx);
     skipStartQueue(tx, vm);
@@ -132,6 +133,13 @@ export function setDesired(tx: Transaction, command: Command<"vm.desire">): Comm
   tx.emit("vm.desired", vm.id, vm.definition.name, msg("action-requested", { action: command.action }), vm.claim?.nodeId ?? "");
   const task = enqueueAction(tx, discardsMemory ? discardImage(tx, vm) : vm, command);
   return { ids: [vm.id], taskIds: [task.id] };
+}
+
+/** For the end of a task, which cannot be refused. */
+export function tryStart(tx: Transaction, { id, definition }: Vm): void {
+  // For example, the cluster may be shutting down.
+  const refusal = tx.attempt(() => setDesired(tx, { type: "vm.desire", vmId: id, action: "start", nodeId: null }));
+  if (refusal !== null) tx.emit("vm.desired", id, definition.name, msg("not-started", { why: quoteError(refusal) }));
 }
 
 /** Checked in the applier, because the VM may have been protected or changed since the request was made. */

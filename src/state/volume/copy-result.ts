@@ -9,14 +9,15 @@ import { initWritten } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { leaveCloud, onMoveHomeFailed } from "../cloud/move-home.ts";
 import { removeVm } from "../task/effects.ts";
 import { abandonTask } from "../task/queue.ts";
 import { addVolumes, newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
-import { setDesired } from "../vm/vm.ts";
+import { tryStart } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
-import { type Message, msg, quoteError, type Text } from "../../model/messages/message.ts";
+import { type Message, msg, type Text } from "../../model/messages/message.ts";
 import { discardVolume, getDiskVolume, swapFile } from "./copy-rows.ts";
 import { releaseLeases } from "../network/release.ts";
 import { advanceSwitch, cancelRestart } from "./switch.ts";
@@ -74,7 +75,8 @@ function discardCopies(tx: Transaction, task: Task, { destination, disks }: Volu
   const { reservedDefinition: _, ...row } = vm;
   releaseLeases(tx, vm, listDefinitions(row));
   tx.putVm(row);
-  cancelRestart(tx, task, vm.id);
+  if (row.instance === undefined) cancelRestart(tx, task, vm.id);
+  else onMoveHomeFailed(tx, row, task);
 }
 
 function useCopies(tx: Transaction, task: Task, { destination, disks }: VolumeCopy, job: Job): void {
@@ -145,8 +147,9 @@ function completeVolume(tx: Transaction, task: Task, { volume, replaces }: Copie
 }
 
 function completeVm(tx: Transaction, task: Task, destination: VmDestination, copied: readonly CopiedDisk[], nodeId: string | null): void {
-  const vm = tx.get("vms", destination.vmId);
-  if (vm === undefined) return;
+  const found = tx.get("vms", destination.vmId);
+  if (found === undefined) return;
+  const vm = found.instance === undefined ? found : leaveCloud(tx, found);
   const { disks, machine, isNew } = destination;
   const undo = isNew ? "" : saveReplacedDisks(tx, task, vm, disks, copied);
   for (const { volume, replaces } of copied) {
@@ -238,10 +241,4 @@ function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "i
   };
   tx.put("snapshots", snapshot.id, snapshot);
   return msg("previous-data-trashed", { snapshot: nameSnapshot(snapshot) });
-}
-
-function tryStart(tx: Transaction, { id, definition }: Vm): void {
-  // For example, the cluster may be shutting down.
-  const refusal = tx.attempt(() => setDesired(tx, { type: "vm.desire", vmId: id, action: "start", nodeId: null }));
-  if (refusal !== null) tx.emit("vm.desired", id, definition.name, msg("not-started", { why: quoteError(refusal) }));
 }

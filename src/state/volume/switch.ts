@@ -52,7 +52,8 @@ export function requireStoppable(tx: Transaction, vm: Vm, force: boolean): void 
  */
 export function requireRestartable(tx: Transaction, vm: Vm, definition: VmDefinition, nodeId: string | null): void {
   if (vm.claim === null || vm.desired.power === "off") return;
-  const switched: Vm = { ...vm, definition, homeNodeId: nodeId ?? vm.homeNodeId, desired: { ...vm.desired, nodeId: null } };
+  const { instance: _, ...onHosts } = vm;
+  const switched: Vm = { ...onHosts, definition, homeNodeId: nodeId ?? vm.homeNodeId, desired: { ...vm.desired, nodeId: null } };
   const nodes = tx.rows("nodes", ({ state, witness }) => state !== "removed" && witness !== true);
   const reasons = nodes.flatMap((node) => checkPlacement(tx.state, switched, node, { usage: tx.state.usage })?.detail ?? []);
   if (reasons.length < nodes.length) return;

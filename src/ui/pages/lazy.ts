@@ -30,7 +30,7 @@ export { VmPage } from "./vm/detail.tsx";
 export { Volumes } from "./volumes.tsx";
 export { WhatIf } from "./ha/what-if.tsx";
 export { NodeDiscovery } from "./node/discovery.tsx";
-export { SourcePage, Sources } from "./sources.tsx";
+export { CloudInventory } from "./cloud-inventory.tsx";
 export { Clouds } from "./clouds.tsx";
 export { ServiceList } from "./service/list.tsx";
 export { ServicePage } from "./service/detail.tsx";

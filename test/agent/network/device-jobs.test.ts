@@ -54,7 +54,7 @@ async function serve(settings: Record<string, string | number> = {}, errors: Job
       openVolume: absent,
       readVolume: absent,
       openCloud: absent,
-      decryptSource: absent,
+      decryptCloud: absent,
       openBackupDisk: absent,
       openHostImage: absent,
       openImage: absent,

@@ -7,7 +7,7 @@ import { gunzipSync } from "node:zlib";
 import { AwsV4Signer } from "aws4fetch";
 import t, { type Test } from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
-import { silentLogger } from "../../../src/base/log.ts";
+import { IDLE_CONTEXT } from "../../support/fakes/cloud-context.ts";
 import { Ec2Driver, encodeUserData } from "../../../src/cloud/ec2/driver.ts";
 import type { CloudSpec } from "../../../src/model/cloud/cloud.ts";
 import { ManualClock } from "../../support/fakes/manual-clock.ts";
@@ -29,7 +29,7 @@ async function setUp(t: Test, respond: Responder) {
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const cloud = { name: "aws", endpoint, region: "eu-west-1", accessKeyId: KEYS.accessKeyId, secret: KEYS.secretAccessKey } as CloudSpec;
   const clock = new ManualClock();
-  const driver = new Ec2Driver({ cloud, clusterId: "c1", clock, log: silentLogger });
+  const driver = new Ec2Driver({ cloud, clusterId: "c1", ...IDLE_CONTEXT, clock });
   t.teardown(() => Promise.all([driver.close(), once(server.close(), "close")]));
   return { driver, clock, endpoint, requests };
 }

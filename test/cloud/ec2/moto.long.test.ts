@@ -3,8 +3,7 @@ import { motoMissing, startMoto } from "../../support/real/moto.ts";
 import "../../support/real/private-network.ts";
 import { randomUUID } from "node:crypto";
 import t, { type Test } from "tap";
-import { systemClock } from "../../../src/base/clock.ts";
-import { silentLogger } from "../../../src/base/log.ts";
+import { IDLE_CONTEXT } from "../../support/fakes/cloud-context.ts";
 import type { InstanceSpec } from "../../../src/cloud/driver.ts";
 import { toFilters } from "../../../src/cloud/ec2/account.ts";
 import { Ec2Driver } from "../../../src/cloud/ec2/driver.ts";
@@ -16,7 +15,7 @@ t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
   const { front, cloud, image, admin, stop } = await startMoto();
   t.teardown(stop);
   const open = (clusterId: string, secret = cloud.secret) =>
-    new Ec2Driver({ cloud: { ...cloud, secret }, clusterId, clock: systemClock, log: silentLogger });
+    new Ec2Driver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT });
   const setUp = (t: Test) => {
     const clusterId = randomUUID();
     const [driver, other] = [open(clusterId), open(clusterId)];

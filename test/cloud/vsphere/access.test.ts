@@ -1,10 +1,10 @@
-/** Only admins can use a source, and only a node that is importing from it gets its password. */
+/** Only admins can list or import the VMs of a vSphere cloud, and only a node that is importing from it gets its password. */
 import t from "tap";
 import { buildResealCommand } from "../../../src/cluster/secrets/vault.ts";
 import { orchestrate, RoundRobin } from "../../../src/controllers/task/orchestrate.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
-import { createFakeSource } from "../../support/vsphere/fake-source.ts";
+import { createInventoryDriver } from "../../support/fakes/hypervisor-cloud.ts";
 import { createPool } from "../../support/cluster/commands.ts";
 
 const DENIED = { kind: "denied" };
@@ -22,9 +22,9 @@ for (const id of nodeIds) {
   store.state.write({ table: "nodes", key: id, row: { ...store.view().nodes.get(id)!, info: nodeInfo({ pools }) } });
 }
 const logins: string[] = [];
-server.hooks.openSource = async ({ address, password }) => (logins.push(`${password}@${address}`), createFakeSource(() => {}));
-await root.call("ResourceService", "CreateSource", { name: "esx", address: "esx", username: "root", password: "hunter2" }, LIMITS);
-const sourceId = [...store.view().sources.keys()][0]!;
+server.hooks.openCloud = async ({ endpoint, secret }) => (logins.push(`${secret}@${endpoint}`), createInventoryDriver());
+await root.call("ResourceService", "CreateCloud", { name: "esx", driver: "vsphere", endpoint: "esx", username: "root", secret: "hunter2" }, LIMITS);
+const cloudId = [...store.view().clouds.keys()][0]!;
 const request = { source: "esx", vms: ["wiki"], pool: "p", node: "n2", vdc: "web", networks: { "*": "none" } };
 const asNode = async (i: number) => client(await cluster.identity({ kind: "node", nodeId: nodeIds[i]! }));
 
@@ -36,35 +36,35 @@ await t.test("tenants, operators and followers cannot use it", async (t) => {
     for (const call of [
       () => by.call("ImportService", "ImportVm", request, LIMITS),
       () => by.call("ImportService", "ImportVm", { ...request, validateOnly: true }, LIMITS),
-      () => by.call("SourceService", "InspectSource", { name: "esx" }, LIMITS),
-      () => by.call("SourceService", "SetSourcePower", { name: "esx", vm: "wiki", power: "off" }, LIMITS),
-      () => by.call("SourceService", "GetSourceSecrets", { sourceId }, LIMITS),
-      () => by.call("ResourceService", "UpdateSource", { name: "esx", username: "other" }, LIMITS),
+      () => by.call("CloudService", "InspectCloud", { name: "esx" }, LIMITS),
+      () => by.call("CloudService", "AdoptInstances", { name: "esx", vms: ["wiki"], vdc: "web" }, LIMITS),
+      () => by.call("CloudService", "GetCloudSecrets", { cloudId }, LIMITS),
+      () => by.call("ResourceService", "UpdateCloud", { name: "esx", username: "other" }, LIMITS),
     ])
       t.match(await catchError(call()), DENIED, String(call));
   t.same(logins, ["hunter2@esx"]);
 });
 
 await t.test("not even an admin can read the password, or send it elsewhere", async (t) => {
-  t.notMatch(JSON.stringify([await root.call("ResourceService", "ListSources", {}, LIMITS), ...store.state.rows()]), "hunter2");
-  t.match(await catchError(root.call("SourceService", "GetSourceSecrets", { sourceId }, LIMITS)), DENIED);
-  for (const change of [{ address: "evil" }, { fingerprint: "0".repeat(64) }])
-    t.match(await catchError(root.call("ResourceService", "UpdateSource", { name: "esx", ...change }, LIMITS)), { kind: "invalid" });
+  t.notMatch(JSON.stringify([await root.call("ResourceService", "ListClouds", {}, LIMITS), ...store.state.rows()]), "hunter2");
+  t.match(await catchError(root.call("CloudService", "GetCloudSecrets", { cloudId }, LIMITS)), DENIED);
+  for (const change of [{ endpoint: "evil" }, { fingerprint: "0".repeat(64) }])
+    t.match(await catchError(root.call("ResourceService", "UpdateCloud", { name: "esx", ...change }, LIMITS)), { kind: "invalid" });
   t.same(logins, ["hunter2@esx"]);
 });
 
 await t.test("a follower gets the password while its import is dispatched", async (t) => {
-  const read = async (i: number) => (await asNode(i)).call("SourceService", "GetSourceSecrets", { sourceId }, LIMITS);
+  const read = async (i: number) => (await asNode(i)).call("CloudService", "GetCloudSecrets", { cloudId }, LIMITS);
   await root.call("ImportService", "ImportVm", request, LIMITS);
   t.match(await catchError(read(1)), DENIED, "not while it is queued");
   const sends = orchestrate(store.view(), { inFlight: [], roundRobin: new RoundRobin(), atMs: store.nowMs, max: 100 });
   await store.propose({ type: "task.dispatch", sends }, asLeader);
-  t.same((await read(1)).secrets, { password: "hunter2" });
+  t.same((await read(1)).secrets, { secret: "hunter2" });
   t.match(await catchError(read(2)), DENIED);
 });
 
 await t.test("a dry run warns if the disks may not fit in the pool", async (t) => {
-  server.hooks.openSource = async () => createFakeSource(() => {}, 2 ** 40);
+  server.hooks.openCloud = async () => createInventoryDriver(2 ** 40);
   const { warnings } = await root.call("ImportService", "ImportVm", { ...request, name: "large", validateOnly: true }, LIMITS);
   t.match(warnings, [/add up to 1 ?TiB, and pool p has only 8 ?GiB free/]);
 });

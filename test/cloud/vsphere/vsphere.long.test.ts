@@ -8,7 +8,7 @@ import { describeVm } from "../../../src/cloud/vsphere/hardware.ts";
 import { findVms, readInventory, setPower, shutDown } from "../../../src/cloud/vsphere/inventory.ts";
 import { formatArgument, type ManagedObject, SoapSession } from "../../../src/cloud/vsphere/soap.ts";
 import { DISK_BYTES, LEASE_TIMEOUT_MS, StrictHost } from "../../support/vsphere/strict-host.ts";
-import { CREDENTIALS, vcsimMissing } from "../../support/vsphere/vcsim.ts";
+import { vcsimMissing } from "../../support/vsphere/vcsim.ts";
 
 t.setTimeout(900_000);
 
@@ -16,13 +16,7 @@ for (const kind of ["esx", "vcenter"] as const)
   await t.test(kind, { skip: vcsimMissing, timeout: 600_000 }, async (t) => {
     const host = await StrictHost.start(kind);
     t.teardown(() => host.stop());
-    const source = {
-      id: "s",
-      name: "s",
-      address: host.address,
-      fingerprint: host.fingerprint.replaceAll(":", "").toLowerCase(),
-      ...CREDENTIALS,
-    };
+    const { cloud: source } = host;
     const open = (changes = {}): SoapSession => new SoapSession({ ...source, ...changes }, new AbortController().signal);
     const session = open();
 
@@ -30,7 +24,7 @@ for (const kind of ["esx", "vcenter"] as const)
       await t.rejects(open({ fingerprint: "" }).logIn(), { message: new RegExp(`is not trusted .*fingerprint is ${source.fingerprint}`) });
       await t.rejects(open({ fingerprint: "0".repeat(64) }).logIn(), { message: /does not match the pinned fingerprint/ });
       t.same(host.calls, []);
-      await t.rejects(open({ password: "wrong" }).logIn(), { message: /rejected the username or password/ });
+      await t.rejects(open({ secret: "wrong" }).logIn(), { message: /rejected the username or password/ });
     });
 
     await session.logIn();
@@ -50,7 +44,7 @@ for (const kind of ["esx", "vcenter"] as const)
       const disks = ["scsi0:0", "scsi0:1"].map((address) => ({ address, sizeBytes: DISK_BYTES, controller: "pvscsi" }));
       const nics = [{ model: "e1000", slot: 32, mac: /^00:0c:29/, network: kind === "esx" ? "VM Network" : "DC0_DVPG0" }];
       t.match(await describeVm(session, vm), { isRunning: true, blockers: { length: 0 }, vm: { name, firmware: "bios", disks, nics } });
-      await t.rejects(findVms(session, ["nope"]), { message: /"nope" in source s not found/ });
+      await t.rejects(findVms(session, ["nope"]), { message: /"nope" in cloud vc not found/ });
     });
 
     await t.test("never reads a running VM, and never cuts its power", async (t) => {

@@ -29,7 +29,6 @@ export const IDLE_HOOKS: Readonly<Hooks> = {
   findPublished: notHere,
   fencing: { validate: () => Promise.resolve([]), power: () => Promise.resolve("on") },
   checkDisks: (definitions) => Promise.resolve(definitions.map(() => [])),
-  openSource: () => Promise.resolve({ [Symbol.asyncDispose]: async () => {} } as Awaited<ReturnType<Hooks["openSource"]>>),
   describeUnmanaged: notHere,
   async *readLog() {},
   usage: { node: () => null, vms: () => [], since: () => [] },

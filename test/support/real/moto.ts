@@ -10,8 +10,7 @@ import { join } from "node:path";
 import aws4 from "aws4";
 import { CHECKOUT } from "../../../scripts/lab/paths.ts";
 import { sleep } from "../../../src/base/async/timeout.ts";
-import { systemClock } from "../../../src/base/clock.ts";
-import { silentLogger } from "../../../src/base/log.ts";
+import { IDLE_CONTEXT } from "../fakes/cloud-context.ts";
 import { AwsClient } from "../../../src/cloud/ec2/client.ts";
 import type { CloudSpec } from "../../../src/model/cloud/cloud.ts";
 import { Ec2Front, type FrontOptions } from "./ec2-front.ts";
@@ -93,7 +92,7 @@ export async function startMoto(options: FrontOptions = {}): Promise<Moto> {
     maxVms: 100,
     vdcs: [],
   };
-  const admin = new AwsClient({ cloud: { ...cloud, ...adminKey, endpoint }, clusterId: "", clock: systemClock, log: silentLogger });
+  const admin = new AwsClient({ cloud: { ...cloud, ...adminKey, endpoint }, clusterId: "", ...IDLE_CONTEXT });
   const stop = async (): Promise<void> => {
     admin.close();
     await front.stop();

@@ -1,6 +1,7 @@
 /**
  * A proxy that makes VMware's simulator as strict as users report real hosts to be. Everything needs a session, ranges are ignored, the files of a
- * running VM are locked, a guest takes time to shut down, and a snapshot freezes the flat file. It also adds exports, whose leases expire.
+ * running VM are locked, a guest takes time to shut down, and a snapshot freezes the flat file. It also adds exports, whose leases expire,
+ * admission control for CPU reservations, unique names, and refuses to reconfigure a VM that is running.
  */
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes, randomUUID, X509Certificate } from "node:crypto";
@@ -11,12 +12,19 @@ import { createServer, type Server } from "node:https";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { text as readAll } from "node:stream/consumers";
-import { startVcsim } from "./vcsim.ts";
+import { buffer, text as readAll } from "node:stream/consumers";
+import { type Ref, SoapSession } from "../../../src/cloud/vsphere/soap.ts";
+import type { CloudSpec } from "../../../src/model/cloud/cloud.ts";
+import { CREDENTIALS, startVcsim } from "./vcsim.ts";
 
 export const DISK_BYTES = 4 * 2 ** 20;
 export const LEASE_TIMEOUT_MS = 6_000;
 const SHUTDOWN_MS = 300;
+
+/** More than any host has. */
+const MAX_RESERVATION_MHZ = 1_000_000;
+
+export const toRef = (id: string): Ref => ({ type: "VirtualMachine", id });
 
 export interface GuestState {
   /** By unit number. Each VM has two. */
@@ -27,6 +35,9 @@ export interface GuestState {
   hasSnapshot?: boolean;
   hasTools?: boolean;
   ignoresShutdown?: boolean;
+  reservationMhz?: number;
+  /** A client has created it, so it has the disks that the simulator says. */
+  isNew?: boolean;
 }
 
 interface Lease {
@@ -52,9 +63,16 @@ export class StrictHost {
   onHalfway: (response: ServerResponse, vmId: string) => void | Promise<void> = () => {};
   /** SOAP methods, and the HTTP methods of all other requests. */
   readonly calls: string[] = [];
+  /** The files that clients have uploaded, by path. */
+  readonly uploads = new Map<string, Buffer>();
+  /** Carries out the requests for which this is true, but closes the connection instead of responding. */
+  losesResponse: (call: string) => boolean = () => false;
   readonly sessions = new Set<string>();
   readonly leases = new Map<string, Lease>();
   readonly #guests = new Map<string, GuestState>();
+  readonly #newNames = new Set<string>();
+  /** The VMs that the simulator starts with. */
+  #builtIn: ReadonlySet<string> | null = null;
   readonly #idByName = new Map<string, string>();
   readonly #dir = mkdtempSync(join(tmpdir(), "roost-vsphere-"));
   readonly #servers: Server[] = [];
@@ -68,6 +86,8 @@ export class StrictHost {
     host.datacenter = kind === "esx" ? "ha-datacenter" : "DC0";
     const { address, certificate } = await host.#listen();
     [host.address, host.fingerprint] = [address, certificate.fingerprint256];
+    host.#builtIn = new Set((await host.asAdmin((session) => session.list("VirtualMachine", ["name"]))).map(({ ref }) => ref.id));
+    host.calls.length = 0;
     if (kind === "esx") return host;
     const esxi = await host.#listen("127.0.0.2", Number(address.split(":")[1]));
     host.#exporter = { address: esxi.address, thumbprint: esxi.certificate.fingerprint };
@@ -80,10 +100,23 @@ export class StrictHost {
     rmSync(this.#dir, { recursive: true });
   }
 
+  get cloud(): CloudSpec {
+    const login = { endpoint: this.address, username: CREDENTIALS.username, secret: CREDENTIALS.password };
+    const unused = { region: "", accessKeyId: "", caFingerprint: "", images: {}, instanceTypes: [], maxVms: 10, vdcs: [] };
+    return { id: "vc", name: "vc", driver: "vsphere", ...login, fingerprint: this.fingerprint.replaceAll(":", "").toLowerCase(), ...unused };
+  }
+
+  /** For what an admin does in vSphere. */
+  async asAdmin<T>(use: (session: SoapSession) => Promise<T>): Promise<T> {
+    const session = new SoapSession(this.cloud, new AbortController().signal);
+    return await use(session).finally(() => session.logOut());
+  }
+
   guest(id: string): GuestState {
     // Random data, then zeros, then random data.
     const createDisk = (): Buffer => randomBytes(DISK_BYTES).fill(0, DISK_BYTES / 4, DISK_BYTES / 2);
-    if (!this.#guests.has(id)) this.#guests.set(id, { disks: [createDisk(), createDisk()], isRunning: true, contentId: 0 });
+    const isNew = this.#builtIn?.has(id) === false;
+    if (!this.#guests.has(id)) this.#guests.set(id, { disks: [createDisk(), createDisk()], isRunning: !isNew, isNew, contentId: 0 });
     return this.#guests.get(id)!;
   }
 
@@ -125,6 +158,16 @@ export class StrictHost {
       return this.guest(target).isRunning
         ? fail("InvalidPowerState")
         : reply(`<returnval type="HttpNfcLease">${this.#export(target)}</returnval>`);
+    if (method === "PowerOnVM_Task" && (this.guest(target).reservationMhz ?? 0) > MAX_RESERVATION_MHZ) return fail("InsufficientCpuResources");
+    if (method === "ReconfigVM_Task" && this.guest(target).isRunning) return fail("InvalidPowerState");
+    if (method === "ReconfigVM_Task" && body.includes("<cpuAllocation>")) this.guest(target).reservationMhz = Number(/<reservation>(\d+)/.exec(body)?.[1]);
+    if (method === "CloneVM_Task" || method === "CreateVM_Task") {
+      const name = /<name>([^<]*)/.exec(body)![1]!;
+      if (this.#newNames.has(name)) return fail("DuplicateName");
+      this.#newNames.add(name);
+    }
+    // The simulator has no guest to reboot.
+    if (method === "RebootGuest") return reply();
     if (method === "ShutdownGuest") {
       const guest = this.guest(target);
       if (guest.hasTools === false) return fail("ToolsUnavailable");
@@ -145,11 +188,12 @@ export class StrictHost {
     const text = (await upstream.text()).replaceAll(/<obj type="VirtualMachine">([^<]*).*?<\/objects>/gs, (vm, id: string) =>
       this.#rewriteVm(vm, id),
     );
+    if (this.losesResponse(method)) return void response.destroy();
     response.writeHead(upstream.status, session === undefined ? {} : { "set-cookie": session }).end(this.rewrite(text));
   }
 
   #rewriteVm(xml: string, id: string): string {
-    const { hasSnapshot, hasTools, contentId, isRunning } = this.guest(id);
+    const { hasSnapshot, hasTools, contentId, isRunning, isNew } = this.guest(id);
     const name = /<fileName>\[.*?\] ([^/]*)\/disk1/.exec(xml)?.[1];
     if (name !== undefined) this.#idByName.set(name, id);
     const toDisk = (device: string, unit: number): string =>
@@ -163,7 +207,8 @@ export class StrictHost {
           `<contentId>${contentId}</contentId>${hasSnapshot ? "<parent><fileName>base</fileName></parent>" : ""}</backing>`,
         );
     return xml
-      .replace(/<device [^>]*"VirtualDisk">.*?<\/device>/s, (device) => toDisk(device, 1) + toDisk(device, 0))
+      .replace(/<device [^>]*"VirtualDisk">.*?<\/device>/s, (device) => (isNew ? device : toDisk(device, 1) + toDisk(device, 0)))
+      .replace("</objects>", isRunning ? `<propSet><name>guest.ipAddress</name><val>192.0.2.7</val></propSet>$&` : "$&")
       .replaceAll(/>powered(?:On|Off)</g, isRunning ? ">poweredOn<" : ">poweredOff<")
       .replace("guestToolsNotRunning", isRunning && hasTools !== false ? "guestToolsRunning" : "$&");
   }
@@ -208,7 +253,8 @@ export class StrictHost {
     return `<returnval><objects><obj type="HttpNfcLease">${id}</obj><propSet><name>state</name><val>ready</val></propSet>${info}</objects></returnval>`;
   }
 
-  async #serveDisk({ method = "", url = "", headers }: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #serveDisk(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const { method = "", url = "", headers } = request;
     this.calls.push(method);
     const refuse = (status: number): void => void response.writeHead(status).end("<html>error</html>");
     if (this.isBusy(method)) return refuse(503);
@@ -222,6 +268,12 @@ export class StrictHost {
       return await this.#stream(response, data, vmId, () => this.#isAlive(owner));
     }
     if (!this.sessions.has(headers.cookie ?? "")) return refuse(401);
+    if (method === "PUT") {
+      const body = await buffer(request);
+      this.uploads.set(`${owner}/${file}`, body);
+      const { status } = await fetch(`http://${this.#simulator.address}${url}`, { method, body, headers: { cookie: headers.cookie ?? "" } });
+      return void response.writeHead(status).end();
+    }
     const [, unit, suffix] = /^disk (\d)(.*)\.vmdk$/.exec(file) ?? [];
     const vmId = this.#idByName.get(owner);
     if (!this.servesFiles || vmId === undefined || unit === undefined || searchParams.get("dcPath") !== this.datacenter) return refuse(404);

@@ -33,7 +33,7 @@ interface ImportOptions {
   dryRun?: boolean;
 }
 
-type ImportVmRequest = ReturnType<typeof buildRequest>;
+type ImportVmRequest = ReturnType<typeof buildRequest> & { moveHome?: boolean };
 type LocalFiles = Awaited<ReturnType<Handlers["readImport"]>>;
 
 /** Copying a large disk takes longer than other commands wait. */
@@ -139,7 +139,8 @@ async function startImport(session: Session, request: ImportVmRequest, wait: boo
   const tasks = new Map(response.plans.map(({ definition }, i) => [definition?.name ?? "", response.taskIds[i] ?? ""]));
   io.err(response.plans.map((plan) => formatPlan(plan, ["changed", "lost"])).join(""));
   if (wait) await forEachItem(io, [...tasks.keys()], (name) => followTask(session, { id: tasks.get(name) ?? "", name }, { onward: true }));
-  const lines = [...tasks].map(([name, id]) => `${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${id}\``}\n`);
+  const [doing, done] = request.moveHome === true ? ["moving home", "moved home"] : ["importing", "imported"];
+  const lines = [...tasks].map(([name, id]) => `${name}: ${wait ? done : `${doing}; follow it with \`roost task watch ${id}\``}\n`);
   await printResponse(io, session.format, response, lines.join(""));
 }
 
@@ -175,13 +176,29 @@ async function runImport(io: Io, command: RoostCommand, handlers: Handlers, requ
   });
 }
 
+function addMoveHome(vm: RoostCommand, io: Io, handlers: Handlers): void {
+  const command: RoostCommand = vm
+    .command("move-home <vm>")
+    .summary("Move a VM from vSphere to the hosts")
+    .description(
+      "Shut down a VM in vSphere, copy its disks, and start it on the hosts if it was running. It keeps its name, labels and history. The original stays in vSphere, and is barred from starting. See `roost docs vsphere`.",
+    )
+    .repeatableOption("--network <from=to>", "Network or bridge for a port group, or for all without FROM=; repeatable")
+    .option("--pool <pool>", "Pool to store the disks in")
+    .option("--node <node>", "Node that copies the disks")
+    .option("--dry-run", "Show what would be kept, changed and lost, without moving it")
+    .option(...WAIT)
+    .action((name: string, options: ImportOptions) => runImport(io, command, handlers, { ...buildRequest(name, [], { ...options, source: "" }), moveHome: true }));
+}
+
 export function addImport(vm: RoostCommand, io: Io, handlers: Handlers): void {
+  addMoveHome(vm, io, handlers);
   const command: RoostCommand = vm
     .command("import <file> [vm...]")
     .description(
       "Import VMs from an OVA, an OVF or VMX file with its disks next to it, or a Proxmox VE backup or configuration file. An OVA or a backup can also be an HTTPS URL. If the file has several VMs, name those to import. With `--source`, all arguments are VMs in vSphere, which are shut down first. See `roost docs import-vms`.",
     )
-    .option("--source <name>", "ESXi host or vCenter server to import from, instead of a file")
+    .option("--source <cloud>", "vSphere cloud to import from, instead of a file")
     .option("--name <name>", "Name for the VM (default: derived from its original name)")
     .repeatableOption("--network <from=to>", "Network or bridge for an original network, or for all without FROM=; repeatable")
     .repeatableOption("--disk <address=file>", "File with the data of a disk, such as scsi0=disk.raw; repeatable")

@@ -4,9 +4,97 @@ import type { Rpc, Sent } from "../../message.ts";
 export interface CloudService {
   /** Has the leader terminate stray instances, which deletes their disks. */
   TerminateStrays: Rpc<TerminateStraysRequest__Output, TerminateStraysResponse__Output>;
-  /** Confirms that the instances of VMs are gone although the cloud does not say so. The VMs stop, and can then start anywhere with a new disk. If such an instance still exists, the VM then runs twice. */
+  /** Confirms that the instances of VMs are gone although the cloud does not say so. The VMs stop, and can then start anywhere with a new disk. If such an instance still exists, the VM then runs twice. An adopted VM is only forgotten, and stays in its cloud as it is. */
   AbandonInstances: Rpc<AbandonInstancesRequest__Output, AbandonInstancesResponse__Output>;
+  /** Asks an ESXi host or a vCenter server for its hosts, datastores and VMs. */
+  InspectCloud: Rpc<InspectCloudRequest__Output, InspectCloudResponse__Output>;
+  /** Manages existing VMs of an ESXi host or a vCenter server from now on. They stay there, and are not changed. */
+  AdoptInstances: Rpc<AdoptInstancesRequest__Output, AdoptInstancesResponse__Output>;
+  /** Gives a node the secret of a cloud that it is importing a VM from. */
+  GetCloudSecrets: Rpc<GetCloudSecretsRequest__Output, GetCloudSecretsResponse__Output>;
 }
+
+export interface InspectCloudRequest__Output {
+  /** Required. */
+  name: string;
+}
+export type InspectCloudRequest = Sent<InspectCloudRequest__Output>;
+
+export interface InspectCloudResponse__Output {
+  /** Such as `VMware ESXi 8.0.2 build-22380479`. */
+  product: string;
+  hosts: InventoryHost__Output[];
+  datastores: InventoryDatastore__Output[];
+  vms: InventoryVm__Output[];
+}
+export type InspectCloudResponse = Sent<InspectCloudResponse__Output>;
+
+export interface InventoryHost__Output {
+  name: string;
+  /** Such as `connected` or `notResponding`. */
+  state: string;
+  cpus: number;
+  memoryBytes: number;
+}
+export type InventoryHost = Sent<InventoryHost__Output>;
+
+export interface InventoryDatastore__Output {
+  name: string;
+  /** Such as `VMFS`, `NFS` or `vsan`. */
+  type: string;
+  capacityBytes: number;
+  freeBytes: number;
+}
+export type InventoryDatastore = Sent<InventoryDatastore__Output>;
+
+export interface InventoryVm__Output {
+  /** vSphere's managed object ID, such as `vm-42`. Names need not be unique. */
+  id: string;
+  name: string;
+  /** One of: running, stopped, suspended, template, moved. `moved`: a move home has barred it from starting. */
+  state: "running" | "stopped" | "suspended" | "template" | "moved";
+  host: string;
+  os: string;
+  cpus: number;
+  memoryMib: number;
+  /** What its files take up in the datastores. */
+  usedBytes: number;
+  /** Its id as an instance. Empty if vSphere cannot read its configuration. */
+  instanceId: string;
+  /** Its name in this cluster, if this cluster created or adopted it. */
+  managedAs: string;
+}
+export type InventoryVm = Sent<InventoryVm__Output>;
+
+export interface AdoptInstancesRequest__Output {
+  /** Required. */
+  name: string;
+  /** Their names or IDs in the cloud. Required unless `all` is set. */
+  vms: string[];
+  /** Adopts every VM that is not a template, and that this cluster does not manage yet, up to 500. */
+  all: boolean;
+  /** The name in this cluster, if there is only one VM. Default: derived from its name in the cloud. */
+  vmName: string;
+  vdc: string;
+  requestId: string;
+}
+export type AdoptInstancesRequest = Sent<AdoptInstancesRequest__Output>;
+
+export interface AdoptInstancesResponse__Output {
+  /** Their names in this cluster. */
+  vms: string[];
+}
+export type AdoptInstancesResponse = Sent<AdoptInstancesResponse__Output>;
+
+export interface GetCloudSecretsRequest__Output {
+  cloudId: string;
+}
+export type GetCloudSecretsRequest = Sent<GetCloudSecretsRequest__Output>;
+
+export interface GetCloudSecretsResponse__Output {
+  secrets: { [key: string]: string };
+}
+export type GetCloudSecretsResponse = Sent<GetCloudSecretsResponse__Output>;
 
 export interface TerminateStraysRequest__Output {
   /** Required. */
@@ -32,13 +120,13 @@ export type AbandonInstancesRequest = Sent<AbandonInstancesRequest__Output>;
 export type AbandonInstancesResponse__Output = Record<never, never>;
 export type AbandonInstancesResponse = Sent<AbandonInstancesResponse__Output>;
 
-/** An EC2 region or another roost cluster. VMs that allow it run there when no host fits. */
+/** A place to run VMs besides the hosts: an EC2 region, another roost cluster, vSphere, or whatever a plugin drives. */
 export interface Cloud__Output {
   id: string;
   name: string;
-  /** One of: ec2, roost. */
-  driver: "ec2" | "roost";
-  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. */
+  /** One of: ec2, roost, vsphere, plugin. */
+  driver: "ec2" | "roost" | "vsphere" | "plugin";
+  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. For vsphere, HOST or HOST:PORT. */
   endpoint: string;
   /** Only for ec2. */
   region: string;
@@ -46,7 +134,15 @@ export interface Cloud__Output {
   accessKeyId: string;
   /** Only for roost: the fingerprint of that cluster's CA. */
   caFingerprint: string;
-  /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
+  /** Only for vsphere. */
+  username: string;
+  /** Only for vsphere: the SHA-256 fingerprint of its certificate. Empty: the certificate must be signed by a CA that the nodes trust. */
+  fingerprint: string;
+  /** Only for plugin: the file name of a program in the `plugins` of every voter. */
+  plugin: string;
+  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  options: { [key: string]: string };
+  /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
   /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
   images: { [key: string]: string };

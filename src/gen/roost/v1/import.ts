@@ -44,7 +44,7 @@ export interface ImportVmRequest__Output {
   /** Only returns the plans. Problems are listed as blockers. */
   validateOnly: boolean;
   requestId: string;
-  /** Instead of `files`: the source that has the VMs. `vms` is then required, and may contain IDs. Running VMs are shut down. */
+  /** Instead of `files`: the vSphere cloud that has the VMs. `vms` is then required, and may contain IDs. Running VMs are shut down. */
   source: string;
   /** One of the deployment options that an OVF offers, such as `small`. Default: the OVF's own default. */
   configuration: string;
@@ -54,6 +54,8 @@ export interface ImportVmRequest__Output {
   newIdentity: boolean;
   /** Takes over the VM's disks on thin LVM or ZFS instead of copying them. The only file is a Proxmox VE configuration, given as `head`. `pool` must be in the thin pool or ZFS pool that has the disks on `node`. */
   inPlace: boolean;
+  /** Instead of `files` and `source`: `vms` has one VM of this cluster that is in vSphere. It keeps its id, name, labels and history, and gets a copy of its disks on the hosts. The original stays in vSphere, powered off and barred from starting. */
+  moveHome: boolean;
 }
 export type ImportVmRequest = Sent<ImportVmRequest__Output>;
 

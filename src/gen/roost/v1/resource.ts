@@ -13,7 +13,6 @@ import type { Firewall__Output, Network__Output, PortForward__Output } from "./n
 import type { Policy__Output } from "./policy.ts";
 import type { Pool__Output } from "./pool.ts";
 import type { Schedule__Output } from "./schedule.ts";
-import type { Source__Output } from "./source.ts";
 import type { Subscription__Output } from "./subscription.ts";
 import type { Peering__Output, Vdc__Output } from "./vdc.ts";
 import type { VpnPeer__Output, Vpn__Output } from "./vpn.ts";
@@ -43,7 +42,7 @@ export interface ResourceService {
   ListClouds: Rpc<ListCloudsRequest__Output, ListCloudsResponse__Output>;
   /** Returns one cloud. */
   GetCloud: Rpc<GetCloudRequest__Output, GetCloudResponse__Output>;
-  /** Creates a cloud. A cloud is an EC2 region or another roost cluster. VMs that allow it run there when no host fits. */
+  /** Creates a cloud. A cloud is an EC2 region, another roost cluster, or VMware vSphere. VMs run there if it is their target, or when no host fits. */
   CreateCloud: Rpc<CreateCloudRequest__Output, CreateCloudResponse__Output>;
   /** Updates the given fields of a cloud. */
   UpdateCloud: Rpc<UpdateCloudRequest__Output, UpdateCloudResponse__Output>;
@@ -229,16 +228,6 @@ export interface ResourceService {
   UpdateHostDevice: Rpc<UpdateHostDeviceRequest__Output, UpdateHostDeviceResponse__Output>;
   /** Deletes a host device. New VMs can no longer request it. The hardware is not changed. */
   DeleteHostDevice: Rpc<DeleteHostDeviceRequest__Output, DeleteHostDeviceResponse__Output>;
-  /** Lists sources, sorted by name. */
-  ListSources: Rpc<ListSourcesRequest__Output, ListSourcesResponse__Output>;
-  /** Returns one source. */
-  GetSource: Rpc<GetSourceRequest__Output, GetSourceResponse__Output>;
-  /** Creates a source. A source is a VMware ESXi host or vCenter server to import VMs from. */
-  CreateSource: Rpc<CreateSourceRequest__Output, CreateSourceResponse__Output>;
-  /** Updates the given fields of a source. */
-  UpdateSource: Rpc<UpdateSourceRequest__Output, UpdateSourceResponse__Output>;
-  /** Deletes a source. The cluster will forget its password. Its VMs, and those that were imported from it, will not be changed. */
-  DeleteSource: Rpc<DeleteSourceRequest__Output, DeleteSourceResponse__Output>;
 }
 
 export interface ListPoolsRequest__Output {
@@ -530,18 +519,26 @@ export type GetCloudResponse = Sent<GetCloudResponse__Output>;
 export interface CreateCloudRequest__Output {
   /** Required. */
   name: string;
-  /** Required. One of: ec2, roost. */
+  /** Required. One of: ec2, roost, vsphere, plugin. */
   driver: string;
   /** Only for ec2. */
   region: string;
-  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. */
+  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. For vsphere, HOST or HOST:PORT. */
   endpoint: string;
   /** Only for ec2. */
   accessKeyId: string;
   /** Only for roost: the fingerprint of that cluster's CA. */
   caFingerprint: string;
-  /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
+  /** Only for vsphere. */
+  username: string;
+  /** Only for vsphere: the SHA-256 fingerprint of its certificate. Empty: the certificate must be signed by a CA that the nodes trust. */
+  fingerprint: string;
+  /** Only for plugin: the file name of a program in the `plugins` of every voter. */
+  plugin: string;
+  /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
+  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  options: { [key: string]: string };
   /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
@@ -572,18 +569,26 @@ export type CreateCloudResponse = Sent<CreateCloudResponse__Output>;
 export interface UpdateCloudRequest__Output {
   /** Required. */
   name: string;
-  /** One of: ec2, roost. */
+  /** One of: ec2, roost, vsphere, plugin. */
   driver: string;
   /** Only for ec2. */
   region: string;
-  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. */
+  /** For ec2, a URL, or empty for the region's public endpoint. For roost, API addresses separated by commas. For vsphere, HOST or HOST:PORT. */
   endpoint: string;
   /** Only for ec2. */
   accessKeyId: string;
   /** Only for roost: the fingerprint of that cluster's CA. */
   caFingerprint: string;
-  /** The secret access key or the API token. Stored encrypted, and always empty in responses. */
+  /** Only for vsphere. */
+  username: string;
+  /** Only for vsphere: the SHA-256 fingerprint of its certificate. Empty: the certificate must be signed by a CA that the nodes trust. */
+  fingerprint: string;
+  /** Only for plugin: the file name of a program in the `plugins` of every voter. */
+  plugin: string;
+  /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
+  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  options: { [key: string]: string };
   /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
@@ -2598,96 +2603,3 @@ export type DeleteHostDeviceRequest = Sent<DeleteHostDeviceRequest__Output>;
 
 export type DeleteHostDeviceResponse__Output = Record<never, never>;
 export type DeleteHostDeviceResponse = Sent<DeleteHostDeviceResponse__Output>;
-
-export interface ListSourcesRequest__Output {
-  consistency: Consistency;
-  pageSize: number;
-  pageToken: string;
-}
-export type ListSourcesRequest = Sent<ListSourcesRequest__Output>;
-
-export interface ListSourcesResponse__Output {
-  sources: Source__Output[];
-  read: ReadInfo__Output | null;
-  nextPageToken: string;
-}
-export type ListSourcesResponse = Sent<ListSourcesResponse__Output>;
-
-export interface GetSourceRequest__Output {
-  name: string;
-  consistency: Consistency;
-}
-export type GetSourceRequest = Sent<GetSourceRequest__Output>;
-
-export interface GetSourceResponse__Output {
-  source: Source__Output | null;
-  read: ReadInfo__Output | null;
-}
-export type GetSourceResponse = Sent<GetSourceResponse__Output>;
-
-export interface CreateSourceRequest__Output {
-  /** Required. */
-  name: string;
-  /** Required. HOST or HOST:PORT. The port defaults to 443. */
-  address: string;
-  /** Required. */
-  username: string;
-  /** Stored encrypted, and always empty in responses. */
-  password: string;
-  /** The SHA-256 fingerprint of its certificate. Empty: the certificate must be signed by a CA that the nodes trust. */
-  fingerprint: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-}
-export type CreateSourceRequest = Sent<CreateSourceRequest__Output>;
-
-export interface CreateSourceResponse__Output {
-  source: Source__Output | null;
-  warnings: string[];
-}
-export type CreateSourceResponse = Sent<CreateSourceResponse__Output>;
-
-export interface UpdateSourceRequest__Output {
-  /** Required. */
-  name: string;
-  /** HOST or HOST:PORT. The port defaults to 443. */
-  address: string;
-  username: string;
-  /** Stored encrypted, and always empty in responses. */
-  password: string;
-  /** The SHA-256 fingerprint of its certificate. Empty: the certificate must be signed by a CA that the nodes trust. */
-  fingerprint: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-  /** Fail with CONFLICT unless the resource is at this revision. */
-  ifRevision?: number | undefined;
-  _ifRevision?: "ifRevision" | undefined;
-  /** The fields to set, which clears those that are empty. Defaults to the non-empty fields, or in REST to those in the body. */
-  updateMask: string[];
-}
-export type UpdateSourceRequest = Sent<UpdateSourceRequest__Output>;
-
-export interface UpdateSourceResponse__Output {
-  source: Source__Output | null;
-  warnings: string[];
-}
-export type UpdateSourceResponse = Sent<UpdateSourceResponse__Output>;
-
-export interface DeleteSourceRequest__Output {
-  name: string;
-  /** Repeating a request with the same id returns the first response. */
-  requestId: string;
-  /** Validate the request and return its response, but change nothing. */
-  dryRun: boolean;
-  /** Fail with CONFLICT unless the resource is at this revision. */
-  ifRevision?: number | undefined;
-  _ifRevision?: "ifRevision" | undefined;
-}
-export type DeleteSourceRequest = Sent<DeleteSourceRequest__Output>;
-
-export type DeleteSourceResponse__Output = Record<never, never>;
-export type DeleteSourceResponse = Sent<DeleteSourceResponse__Output>;

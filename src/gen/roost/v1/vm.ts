@@ -390,6 +390,8 @@ export interface CloudInstance__Output {
   /** Empty if the cloud has no instance types. */
   type: string;
   costPerHour: number;
+  /** One of: ec2, roost, vsphere, plugin. */
+  driver: "ec2" | "roost" | "vsphere" | "plugin";
 }
 export type CloudInstance = Sent<CloudInstance__Output>;
 

@@ -1,5 +1,6 @@
 /** The three buttons and the menu at the top of a VM's page. */
 import type { JSX } from "preact";
+import { CLOUD_TRAITS } from "../../../model/cloud/cloud.ts";
 import { getVdcName, hasRole, type Vm } from "../../client/store.ts";
 import { describeState, disabledReason, runVmAction, VM_BUTTONS, type VmActionSpec } from "../../view-models/vm-state.ts";
 import { Action } from "../basics.tsx";
@@ -76,6 +77,11 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
             {dialog("Create image", null, (forms) => forms.captureImage(vm))}
             {dialog("Move disks", unlessIn("running", "paused", "stopped", "failed"), (forms) => forms.moveDisks(vm))}
           </>
+        )}
+        {vm.instance !== null && CLOUD_TRAITS[vm.instance.driver].hypervisor && (
+          <FormButton role="admin" blocked={unlessIn("running", "stopped", "failed")} form={(forms) => forms.moveHome(vm)}>
+            Move home
+          </FormButton>
         )}
         {vm.replica !== null &&
           dialog("Fail over", vm.replica.syncedAtMs === 0 ? "its first sync is not complete" : null, (forms) => forms.failOverVm(vm))}

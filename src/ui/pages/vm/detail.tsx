@@ -41,6 +41,7 @@ import { isPending, pendingReason, vmAddresses, vmBadge } from "../../view-model
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
 import { formatReplica } from "../../../model/replica/status.ts";
 import { formatStartOrder } from "../../../model/vm/start-order.ts";
+import { CLOUD_TRAITS } from "../../../model/cloud/cloud.ts";
 import { formatInstance } from "../../../model/cloud/format.ts";
 import { formatCpuCount } from "../../../model/vm/cpu-share.ts";
 
@@ -79,7 +80,7 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
   if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`Could not load ${row.name}.`} error={error} />;
   // The Placement tab reveals nodes, which tenants may not see.
-  const hidden = [...(canViewCluster() ? [] : ["where"]), ...(vm.instance === null ? [] : ["recovery"])];
+  const hidden = [...(canViewCluster() ? [] : ["where"]), ...(vm.instance === null || CLOUD_TRAITS[vm.instance.driver].hypervisor ? [] : ["recovery"])];
   const tabs = Object.fromEntries(Object.entries(TABS).filter(([key]) => !hidden.includes(key)));
   const tab = activeTab(tabs);
   return (

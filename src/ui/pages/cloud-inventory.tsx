@@ -1,29 +1,20 @@
-/** The sources, and what each one has. */
+/** What a vSphere cloud has. */
 import type { JSX } from "preact";
 import { formatBytes, formatMib } from "../../base/units.ts";
-import type { InspectSourceResponse__Output, Source__Output, SourceVm__Output } from "../../gen/roost/v1/source.ts";
-import { hasRole, PERIODIC, useQuery } from "../client/store.ts";
+import type { InspectCloudResponse__Output, InventoryVm__Output } from "../../gen/roost/v1/cloud.ts";
+import { PERIODIC, useQuery } from "../client/store.ts";
 import { StatusBadge } from "../components/basics.tsx";
 import { FormButton } from "../components/form/button.tsx";
 import { Table } from "../components/table.tsx";
-import { ResourceSection } from "./resources.tsx";
+import { objectPath } from "../router.ts";
 
-export function Sources(): JSX.Element {
-  const browse = ({ name }: Source__Output): JSX.Element => (
-    <a href={`/sources/${name}`}>
-      Browse<span class="hear"> source {name}</span>
-    </a>
-  );
-  return <ResourceSection<Source__Output> kind="source" isPage actions={(source) => hasRole("admin", null) && browse(source)} />;
-}
-
-export function SourcePage({ name }: { name: string }): JSX.Element {
-  const { value, error } = useQuery<InspectSourceResponse__Output>(`/sources/${encodeURIComponent(name)}/inventory`, [PERIODIC]).value;
+export function CloudInventory({ name }: { name: string }): JSX.Element {
+  const { value, error } = useQuery<InspectCloudResponse__Output>(`/clouds/${encodeURIComponent(name)}/inventory`, [PERIODIC]).value;
   return (
     <>
       <section class="stack">
         <div>
-          <h1>Source {name}</h1>
+          <h1>Cloud {name}</h1>
           <p class="soft">{value?.product}</p>
         </div>
         <Table
@@ -39,7 +30,7 @@ export function SourcePage({ name }: { name: string }): JSX.Element {
             ["Memory", (vm) => formatMib(vm.memoryMib), "n lo"],
             ["Used", (vm) => formatBytes(vm.usedBytes), "n lo"],
           ]}
-          actions={(vm) => <VmActions source={name} vm={vm} />}
+          actions={(vm) => <VmActions cloud={name} vm={vm} />}
         />
       </section>
       {value && (
@@ -73,20 +64,19 @@ export function SourcePage({ name }: { name: string }): JSX.Element {
   );
 }
 
-function VmActions({ source, vm }: { source: string; vm: SourceVm__Output }): JSX.Element {
+function VmActions({ cloud, vm }: { cloud: string; vm: InventoryVm__Output }): JSX.Element {
   const name = <span class="hear"> {vm.name}</span>;
-  const isRunning = vm.state === "running";
+  if (vm.managedAs !== "") return <a href={objectPath({ kind: "vm", name: vm.managedAs })}>Managed as {vm.managedAs}</a>;
   return (
     <>
-      <FormButton role="admin" form={(forms) => forms.importSourceVm(source, vm)}>
-        Import{name}
-      </FormButton>
-      {vm.state !== "template" && (
-        <FormButton role="admin" form={(forms) => (isRunning ? forms.stopSourceVm : forms.startSourceVm)(source, vm)}>
-          {isRunning ? "Stop" : "Start"}
-          {name}
+      {vm.state !== "template" && vm.state !== "moved" && (
+        <FormButton role="admin" form={(forms) => forms.adoptInstance(cloud, vm)}>
+          Adopt{name}
         </FormButton>
       )}
+      <FormButton role="admin" form={(forms) => forms.importInstance(cloud, vm)}>
+        Import{name}
+      </FormButton>
     </>
   );
 }

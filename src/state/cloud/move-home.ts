@@ -1,0 +1,45 @@
+/**
+ * Moving a VM home from vSphere is an import into the VM's own row (docs/design/clouds.md). Until that has succeeded the VM keeps its instance,
+ * and nothing can start it. The job succeeds only if the original is off and barred from starting, which is the proof that ends its claim.
+ */
+import { precondition } from "../../base/errors.ts";
+import { findCloud } from "../../model/cloud/cloud.ts";
+import { msg } from "../../model/messages/message.ts";
+import { toVmConfig, type VmConfig } from "../../model/snapshot/snapshot.ts";
+import type { Task } from "../../model/task/task.ts";
+import { formatVmState } from "../../model/vm/lifecycle.ts";
+import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
+import type { Transaction } from "../transaction.ts";
+import { releaseVm } from "../vm/transitions.ts";
+import { tryStart } from "../vm/vm.ts";
+import { dropInstance, requireNotMovingHome } from "./instances.ts";
+
+/** @param imported describes the original's hardware. Returns the configuration that the VM has at home. */
+export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, imported: VmDefinition): VmConfig {
+  const vm = tx.requireVm(vmId);
+  const { name, labels, restart, ha, description, startOrder, startDelay, partition, requirements, rank } = vm.definition;
+  if (vm.instance?.id !== instanceId) throw precondition("instance-changed", `VM ${name} no longer has that instance`);
+  requireNotMovingHome(vm);
+  if (vm.member !== undefined)
+    throw precondition("vm-in-service", `VM ${name} belongs to a service`, "change its role's target, which replaces the role's VMs");
+  if (!["running", "stopped", "failed"].includes(vm.state) || tx.listOpenTasks(vm.id).length > 0)
+    throw precondition("vm-state", `VM ${name} is ${formatVmState(vm.state)}, or has an unfinished task`, `see \`roost vm tasks ${name}\``);
+  const optional = Object.entries({ description, startOrder, startDelay, partition, requirements, rank }).filter(([, value]) => value !== undefined);
+  return { ...toVmConfig(vm), definition: { ...imported, name, labels, restart, ha, ...Object.fromEntries(optional) } };
+}
+
+/** The disks are complete. The caller stores the result. */
+export function leaveCloud(tx: Transaction, vm: Vm): Vm {
+  const why = msg("moved-home", { cloud: findCloud(tx.state, vm)?.name ?? "" });
+  tx.emit("vm.rehomed", vm.id, vm.definition.name, why);
+  return dropInstance(tx, { ...(vm.claim === null ? vm : releaseVm(tx, vm, { to: "stop", why })), reason: why });
+}
+
+/** A VM that was running starts again in its cloud. Nothing has run on the copy, so that is safe whatever the job's node is still doing. */
+export function onMoveHomeFailed(tx: Transaction, vm: Vm, { copy, jobs }: Task): void {
+  const source = copy?.origin.kind === "import" ? copy.origin.source : undefined;
+  if (source?.kind !== "vsphere" || !source.shutsDown || jobs[0]!.attempt === 0) return;
+  // The guest may have been asked to shut down, without the leader having seen that yet.
+  if (vm.claim === null) tryStart(tx, vm);
+  else tx.putVm({ ...vm, mayStillObey: true, renews: true });
+}

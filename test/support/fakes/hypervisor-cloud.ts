@@ -1,0 +1,88 @@
+/** Adds to a cloud in memory what vSphere has: VMs that are not the cluster's, sizes, snapshots, and the bar of a move home. */
+import { precondition } from "../../../src/base/errors.ts";
+import type { CloudDriver, CloudInventory, FoundVm } from "../../../src/cloud/driver.ts";
+import type { InventoryVm__Output } from "../../../src/gen/roost/v1/cloud.ts";
+import type { CloudVm } from "../../../src/model/cloud/cloud.ts";
+import { newInstanceSpec } from "../../contract/cloud.ts";
+import { FakeCloud, type FakeInstance } from "./cloud.ts";
+
+export class FakeHypervisor extends FakeCloud {
+  /** The keys of each instance's snapshots, by its id. */
+  readonly snapshots = new Map<string, string[]>();
+  readonly reverts: string[] = [];
+  /** The generation that has barred an instance, by its id. */
+  readonly bars = new Map<string, number>();
+  readonly #listVms: () => CloudVm[];
+
+  constructor(clock: ConstructorParameters<typeof FakeCloud>[0], listVms: () => CloudVm[]) {
+    super(clock);
+    this.#listVms = listVms;
+  }
+
+  /** A VM that the cluster has not created. */
+  addForeignVm(name: string, state: "running" | "stopped", memoryMib = 128): FakeInstance {
+    const instance = this.launch(newInstanceSpec({ name, memoryMib, generation: -1 }));
+    this.setState(instance, state);
+    return instance;
+  }
+
+  override setState(instance: FakeInstance, state: FakeInstance["state"]): void {
+    if (state === "pending" && this.bars.has(instance.id)) throw precondition("injected", "the host does not have enough CPU");
+    super.setState(instance, state);
+  }
+
+  override open(secret: string): CloudDriver {
+    const driver = super.open(secret);
+    const get = async (id: string): Promise<FakeInstance> => (await driver.list(), this.instances.find((one) => one.id === id)!);
+    const keys = (id: string): string[] => this.snapshots.get(id) ?? this.snapshots.set(id, []).get(id)!;
+    return {
+      ...driver,
+      list: async () => {
+        const known = new Set(this.#listVms().map(({ instance }) => instance.id));
+        return (await driver.list()).filter(({ id, generation }) => generation >= 0 || known.has(id));
+      },
+      prepareStart: async (id, { generation }, size) => {
+        const { spec } = await get(id);
+        if (generation <= (this.bars.get(id) ?? -1)) throw precondition("injected", "the VM is moving home");
+        this.bars.delete(id);
+        Object.assign(spec, size);
+      },
+      snapshots: {
+        create: async (id, key) => void (await get(id), keys(id).includes(key) || keys(id).push(key)),
+        revert: async (id, key) => void (this.setState(await get(id), "stopped"), this.reverts.push(key)),
+        delete: async (id, key) => {
+          await get(id);
+          this.snapshots.set(id, keys(id).filter((one) => one !== key));
+        },
+      },
+      inventory: createInventory(() => this.alive.map(({ id, state, spec }) => ({ ...spec, id, state: state === "running" ? state : "stopped" }))),
+    };
+  }
+}
+
+type Listed = Pick<InventoryVm__Output, "id" | "name" | "state" | "cpus" | "memoryMib">;
+
+/** Each VM has one disk, and a NIC on `VM Network`. Its ID is also its instance id. */
+export function createInventory(list: () => Listed[], sizeBytes = 2 ** 20): CloudInventory {
+  const describe = (text: string): FoundVm => {
+    const { id, name, state, cpus, memoryMib } = list().find((vm) => vm.id === text || vm.name === text)!;
+    const disks = [{ address: "scsi0:0", file: "[ds] a.vmdk", sizeBytes, controller: "pvscsi" as const }];
+    const nics = [{ model: "vmxnet3", network: "VM Network", mac: null, slot: null }];
+    const hardware = { cpus, sockets: null, memoryMib, firmware: "bios", tpm: false, os: "linux", smbiosUuid: null } as const;
+    const vm = { origin: "vmware" as const, name, description: "", ...hardware, disks, bootDisk: null, nics, unsupported: [] };
+    return { instanceId: id, vm, isRunning: state === "running", blockers: [] };
+  };
+  const blank = { host: "esx1", os: "Debian", usedBytes: sizeBytes, managedAs: "" };
+  const toVm = ({ id, name, state, cpus, memoryMib }: Listed) => ({ ...blank, id, instanceId: id, name, state, cpus, memoryMib });
+  return {
+    read: async () => ({ product: "VMware ESXi 8.0.2", hosts: [], datastores: [], vms: list().map(toVm) }),
+    describeVms: async (texts) => texts.map(describe),
+  };
+}
+
+/** A driver that only lists a running VM and a stopped one. */
+export function createInventoryDriver(sizeBytes?: number): CloudDriver {
+  const size = { cpus: 1, memoryMib: 64 };
+  const inventory = createInventory(() => [{ id: "1", name: "erp", state: "running", ...size }, { id: "2", name: "wiki", state: "stopped", ...size }], sizeBytes);
+  return { check: async () => {}, close: async () => {}, inventory } as CloudDriver;
+}
