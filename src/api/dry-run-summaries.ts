@@ -91,7 +91,9 @@ const SUMMARIES: Summaries = {
     return `create ${named("VM", names)}${clause("from template", template)}${clause("from snapshot", fromSnapshot)}${clause("as a clone of", fromVm)}`;
   },
   ImportVm: ({ name, source, inPlace, moveHome, vms }) =>
-    moveHome ? `shut down ${formatList(vms)}, copy the disks to the hosts, and bar the originals from starting` : `import ${name ? `VM ${name}` : "the selected VMs"}${clause("from", source)}${inPlace ? ", and take the disks away from Proxmox VE" : ""}`,
+    moveHome
+      ? `shut down ${formatList(vms)}, copy the disks to the hosts, and bar the originals from starting`
+      : `import ${name ? `VM ${name}` : "the selected VMs"}${clause("from", source)}${inPlace ? ", and take the disks away from Proxmox VE" : ""}`,
   UpdateVm: ({ vm, definition }) => `update VM ${vm}${definition?.name === vm ? "" : clause("and rename it to", definition?.name)}`,
   StartVm: ({ vm }) => `start VM ${vm}`,
   ShutdownVm: ({ vm, force }) => `${force ? "force stop" : "shut down"} VM ${vm}`,

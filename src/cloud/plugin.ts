@@ -22,7 +22,8 @@ export function createPluginDriver({ cloud, clusterId, callPlugin }: CloudContex
   const toInstance = (method: string, found: Infer<typeof instance>): Instance => {
     const { id, vmId, generation, tunnelEndpoint = null } = found;
     if (!/^[\w./:-]{0,200}$/.test(id)) rejectResponse(method, "an id has other characters than letters, digits and `_./:-`");
-    if (!/^(?:\d{1,3}\.){3}\d{1,3}:\d{1,5}$/.test(tunnelEndpoint ?? "0.0.0.0:0")) rejectResponse(method, "a tunnelEndpoint is not IPV4:PORT");
+    if (!/^(?:\d{1,3}\.){3}\d{1,3}:\d{1,5}$/.test(tunnelEndpoint ?? "0.0.0.0:0"))
+      rejectResponse(method, "a tunnelEndpoint is not IPV4:PORT");
     return { id, vmId, generation, state: found.state, tunnelEndpoint };
   };
   return {

@@ -1393,6 +1393,7 @@ export const comments: Readonly<Record<string, string>> = {
   "Node.values": "The values printed by the node's probes, for use in `requirements` and `rank`, and any probe errors.",
   "Node.waitingFor": "What the node is waiting for, if anything.",
   "Node.witness": "The node is a witness and never runs VMs.",
+  "NodePlugin.cloud": "Whether it is a cloud driver.",
   "NodePlugin.name": "The program's file name.",
   "NodePlugin.probe": "Whether it is a host probe.",
   "NodePlugin.problem": "Why its last run failed. Empty if it succeeded.",

@@ -24,12 +24,14 @@ const BLIND_BOOT_MS = 10_000;
 export async function* testPlugin(program: string, { url, signal }: DriverTestOptions): AsyncGenerator<DriverTestResult> {
   await using cleanup = new AsyncDisposableStack();
   const plugin = cleanup.use(await Plugin.start(program));
-  const { compute, probe = false, schemes = [] } = await plugin.hello();
-  if (compute === undefined && !probe && schemes.length === 0) {
+  const { compute, probe = false, cloud = false, schemes = [] } = await plugin.hello();
+  if (compute === undefined && !probe && !cloud && schemes.length === 0) {
     const hint = "see `roost docs plugin-protocol`";
-    throw precondition("plugin-unusable", "the plugin declares none of `compute`, `probe` and `schemes`", hint);
+    throw precondition("plugin-unusable", "the plugin declares none of `compute`, `cloud`, `probe` and `schemes`", hint);
   }
   const dir = cleanup.adopt(await mkdtemp(join(tmpdir(), "roost-")), (made) => rm(made, { recursive: true, force: true }));
+  // They would need an account, and cost money.
+  if (cloud) yield await attempt("the cloud methods follow the contract", async () => "skipped");
   if (probe)
     yield await attempt("probe returns valid values", async () => {
       const { problems, plugins } = await runProbes(dir, undefined, [program]);

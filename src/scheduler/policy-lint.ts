@@ -2,8 +2,16 @@
  * Finds problems in placement policies before they affect a VM: contradictions, single points of failure, and VMs that could not be placed after a
  * node or zone failure. The last are found by simulating the failure. Pure.
  */
+import { findCloud } from "../model/cloud/cloud.ts";
 import { findPolicyConflict, minimizeSet } from "../model/placement/policy-conflict.ts";
-import { satisfiesPolicy, isHardPolicy, isTargetNode, listPolicyMembers, otherMemberNodes } from "../model/placement/policy.ts";
+import {
+  allowsCloud,
+  satisfiesPolicy,
+  isHardPolicy,
+  isTargetNode,
+  listPolicyMembers,
+  otherMemberNodes,
+} from "../model/placement/policy.ts";
 import type { Policy } from "../model/placement/policy.ts";
 import type { Node } from "../model/node/node.ts";
 import type { View } from "../model/view.ts";
@@ -75,15 +83,18 @@ function planBudget(view: View): number {
 /** A running VM that is not where a policy wants it. */
 export interface PolicyViolation {
   vm: Vm;
-  node: Node;
+  /** Or its cloud. */
+  node: Pick<Node, "id" | "name">;
 }
 
 /** The policy's members that are not where it wants them, as if it were enabled. Nothing is moved because of this. */
 export function findPolicyViolations(view: View, policy: Policy): PolicyViolation[] {
-  return listPolicyMembers(view, policy).flatMap((id) => {
-    const vm = view.vms.get(id);
-    const node = vm?.claim === null || vm === undefined ? undefined : view.nodes.get(vm.claim.nodeId);
-    if (vm === undefined || node === undefined) return [];
+  return listPolicyMembers(view, policy).flatMap((id): PolicyViolation[] => {
+    const vm = view.vms.get(id)!;
+    const cloud = findCloud(view, vm);
+    if (cloud !== undefined) return allowsCloud(policy, cloud.name) ? [] : [{ vm, node: cloud }];
+    const node = vm.claim === null ? undefined : view.nodes.get(vm.claim.nodeId);
+    if (node === undefined) return [];
     return satisfiesPolicy(view, policy, node, memberNodes(view, policy, vm)) ? [] : [{ vm, node }];
   });
 }

@@ -214,7 +214,8 @@ function abandonDisk(tx: Transaction, vm: Vm, disk: DiskDefinition): Loss {
 
 /** A rollback or restore replaces disks, and removes those that were added later. */
 function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[] {
-  if (action === "roll-back-instance") return [trashed(tx, `${object.id}/instance`, `the current content of the disks of VM ${object.name}`)];
+  if (action === "roll-back-instance")
+    return [trashed(tx, `${object.id}/instance`, `the current content of the disks of VM ${object.name}`)];
   // A VM that moves home leaves its original intact.
   if (copy === undefined || copy.origin.kind === "import") return [];
   const { destination, disks } = copy;

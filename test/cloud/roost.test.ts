@@ -48,8 +48,7 @@ t.test("the contract", async (t) => {
     throw unavailable("injected", "the leader has changed");
   };
   cloudContract(t, {
-    open: ({ clusterId, secret = cloud.secret }) =>
-      openCloudDriver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT }),
+    open: ({ clusterId, secret = cloud.secret }) => openCloudDriver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT }),
     spec: { image: "debian-13" },
     loseNextLaunchResponse: () => (losesResponse = true),
   });

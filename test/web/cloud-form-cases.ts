@@ -1,11 +1,13 @@
-/** The forms that terminate strays, abandon instances and export an image. */
+/** The forms that terminate strays, abandon instances and export an image, and those for the VMs in vSphere. */
+import type { Hooks } from "../../src/api/context.ts";
 import type { State } from "../../src/state/state.ts";
+import { createInventoryDriver } from "../support/fakes/hypervisor-cloud.ts";
 import type { Case } from "../support/web/form-case.ts";
 
 const CONNECTION = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "secret" } as const;
 
 /** @param must runs command lines, and throws if one fails */
-export function listCloudCases(state: State, must: (...lines: string[]) => Promise<void>): Record<string, Case> {
+export function listCloudCases(state: State, hooks: Hooks, must: (...lines: string[]) => Promise<void>): Record<string, Case> {
   return {
     terminateStrays: {
       async before() {
@@ -32,6 +34,26 @@ export function listCloudCases(state: State, must: (...lines: string[]) => Promi
       press: ["Export image debian-13"],
       would: /debian-13/,
       after: async () => state.write({ table: "clouds", key: "aws", row: null }),
+    },
+    importInstance: {
+      async before() {
+        hooks.openCloud = async () => createInventoryDriver();
+        await must("roost cloud create esx1 --driver vsphere --endpoint esx1 --username root --secret-file - <<END\nhunter2\nEND");
+      },
+      at: "/clouds/esx1",
+      press: ["Import wiki"],
+      wrong: ["networks", "default"],
+      fill: { name: "wiki2", networks: "VM Network=none" },
+      would: /Disk scsi0:0/,
+      isLeft: true,
+    },
+    adoptInstance: { at: "/clouds/esx1", press: ["Adopt erp"], would: /adopt 1 in cloud esx1/, shows: "Managed as erp" },
+    moveHome: {
+      at: "/vms/erp",
+      press: ["More", "Move home"],
+      fill: { networks: "VM Network=none" },
+      would: /barred from starting/,
+      isLeft: true,
     },
   };
 }

@@ -18,7 +18,6 @@ import { type Case, openForm } from "../support/web/form-case.ts";
 import { listSnapshotCases } from "./snapshot-form-cases.ts";
 import { listDiskTypeCases } from "./disk-type-form-cases.ts";
 import { VOLUME_CASES } from "./volume-form-cases.ts";
-import { listSourceCases } from "./source-form-cases.ts";
 import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
@@ -245,7 +244,7 @@ const CASES: Record<string, Case> = {
     shows: "legacy",
   },
 
-  ...listCloudCases(state, must),
+  ...listCloudCases(state, server.hooks, must),
   ...listStorageCases(cluster),
   takeOverPool: {
     before() {
@@ -348,11 +347,6 @@ const CASES: Record<string, Case> = {
   "deleteResource port-forward": { at: "/resources/port-forwards", press: ["Delete port forward dns"], would: /dns/ },
   "deleteResource firewall": { at: "/firewalls", press: ["Delete firewall web"], would: /guest would accept all inbound connections/ },
   ...listFloatingIpCases(must),
-  ...listSourceCases(
-    server.hooks,
-    () => must("roost source create esx1 --address esx1 --username root --password-file - <<END\nhunter2\nEND"),
-    note,
-  ),
 
   ...POLICY_CASES,
   ...listSelfTestCases(state, lead),

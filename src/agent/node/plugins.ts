@@ -13,8 +13,8 @@ export function probePlugins(programs: readonly string[], timeoutMs: number): Pr
       let info: NodePlugin = { name: basename(program), version: "", probe: false, schemes: [], problem: "" };
       try {
         using plugin = await Plugin.start(program);
-        const { version, probe = false, schemes = [] } = await plugin.hello();
-        info = { ...info, version, probe, schemes };
+        const { version, probe = false, cloud, schemes = [] } = await plugin.hello();
+        info = { ...info, version, probe, ...(cloud === true && { cloud }), schemes };
         const { values } = probe ? await plugin.call("probe", {}, { timeoutMs }) : { values: {} };
         return { plugin: info, lines: Object.entries(values).map(([key, value]) => clean(`${key}=${value}`, 400)) };
       } catch (thrown) {
@@ -44,7 +44,8 @@ const CLOUD_TIMEOUT_MS = 120_000;
 /** Only the node's own configuration names programs, so no API request can make it run another. */
 export async function callCloudPlugin(programs: readonly string[], name: string, method: CloudMethod, params: object): Promise<object> {
   const program = programs.find((one) => one !== "" && basename(one) === name);
-  if (program === undefined) throw unavailable("no-plugin", `this node has no plugin named ${name}`, "add it to `--plugins` on every voter");
+  if (program === undefined)
+    throw unavailable("no-plugin", `this node has no plugin named ${name}`, "add it to `--plugins` on every voter");
   using plugin = await Plugin.start(program);
   if ((await plugin.hello()).cloud !== true) throw unavailable("plugin-unusable", `plugin ${name} is not a cloud driver`);
   return await plugin.call(method, params, { timeoutMs: CLOUD_TIMEOUT_MS });

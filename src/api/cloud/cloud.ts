@@ -13,7 +13,11 @@ import { findCloudByName, planAdoption, readInventory } from "./inventory.ts";
 
 export const cloudService: ApiHandlers<"CloudService"> = {
   TerminateStrays: ({ name, instances, requestId }, context) =>
-    proposeOnce(context, requestId, (view) => ({ type: "cloud.terminate-strays", cloudId: findCloudByName(view, name, "destroy").id, ids: instances })),
+    proposeOnce(context, requestId, (view) => ({
+      type: "cloud.terminate-strays",
+      cloudId: findCloudByName(view, name, "destroy").id,
+      ids: instances,
+    })),
 
   AbandonInstances: ({ name, vms, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
@@ -39,7 +43,8 @@ export const cloudService: ApiHandlers<"CloudService"> = {
     const node = context.identity.kind === "node" ? view.nodes.get(context.identity.nodeId) : undefined;
     const jobs = listTransferTasks(view, cloudId).flatMap((task) => task.jobs);
     const isImporting = node !== undefined && node.state !== "removed" && jobs.some((job) => isDispatched(job) && job.nodeId === node.id);
-    if (cloud === undefined || !isImporting) throw denied("node-not-assigned", "only nodes that are importing a VM from a cloud can read its secret");
+    if (cloud === undefined || !isImporting)
+      throw denied("node-not-assigned", "only nodes that are importing a VM from a cloud can read its secret");
     return { secrets: { secret: decryptCloud(context.vault, view, cloud).secret } };
   },
 };

@@ -22,7 +22,12 @@ export function findCloudByName(view: View, name: string, purpose: Purpose = "us
   return findResource(CLOUD as unknown as ResourceKind, [...view.clouds.values()], name, purpose) as Cloud;
 }
 
-export async function useInventory<T>(context: CallContext, view: View, cloud: Cloud, use: (inventory: CloudInventory) => Promise<T>): Promise<T> {
+export async function useInventory<T>(
+  context: CallContext,
+  view: View,
+  cloud: Cloud,
+  use: (inventory: CloudInventory) => Promise<T>,
+): Promise<T> {
   const driver = await context.hooks.openCloud(decryptCloud(context.vault, view, cloud));
   await using _ = deferAsync(() => driver.close());
   if (driver.inventory === undefined)
@@ -40,7 +45,11 @@ export async function readInventory(context: CallContext, view: View, cloud: Clo
   return { ...inventory, vms: inventory.vms.map((vm) => ({ ...vm, managedAs: names.get(vm.instanceId) ?? "" })) };
 }
 
-export async function planAdoption(context: CallContext, view: View, request: AdoptInstancesRequest__Output): Promise<Command<"cloud.adopt">> {
+export async function planAdoption(
+  context: CallContext,
+  view: View,
+  request: AdoptInstancesRequest__Output,
+): Promise<Command<"cloud.adopt">> {
   const cloud = findCloudByName(view, request.name);
   const found = selectVms((await readInventory(context, view, cloud)).vms, request);
   const violations: Violation[] = [];
@@ -60,7 +69,10 @@ export async function planAdoption(context: CallContext, view: View, request: Ad
   return { type: "cloud.adopt", cloudId: cloud.id, vms };
 }
 
-function selectVms(inventory: readonly InventoryVm__Output[], { name, vms, all, vmName }: AdoptInstancesRequest__Output): InventoryVm__Output[] {
+function selectVms(
+  inventory: readonly InventoryVm__Output[],
+  { name, vms, all, vmName }: AdoptInstancesRequest__Output,
+): InventoryVm__Output[] {
   const hint = `list them with \`roost cloud discover ${name}\``;
   if (all === vms.length > 0) throw invalid("vms", "expected either VMs or `--all`", hint);
   if (vmName !== "" && vms.length !== 1) throw invalid("vmName", "can be used with only one VM");

@@ -11,6 +11,7 @@ import { preferredPool } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import { type ApiHandlers, type CallContext, findCachedResult, propose, readState } from "../context.ts";
+import { dryRun } from "../dry-run.ts";
 import { checkMacs, type VmCandidate, warnUnknownBridges } from "../vm/admission.ts";
 import { chooseImportTarget } from "../image/image.ts";
 import { validateAll } from "../vm/candidates.ts";
@@ -33,7 +34,12 @@ async function listCandidates(
 }
 
 /** Validates the definitions like those of `vm create`. A disk has no size only if it has a blocker, or its file has not been read. */
-function admit(context: CallContext, view: View, plans: readonly VmImportPlan[], moving: Vm | null): { vms: VmCandidate[]; warnings: string[] } {
+function admit(
+  context: CallContext,
+  view: View,
+  plans: readonly VmImportPlan[],
+  moving: Vm | null,
+): { vms: VmCandidate[]; warnings: string[] } {
   const definitions = plans.map(({ definition }) => ({
     ...definition,
     disks: definition.disks?.map((disk) => ({ sizeBytes: 512, ...disk })),
@@ -81,15 +87,26 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
   };
   const plans = planVms(candidates, { name, vdc, networks, newIdentity, pool: place.pool, available });
   const spaceWarnings = request.inPlace ? [] : warnAboutSpace(view, plans, place);
+  const start = async (to: CallContext): Promise<ImportVmResponse> => {
+    const { vms: admitted, warnings } = admit(to, view, plans, moving);
+    const vms = admitted.map(({ id, definition }, i) => {
+      const { source, label, vm } = candidates[i]!;
+      const addresses = vm.disks.map(({ address, file }) => (file === null ? null : address));
+      return { id: moving?.id ?? id, definition, source, label, addresses };
+    });
+    const { taskIds = [] } = await propose(to, { type: "vm.import", vms, nodeId: place.nodeId, start: request.start }, requestId);
+    return { plans, taskIds, warnings: [...warnings, ...spaceWarnings] };
+  };
   if (request.validateOnly) {
-    const warnings = plans.flatMap((plan) => {
+    const warnings: string[] = [];
+    for (const plan of plans.filter(({ blockers }) => blockers.length === 0))
       try {
-        return plan.blockers.length === 0 ? admit(context, view, [plan], moving).warnings : [];
+        warnings.push(...admit(context, view, [plan], moving).warnings);
+        // Only the applier knows whether the VM can be stopped, and start on a host.
+        if (moving !== null) await dryRun(context, "ImportVm", (_, scratch) => start(scratch), request);
       } catch (thrown) {
         plan.blockers.push(toBlocker(thrown, "Definition"));
-        return [];
       }
-    });
     return { plans, warnings: [...warnings, ...spaceWarnings] };
   }
   for (const { originalName, blockers } of plans) {
@@ -97,13 +114,7 @@ async function importVms(request: ImportVmRequest__Output, context: CallContext)
     if (reasons.length > 0)
       throw precondition("import-blocked", `cannot import ${originalName || "the VM"}: ${reasons.join(" ")}`, "nothing was created");
   }
-  const { vms: admitted, warnings } = admit(context, view, plans, moving);
-  const vms = admitted.map(({ id, definition }, i) => {
-    const { source, label, vm } = candidates[i]!;
-    return { id: moving?.id ?? id, definition, source, label, addresses: vm.disks.map(({ address, file }) => (file === null ? null : address)) };
-  });
-  const { taskIds = [] } = await propose(context, { type: "vm.import", vms, nodeId: place.nodeId, start: request.start }, requestId);
-  return { plans, taskIds, warnings: [...warnings, ...spaceWarnings] };
+  return await start(context);
 }
 
 export const importService: ApiHandlers<"ImportService"> = {

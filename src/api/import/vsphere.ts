@@ -19,13 +19,18 @@ export async function listVsphereCandidates(
   if (files.length > 0) throw invalid("files", "cannot be used with a VM in vSphere");
   if (vms.length === 0) throw invalid("vms", "expected at least one VM", `list them with \`roost cloud discover ${source}\``);
   const cloud: Cloud = moving === null ? findCloudByName(view, source, "destroy") : findCloud(view, moving)!;
-  const found = await useInventory(context, view, cloud, (inventory) => inventory.describeVms(moving === null ? vms : [moving.instance!.id!]));
+  const found = await useInventory(context, view, cloud, (inventory) =>
+    inventory.describeVms(moving === null ? vms : [moving.instance!.id!]),
+  );
   return found.map(({ instanceId, vm, isRunning, blockers }) => {
     const owner = moving === null ? listCloudVms(view, cloud.id).find(({ instance }) => instance.id === instanceId) : undefined;
     const name = owner?.definition.name;
     const managed = { subject: "VM", detail: `It is VM ${name} of this cluster. Move it with \`roost vm move-home ${name}\`.` };
     const power = { subject: "Power", detail: "The original is shut down before the copy, and stays off." };
-    const bar = { subject: "Original", detail: "It keeps its disks and snapshots, and is barred from starting. Delete it in vSphere later." };
+    const bar = {
+      subject: "Original",
+      detail: "It keeps its disks and snapshots, and is barred from starting. Delete it in vSphere later.",
+    };
     return {
       vm,
       blockers: owner === undefined ? blockers : [...blockers, managed],

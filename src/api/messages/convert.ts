@@ -119,7 +119,13 @@ function deviceWarnings({ definition: { name }, detachedDevices = [], pendingUnp
 export function toCloudInstance(view: View, { instance }: Vm): CloudInstance | null {
   if (instance === undefined) return null;
   const { cloudId, id = "", type, costPerHour } = instance;
-  return { cloud: nodeName(view, cloudId), id, type, costPerHour: fromMicros(costPerHour), driver: view.clouds.get(cloudId)?.driver ?? "plugin" };
+  return {
+    cloud: nodeName(view, cloudId),
+    id,
+    type,
+    costPerHour: fromMicros(costPerHour),
+    driver: view.clouds.get(cloudId)?.driver ?? "plugin",
+  };
 }
 
 /** @param reader sees the guest's passwords and files only as an operator in the VM's vdc */

@@ -53,7 +53,11 @@ function readBar(config: Element, { vmId }: InstanceRef): Infer<typeof barSchema
   if (!isBarred(config.get("cpuAllocation"))) return null;
   const found = readJsonOption(config.list("extraConfig"), KEY, barSchema);
   if (found?.vmId === vmId) return found;
-  throw precondition("original-barred", "it is the original of another VM that has moved home", "if that VM is gone, remove the CPU reservation in vSphere");
+  throw precondition(
+    "original-barred",
+    "it is the original of another VM that has moved home",
+    "if that VM is gone, remove the CPU reservation in vSphere",
+  );
 }
 
 function withoutNote(config: Element): string {

@@ -21,7 +21,11 @@ export function createVm(session: SoapSession, vm: NewVm): Promise<Ref> {
 
 async function cloneTemplate(session: SoapSession, { name, image, extraConfig }: NewVm): Promise<Ref> {
   const { options = {}, endpoint } = session.cloud;
-  if (!session.isVcenter) throw invalid("image", `${endpoint} is an ESXi host, which cannot clone ${image}; map the image to a disk, such as \`[datastore1] base/base.vmdk\``);
+  if (!session.isVcenter)
+    throw invalid(
+      "image",
+      `${endpoint} is an ESXi host, which cannot clone ${image}; map the image to a disk, such as \`[datastore1] base/base.vmdk\``,
+    );
   const template = (await findVms(session, [image]))[0]!;
   const properties = await session.read(template, ["runtime.host", "runtime.powerState"]);
   if (properties.text("runtime.powerState") !== "poweredOff") throw invalid("image", `${image} is not a template or a stopped VM`);
@@ -56,7 +60,8 @@ async function createFromDisk(session: SoapSession, { name, image, extraConfig }
   ]);
   const created = await session.runTask("CreateVM_Task", folder, config + formatArguments({ pool, host })).catch(async (error: unknown) => {
     // After any other error, a VM may be using the disk.
-    if (isExpected(error, ["vsphere-exists", "precondition", "exhausted"])) await settled(session.runTask("DeleteVirtualDisk_Task", disks, formatArguments({ name: fileName, datacenter })));
+    if (isExpected(error, ["vsphere-exists", "precondition", "exhausted"]))
+      await settled(session.runTask("DeleteVirtualDisk_Task", disks, formatArguments({ name: fileName, datacenter })));
     throw error;
   });
   return created.ref;

@@ -8,7 +8,17 @@ import { asRoostError, invalid, isRetryable, precondition, unavailable } from ".
 import { ignore, isExpected } from "../../base/failures.ts";
 import { type Infer, nullable, object, text, wholeNumber } from "../../base/schema.ts";
 import type { InstanceSize, VmInstance } from "../../model/vm/records.ts";
-import type { CloudContext, CloudDriver, CloudImages, CloudInventory, CloudSnapshots, Instance, InstanceRef, InstanceSpec, InstanceState } from "../driver.ts";
+import type {
+  CloudContext,
+  CloudDriver,
+  CloudImages,
+  CloudInventory,
+  CloudSnapshots,
+  Instance,
+  InstanceRef,
+  InstanceSpec,
+  InstanceState,
+} from "../driver.ts";
 import { renderUserData } from "../user-data.ts";
 import { liftBar, readJsonOption } from "./bar.ts";
 import { createVm } from "./create.ts";
@@ -59,7 +69,8 @@ export class VsphereDriver implements CloudDriver {
     },
     revert: async (id, key) => {
       const { snapshot } = await this.#findSnapshot(id, key);
-      if (snapshot === undefined) throw precondition("snapshot-disk-lost", "the snapshot has been deleted in vSphere, or its description has changed");
+      if (snapshot === undefined)
+        throw precondition("snapshot-disk-lost", "the snapshot has been deleted in vSphere, or its description has changed");
       await this.#session.runTask("RevertToSnapshot_Task", snapshot, formatArguments({ suppressPowerOn: true }));
     },
     delete: async (id, key) => {
@@ -79,7 +90,8 @@ export class VsphereDriver implements CloudDriver {
   async list(): Promise<Instance[]> {
     const known = this.#listKnown();
     const instances: Instance[] = [];
-    for (const vm of await this.#session.list("VirtualMachine", PATHS)) instances.push(...(await this.#identify(vm, known).catch(ignore(GONE, []))));
+    for (const vm of await this.#session.list("VirtualMachine", PATHS))
+      instances.push(...(await this.#identify(vm, known).catch(ignore(GONE, []))));
     return instances;
   }
 
@@ -179,7 +191,8 @@ export class VsphereDriver implements CloudDriver {
     if (found === "") throw precondition("vsphere-failed", `vSphere cannot read the configuration of VM ${ref.id}`);
     // Its UUID may also have been changed, so this is no proof that the instance is gone.
     if (found !== id) throw precondition("instance-changed", `VM ${ref.id} in vSphere has another UUID now, so it may be another VM`);
-    if ((await this.#identify({ ref, properties }, this.#listKnown())).length === 0) throw invalid("id", `VM ${ref.id} does not belong to this cluster`);
+    if ((await this.#identify({ ref, properties }, this.#listKnown())).length === 0)
+      throw invalid("id", `VM ${ref.id} does not belong to this cluster`);
     return ref;
   }
 

@@ -15,7 +15,10 @@ export function openImages(session: SoapSession, clusterId: string): CloudImages
   const { cloud, signal } = session;
   const locate = async (key: string) => {
     const { ref, properties } = await findByName(session, "datastore", cloud.options?.["datastore"]);
-    const [datastore, dir] = [readName(properties), `roost-image-${createHash("sha256").update(`${clusterId}/${key}`).digest("hex").slice(0, 16)}`];
+    const [datastore, dir] = [
+      readName(properties),
+      `roost-image-${createHash("sha256").update(`${clusterId}/${key}`).digest("hex").slice(0, 16)}`,
+    ];
     return { datacenter: await findDatacenter(session, ref), datastore, dir, path: `[${datastore}] ${dir}` };
   };
   return {
@@ -38,7 +41,9 @@ export function openImages(session: SoapSession, clusterId: string): CloudImages
     async discard(key) {
       const { datacenter, path } = await locate(key);
       const args = formatArguments({ name: path, datacenter: datacenter.ref });
-      await session.runTask("DeleteDatastoreFile_Task", await session.getService("fileManager"), args).catch(ignore("vsphere-file-not-found"));
+      await session
+        .runTask("DeleteDatastoreFile_Task", await session.getService("fileManager"), args)
+        .catch(ignore("vsphere-file-not-found"));
     },
   };
 }

@@ -81,7 +81,8 @@ export async function findVms(session: SoapSession, texts: readonly string[]): P
   const all = await session.list("VirtualMachine", ["name", "config.uuid"]);
   const { name } = session.cloud;
   return texts.map((text) => {
-    const isMatch = ({ ref, properties }: ManagedObject): boolean => [ref.id, readName(properties), formatInstanceId(ref, properties.text("config.uuid"))].includes(text);
+    const isMatch = ({ ref, properties }: ManagedObject): boolean =>
+      [ref.id, readName(properties), formatInstanceId(ref, properties.text("config.uuid"))].includes(text);
     const [found, ...others] = all.filter(isMatch).map(({ ref }) => ref);
     if (found === undefined) throw notFound(`VM in cloud ${name}`, text, `list its VMs with \`roost cloud discover ${name}\``);
     if (others.length === 0) return found;
@@ -102,11 +103,7 @@ export async function setPower(session: SoapSession, vm: Ref, power: "on" | "shu
   if (power === "off") return void (await session.runTask("PowerOffVM_Task", vm));
   if (state === "suspended") throw precondition("vm-suspended", `VM ${name} is suspended, so its disks are incomplete`, "resume it first");
   if ((await session.read(vm, ["guest.toolsRunningStatus"])).text("guest.toolsRunningStatus") === "guestToolsNotRunning")
-    throw precondition(
-      "cannot-shut-down",
-      `VM ${name} cannot be shut down, because VMware Tools is not running in it`,
-      STOP_HINT,
-    );
+    throw precondition("cannot-shut-down", `VM ${name} cannot be shut down, because VMware Tools is not running in it`, STOP_HINT);
   await session.call("ShutdownGuest", vm);
 }
 
@@ -121,10 +118,7 @@ export async function shutDown(session: SoapSession, vm: Ref, timeoutMs: number)
     const { name, state } = await retry(session.signal, () => readVmState(session, vm));
     if (state === "stopped" || state === "template") return;
     if (waitedMs >= timeoutMs)
-      throw (
-        refusal ??
-        precondition("shutdown-failed", `VM ${name} did not shut down within ${formatDuration(timeoutMs)}`, STOP_HINT)
-      );
+      throw refusal ?? precondition("shutdown-failed", `VM ${name} did not shut down within ${formatDuration(timeoutMs)}`, STOP_HINT);
     await sleep(POLL_MS, session.signal);
   }
 }

@@ -135,8 +135,11 @@ export function formatArguments(values: Record<string, string | number | boolean
 
 /** The entries of a VM's `extraConfig`. An empty value deletes one. */
 export function formatOptions(options: Record<string, string>): string {
-  const format = ([key, value]: [string, string]): string => formatArgument("key", key) + formatElement("value", [escapeXml(value)], "xsd:string");
-  return Object.entries(options).map((entry) => formatElement("extraConfig", [format(entry)], "OptionValue")).join("");
+  const format = ([key, value]: [string, string]): string =>
+    formatArgument("key", key) + formatElement("value", [escapeXml(value)], "xsd:string");
+  return Object.entries(options)
+    .map((entry) => formatElement("extraConfig", [format(entry)], "OptionValue"))
+    .join("");
 }
 
 /** It logs in on first use. */
@@ -216,7 +219,8 @@ export class SoapSession {
     const { endpoint: address, fingerprint = "" } = this.cloud;
     const url = URL.parse(`https://${address}/sdk`);
     if (url === null) throw invalid("endpoint", "expected HOST or HOST:PORT");
-    const namespaces = 'xmlns="http://schemas.xmlsoap.org/soap/envelope/" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xmlns:xsd="http://www.w3.org/2001/XMLSchema"';
+    const namespaces =
+      'xmlns="http://schemas.xmlsoap.org/soap/envelope/" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xmlns:xsd="http://www.w3.org/2001/XMLSchema"';
     const body = `<Envelope ${namespaces}><Body><${method} xmlns="urn:vim25">${formatArgument("_this", target)}${args}</${method}></Body></Envelope>`;
     const version = /^[\d.]+$/.exec(this.#service.text("about", "apiVersion"))?.[0] ?? BASE_VERSION;
     const headers = { "content-type": "text/xml; charset=utf-8", soapaction: `urn:vim25/${version}`, cookie: this.cookie };
@@ -243,7 +247,8 @@ export class SoapSession {
     // Another attempt has created it, and the next one will find it.
     if (type === "DuplicateName" || type === "FileAlreadyExists") return unavailable("vsphere-exists", reason);
     if (type === "NoDiskSpace" || type.startsWith("Insufficient")) return exhausted("cloud-full", reason);
-    if (type === "NoPermission") return denied("vsphere-denied", reason, `give ${username} the privileges that \`roost docs vsphere\` lists`);
+    if (type === "NoPermission")
+      return denied("vsphere-denied", reason, `give ${username} the privileges that \`roost docs vsphere\` lists`);
     const hint = type === "RestrictedVersion" ? "assign the host a license; the API of the free ESXi is read-only" : undefined;
     return precondition("vsphere-failed", reason, hint);
   }
@@ -256,7 +261,8 @@ export class SoapSession {
       const info = (await this.read(task, ["info"]).catch(ignore(GONE, null)))?.get("info");
       if (info === undefined) break;
       if (info.text("state") === "success") return info.get("result");
-      if (info.text("state") === "error") throw this.#explainFault(method, info.get("error", "fault").className, info.text("error", "localizedMessage"));
+      if (info.text("state") === "error")
+        throw this.#explainFault(method, info.get("error", "fault").className, info.text("error", "localizedMessage"));
       await sleep(TASK_POLL_MS, this.signal);
     }
     throw unavailable("vsphere-failed", `${this.cloud.endpoint} has not reported the result of ${method}`);

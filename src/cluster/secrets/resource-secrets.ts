@@ -76,6 +76,8 @@ export function decryptCloud(vault: Vault, view: View, cloud: CloudSpec): CloudS
 /** Decrypts it on a voter, and asks the voters on any other node. @throws RoostError `denied` unless this node is importing from it */
 export async function readCloud(vault: Vault, tls: TlsIdentity, view: View, cloud: CloudSpec): Promise<CloudSpec> {
   if (vault.canRead(view)) return decryptCloud(vault, view, cloud);
-  const secrets = await askVoters(tls, view, (client, limits) => client.call("CloudService", "GetCloudSecrets", { cloudId: cloud.id }, limits));
+  const secrets = await askVoters(tls, view, (client, limits) =>
+    client.call("CloudService", "GetCloudSecrets", { cloudId: cloud.id }, limits),
+  );
   return { ...cloud, secret: secrets["secret"] ?? "" };
 }

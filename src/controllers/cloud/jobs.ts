@@ -41,8 +41,12 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
   reboot: { run: reboot },
   unconfigure: { run: terminate },
   "create-snapshot": { run: createSnapshot },
-  "revert-to-snapshot": { run: (run) => run.call((driver) => getSnapshots(driver).revert(run.instanceId, getSnapshotParams(run.job).rollback!.snapshotId)) },
-  "delete-snapshot": { run: (run) => run.call((driver) => getSnapshots(driver).delete(run.instanceId, getSnapshotParams(run.job).snapshotId)) },
+  "revert-to-snapshot": {
+    run: (run) => run.call((driver) => getSnapshots(driver).revert(run.instanceId, getSnapshotParams(run.job).rollback!.snapshotId)),
+  },
+  "delete-snapshot": {
+    run: (run) => run.call((driver) => getSnapshots(driver).delete(run.instanceId, getSnapshotParams(run.job).snapshotId)),
+  },
   ...mapDeviceJobs(() => ({ run: confirmDevice, undo: confirmDevice })),
 };
 

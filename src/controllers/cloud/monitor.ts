@@ -19,6 +19,8 @@ export class CloudMonitor {
   #failures = 0;
   #lastMs = -Infinity;
   #isRunning = false;
+  /** As of the last listing. A stopped instance can be started from outside. */
+  #hasVms = false;
 
   constructor(session: CloudSession) {
     this.#session = session;
@@ -27,7 +29,7 @@ export class CloudMonitor {
   /** Lists the instances in the background if that is due, so that a slow cloud delays no other. */
   tick(): void {
     const { cloud, effects } = this.#session;
-    const isBusy = this.#failures + this.#streaks.size > 0 || effects.store.view().claimsByNode.has(cloud.id);
+    const isBusy = this.#failures + this.#streaks.size > 0 || this.#hasVms || effects.store.view().claimsByNode.has(cloud.id);
     if (this.#isRunning || effects.clock.monotonicMs() - this.#lastMs < INTERVALS_MS[isBusy ? "busy" : "idle"]) return;
     this.#isRunning = true;
     void this.#poll()
@@ -51,6 +53,7 @@ export class CloudMonitor {
       this.#failures = 0;
       [this.#previous, this.#streaks] = [this.#streaks, new Map()];
       const vms = listCloudVms(view, cloud.id);
+      this.#hasVms = vms.length > 0;
       const byId = new Map(instances.map((instance) => [instance.id, instance]));
       const strays = listStrays(vms, instances).filter(({ id }) => this.#confirm(`stray ${id}`, "change", before.strays.includes(id)));
       const isMissing = ({ id, instance }: CloudVm): boolean =>

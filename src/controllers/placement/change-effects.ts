@@ -66,7 +66,10 @@ function describeRunState({ vm: was }: VmInState, { state, vm }: VmInState): str
   const target = vm.migration?.claim.nodeId;
   if (target !== undefined && target !== was.migration?.claim.nodeId) return `be live-migrated to ${nameOf(target)}`;
   if (vm.desired.power === "off") return was.desired.power === "on" ? "stop" : null;
-  if (vm.claim !== null) return vm.claim.generation === was.claim?.generation ? null : `start ${vm.instance === undefined ? "on" : "in cloud"} ${nameOf(vm.claim.nodeId)}`;
+  if (vm.claim !== null)
+    return vm.claim.generation === was.claim?.generation
+      ? null
+      : `start ${vm.instance === undefined ? "on" : "in cloud"} ${nameOf(vm.claim.nodeId)}`;
   const waited = was.claim === null && was.desired.power === "on";
   // Other changes do not affect a VM that was already pending.
   if (waited && vm.definition === was.definition && vm.desired === was.desired) return null;

@@ -130,7 +130,8 @@ export function createPlacementController(store: Store, effects: PlacementEffect
           .due(store.view(), state, effects.clock.monotonicMs())
           .filter(
             (vm) =>
-              (chooses || vm.desired.nodeId !== null || (vm.instance ?? vm.definition.target) !== undefined) && ![...flying].some(({ vmIds }) => vmIds.has(vm.id)),
+              (chooses || vm.desired.nodeId !== null || (vm.instance ?? vm.definition.target) !== undefined) &&
+              ![...flying].some(({ vmIds }) => vmIds.has(vm.id)),
           );
         for (const batch of toBatches(due)) {
           while (flying.size >= MAX_IN_FLIGHT) await Promise.race([...flying].map(({ landed }) => landed));

@@ -195,8 +195,7 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     captureVm: (request, use) => captures.capture(request, use),
     openVolume: (volume, signal) => transfers.open(volume, signal),
     readVolume: async (volume, signal) => await openDiskReader(await transfers.open(volume, signal), signal),
-    openCloud: (cloud) =>
-      openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
+    openCloud: (cloud) => openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
     decryptCloud: (cloud) => readCloud(vault, certificate.tls, replica.view(), cloud),
     backupStores,
     openBackupDisk: (backupId, target) => backupStores.openDisk(backupId, target),

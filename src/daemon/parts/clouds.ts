@@ -6,7 +6,11 @@ import { type CloudSpec, listCloudVms } from "../../model/cloud/cloud.ts";
 import type { PartContext } from "./context.ts";
 
 /** @param cloud with its secret decrypted */
-export function openCloud({ identity, config, clock, log }: PartContext, store: Pick<Store, "view">, cloud: CloudSpec): Promise<CloudDriver> {
+export function openCloud(
+  { identity, config, clock, log }: PartContext,
+  store: Pick<Store, "view">,
+  cloud: CloudSpec,
+): Promise<CloudDriver> {
   return openCloudDriver({
     cloud,
     clusterId: identity.clusterId,

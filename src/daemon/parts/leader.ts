@@ -62,8 +62,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     clock,
     log: log.child("cloud"),
     addTunnel: (vm, context, term) => addTunnel({ store: replica, vault, term }, vm, context),
-    open: (cloud) =>
-      openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
+    open: (cloud) => openCloud(context, replica, decryptCloud(vault, replica.view(), cloud)),
   });
   stopping.onStop(() => clouds.stop());
   const asRoot = createRootContexts(context, api);

@@ -59,7 +59,11 @@ export class CloudPlacer {
     return { choice, reasons: results.filter((one) => "code" in one).map(toReason) };
   }
 
-  #checkVm({ id, definition, desired, homeNodeId, memoryImage }: Vm, hostReasons: readonly PendingReason[], allowed: readonly Cloud[]): Message | null {
+  #checkVm(
+    { id, definition, desired, homeNodeId, memoryImage }: Vm,
+    hostReasons: readonly PendingReason[],
+    allowed: readonly Cloud[],
+  ): Message | null {
     const codes = hostReasons.map(({ code }) => code);
     if (desired.nodeId !== null) return msg("no-cloud-node-requested");
     // A restored disk has data before the VM has ever run.
@@ -76,7 +80,9 @@ export class CloudPlacer {
     const { id, name, maxVms, maxCostPerHour = Infinity } = cloud;
     // An instance that can be resized may have outgrown its type.
     const isFixed = instance !== undefined && !CLOUD_TRAITS[cloud.driver].hypervisor;
-    const choice = isFixed ? instance : toChoice(cloud, instance ? chooseType(cloud, definition, instance.image) : getOffer(cloud, definition));
+    const choice = isFixed
+      ? instance
+      : toChoice(cloud, instance ? chooseType(cloud, definition, instance.image) : getOffer(cloud, definition));
     if ("code" in choice) return choice;
     if (!cloud.vdcs.includes(getVdcName(definition))) return msg("cloud-not-granted", { vdc: getVdcName(definition), cloud: name });
     if (cloud.problem !== undefined) return msg("named-cloud-unavailable", { cloud: name, problem: cloud.problem });
@@ -115,12 +121,7 @@ export function mergeReasons(vm: Vm, hostReasons: readonly PendingReason[], { re
 }
 
 /** Why a VM was placed in a cloud, and not in the others. */
-export function describeChoice(
-  view: View,
-  vm: Vm,
-  { cloudId, type }: CloudChoice,
-  others: readonly PendingReason<Text>[],
-): Message {
+export function describeChoice(view: View, vm: Vm, { cloudId, type }: CloudChoice, others: readonly PendingReason<Text>[]): Message {
   const placed = msg("placed-in-cloud", { cloud: view.clouds.get(cloudId)?.name ?? "", type, why: explainLocation(view, vm) });
   return joinMessages([placed, ...others.map(({ detail }) => detail)], "; ");
 }

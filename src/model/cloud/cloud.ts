@@ -155,5 +155,7 @@ export function findSourceId({ copy }: Task): string | null {
 export function listTransferTasks(view: Pick<View, "tasks">, cloudId: string): Task[] {
   const findCloudId = (task: Task): string | null =>
     task.action === "export-image" ? (task.jobs[0]!.params as JobParams<"export-image">).cloudId : findSourceId(task);
-  return [...view.tasks.values()].filter((task) => task.endedAtMs === null && findCloudId(task) === cloudId).toSorted((a, b) => a.number - b.number);
+  return [...view.tasks.values()]
+    .filter((task) => task.endedAtMs === null && findCloudId(task) === cloudId)
+    .toSorted((a, b) => a.number - b.number);
 }

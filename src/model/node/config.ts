@@ -100,7 +100,7 @@ export const CONFIG_RULES = {
     flag: "--plugins <file,...>",
     initial: "",
     expected: `up to ${MAX_PLUGINS} comma-separated absolute paths`,
-    about: "Plugins that this node runs as host probes and to import images. See `roost docs plugins`.",
+    about: "Plugins that this node runs as host probes, as cloud drivers and to import images. See `roost docs plugins`.",
     valid: (text) => text.split(",").length <= MAX_PLUGINS && text.split(",").every((path) => isCanonicalPath(path)),
   },
   libvirtUri: {

@@ -229,6 +229,8 @@ const nodePluginSchema = object({
   name: text,
   version: text,
   probe: flag,
+  /** It is a cloud driver. */
+  cloud: optional(oneOf(true)),
   /** The URL schemes from which it imports images. */
   schemes: list(text),
   /** Why its last run failed; empty if it succeeded. */

@@ -62,7 +62,10 @@ function validateTarget(
       if (strength !== "must" && strength !== "must-not") add("rule", "expected must or must-not for clouds");
       for (const [i, name] of target.clouds.entries())
         if (!names.includes(name))
-          add(`clouds[${i}]`, `cloud ${JSON.stringify(name)} not found${didYouMean(name, names)}; list the clouds with \`roost cloud list\``);
+          add(
+            `clouds[${i}]`,
+            `cloud ${JSON.stringify(name)} not found${didYouMean(name, names)}; list the clouds with \`roost cloud list\``,
+          );
       return;
     }
     case "vms":

@@ -26,16 +26,21 @@ import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_MAX_VMS = 10;
 const MAX_VMS = 1_000;
-const HOST_AND_PORT = /^(?:[a-z\d][a-z\d.-]{0,252}|\[[a-f\d:]{2,39}\])(?::(\d{1,5}))?$/;
 const VSPHERE_OPTIONS = ["host", "datastore", "network"];
 
 /** The fields that only some drivers have. */
 const DRIVER_FIELDS = {
-  ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId"], allows: ["endpoint", "devices"] },
+  ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId", "instanceTypes"], allows: ["endpoint", "devices"] },
   roost: { label: "Another roost cluster", needs: ["endpoint", "caFingerprint"], allows: [] },
   vsphere: { label: "VMware ESXi or vCenter (experimental)", needs: ["endpoint", "username"], allows: ["fingerprint", "options"] },
   plugin: { label: "Plugin", needs: ["plugin"], allows: ["endpoint", "options"] },
 } as const satisfies Record<CloudDriverName, Answer<keyof CloudSpec> & { label: string }>;
+
+/** The other drivers check their endpoints themselves. */
+const ENDPOINTS: { [Driver in CloudDriverName]?: [pattern: RegExp, expected: string] } = {
+  ec2: [/^https?:\/\/[^\s/@?#]+\/?$/, "a URL such as https://ec2.example.org"],
+  vsphere: [/^(?:[a-z\d][a-z\d.-]{0,252}|\[[a-f\d:]{2,39}\])(?::\d{1,5})?$/, "HOST or HOST:PORT, such as vcenter.example.org"],
+};
 
 /** If one of these changes, the secret must be given again. Otherwise whoever can change the cloud could have it sent to their own server. */
 const PEER_FIELDS: Record<CloudDriverName, readonly (keyof CloudSpec)[]> = {
@@ -48,7 +53,8 @@ const PEER_FIELDS: Record<CloudDriverName, readonly (keyof CloudSpec)[]> = {
 export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   name: "cloud",
   plural: "clouds",
-  description: "A cloud is an EC2 region, another roost cluster, or VMware vSphere. VMs run there if it is their target, or when no host fits.",
+  description:
+    "A cloud is an EC2 region, another roost cluster, or VMware vSphere. VMs run there if it is their target, or when no host fits.",
   table: { prefix: "51" },
   limit: 32,
   scope: { sharedWith: ({ vdcs }) => vdcs },
@@ -56,13 +62,26 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   fields: {
     driver: { type: "text", label: "Driver", help: "kind of cloud", choices: CLOUD_DRIVERS, required: true, immutable: true },
     region: { type: "text", label: "Region", help: "for ec2: the region", immutable: true, example: "eu-west-1" },
-    endpoint: { type: "text", label: "Endpoint", help: "for roost: API addresses, separated by commas; for vsphere: HOST or HOST:PORT; for ec2: a URL, if it is not AWS" },
+    endpoint: {
+      type: "text",
+      label: "Endpoint",
+      help: "for roost: API addresses, separated by commas; for vsphere: HOST or HOST:PORT; for ec2: a URL, if it is not AWS",
+    },
     accessKeyId: { type: "text", label: "Access key ID", help: "for ec2: the access key ID" },
     caFingerprint: { type: "text", label: "CA fingerprint", help: "for roost: the fingerprint of that cluster's CA" },
     username: { type: "text", label: "Username", help: "for vsphere: user to log in as", example: "root" },
-    fingerprint: { type: "text", label: "Certificate fingerprint", help: "for vsphere: SHA-256, if the nodes do not trust its certificate" },
+    fingerprint: {
+      type: "text",
+      label: "Certificate fingerprint",
+      help: "for vsphere: SHA-256, if the nodes do not trust its certificate",
+    },
     plugin: { type: "text", label: "Plugin", help: "for plugin: file name of a program in the voters' plugins" },
-    secret: { type: "text", label: "Secret", help: "secret access key for ec2, API token for roost, or password for vsphere", secret: true },
+    secret: {
+      type: "text",
+      label: "Secret",
+      help: "secret access key for ec2, API token for roost, or password for vsphere",
+      secret: true,
+    },
     options: {
       type: "labels",
       flag: "--option",
@@ -91,7 +110,12 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
   },
   advancedFields: ["vdcs", "devices"],
   questions: {
-    Type: Object.fromEntries(Object.entries(DRIVER_FIELDS).map(([driver, { label, ...fields }]) => [label, { sets: { driver }, ...fields }])),
+    Type: Object.fromEntries(
+      Object.entries(DRIVER_FIELDS).map(([driver, { label, needs, allows }]) => [
+        label,
+        { sets: { driver }, needs, allows: [...allows, "instanceTypes"] },
+      ]),
+    ),
   },
   columns: [
     { label: "Driver", cell: ({ driver }) => driver },
@@ -221,21 +245,25 @@ function formatInstanceType({ name, cpus, memoryMib, costPerHour }: InstanceType
 
 function validateCloud(cloud: CloudSpec): Violation[] {
   const { name, driver, endpoint, region, instanceTypes, maxVms } = cloud;
-  const [isEc2, isVsphere] = [driver === "ec2", driver === "vsphere"];
-  const required = [...DRIVER_FIELDS[driver].needs, ...(isEc2 ? (["instanceTypes"] as const) : [])];
-  const own = new Set([...required, ...DRIVER_FIELDS[driver].allows]);
-  const unused = new Set(Object.values(DRIVER_FIELDS).flatMap(({ needs, allows }) => [...needs, ...allows].filter((field) => !own.has(field))));
-  const [address, port = "443"] = HOST_AND_PORT.exec(endpoint) ?? [];
+  const required = DRIVER_FIELDS[driver].needs;
+  const own = new Set(["instanceTypes", ...required, ...DRIVER_FIELDS[driver].allows]);
+  const unused = new Set(
+    Object.values(DRIVER_FIELDS).flatMap(({ needs, allows }) => [...needs, ...allows].filter((field) => !own.has(field))),
+  );
+  const [pattern, expected] = ENDPOINTS[driver] ?? [/^/, ""];
   const rules: (readonly [isBroken: boolean, field: string, message: string])[] = [
     [name === ANY_CLOUD, "name", `\`${ANY_CLOUD}\` is reserved, because it stands for every cloud`],
     ...required.map((field) => [isUnset(cloud[field]), field, `is required for the ${driver} driver`] as const),
     ...[...unused].map((field) => [!isUnset(cloud[field]), field, `does not apply to the ${driver} driver`] as const),
     [cloud.secret === "", "secret", "is required, and must be given again after a change that could send it to another server"],
-    [isVsphere && endpoint !== "" && (address === undefined || Number(port) > 65_535), "endpoint", "expected HOST or HOST:PORT"],
+    [endpoint !== "" && !pattern.test(endpoint), "endpoint", `expected ${expected}`],
     [!/^(?:[a-f\d]{64})?$/.test(cloud.fingerprint ?? ""), "fingerprint", "expected a SHA-256 fingerprint, which has 64 hex digits"],
-    [isVsphere && Object.keys(cloud.options ?? {}).some((key) => !VSPHERE_OPTIONS.includes(key)), "options", `expected only ${formatList(VSPHERE_OPTIONS)}`],
+    [
+      driver === "vsphere" && Object.keys(cloud.options ?? {}).some((key) => !VSPHERE_OPTIONS.includes(key)),
+      "options",
+      `expected only ${formatList(VSPHERE_OPTIONS)}`,
+    ],
     [!/^[a-z0-9-]{0,32}$/.test(region), "region", "expected a region such as eu-west-1"],
-    [isEc2 && !/^(?:https?:\/\/[^\s/@?#]+\/?)?$/.test(endpoint), "endpoint", "expected a URL such as https://ec2.example.org"],
     [new Set(instanceTypes.map((type) => type.name)).size < instanceTypes.length, "instanceTypes", "lists a type twice"],
     [maxVms < 0 || maxVms > MAX_VMS, "maxVms", `expected a number from 0 to ${MAX_VMS}`],
     [cloud.maxCostPerHour !== undefined && instanceTypes.length === 0, "maxCostPerHour", "needs instance types with prices"],

@@ -19,7 +19,8 @@ const NO_TARGET = { nodes: [], nodeLabels: {}, zones: [], clouds: [], place: "" 
 export const POLICY: ResourceKind<Policy, Policy__Output, Spec> = {
   name: "policy",
   plural: "policies",
-  description: "Placement policies keep VMs together, apart, on certain nodes, or in certain clouds. They apply whenever a VM starts or migrates.",
+  description:
+    "Placement policies keep VMs together, apart, on certain nodes, or in certain clouds. They apply whenever a VM starts or migrates.",
   table: { prefix: "16", readByScheduler: true },
   limit: POLICY_LIMITS.policies,
   scope: "cluster",

@@ -16,7 +16,14 @@ export interface SnapshotParams {
   rollback?: { snapshotId: string; start: boolean };
 }
 
-const RULE: JobRule = { limit: "vm.configureTimeoutMs", undo: null, pool: "compute", takes: "configure", onFailure: "rollback", repeatable: true };
+const RULE: JobRule = {
+  limit: "vm.configureTimeoutMs",
+  undo: null,
+  pool: "compute",
+  takes: "configure",
+  onFailure: "rollback",
+  repeatable: true,
+};
 
 export const CLOUD_JOBS: Record<CloudJobName, JobRule> = { "create-snapshot": RULE, "revert-to-snapshot": RULE, "delete-snapshot": RULE };
 

@@ -33,7 +33,8 @@ export function getJobTarget(vm: Vm | undefined, task: Task, job: Job): JobTarge
   // Both nodes must have the same devices until the migration finishes.
   if ((vm.state === "migrating" || vm.diskMove !== undefined) && job.name === "reconfigure") return null;
   if (vm.claim !== null) return { nodeId: vm.claim.nodeId, generation: vm.claim.generation };
-  if (vm.instance !== undefined && (job.name === "unconfigure" || job.name in CLOUD_JOBS)) return { nodeId: vm.instance.cloudId, generation: vm.generation };
+  if (vm.instance !== undefined && (job.name === "unconfigure" || job.name in CLOUD_JOBS))
+    return { nodeId: vm.instance.cloudId, generation: vm.generation };
   if (vm.homeNodeId !== null && isStopTask(task) && job.name === "unconfigure") return { nodeId: vm.homeNodeId, generation: vm.generation };
   // Jobs for a stopped VM, such as its backup.
   if (vm.homeNodeId !== null && JOBS[job.name].pool !== "compute") return { nodeId: vm.homeNodeId, generation: vm.generation };

@@ -8,7 +8,7 @@ import { msg } from "../../model/messages/message.ts";
 import { toVmConfig, type VmConfig } from "../../model/snapshot/snapshot.ts";
 import type { Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import type { Vm, VmDefinition } from "../../model/vm/vm.ts";
+import { type Vm, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
@@ -24,7 +24,9 @@ export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, 
     throw precondition("vm-in-service", `VM ${name} belongs to a service`, "change its role's target, which replaces the role's VMs");
   if (!["running", "stopped", "failed"].includes(vm.state) || tx.listOpenTasks(vm.id).length > 0)
     throw precondition("vm-state", `VM ${name} is ${formatVmState(vm.state)}, or has an unfinished task`, `see \`roost vm tasks ${name}\``);
-  const optional = Object.entries({ description, startOrder, startDelay, partition, requirements, rank }).filter(([, value]) => value !== undefined);
+  const optional = Object.entries({ description, startOrder, startDelay, partition, requirements, rank }).filter(
+    ([, value]) => value !== undefined,
+  );
   return { ...toVmConfig(vm), definition: { ...imported, name, labels, restart, ha, ...Object.fromEntries(optional) } };
 }
 
@@ -32,7 +34,9 @@ export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, 
 export function leaveCloud(tx: Transaction, vm: Vm): Vm {
   const why = msg("moved-home", { cloud: findCloud(tx.state, vm)?.name ?? "" });
   tx.emit("vm.rehomed", vm.id, vm.definition.name, why);
-  return dropInstance(tx, { ...(vm.claim === null ? vm : releaseVm(tx, vm, { to: "stop", why })), reason: why });
+  if (vm.claim !== null) return dropInstance(tx, releaseVm(tx, vm, { to: "stop", why }));
+  const entry = { state: vm.state, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
+  return dropInstance(tx, { ...vm, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) });
 }
 
 /** A VM that was running starts again in its cloud. Nothing has run on the copy, so that is safe whatever the job's node is still doing. */

@@ -1,5 +1,6 @@
 /** What the end of a VM's claim means for its tasks. The claim may end by an answer, a report or a proof. */
 import type { StoredError } from "../../model/task/task.ts";
+import { CLOUD_TASKS } from "../../model/task/cloud-tasks.ts";
 import { isStartTask, findPlaceJob } from "../../model/task/flow.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Message } from "../../model/messages/message.ts";
@@ -15,6 +16,8 @@ export function onClaimEnded(tx: Transaction, after: Vm, why: Message, cause: Me
   const error: StoredError = { code: "lost", message: why, hint: "" };
   for (const task of tx.listOpenTasks(after.id)) {
     if (isStartTask(task) && findPlaceJob(task)?.state === "waiting") continue;
+    // They go to the VM's cloud, with or without a claim.
+    if (task.action in CLOUD_TASKS) continue;
     updateTask(tx, task, { kind: "claim-ended", again, error });
   }
   if (again && !tx.listOpenTasks(after.id).some(isStartTask))

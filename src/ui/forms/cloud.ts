@@ -41,7 +41,13 @@ export function importInstance(source: string, { id, name: original, state }: In
     fields: { name: NAME, ...COPY_FIELDS, vdc: VDC, start: { label: "Start the VM after the import", isCheckbox: true } },
     advanced: ["pool", "vdc"],
     call: ({ networks, start, ...values }) =>
-      post("/vms/import", { ...values, source, vms: [id], networks: parseKeyValues("networks", splitLines(networks)), start: start === "true" }),
+      post("/vms/import", {
+        ...values,
+        source,
+        vms: [id],
+        networks: parseKeyValues("networks", splitLines(networks)),
+        start: start === "true",
+      }),
     command: ({ name, networks, pool, vdc, start }) =>
       formatCommand(["vm", "import", id], {
         source,
@@ -61,7 +67,8 @@ export function moveHome({ id, name }: Vm): Form {
     about: "The VM is down while its disks are copied to the hosts. It keeps its name, labels and history.",
     verb: "Move home",
     fields: COPY_FIELDS,
-    call: ({ networks, pool }) => post("/vms/import", { moveHome: true, vms: [id], pool, networks: parseKeyValues("networks", splitLines(networks)) }),
+    call: ({ networks, pool }) =>
+      post("/vms/import", { moveHome: true, vms: [id], pool, networks: parseKeyValues("networks", splitLines(networks)) }),
     command: ({ networks, pool }) => formatCommand(["vm", "move-home", name], { network: splitLines(networks), pool: pool || false }),
     ...COPY_PREVIEW,
   });

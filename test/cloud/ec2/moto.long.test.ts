@@ -14,8 +14,7 @@ t.setTimeout(600_000);
 t.test("moto", { skip: motoMissing, timeout: 600_000 }, async (t) => {
   const { front, cloud, image, admin, stop } = await startMoto();
   t.teardown(stop);
-  const open = (clusterId: string, secret = cloud.secret) =>
-    new Ec2Driver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT });
+  const open = (clusterId: string, secret = cloud.secret) => new Ec2Driver({ cloud: { ...cloud, secret }, clusterId, ...IDLE_CONTEXT });
   const setUp = (t: Test) => {
     const clusterId = randomUUID();
     const [driver, other] = [open(clusterId), open(clusterId)];

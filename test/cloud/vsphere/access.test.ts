@@ -23,7 +23,12 @@ for (const id of nodeIds) {
 }
 const logins: string[] = [];
 server.hooks.openCloud = async ({ endpoint, secret }) => (logins.push(`${secret}@${endpoint}`), createInventoryDriver());
-await root.call("ResourceService", "CreateCloud", { name: "esx", driver: "vsphere", endpoint: "esx", username: "root", secret: "hunter2" }, LIMITS);
+await root.call(
+  "ResourceService",
+  "CreateCloud",
+  { name: "esx", driver: "vsphere", endpoint: "esx", username: "root", secret: "hunter2" },
+  LIMITS,
+);
 const cloudId = [...store.view().clouds.keys()][0]!;
 const request = { source: "esx", vms: ["wiki"], pool: "p", node: "n2", vdc: "web", networks: { "*": "none" } };
 const asNode = async (i: number) => client(await cluster.identity({ kind: "node", nodeId: nodeIds[i]! }));

@@ -36,7 +36,8 @@ for (const kind of ["esx", "vcenter"] as const)
     if (kind === "vcenter") await host.asAdmin((session) => session.call("MarkAsTemplate", toRef(template.id)));
     const data = randomBytes(5 * 2 ** 20);
     const source = { name: "debian", arch: "x86_64", sizeBytes: data.length, pause: async () => {} };
-    const upload = (key: string) => admin.images.upload({ ...source, key, read: async (offset, target) => void data.copy(target, 0, offset) });
+    const upload = (key: string) =>
+      admin.images.upload({ ...source, key, read: async (offset, target) => void data.copy(target, 0, offset) });
     const disk = await upload("t1");
 
     await t.test("an image is uploaded as a flat disk, and can be discarded", async (t) => {
@@ -45,7 +46,7 @@ for (const kind of ["esx", "vcenter"] as const)
       t.match(String(host.uploads.get(`${dir}/disk.vmdk`)), 'RW 10240 VMFS "disk-flat.vmdk"');
       const image = await upload("t2");
       for (const _ of [1, 2]) await admin.images.discard("t2");
-      await t.rejects(admin.launch(newInstanceSpec({ image })), { fault: { kind: "invalid" } });
+      await t.rejects(admin.launch(newInstanceSpec({ image })), { message: /^image: CopyVirtualDisk_Task failed/ });
     });
 
     for (const image of kind === "esx" ? [disk] : [disk, template.name])
@@ -63,7 +64,7 @@ for (const kind of ["esx", "vcenter"] as const)
     await t.test("a wrong password is tried once, so that the account is not locked", async (t) => {
       const driver = open(t, { secret: "wrong" });
       host.calls.length = 0;
-      for (const _ of [1, 2, 3]) await t.rejects(driver.list(), { fault: { kind: "denied" } });
+      for (const _ of [1, 2, 3]) await t.rejects(driver.list(), { message: /rejected the username or password/ });
       t.equal(host.calls.filter((call) => call === "Login").length, 1);
     });
 
@@ -76,7 +77,10 @@ for (const kind of ["esx", "vcenter"] as const)
       const { id } = await admin.launch(spec);
       await admin.prepareStart(id, spec, { cpus: 3, memoryMib: 640, diskBytes: 2 ** 30 });
       const config = await readConfig(id);
-      t.same([config.number("hardware", "numCPU"), config.number("hardware", "memoryMB"), listDisks(config)[0]?.sizeBytes], [3, 640, 2 ** 30]);
+      t.same(
+        [config.number("hardware", "numCPU"), config.number("hardware", "memoryMB"), listDisks(config)[0]?.sizeBytes],
+        [3, 640, 2 ** 30],
+      );
       const option = config.list("extraConfig").find((one) => one.text("key") === "guestinfo.userdata");
       t.match(Buffer.from(option?.rawText("value") ?? "", "base64").toString(), renderUserData(spec));
       await admin.terminate(id);
@@ -90,9 +94,17 @@ for (const kind of ["esx", "vcenter"] as const)
         await setPower(session, toRef(foreign.id), "off");
         await session.runTask("ReconfigVM_Task", toRef(foreign.id), formatElement("spec", copy));
       });
-      t.same((await admin.list()).map((one) => one.id), [id]);
+      t.same(
+        (await admin.list()).map((one) => one.id),
+        [id],
+      );
       const theirs = foreign.instanceId;
-      const calls = [() => admin.start(theirs), () => admin.terminate(theirs), () => admin.snapshots.create(theirs, "k", "s"), () => admin.prepareStart(theirs, { vmId: "a", generation: 1 }, { cpus: 2 })];
+      const calls: (() => Promise<unknown>)[] = [
+        () => admin.start(theirs),
+        () => admin.terminate(theirs),
+        () => admin.snapshots.create(theirs, "k", "s"),
+        () => admin.prepareStart(theirs, { vmId: "a", generation: 1 }, { cpus: 2 }),
+      ];
       for (const call of calls) await t.rejects(call(), { message: /does not belong to this cluster/ }, String(call));
       await admin.terminate(id);
     });
@@ -102,7 +114,13 @@ for (const kind of ["esx", "vcenter"] as const)
     await t.test("an adopted VM is listed, and has snapshots", async (t) => {
       rows.push({ id: claim.vmId, instance: { id: instanceId, generation: 0, isAdopted: true } } as CloudVm);
       t.match(await admin.list(), [{ id: instanceId, vmId: "adopted", state: "stopped" }]);
-      const readTree = () => host.asAdmin(async (session) => (await session.read(toRef(foreign.id), ["snapshot"])).flatten("").filter(([path]) => path.endsWith(".name")).map(([, name]) => name));
+      const readTree = () =>
+        host.asAdmin(async (session) =>
+          (await session.read(toRef(foreign.id), ["snapshot"]))
+            .flatten("")
+            .filter(([path]) => path.endsWith(".name"))
+            .map(([, name]) => name),
+        );
       for (const key of ["a", "b", "b"]) await admin.snapshots.create(instanceId, `key-${key}`, key);
       t.same(await readTree(), ["a", "b"]);
       await admin.snapshots.revert(instanceId, "key-a");
@@ -117,7 +135,10 @@ for (const kind of ["esx", "vcenter"] as const)
         await bar(session, toRef(foreign.id), { ...claim, generation: 1 });
         await t.rejects(setPower(session, toRef(foreign.id), "on"), { message: /InsufficientCpuResources/ });
       });
-      t.match((await admin.inventory.read()).vms.find(({ id }) => id === foreign.id), { state: "moved" });
+      t.match(
+        (await admin.inventory.read()).vms.find(({ id }) => id === foreign.id),
+        { state: "moved" },
+      );
       await t.rejects(admin.prepareStart(instanceId, claim, {}), { message: /is moving home, or has moved/ });
       await t.rejects(admin.prepareStart(instanceId, { vmId: "other", generation: 9 }, {}), { message: /original of another VM/ });
       await admin.prepareStart(instanceId, { ...claim, generation: 5 }, {});

@@ -19,7 +19,19 @@ t.test("imports from vCenter", { skip: vcsimMissing, timeout: 800_000 }, async (
   await n1.up();
   const password = join(hosts.root, "password");
   await writeFile(password, `${CREDENTIALS.password}\n`, { mode: 0o600 });
-  const create = ["cloud", "create", "vc", "--driver", "vsphere", "--endpoint", vcenter.address, "--username", "root", "--secret-file", password];
+  const create = [
+    "cloud",
+    "create",
+    "vc",
+    "--driver",
+    "vsphere",
+    "--endpoint",
+    vcenter.address,
+    "--username",
+    "root",
+    "--secret-file",
+    password,
+  ];
   t.match((await n1.roost(...create)).err, /is not trusted .*fingerprint is [\da-f]{64}/);
   await n1.must(...create, "--fingerprint", vcenter.fingerprint);
   const { vms } = JSON.parse(await n1.must("cloud", "discover", "vc", "-o", "json")) as InspectCloudResponse__Output;

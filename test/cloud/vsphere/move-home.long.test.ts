@@ -43,7 +43,10 @@ t.test("VMs are adopted, driven, created and moved home", { skip: vcsimMissing, 
   await t.test("adopting changes nothing in vSphere", async (t) => {
     vcenter.calls.length = 0;
     await roost(`cloud adopt vc ${original.name} --name erp`);
-    t.same(vcenter.calls.filter((call) => call.endsWith("_Task")), []);
+    t.same(
+      vcenter.calls.filter((call) => call.endsWith("_Task")),
+      [],
+    );
     t.match(await roost("vm list"), /erp +running +vc/);
     t.match(await roost("cloud discover vc"), /running +erp/);
     t.match(await refuse("vm delete erp --yes"), /deletion protection/);
@@ -79,7 +82,13 @@ t.test("VMs are adopted, driven, created and moved home", { skip: vcsimMissing, 
     await roost("image export tiny --cloud vc --wait");
     t.ok([...vcenter.uploads.values()].some((upload) => upload.equals(data)));
     await roost("vm create lin --target vc --image tiny --disk 8MiB --memory 64MiB --network none --wait");
-    t.match((await discover()).filter(({ managedAs }) => ["win", "lin"].includes(managedAs)), [{ state: "running", memoryMib: 64 }, { state: "running", memoryMib: 64 }]);
+    t.match(
+      (await discover()).filter(({ managedAs }) => ["win", "lin"].includes(managedAs)),
+      [
+        { state: "running", memoryMib: 64 },
+        { state: "running", memoryMib: 64 },
+      ],
+    );
     t.match(await roost("explain lin"), /because that is its target/);
     await roost("vm delete win lin --yes --wait");
     t.equal((await discover()).length, vms.length);
@@ -112,14 +121,20 @@ t.test("VMs are adopted, driven, created and moved home", { skip: vcsimMissing, 
     await n1.up();
     await n1.until("at home", async () => ((vm) => vm.state === "running" && vm.node === "n1")(await show("erp")), 120_000);
     t.match(await show("erp"), { id: before.id, definition: { name: "erp", labels: { team: "finance" }, cpus: 2, protected: true } });
-    t.match(await roost("vm history erp"), /found running in cloud vc[^]*placed on/);
+    t.match(await roost("vm history erp"), /found running in cloud vc[^]*moved home[^]*placed on/);
     const [dir, raw, copies] = [join(n1.data, "disks"), join(hosts.root, "raw"), [] as Buffer[]];
     for (const file of (await readdir(dir)).filter((name) => /^[^.].*\.(?:qcow2|raw|img)$/.test(name))) {
       execFileSync("qemu-img", ["convert", "-U", "-O", "raw", join(dir, file), raw]);
       copies.push(await readFile(raw));
     }
-    t.ok(guest.disks.every((disk) => copies.some((copy) => copy.equals(disk))), "with what the guest wrote while it shut down");
-    await t.rejects(vcenter.asAdmin((session) => setPower(session, toRef(original.id), "on")), { message: /Insufficient/ });
+    t.ok(
+      guest.disks.every((disk) => copies.some((copy) => copy.equals(disk))),
+      "with what the guest wrote while it shut down",
+    );
+    await t.rejects(
+      vcenter.asAdmin((session) => setPower(session, toRef(original.id), "on")),
+      { message: /Insufficient/ },
+    );
     t.match(await refuse(`cloud adopt vc ${original.name}`), /has been moved home/);
     t.notMatch(await roost("snapshot list"), /erp/);
     await roost("cloud delete vc --yes");

@@ -1,9 +1,11 @@
 // @lane background
 import t from "tap";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
-import { runCloudFaults } from "./faults.ts";
+import { runCloudFaults, runHypervisorFaults } from "./faults.ts";
 
+t.setTimeout(300_000);
 await t.test("random faults", (t) => runCloudFaults(t, 1, 300));
+await t.test("random faults in vSphere", (t) => runHypervisorFaults(t, 1, 120));
 
 await t.test("a request that reaches the cloud after a later one was refused is cleaned up", async (t) => {
   const { addCloud, createVm, pass, vm } = await cloudCluster(t);

@@ -1,10 +1,12 @@
 /** One host with 1792 MiB for VMs, the CLI, and the leader's real services for clouds, on a manual clock. Jobs on the host succeed at once. */
 import { setImmediate } from "node:timers/promises";
 import type { Test } from "tap";
+import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { decryptCloud } from "../../../src/cluster/secrets/resource-secrets.ts";
 import { addTunnel } from "../../../src/cluster/secrets/edge-keys.ts";
-import { isDispatched } from "../../../src/model/task/task.ts";
+import { listCloudVms } from "../../../src/model/cloud/cloud.ts";
+import { isDispatched, type Task, toTaskError } from "../../../src/model/task/task.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { CloudController } from "../../../src/controllers/cloud/controller.ts";
 import { createPlacementController } from "../../../src/controllers/placement/controller.ts";
@@ -12,6 +14,7 @@ import { createTaskController } from "../../../src/controllers/task/controller.t
 import { cliHost } from "../api/cli.ts";
 import { nodeInfo } from "../api/cluster.ts";
 import { FakeCloud } from "../fakes/cloud.ts";
+import { FakeHypervisor } from "../fakes/hypervisor-cloud.ts";
 import { ManualClock } from "../fakes/manual-clock.ts";
 import { createNetwork, createPool } from "./commands.ts";
 import { reconcileAll } from "./controllers.ts";
@@ -68,11 +71,31 @@ export async function cloudCluster(t: Test) {
     await host.close();
   });
 
+  /** Decides what becomes of a move home, each time its job is seen. */
+  const moves = { fate: (): "wait" | "fail" | "succeed" => "succeed" };
+  /** What the job does in vSphere: it succeeds only once the original is off and barred. */
+  const advanceMove = ({ copy, object }: Task): "wait" | "fail" | "succeed" => {
+    if (copy?.origin.kind !== "import" || copy.origin.source.kind !== "vsphere" || !copy.origin.source.movesHome) return "succeed";
+    const { cloudId, instanceId, shutsDown } = copy.origin.source;
+    const cloud = getCloud(store.state.clouds.get(cloudId)!.name) as FakeHypervisor;
+    const original = cloud.instances.find(({ id }) => id === instanceId)!;
+    if (original.state === "running" && !shutsDown) return "fail";
+    if (original.state === "running") cloud.setState(original, "stopping");
+    if (original.state === "stopped") cloud.bars.set(instanceId, store.state.vms.get(object.id)!.generation);
+    const fate = moves.fate();
+    return fate === "succeed" && original.state !== "stopped" ? "wait" : fate;
+  };
+
   const step = async (): Promise<void> => {
     for (const service of services) await reconcileAll(service, store.term);
     for (const taskId of new Set(store.state.tasksByNode.get(nodeId)))
       for (const { path, attempt, generation } of store.state.tasks.get(taskId)!.jobs.filter(isDispatched)) {
-        const result = { taskId, path, attempt, nodeId, generation, outcome: { ok: true }, steps: [] as never[] } as const;
+        const task = store.state.tasks.get(taskId)!;
+        const fate = task.cancel === null || task.copy === undefined ? advanceMove(task) : "fail";
+        if (fate === "wait") continue;
+        const error = toTaskError(unavailable("injected", "the copy failed"));
+        const outcome = fate === "fail" ? ({ ok: false, error } as const) : ({ ok: true } as const);
+        const result = { taskId, path, attempt, nodeId, generation, outcome, steps: [] as never[] } as const;
         await store.propose({ type: "task.answer", ...result }, { actor: "test" });
       }
     await setImmediate();
@@ -96,6 +119,16 @@ export async function cloudCluster(t: Test) {
       await roost(`cloud create ${name} --region ${name}-1 ${EC2} ${flags}`);
       return getCloud(name);
     },
+    addHypervisor: async (name: string, flags = ""): Promise<FakeHypervisor> => {
+      const findId = (): string => [...store.state.clouds.values()].find((cloud) => cloud.name === name)?.id ?? "";
+      const cloud = new FakeHypervisor(clock, () => listCloudVms(store.state, findId()));
+      byName.set(name, cloud);
+      await roost(
+        `cloud create ${name} --driver vsphere --endpoint vc --username root --secret-file secret --image debian=tpl ${flags}`.trim(),
+      );
+      return cloud;
+    },
+    moves,
     /** By default, one that is too large for the host. */
     createVm: (name: string, flags = "--memory 2GiB --cloud any") => roost(`vm create ${name} --image debian ${flags}`),
     pass: async (seconds: number): Promise<void> => {

@@ -52,10 +52,15 @@ export class FakeHypervisor extends FakeCloud {
         revert: async (id, key) => void (this.setState(await get(id), "stopped"), this.reverts.push(key)),
         delete: async (id, key) => {
           await get(id);
-          this.snapshots.set(id, keys(id).filter((one) => one !== key));
+          this.snapshots.set(
+            id,
+            keys(id).filter((one) => one !== key),
+          );
         },
       },
-      inventory: createInventory(() => this.alive.map(({ id, state, spec }) => ({ ...spec, id, state: state === "running" ? state : "stopped" }))),
+      inventory: createInventory(() =>
+        this.alive.map(({ id, state, spec }) => ({ ...spec, id, state: state === "running" ? state : "stopped" })),
+      ),
     };
   }
 }
@@ -83,6 +88,12 @@ export function createInventory(list: () => Listed[], sizeBytes = 2 ** 20): Clou
 /** A driver that only lists a running VM and a stopped one. */
 export function createInventoryDriver(sizeBytes?: number): CloudDriver {
   const size = { cpus: 1, memoryMib: 64 };
-  const inventory = createInventory(() => [{ id: "1", name: "erp", state: "running", ...size }, { id: "2", name: "wiki", state: "stopped", ...size }], sizeBytes);
+  const inventory = createInventory(
+    () => [
+      { id: "1", name: "erp", state: "running", ...size },
+      { id: "2", name: "wiki", state: "stopped", ...size },
+    ],
+    sizeBytes,
+  );
   return { check: async () => {}, close: async () => {}, inventory } as CloudDriver;
 }

@@ -103,7 +103,14 @@ export class StrictHost {
   get cloud(): CloudSpec {
     const login = { endpoint: this.address, username: CREDENTIALS.username, secret: CREDENTIALS.password };
     const unused = { region: "", accessKeyId: "", caFingerprint: "", images: {}, instanceTypes: [], maxVms: 10, vdcs: [] };
-    return { id: "vc", name: "vc", driver: "vsphere", ...login, fingerprint: this.fingerprint.replaceAll(":", "").toLowerCase(), ...unused };
+    return {
+      id: "vc",
+      name: "vc",
+      driver: "vsphere",
+      ...login,
+      fingerprint: this.fingerprint.replaceAll(":", "").toLowerCase(),
+      ...unused,
+    };
   }
 
   /** For what an admin does in vSphere. */
@@ -158,9 +165,11 @@ export class StrictHost {
       return this.guest(target).isRunning
         ? fail("InvalidPowerState")
         : reply(`<returnval type="HttpNfcLease">${this.#export(target)}</returnval>`);
-    if (method === "PowerOnVM_Task" && (this.guest(target).reservationMhz ?? 0) > MAX_RESERVATION_MHZ) return fail("InsufficientCpuResources");
+    if (method === "PowerOnVM_Task" && (this.guest(target).reservationMhz ?? 0) > MAX_RESERVATION_MHZ)
+      return fail("InsufficientCpuResources");
     if (method === "ReconfigVM_Task" && this.guest(target).isRunning) return fail("InvalidPowerState");
-    if (method === "ReconfigVM_Task" && body.includes("<cpuAllocation>")) this.guest(target).reservationMhz = Number(/<reservation>(\d+)/.exec(body)?.[1]);
+    if (method === "ReconfigVM_Task" && body.includes("<cpuAllocation>"))
+      this.guest(target).reservationMhz = Number(/<reservation>(\d+)/.exec(body)?.[1]);
     if (method === "CloneVM_Task" || method === "CreateVM_Task") {
       const name = /<name>([^<]*)/.exec(body)![1]!;
       if (this.#newNames.has(name)) return fail("DuplicateName");
@@ -271,7 +280,11 @@ export class StrictHost {
     if (method === "PUT") {
       const body = await buffer(request);
       this.uploads.set(`${owner}/${file}`, body);
-      const { status } = await fetch(`http://${this.#simulator.address}${url}`, { method, body, headers: { cookie: headers.cookie ?? "" } });
+      const { status } = await fetch(`http://${this.#simulator.address}${url}`, {
+        method,
+        body,
+        headers: { cookie: headers.cookie ?? "" },
+      });
       return void response.writeHead(status).end();
     }
     const [, unit, suffix] = /^disk (\d)(.*)\.vmdk$/.exec(file) ?? [];

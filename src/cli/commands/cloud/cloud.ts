@@ -18,12 +18,16 @@ export function addCloudVerbs(group: RoostCommand, io: Io, kind: ResourceKind): 
       const inventory = await session.call("CloudService", "InspectCloud", { name });
       await session.printResult("InspectCloudResponse", inventory, formatInventory(inventory));
       if (session.isStructured || inventory.vms.length === 0) return;
-      io.err(`\nManage VMs in place with \`roost cloud adopt ${name} VM...\`, or copy them with \`roost vm import --source ${name} VM...\`.\n`);
+      io.err(
+        `\nManage VMs in place with \`roost cloud adopt ${name} VM...\`, or copy them with \`roost vm import --source ${name} VM...\`.\n`,
+      );
     });
   group
     .command("adopt <cloud> [vm...]")
     .summary("Manage existing VMs of a vSphere cloud")
-    .description("Manage existing VMs of a vSphere cloud. They stay there unchanged, and get deletion protection. See `roost docs vsphere`.")
+    .description(
+      "Manage existing VMs of a vSphere cloud. They stay there unchanged, and get deletion protection. See `roost docs vsphere`.",
+    )
     .option("--all", "Adopt every VM that is not a template")
     .option("--name <name>", "Name for the VM (default: derived from its name in vSphere)")
     .option("--vdc <vdc>", "Vdc that owns the VMs")
@@ -49,7 +53,9 @@ export function addCloudVerbs(group: RoostCommand, io: Io, kind: ResourceKind): 
   group
     .command("abandon <cloud> [vm...]")
     .summary("Confirm that instances are gone, or forget adopted VMs")
-    .description("Confirm that the instances of VMs are gone, if the cloud cannot. An adopted VM is only forgotten. By default, this applies to all VMs in the cloud.")
+    .description(
+      "Confirm that the instances of VMs are gone, if the cloud cannot. An adopted VM is only forgotten. By default, this applies to all VMs in the cloud.",
+    )
     .option(...YES)
     .sessionAction(async (session, text: string, given: string[], { yes = false }: { yes?: boolean }) => {
       const { name, vms: all } = (await getResource(session, kind, text)) as Cloud__Output;
@@ -76,7 +82,17 @@ function formatInventory({ product, hosts, datastores, vms }: InspectCloudRespon
     ),
     formatTable(
       ["VM", "ID", "STATE", "MANAGED AS", "HOST", "CPUS", "MEMORY", "USED", "OS"],
-      vms.map((vm) => [vm.name, vm.id, vm.state, vm.managedAs, vm.host, String(vm.cpus), formatMib(vm.memoryMib), formatBytes(vm.usedBytes), vm.os]),
+      vms.map((vm) => [
+        vm.name,
+        vm.id,
+        vm.state,
+        vm.managedAs,
+        vm.host,
+        String(vm.cpus),
+        formatMib(vm.memoryMib),
+        formatBytes(vm.usedBytes),
+        vm.os,
+      ]),
       ["CPUS", "MEMORY", "USED"],
     ),
   ].join("\n");

@@ -20,8 +20,8 @@ function listDrivers({ name: node, driver, hypervisor, state, stateReason, plugi
   };
   return [
     ...(witness || driver === "" ? [] : [compute]),
-    ...plugins.map(({ name, version, probe, schemes, problem }) => {
-      const provides = [...(probe ? ["probe"] : []), ...schemes.map((scheme) => `${scheme}://`)].join(", ");
+    ...plugins.map(({ name, version, probe, cloud, schemes, problem }) => {
+      const provides = [...(probe ? ["probe"] : []), ...(cloud ? ["cloud"] : []), ...schemes.map((scheme) => `${scheme}://`)].join(", ");
       return { node, name, provides, version, status: status(problem) };
     }),
   ];

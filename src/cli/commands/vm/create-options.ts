@@ -40,7 +40,10 @@ export const DEFINITION_OPTIONS = {
   "Storage policy": POLICY_OPTIONS,
   Replication: REPLICA_OPTIONS,
   "Start order": listFieldOptions("start"),
-  Placement: [["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"], ...listFieldOptions("placement")],
+  Placement: [
+    ["--cloud <cloud...>", "Clouds in which the VM may run if no host fits, or `any` (see `roost docs clouds`)"],
+    ...listFieldOptions("placement"),
+  ],
   Metadata: [
     ["--label <key=value...>", "Labels for selectors, policies and firewalls"],
     ["--vdc <vdc>", "Virtual datacenter (tenant) that owns the VM"],

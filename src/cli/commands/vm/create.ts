@@ -141,8 +141,10 @@ export function followStarts(session: Session, { vms, tasks }: Pick<CreateVmResp
   return forEachRow(session.io, starts, (task) => followTask(session, task, { onward: true }));
 }
 
-function formatLoginHelp({ name, state, addresses, definition }: Vm__Output): string {
+function formatLoginHelp({ name, state, addresses, definition, instance }: Vm__Output): string {
   if (state !== "running" || definition === null) return "";
+  // A cloud VM has no console, and is reachable only through its virtual network.
+  if (instance !== null && (addresses.length === 0 || definition.context === null)) return "";
   const { context, disks } = definition;
   const user = context?.user ? `as ${context.user}` : "as the image's default user";
   // Cloud images disable SSH password authentication, so a password only works on the console.

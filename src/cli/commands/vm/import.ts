@@ -188,7 +188,9 @@ function addMoveHome(vm: RoostCommand, io: Io, handlers: Handlers): void {
     .option("--node <node>", "Node that copies the disks")
     .option("--dry-run", "Show what would be kept, changed and lost, without moving it")
     .option(...WAIT)
-    .action((name: string, options: ImportOptions) => runImport(io, command, handlers, { ...buildRequest(name, [], { ...options, source: "" }), moveHome: true }));
+    .action((name: string, options: ImportOptions) =>
+      runImport(io, command, handlers, { ...buildRequest(name, [], { ...options, source: "" }), moveHome: true }),
+    );
 }
 
 export function addImport(vm: RoostCommand, io: Io, handlers: Handlers): void {

@@ -147,6 +147,8 @@ export interface NodePlugin__Output {
   version: string;
   /** Whether it is a host probe. */
   probe: boolean;
+  /** Whether it is a cloud driver. */
+  cloud: boolean;
   /** The URL schemes from which it imports images. */
   schemes: string[];
   /** Why its last run failed. Empty if it succeeded. */

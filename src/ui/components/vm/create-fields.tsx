@@ -157,7 +157,8 @@ export function NewVmFields({ draft, onChange, images, templates, plannedPool, h
         {vdcs.length > 1 && input("vdc", { label: "Virtual datacenter", options: choices(vdcs.map(({ name }) => name)) })}
         {(clouds.length > 0 || draft.target !== "") && input("target", { label: "Target", options: { "": "The hosts", ...cloudNames } })}
         {hosts.length > 0 && draft.target === "" && input("node", { label: "Node", options: nodeOptions })}
-        {(clouds.length > 0 || draft.cloud !== "") && draft.target === "" &&
+        {(clouds.length > 0 || draft.cloud !== "") &&
+          draft.target === "" &&
           input("cloud", { label: "Cloud", options: { "": "None", any: "Any", ...cloudNames }, help: "Used if no host fits" })}
         {hosts.length > 1 &&
           input("maxLoss", { label: "Maximum data loss", placeholder: "Not replicated", help: "For local disks, such as 5m" })}

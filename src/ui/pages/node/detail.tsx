@@ -346,8 +346,12 @@ function HostDetails({ node }: { node: Node }): JSX.Element {
     ["Address", node.apiAddress],
     ["Version", node.version],
     ["Hypervisor", node.hypervisor && `${node.hypervisor}, ${node.hardwareAccelerated ? "" : "no "}hardware acceleration`],
-    ...node.plugins.map(({ name, probe, schemes, problem }) => {
-      const provides = [...(probe ? ["Host probe"] : []), ...schemes.map((scheme) => `Imports ${scheme}:// URLs`)];
+    ...node.plugins.map(({ name, probe, cloud, schemes, problem }) => {
+      const provides = [
+        ...(probe ? ["Host probe"] : []),
+        ...(cloud ? ["Cloud driver"] : []),
+        ...schemes.map((scheme) => `Imports ${scheme}:// URLs`),
+      ];
       return [`Plugin ${name}`, problem || provides.join(", ")] as const;
     }),
     ["Zone", node.zone],

@@ -80,7 +80,10 @@ function VmDetails({ row }: { row: VmRow }): JSX.Element {
   const { value: vm, error } = useLoader(row.id, ["policy", (event) => eventVmId(event) === row.id], () => fetchVm(row)).value;
   if (vm === null) return error === null ? <Skeleton /> : <ErrorMessage what={`Could not load ${row.name}.`} error={error} />;
   // The Placement tab reveals nodes, which tenants may not see.
-  const hidden = [...(canViewCluster() ? [] : ["where"]), ...(vm.instance === null || CLOUD_TRAITS[vm.instance.driver].hypervisor ? [] : ["recovery"])];
+  const hidden = [
+    ...(canViewCluster() ? [] : ["where"]),
+    ...(vm.instance === null || CLOUD_TRAITS[vm.instance.driver].hypervisor ? [] : ["recovery"]),
+  ];
   const tabs = Object.fromEntries(Object.entries(TABS).filter(([key]) => !hidden.includes(key)));
   const tab = activeTab(tabs);
   return (

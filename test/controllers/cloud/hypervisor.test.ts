@@ -1,0 +1,125 @@
+/** What the cluster does with the VMs of a vSphere cloud. test/cloud/vsphere has the driver. */
+import t from "tap";
+import { cloudCluster } from "../../support/cluster/clouds.ts";
+
+const HOME = "--network default";
+
+await t.test("adopted VMs keep their power state, whatever the caps, and can be forgotten", async (t) => {
+  const { addHypervisor, pass, roost, run, store, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc", "--max-vms 0");
+  const [erp, wiki] = [vc.addForeignVm("ERP 1", "running", 2 ** 20), vc.addForeignVm("wiki", "stopped")];
+  t.match(await roost("cloud adopt vc --all --dry-run"), "adopt all VMs in cloud vc");
+  t.equal(store.state.vms.size, 0);
+  t.equal(await roost("cloud adopt vc --all"), "erp-1: adopted\nwiki: adopted\n");
+  t.match((await run("cloud adopt vc wiki --name twice")).err, "it is already VM wiki");
+  await roost("vm set erp-1 --label size=huge");
+  await pass(20);
+  t.same([erp.state, wiki.state, vm("erp-1").state, vm("wiki").state], ["running", "stopped", "running", "stopped"]);
+  vc.setState(wiki, "running");
+  vc.setState(erp, "stopped");
+  await pass(20);
+  t.same([erp.state, wiki.state, vm("erp-1").state, vm("wiki").state], ["stopped", "running", "stopped", "running"]);
+  await roost("cloud abandon vc --yes");
+  await pass(200);
+  t.same([store.state.vms.size, erp.state, wiki.state, [...store.state.clouds.values()][0]?.strays ?? []], [0, "stopped", "running", []]);
+});
+
+await t.test("a resize changes only what the user has changed, and the price", async (t) => {
+  const { addHypervisor, pass, roost, run, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc", "--instance-type s:1:1GiB:0.1 --instance-type m:4:1GiB:0.3");
+  const { spec } = vc.addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  spec.memoryMib = 999;
+  t.match((await run("vm set erp --cpus 8")).err, "has no instance type with 8 vCPUs");
+  t.match((await run("vm set erp --threads 2 --cpus 2")).err, "where roost cannot change its threads");
+  await roost("vm set erp --cpus 4");
+  await pass(4);
+  t.equal(spec.cpus, 1);
+  await roost("vm restart erp --yes");
+  await pass(15);
+  t.match(
+    [spec, vm("erp")],
+    [
+      { cpus: 4, memoryMib: 999 },
+      { state: "running", instance: { type: "m", costPerHour: 300_000 } },
+    ],
+  );
+});
+
+await t.test("a rollback stops the VM, keeps its state in the trash, and starts it again", async (t) => {
+  const { addCloud, addHypervisor, createVm, pass, roost, run, store, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  await addCloud("aws");
+  await createVm("web", "--target vc");
+  await createVm("other", "--target aws");
+  await pass(8);
+  t.match((await run("snapshot create other s")).err, "where roost cannot take a snapshot of it");
+  await roost("snapshot create web clean");
+  await pass(4);
+  t.match((await run("vm create copy --from-snapshot web/clean")).err, "is stored in a cloud");
+  t.match((await run("vm set web --disk-size vda=30GiB")).err, "while that has snapshots");
+  t.match(await roost("snapshot rollback web clean --dry-run"), "the current content of the disks of VM web");
+  await roost("snapshot rollback web clean --yes");
+  await pass(20);
+  const rows = [...store.state.snapshots.values()];
+  t.match(rows, [
+    { name: "clean", state: "ready", consistency: "crash" },
+    { name: /^before-t/, state: "ready", inTrash: true, consistency: "stopped" },
+  ]);
+  t.same([[...vc.snapshots.values()], vc.reverts, vm("web").state], [[rows.map(({ id }) => id)], [rows[0]!.id], "running"]);
+  await roost("snapshot delete web clean --yes");
+  await pass(4);
+  t.same([...vc.snapshots.values()], [[rows[1]!.id]]);
+  await roost("vm delete web --yes");
+  await pass(8);
+  t.equal(store.state.snapshots.size, 0);
+});
+
+await t.test("a VM that moves home keeps its identity, and one that fails to starts again in vSphere", async (t) => {
+  const { addHypervisor, createVm, moves, pass, roost, run, store, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  await createVm("web", "--target vc --memory 256MiB --label app=shop");
+  await pass(8);
+  const [{ id }, original] = [vm("web"), vc.alive[0]!];
+  moves.fate = () => "wait";
+  await roost(`vm move-home web ${HOME}`);
+  await pass(20);
+  for (const line of [
+    "vm start web",
+    "vm delete web --yes",
+    "vm set web --cpus 1",
+    "snapshot create web s",
+    `vm move-home web ${HOME}`,
+    "cloud abandon vc --yes",
+  ])
+    t.match((await run(line)).err, "is moving home", line);
+  moves.fate = () => "fail";
+  await pass(15);
+  t.match([vm("web"), original], [{ state: "running", instance: { id: original.id } }, { state: "running" }]);
+  moves.fate = () => "succeed";
+  await roost(`vm move-home web ${HOME}`);
+  await pass(10);
+  t.match(vm("web"), {
+    id,
+    state: "running",
+    instance: undefined,
+    underHa: true,
+    definition: { target: undefined, labels: { app: "shop" } },
+  });
+  t.same([original.state, vc.bars.has(original.id), store.state.leases.size], ["stopped", true, 1]);
+  t.same(
+    [...store.state.volumes.values()].filter(({ vmId }) => vmId === id).map(({ state }) => state),
+    ["ready"],
+  );
+});
+
+await t.test("a VM is not shut down for a move if no host could start it", async (t) => {
+  const { addHypervisor, createVm, pass, roost, run } = await cloudCluster(t);
+  (await addHypervisor("vc")).addForeignVm("erp", "running", 1_024);
+  await roost("cloud adopt vc erp");
+  await createVm("filler", "--memory 1GiB");
+  await pass(2);
+  t.match((await run(`vm move-home erp ${HOME} --dry-run`)).out, "no node could start VM erp");
+  t.match((await run(`vm move-home erp ${HOME}`)).err, "no node could start VM erp");
+  t.match((await run(`vm move-home filler ${HOME}`)).err, "is not in a cloud");
+});
