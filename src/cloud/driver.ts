@@ -15,6 +15,7 @@ import type { Logger } from "../base/log.ts";
 import type { InspectCloudResponse__Output } from "../gen/roost/v1/cloud.ts";
 import type { CloudSpec, CloudVm } from "../model/cloud/cloud.ts";
 import type { VmDevices } from "../model/cloud/devices.ts";
+import type { ImportNote } from "../model/import/foreign-vm.ts";
 import type { DescribedVm } from "../model/import/request.ts";
 import type { DeviceKind } from "../model/task/device-jobs.ts";
 import type { InstanceSize } from "../model/vm/records.ts";
@@ -117,6 +118,8 @@ export interface CloudInventory {
 export interface FoundVm extends DescribedVm {
   instanceId: string;
   isRunning: boolean;
+  /** What would keep it from being barred, and so from moving home. */
+  moveBlockers: ImportNote[];
 }
 
 export interface CloudImages {

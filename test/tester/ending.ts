@@ -264,6 +264,7 @@ async function checkLeftovers(run: Run): Promise<void> {
     );
   if (!(await run.waitUntil(() => listLeftFiles().length === 0, RETRY_MS))) run.fail(`leftover: ${listLeftFiles().join(", ")}`);
   for (const name of run.foreignDisks.listMissing(testbed)) run.fail(`data loss: the foreign disk ${name} is gone`);
+  for (const { name } of view.clouds.values()) await run.require(`cloud delete ${name} --yes`);
   await run.require("cluster verify");
   if (view.ceph.size > 0) await run.require("storage delete --yes");
 }

@@ -2,10 +2,11 @@
 import { METHODS } from "../../src/api/methods.ts";
 import { type Random, seededRandom } from "../../src/base/random.ts";
 import { CEPH_OPERATIONS, chooseStorageFault, REPAIR_STORAGE } from "./cluster-storage.ts";
+import { CLOUD_OPERATIONS } from "./clouds.ts";
 import { type FaultName, FAULTS } from "./faults.ts";
 import { fillHint, hasOption, isChange } from "./hints.ts";
 import { isTenant, TENANTS } from "./invariants.ts";
-import { DATA_OPERATIONS, type Method, OPERATIONS, READS, REVERSIBLE, STORY } from "./operations.ts";
+import { DATA_OPERATIONS, type Method, OPERATIONS, type Operations, READS, REVERSIBLE, STORY } from "./operations.ts";
 import { type Focus, NothingToPick, Picker } from "./picker.ts";
 import { isStep, type Run } from "./run.ts";
 import { replaceIds, WAIT } from "./script.ts";
@@ -92,6 +93,7 @@ export class Generator {
     if (hasFaults && pick.chance(12)) return view.ceph.size > 0 ? REPAIR_STORAGE : ["repair"];
     if (view.vms.size > 0 && pick.chance(hasFaults ? this.#faultPercent / 3 : this.#faultPercent)) return this.#aimFault(pick);
     if (view.ceph.size > 0 && view.vms.size > 0 && pick.chance(15)) return this.#chooseStorageStep(pick);
+    if (view.clouds.size > 0 && pick.chance(20)) return this.#chooseFrom(CLOUD_OPERATIONS, pick);
     if (pick.chance(15)) return [`wait ${pick.oneOf(10, 50, 200, 1_000, 2_000, hasFaults ? 20_000 : 4_000)}`];
     if (pick.chance(3)) return [this.#toLine(pick, "doctor")];
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
@@ -121,7 +123,11 @@ export class Generator {
 
   #chooseStorageStep(pick: Picker): string[] {
     if (pick.chance(this.#run.hasFaults ? 10 : 45)) return chooseStorageFault(pick);
-    const generate = this.#chooseWeighted(Object.values(CEPH_OPERATIONS).map(([weight, operation]) => [operation, weight]));
+    return this.#chooseFrom(CEPH_OPERATIONS, pick);
+  }
+
+  #chooseFrom(operations: Operations, pick: Picker): string[] {
+    const generate = this.#chooseWeighted(Object.values(operations).map(([weight, operation]) => [operation, weight]));
     return this.#toLines(pick, generate(pick));
   }
 

@@ -152,6 +152,8 @@ function watchRetention(view: View, fail: Fail): Watcher {
     const [backups, snapshots] = [[...view.vmBackups.values()].filter(({ deleting }) => !deleting), [...view.snapshots.values()]];
     const isNewest = ({ source, createdAtMs }: Snapshot): boolean =>
       !snapshots.some((other) => other.source.id === source.id && other.createdAtMs > createdAtMs);
+    // It goes with the instance, or stays with the original.
+    const hasLeftCloud = ({ inCloud, source }: Snapshot): boolean => inCloud !== undefined && !view.vms.get(source.id)?.instance;
     const kept: [what: string, isThere: () => boolean][] = [];
     for (const [id, row] of view.trash) if (isYoung(row.atMs)) kept.push([`VM ${id} in the trash`, () => view.trash.has(id)]);
     // The source files of a live migration are there only until the target reports that the guest is running.
@@ -160,7 +162,7 @@ function watchRetention(view: View, fail: Fail): Watcher {
         kept.push([`volume ${id} in the trash`, () => view.volumes.get(id)?.state === "ready"]);
     for (const row of snapshots)
       if (row.state === "ready" && (row.inTrash ? isYoung(row.createdAtMs) : isNewest(row)))
-        kept.push([`snapshot ${row.name}`, () => view.snapshots.has(row.id)]);
+        kept.push([`snapshot ${row.name}`, () => view.snapshots.has(row.id) || hasLeftCloud(row)]);
     for (const { vmId } of backups)
       kept.push([`every backup of VM ${vmId}`, () => [...view.vmBackups.values()].some((row) => row.vmId === vmId && !row.deleting)]);
     return () => {

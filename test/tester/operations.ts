@@ -500,7 +500,7 @@ export const NOT_COVERED: Readonly<Record<string, readonly Method[]>> = {
     "RecoverStorage",
     "RotateStorageKeys",
   ],
-  "needs a cloud": ["CreateCloud", "UpdateCloud", "DeleteCloud", "TerminateStrays", "AbandonInstances", "AdoptInstances", "PublishImage"],
+  "only in runs with a cloud, whose coverage is checked apart": ["CreateCloud", "UpdateCloud", "DeleteCloud", "TerminateStrays", "AbandonInstances", "AdoptInstances", "PublishImage"],
   "needs another hypervisor, or a VM that is not roost's": ["AdoptVm"],
   "needs a guest agent or a console": ["ConnectVm", "SetGuestPassword", "ChangeGuestKeys", "QuiesceVm", "UnquiesceVm"],
   "needs a second binary": ["SendProgram", "UpgradeNode"],

@@ -12,6 +12,7 @@ const { openSimulation } = await import("./simulated/testbed.ts");
 const { NOT_COVERED } = await import("./operations.ts");
 
 const STEPS = 150;
+const CLOUD_SEED = 1_000;
 /** The long tier runs all of them. */
 const MUTATION_SEEDS = Number(process.env["ROOST_SEEDS"] ?? 3);
 const MAX_COVERAGE_RUNS = 24;
@@ -46,6 +47,13 @@ await t.test("random scripts reach every API method that changes something", asy
     [],
     "NOT_COVERED lists nothing that is covered",
   );
+});
+
+await t.test("a run with a cloud reaches the methods of clouds", async (t) => {
+  t.comment(`seed ${CLOUD_SEED}`);
+  const outcome = await explore(openSimulation, CLOUD_SEED, 80);
+  t.equal(outcome.violation, null, "no promise is broken", { script: formatOutcome(outcome) });
+  t.ok(outcome.accepted.has("AdoptInstances") && outcome.transcript.some((line) => line.includes("moved home")));
 });
 
 await t.test("a script replays exactly", async (t) => {

@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { METHODS, supportsDryRun } from "../../src/api/methods.ts";
 import { CLUSTER_POOL_KIND } from "../../src/model/pool/drivers.ts";
 import { findPoolByName } from "../../src/model/pool/pool.ts";
+import { CREATE_CLOUD, hasCloud } from "./clouds.ts";
 import { endRun } from "./ending.ts";
 import { Generator } from "./generator.ts";
 import type { Method } from "./operations.ts";
@@ -34,6 +35,7 @@ export function explore(openTestbed: OpenTestbed, seed: number, steps: number, m
   return execute(openTestbed, seed, function* (run) {
     const getDriver = (pool: string): string => findPoolByName(run.view, pool)?.kind ?? CLUSTER_POOL_KIND;
     yield `pools ${getDriver("fast")} ${getDriver("shared")}`;
+    if (hasCloud(seed) && run.testbed.canRun(`roost ${CREATE_CLOUD}`)) yield `root@n1$ roost ${CREATE_CLOUD}`;
     const generator = new Generator(run, seed, missing);
     const isCovered = (): boolean => missing !== undefined && [...missing].every((method) => run.accepted.has(method));
     for (let count = 0; count < steps && !isCovered();) for (const line of generator.next()) yield ((count++, line));

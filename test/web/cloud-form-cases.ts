@@ -1,7 +1,7 @@
 /** The forms that terminate strays, abandon instances and export an image, and those for the VMs in vSphere. */
 import type { Hooks } from "../../src/api/context.ts";
 import type { State } from "../../src/state/state.ts";
-import { createInventoryDriver } from "../support/fakes/hypervisor-cloud.ts";
+import { createInventoryDriver } from "../support/fakes/inventory.ts";
 import type { Case } from "../support/web/form-case.ts";
 
 const CONNECTION = { driver: "ec2", endpoint: "", region: "eu-west-1", accessKeyId: "ID", caFingerprint: "", secret: "secret" } as const;

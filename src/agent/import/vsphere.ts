@@ -2,6 +2,7 @@
 import { asRoostError, notFound, precondition, RoostError } from "../../base/errors.ts";
 import type { ImportSource } from "../../model/import/source.ts";
 import { getSettings } from "../../model/placement/constraints.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import { importDisk } from "../../storage/import/convert.ts";
 import { bar } from "../../cloud/vsphere/bar.ts";
 import { ColdCopy } from "../../cloud/vsphere/cold-copy.ts";
@@ -40,7 +41,7 @@ export async function openVsphereVm(context: JobContext, original: Original, tar
     }
     if (original.shutsDown) {
       await shutDown(session, vm, getSettings(view())["vm.shutdownTimeoutMs"]);
-      step("original powered off", `${vm.id} in cloud ${row.name}`);
+      step(STEPS.originalOff, `${vm.id} in cloud ${row.name}`);
     }
     if (original.movesHome) {
       await retry(signal, () => bar(session, vm, { vmId, generation }));

@@ -22,18 +22,18 @@ export async function listVsphereCandidates(
   const found = await useInventory(context, view, cloud, (inventory) =>
     inventory.describeVms(moving === null ? vms : [moving.instance!.id!]),
   );
-  return found.map(({ instanceId, vm, isRunning, blockers }) => {
+  return found.map(({ instanceId, vm, isRunning, blockers, moveBlockers }) => {
     const owner = moving === null ? listCloudVms(view, cloud.id).find(({ instance }) => instance.id === instanceId) : undefined;
     const name = owner?.definition.name;
     const managed = { subject: "VM", detail: `It is VM ${name} of this cluster. Move it with \`roost vm move-home ${name}\`.` };
     const power = { subject: "Power", detail: "The original is shut down before the copy, and stays off." };
     const bar = {
       subject: "Original",
-      detail: "It keeps its disks and snapshots, and is barred from starting. Delete it in vSphere later.",
+      detail: "It keeps its disks and snapshots, which roost then no longer lists, and is barred from starting. Delete it in vSphere later.",
     };
     return {
       vm,
-      blockers: owner === undefined ? blockers : [...blockers, managed],
+      blockers: [...blockers, ...(moving === null ? [] : moveBlockers), ...(owner === undefined ? [] : [managed])],
       changed: [...(isRunning ? [power] : []), ...(moving === null ? [] : [bar])],
       label: `${cloud.name}/${vm.name}`,
       source: { kind: "vsphere", cloudId: cloud.id, instanceId, shutsDown: isRunning, movesHome: moving !== null },

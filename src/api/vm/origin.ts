@@ -83,7 +83,7 @@ function findOrigin(view: View, { template, fromSnapshot, fromVm }: CreateVmRequ
 
 function toSnapshotOrigin(view: View, { id, name, kind, state, config, disks, isDefinition, inCloud }: Snapshot): Origin {
   const what = kind === "template" ? "template" : "snapshot";
-  if (inCloud === true) throw precondition("vm-in-cloud", `snapshot ${name} is stored in a cloud, where roost cannot copy it`);
+  if (inCloud !== undefined) throw precondition("vm-in-cloud", `snapshot ${name} is stored in a cloud, where roost cannot copy it`);
   if (config === null) throw precondition("not-a-vm-snapshot", `${name} is the snapshot of a volume, so it has no VM configuration`);
   if (state !== "ready")
     throw precondition("snapshot-not-ready", `${what} ${name} is still being created`, "follow its task with `roost task list --open`");

@@ -34,7 +34,8 @@ async function cloneTemplate(session: SoapSession, { name, image, extraConfig }:
   const spec = formatElement("spec", [
     formatElement("location", [formatArguments({ datastore, pool, host })]),
     formatArguments({ template: false }),
-    formatElement("config", [formatOptions(extraConfig)]),
+    // Otherwise cloud-init would prefer the OVF datasource in a template that came from an OVA.
+    formatElement("config", [formatOptions(extraConfig), formatArguments({ vAppConfigRemoved: true })]),
     formatArguments({ powerOn: false }),
   ]);
   return (await session.runTask("CloneVM_Task", template, formatArguments({ folder, name }) + spec)).ref;

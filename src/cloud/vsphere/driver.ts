@@ -28,7 +28,8 @@ import { openImages } from "./images.ts";
 import { findVms, formatInstanceId, parseInstanceId, readInventory, readName, setPower } from "./inventory.ts";
 import { type Element, formatArguments, formatElement, GONE, type ManagedObject, type Ref, SoapSession } from "./soap.ts";
 
-const PATHS = ["name", "config.uuid", "runtime.powerState", "runtime.connectionState", "guest.ipAddress"];
+const PATHS = ["name", "config.uuid", "runtime.powerState", "runtime.connectionState", "guest.net"];
+const MEMORY_STEP_MIB = 4;
 const TAG_KEY = "roost.instance";
 const LAUNCHED_NAME = /-[\da-f]{12}$/;
 
@@ -128,7 +129,7 @@ export class VsphereDriver implements CloudDriver {
     const fitsSockets = cpus === undefined || cpus % (config.number("hardware", "numCoresPerSocket") || 1) === 0;
     const [disk] = listDisks(config);
     const changes = [
-      formatArguments({ numCPUs: cpus, numCoresPerSocket: fitsSockets ? undefined : cpus, memoryMB: memoryMib }),
+      formatArguments({ numCPUs: cpus, numCoresPerSocket: fitsSockets ? undefined : cpus, memoryMB: memoryMib && Math.ceil(memoryMib / MEMORY_STEP_MIB) * MEMORY_STEP_MIB }),
       disk !== undefined && (diskBytes ?? 0) > disk.sizeBytes ? formatGrowth(disk.device, diskBytes!) : "",
     ];
     if (changes.join("") !== "") await this.#session.runTask("ReconfigVM_Task", vm, formatElement("spec", changes));
@@ -179,8 +180,8 @@ export class VsphereDriver implements CloudDriver {
     const tag = this.#tags.get(id);
     const owner = row ?? (tag?.clusterId === this.#context.clusterId && tag.name === name ? tag : undefined);
     if (owner === undefined) return [];
-    const [state, ip] = [toInstanceState(properties), properties.text("guest.ipAddress")];
-    const tunnelEndpoint = state === "running" && isIPv4(ip) && tag?.tunnelPort ? `${ip}:${tag.tunnelPort}` : null;
+    const [state, ip] = [toInstanceState(properties), findAddress(properties)];
+    const tunnelEndpoint = state === "running" && ip !== undefined && tag?.tunnelPort ? `${ip}:${tag.tunnelPort}` : null;
     return [{ id, vmId: owner.vmId, generation: owner.generation, state, tunnelEndpoint }];
   }
 
@@ -210,6 +211,12 @@ function toInstanceState(properties: Element): InstanceState {
   if (properties.text("runtime.connectionState") !== "connected") return "pending";
   const states: Record<string, InstanceState> = { poweredOn: "running", poweredOff: "stopped", suspended: "stopped" };
   return states[properties.text("runtime.powerState")] ?? "pending";
+}
+
+/** The guest's primary address may be that of a bridge, or of the tunnel itself. Only its virtual NICs have a device key. */
+function findAddress(properties: Element): string | undefined {
+  const nics = properties.get("guest.net").list("GuestNicInfo").filter((nic) => nic.number("deviceConfigId") > 0);
+  return nics.flatMap((nic) => nic.list("ipAddress").map((ip) => ip.text())).find((ip) => isIPv4(ip) && !ip.startsWith("169.254."));
 }
 
 function describeSnapshot(key: string): string {

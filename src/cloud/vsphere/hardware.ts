@@ -45,7 +45,7 @@ export function listDisks(config: Element): VsphereDisk[] {
 }
 
 export async function describeVm(session: SoapSession, ref: Ref): Promise<FoundVm> {
-  const properties = await session.read(ref, ["name", "config", "guest.toolsRunningStatus", "runtime.connectionState"]);
+  const properties = await session.read(ref, ["name", "config", "guest.toolsRunningStatus", "runtime.connectionState", "runtime.host"]);
   const { state } = await readVmState(session, ref);
   const config = properties.get("config");
   const devices = config.get("hardware").list("device");
@@ -116,7 +116,10 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<FoundV
     }),
   ];
   const blockers = rules.flatMap(([isBlocked, subject, detail]) => (isBlocked ? { subject, detail } : []));
-  return { instanceId: formatInstanceId(ref, config.text("uuid")), vm, isRunning: state === "running", blockers };
+  const host = session.isVcenter ? null : await session.read(properties.get("runtime.host").ref, ["summary.managementServerIp"]);
+  const vcenter = host?.text("summary.managementServerIp") ?? "";
+  const managed = { subject: "Host", detail: `Only its vCenter at ${vcenter} may change reservations on it. Adopt the VM through that server.` };
+  return { instanceId: formatInstanceId(ref, config.text("uuid")), vm, isRunning: state === "running", blockers, moveBlockers: vcenter === "" ? [] : [managed] };
 }
 
 async function describeNic(session: SoapSession, nic: Element): Promise<ForeignNic> {

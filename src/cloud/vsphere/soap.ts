@@ -1,6 +1,7 @@
 /** A session with the vSphere Web Services API (vim25). The arguments of a method must be in the order of its WSDL. */
 import { XMLParser } from "fast-xml-parser";
 import { sleep } from "../../base/async/timeout.ts";
+import { deferAsync } from "../../base/defer.ts";
 import { denied, exhausted, invalid, precondition, type RoostError, unavailable } from "../../base/errors.ts";
 import { ANY_ERROR, ignore, ignoring, isExpected, settled } from "../../base/failures.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -242,7 +243,7 @@ export class SoapSession {
     const reason = `${method} failed on ${endpoint}: ${message.replace(/\.$/, "") || type || "no reason was given"}`;
     if (type === "InvalidLogin") return denied("vsphere-login-rejected", `${endpoint} rejected the username or password of cloud ${name}`);
     if (method.startsWith("HttpNfcLease") || TRANSIENT_FAULTS.includes(type)) return unavailable("vsphere-failed", reason);
-    if (type === "ManagedObjectNotFound") return precondition(GONE, reason);
+    if (type === "ManagedObjectNotFound") return precondition("vsphere-object-gone", reason);
     if (type === "FileNotFound") return precondition("vsphere-file-not-found", reason);
     // Another attempt has created it, and the next one will find it.
     if (type === "DuplicateName" || type === "FileAlreadyExists") return unavailable("vsphere-exists", reason);
@@ -263,6 +264,9 @@ export class SoapSession {
       if (info.text("state") === "success") return info.get("result");
       if (info.text("state") === "error")
         throw this.#explainFault(method, info.get("error", "fault").className, info.text("error", "localizedMessage"));
+      // Such as whether the VM was moved or copied. Only its owner knows the answer.
+      const question = method === "PowerOnVM_Task" ? (await this.read(target, ["runtime.question"])).text("runtime.question", "text") : "";
+      if (question !== "") throw precondition("vsphere-failed", `vSphere is asking a question: ${question}`, "answer it in vSphere");
       await sleep(TASK_POLL_MS, this.signal);
     }
     throw unavailable("vsphere-failed", `${this.cloud.endpoint} has not reported the result of ${method}`);
@@ -280,7 +284,8 @@ export class SoapSession {
     const view = (await this.call("CreateContainerView", await this.getService("viewManager"), args)).get("returnval").ref;
     const traversal = '<skip>true</skip><selectSet xsi:type="TraversalSpec"><type>ContainerView</type><path>view</path></selectSet>';
     // Otherwise a view lasts as long as its session.
-    return await this.#retrieve(type, paths, formatArgument("obj", view) + traversal).finally(() => this.cleanUp("DestroyView", view));
+    await using _ = deferAsync(() => this.cleanUp("DestroyView", view));
+    return await this.#retrieve(type, paths, formatArgument("obj", view) + traversal);
   }
 
   async #retrieve(type: string, paths: readonly string[], objectSet: string): Promise<ManagedObject[]> {

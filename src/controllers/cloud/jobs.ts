@@ -28,7 +28,11 @@ const HANDLERS: { [Name in JobName]?: { run: Handler; undo?: Handler } } = {
     // The instance of an earlier generation holds the VM's data.
     undo: async (run) => (run.vm.instance.generation === run.job.generation ? await terminate(run) : undefined),
   },
-  "power-on": { run: powerOn, undo: powerOff },
+  "power-on": {
+    run: powerOn,
+    // If only the cloud was unreachable, the guest may have been serving for hours. The next start, or the monitor, gives it a claim.
+    undo: async (run) => (CLOUD_TRAITS[run.session.cloud.driver].hypervisor && run.task.cancel === null ? undefined : await powerOff(run)),
+  },
   shutdown: {
     async run(run) {
       await run.call((driver) => driver.stop(run.instanceId, "graceful"));

@@ -11,6 +11,7 @@ export const CLOUD_MESSAGES = {
   "instances-abandoned": (v: { vms: string }) => `abandoned the instances of ${v.vms}`,
   "instance-adopted": (v: { cloud: string }) => `adopted in cloud ${v.cloud}`,
   "instance-started": (v: { cloud: string }) => `found running in cloud ${v.cloud}`,
+  "instance-left-cloud": () => "the VM is no longer in its cloud",
   "moving-home": () => "shut down to move home",
   "moved-home": (v: { cloud: string }) => `moved home; its original stays in cloud ${v.cloud}, and is barred from starting`,
   cloud: (v: { driver: string; location: string }) => `${v.driver} cloud at ${v.location}`,

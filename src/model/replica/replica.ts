@@ -1,4 +1,5 @@
 /** Disk replicas: copies of a VM's local disks on a second node, which lag behind by a bounded time (docs/design/volumes.md). Pure. */
+import { isMovingHome } from "../cloud/cloud.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatDuration, formatDurationExact } from "../../base/units.ts";
 import { isResponsive } from "../node/node.ts";
@@ -170,6 +171,6 @@ export function describeReplicaFailover(view: View, { id, definition }: Vm): str
 }
 
 /** A start waits for an earlier snapshot or clone. It also waits for a requested failover, which a start from the old disks would cancel. */
-export function isStartBlocked({ diskReplicas }: Pick<View, "diskReplicas">, { id, startsAfter }: Vm): boolean {
-  return startsAfter !== undefined || diskReplicas.get(id)?.failover !== undefined;
+export function isStartBlocked({ diskReplicas }: Pick<View, "diskReplicas">, vm: Vm): boolean {
+  return vm.startsAfter !== undefined || isMovingHome(vm) || diskReplicas.get(vm.id)?.failover !== undefined;
 }

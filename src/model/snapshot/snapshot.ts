@@ -8,7 +8,7 @@ import { objectSchema, oneOf, optional, text } from "../../base/schema.ts";
 import { formatText } from "../messages/format.ts";
 import { type Message, msg, type Text } from "../messages/message.ts";
 import { type Machine, type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
-import { machineLayoutSchema } from "../vm/records.ts";
+import { machineLayoutSchema, type VmInstance } from "../vm/records.ts";
 
 /** Everything besides its disks that is needed to rebuild a VM. */
 export interface VmConfig extends Machine, Pick<Vm, "instanceId"> {
@@ -53,8 +53,8 @@ export interface Snapshot {
   capturedAtMs?: number;
   /** It holds what a rollback or restore replaced, and is deleted `trash.keepMs` after `createdAtMs`. */
   inTrash?: true;
-  /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. */
-  inCloud?: true;
+  /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. `size` is the instance's. */
+  inCloud?: Pick<VmInstance, "size">;
   /** A template without disks of its own. New VMs get its definition as it is. */
   isDefinition?: true;
   createdAtMs: number;

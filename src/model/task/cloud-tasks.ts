@@ -1,4 +1,5 @@
 /** Snapshots of a VM in a cloud, which the cloud stores itself. The leader runs these jobs (src/controllers/cloud/jobs.ts). */
+import type { InstanceSize } from "../vm/records.ts";
 import type { Job, JobRule } from "./task.ts";
 
 export const CLOUD_TASKS = {
@@ -13,7 +14,9 @@ export interface SnapshotParams {
   /** The snapshot that is created or deleted. For a rollback, the one that undoes it. */
   snapshotId: string;
   name: string;
-  rollback?: { snapshotId: string; start: boolean };
+  rollback?: { snapshotId: string; inCloud: { size?: InstanceSize }; start: boolean };
+  /** The row that is put back if its deletion fails. */
+  deleted?: object;
 }
 
 const RULE: JobRule = {

@@ -150,7 +150,7 @@ export function isHypervisorJob(name: JobName): name is HypervisorJob {
   return Object.hasOwn(HYPERVISOR_JOBS, name);
 }
 
-/** Driver-independent names of job steps. `handedOver` is stored by an applier and matched by the API, so do not reword it. */
+/** Driver-independent names of job steps. `handedOver` and `originalOff` are stored and later matched, so do not reword them. */
 export const STEPS = {
   downloaded: "download finished",
   capturing: "capture started",
@@ -179,5 +179,6 @@ export const STEPS = {
   undefined: "domain undefined",
   unregistered: "unregistered from the keeper",
   handedOver: "handed over",
+  originalOff: "original powered off",
   waits: "waiting",
 } as const;

@@ -5,13 +5,13 @@ import { type Cloud, getInstanceSize, isMovingHome, listCloudVms } from "../../m
 import { chooseType } from "../../model/cloud/offer.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { isUnclaimed } from "../../model/ha/claim.ts";
-import { CLOUD_TASKS } from "../../model/task/cloud-tasks.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { VmInstance } from "../../model/vm/records.ts";
 import { listNames, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { removeVm } from "../task/effects.ts";
+import { requireNoShutdown } from "../cluster/shutdown.ts";
 import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { applyObservation, onVmGone } from "../vm/reports.ts";
@@ -19,6 +19,7 @@ import { releaseVm } from "../vm/transitions.ts";
 import { create as createVms } from "../vm/vm.ts";
 import type { InstanceObservation } from "./commands.ts";
 import { addUnwanted, dropInstance, grantCloudClaim, onLaunchRefused, requireNotMovingHome } from "./instances.ts";
+import { releaseMovingVm } from "./move-home.ts";
 
 /** A deposed leader may still be acting on an old view, and any node can send a job's result. */
 export function requireLeader(tx: Transaction): void {
@@ -51,11 +52,12 @@ function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance,
     }
     case "stopped":
       if (claim?.generation !== observed.claimGeneration) return vm;
-      if (isMovingHome(vm)) return releaseVm(tx, vm, { to: "stop", why: msg("moving-home") });
+      if (isMovingHome(vm)) return releaseMovingVm(tx, vm, msg("moving-home"));
       return applyObservation(tx, vm, claim, { kind: "gone", cause: "shutdown", detail: "" });
     case "started": {
       const isIdle = (vm.state === "stopped" || vm.state === "failed") && !isMovingHome(vm) && tx.listOpenTasks(vm.id).length === 0;
-      return isIdle && vm.generation === observed.vmGeneration ? claimRunningInstance(tx, vm, instance) : vm;
+      // A cluster shutdown waits for every claim to end, but stops only the VMs that were running at its start.
+      return isIdle && tx.requireCluster().shutdown === undefined && vm.generation === observed.vmGeneration ? claimRunningInstance(tx, vm, instance) : vm;
     }
     case "resized":
       return { ...vm, instance: { ...instance, size: observed.size } };
@@ -80,6 +82,7 @@ function claimRunningInstance(tx: Transaction, vm: Vm, instance: VmInstance): Vm
 /** The VMs exist already, so the cloud's caps do not apply. */
 export function adopt(tx: Transaction, { cloudId, vms }: Command<"cloud.adopt">): CommandResult {
   const cloud = requireCloud(tx, cloudId);
+  requireNoShutdown(tx);
   const owners = new Map(listCloudVms(tx.state, cloudId).map(({ instance, definition }) => [instance.id, definition.name]));
   for (const { id, definition, instanceId, isRunning } of vms) {
     const vdc = getVdcName(definition);
@@ -133,9 +136,9 @@ export function abandon(tx: Transaction, { cloudId, vmIds }: Command<"cloud.aban
     const vm = tx.requireVm(vmId);
     if (vm.instance?.cloudId !== cloudId) throw precondition("no-instance", `VM ${vm.definition.name} has no instance in cloud ${name}`);
     requireNotMovingHome(vm);
-    // Nothing could run them any more.
-    for (const task of tx.listOpenTasks(vm.id)) if (task.action in CLOUD_TASKS) abandonTask(tx, task, why);
-    const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, vm, { to: "stop", why }));
+    const { renews: _, ...stopping } = vm;
+    const row = dropInstance(tx, vm.claim === null ? vm : releaseVm(tx, stopping, { to: "stop", why }));
+    if (vm.instance.isAdopted === true && !row.desired.deleted) for (const task of tx.listOpenTasks(vm.id)) abandonTask(tx, task, why);
     if (row.desired.deleted || vm.instance.isAdopted === true) removeVm(tx, row);
     else tx.putVm({ ...row, reason: why });
     return vm.definition.name;

@@ -4,11 +4,13 @@
  */
 import { precondition } from "../../base/errors.ts";
 import { findCloud } from "../../model/cloud/cloud.ts";
-import { msg } from "../../model/messages/message.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
 import { toVmConfig, type VmConfig } from "../../model/snapshot/snapshot.ts";
+import { STEPS } from "../../model/task/definitions.ts";
 import type { Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { type Vm, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
+import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
@@ -30,20 +32,40 @@ export function planMoveHome(tx: Transaction, vmId: string, instanceId: string, 
   return { ...toVmConfig(vm), definition: { ...imported, name, labels, restart, ha, ...Object.fromEntries(optional) } };
 }
 
+/** For a VM whose original is off. A restart that was requested earlier must not bring it back. */
+export function releaseMovingVm(tx: Transaction, vm: Vm, why: Message): Vm {
+  const { renews: _, ...row } = vm;
+  return releaseVm(tx, row, { to: "stop", why });
+}
+
 /** The disks are complete. The caller stores the result. */
 export function leaveCloud(tx: Transaction, vm: Vm): Vm {
   const why = msg("moved-home", { cloud: findCloud(tx.state, vm)?.name ?? "" });
   tx.emit("vm.rehomed", vm.id, vm.definition.name, why);
-  if (vm.claim !== null) return dropInstance(tx, releaseVm(tx, vm, { to: "stop", why }));
+  if (vm.claim !== null) return dropInstance(tx, releaseMovingVm(tx, vm, why));
   const entry = { state: vm.state, atMs: tx.atMs, nodeId: null, generation: vm.generation, why };
   return dropInstance(tx, { ...vm, history: [...vm.history, entry].slice(-VM_LIMITS.historyEntries) });
 }
 
-/** A VM that was running starts again in its cloud. Nothing has run on the copy, so that is safe whatever the job's node is still doing. */
-export function onMoveHomeFailed(tx: Transaction, vm: Vm, { copy, jobs }: Task): void {
+/** A VM that the move has shut down starts again in its cloud. Nothing has run on the copy, so that is safe whatever the job's node is doing. */
+export function onMoveHomeFailed(tx: Transaction, vm: Vm, task: Task): void {
+  const [job] = task.jobs;
+  if (findMove(task)?.shutsDown !== true || job!.attempt === 0) return;
+  // The leader may not have seen yet that it is off.
+  if (vm.claim !== null && !job!.steps.some(({ name }) => name === STEPS.originalOff)) return;
+  if (vm.claim !== null) tx.putVm(releaseMovingVm(tx, vm, msg("moving-home")));
+  tryStart(tx, vm);
+}
+
+/** For a cluster shutdown, which could not stop a VM that is moving. Returns the ids of the VMs that were running before their moves. */
+export function cancelMoves(tx: Transaction, by: Message): string[] {
+  return tx.rows("tasks", (task) => task.endedAtMs === null && findMove(task) !== undefined).flatMap((task) => {
+    abandonTask(tx, task, by, msg("nothing-changed"));
+    return findMove(task)?.shutsDown === true ? task.object.id : [];
+  });
+}
+
+function findMove({ copy }: Task): { shutsDown: boolean } | undefined {
   const source = copy?.origin.kind === "import" ? copy.origin.source : undefined;
-  if (source?.kind !== "vsphere" || !source.shutsDown || jobs[0]!.attempt === 0) return;
-  // The guest may have been asked to shut down, without the leader having seen that yet.
-  if (vm.claim === null) tryStart(tx, vm);
-  else tx.putVm({ ...vm, mayStillObey: true, renews: true });
+  return source?.kind === "vsphere" && source.movesHome ? source : undefined;
 }

@@ -4,13 +4,14 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import { isInHypervisor, requireOnHost } from "../../model/cloud/cloud.ts";
 import { msg } from "../../model/messages/message.ts";
 import { nameSnapshot, type Snapshot, trashSnapshotName } from "../../model/snapshot/snapshot.ts";
-import { getSnapshotParams, type SnapshotParams } from "../../model/task/cloud-tasks.ts";
+import { CLOUD_TASKS, getSnapshotParams, type SnapshotParams } from "../../model/task/cloud-tasks.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { type Task, taskId } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { Change } from "../settle.ts";
-import { enqueue } from "../task/queue.ts";
+import { abandonTask, enqueue } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { setDesired, tryStart } from "../vm/vm.ts";
@@ -34,7 +35,7 @@ export function rollBackInstance(tx: Transaction, snapshot: Snapshot, { start, f
   const name = trashSnapshotName(taskId(tx.requireCluster().nextTaskNumber));
   const description = msg("replaced-by-task", { action, cause });
   const { id } = addSnapshot(tx, vm, { id: newVolumeId(tx, `${vm.id}/${name}`), name, description, inTrash: true });
-  const params: SnapshotParams = { snapshotId: id, name, rollback: { snapshotId: snapshot.id, start: start || vm.claim !== null } };
+  const params: SnapshotParams = { snapshotId: id, name, rollback: { snapshotId: snapshot.id, inCloud: snapshot.inCloud!, start: start || vm.claim !== null } };
   return enqueue(tx, { action, vm, cause, params });
 }
 
@@ -52,7 +53,7 @@ function addSnapshot(tx: Transaction, { id, definition }: Vm, named: Named): Sna
     vdc: getVdcName(definition),
     config: null,
     disks: [],
-    inCloud: true,
+    inCloud: {},
     state: "making",
     consistency: null,
     createdAtMs: tx.atMs,
@@ -63,38 +64,51 @@ function addSnapshot(tx: Transaction, { id, definition }: Vm, named: Named): Sna
   return snapshot;
 }
 
-/** For a snapshot whose row has been deleted. The snapshots of a VM that is leaving its cloud go with its instance, or stay with the original. */
+/** For a snapshot whose row has been deleted. The snapshots of a VM that is being deleted go with its instance. */
 export function discardInstanceSnapshot(tx: Transaction, snapshot: Snapshot): string[] {
   const vm = tx.get("vms", snapshot.source.id);
   if (vm?.instance === undefined || vm.desired.deleted) return [];
-  requireNotMovingHome(vm);
-  const params: SnapshotParams = { snapshotId: snapshot.id, name: snapshot.name };
-  return [enqueue(tx, { action: "delete-snapshot", vm, cause: nameSnapshot(snapshot), params }).id];
+  const params: SnapshotParams = { snapshotId: snapshot.id, name: snapshot.name, ...(snapshot.state === "ready" && { deleted: snapshot }) };
+  // It would change the disks that a move home is copying.
+  const uses = [{ kind: "vm", id: backgroundQueue(vm.id), access: "shared" }] as const;
+  return [enqueue(tx, { action: "delete-snapshot", vm, cause: nameSnapshot(snapshot), params, uses }).id];
+}
+
+/** A snapshot that is still in the cloud must stay listed, because it slows its VM down. In the trash, it expires again. */
+export function onInstanceSnapshotDeleted(tx: Transaction, { state, object, jobs }: Task): void {
+  const snapshot = getSnapshotParams(jobs[0]!).deleted as Snapshot | undefined;
+  const vm = tx.get("vms", object.id);
+  if (state === "done" || snapshot === undefined || vm?.instance === undefined) return;
+  const isNameTaken = tx.rows("snapshots", ({ source, name }) => source.id === vm.id && name === snapshot.name).length > 0;
+  const name = isNameTaken ? `kept-${snapshot.id.slice(0, 8)}` : snapshot.name;
+  tx.put("snapshots", snapshot.id, { ...snapshot, name, source: { id: vm.id, name: vm.definition.name }, revision: tx.index });
 }
 
 export function onInstanceSnapshotEnded(tx: Transaction, task: Task): void {
-  const [creation, reversion] = [task.jobs[0]!, task.jobs[1]];
-  const { snapshotId, rollback } = getSnapshotParams(creation);
+  const vm = tx.get("vms", task.object.id);
+  if (vm?.instance === undefined) return;
+  const { snapshotId, rollback } = getSnapshotParams(task.jobs[0]!);
+  const { size, ...instance } = vm.instance;
   const snapshot = tx.get("snapshots", snapshotId);
-  // A failed rollback may have taken effect, so its first job counts even if the task has since been undone.
-  if (snapshot !== undefined && (task.state === "done" || (reversion?.attempt ?? 0) > 0)) {
-    const consistency = tx.get("vms", task.object.id)?.state === "stopped" ? "stopped" : "crash";
-    tx.put("snapshots", snapshotId, { ...snapshot, state: "ready", consistency, capturedAtMs: tx.atMs, revision: tx.index });
+  // A rollback that has failed may have taken effect all the same, so the snapshot that undoes it is kept.
+  const mayBeReverted = (task.jobs[1]?.attempt ?? 0) > 0;
+  if (snapshot !== undefined && (task.state === "done" || mayBeReverted)) {
+    const captured = { consistency: vm.state === "stopped" ? "stopped" : "crash", capturedAtMs: tx.atMs } as const;
+    tx.put("snapshots", snapshotId, { ...snapshot, ...captured, inCloud: size ? { size } : {}, state: "ready", revision: tx.index });
     tx.emit("snapshot.created", snapshotId, snapshot.name, msg("copied-from", { source: snapshot.source.name }));
   } else if (snapshot !== undefined) {
     tx.put("snapshots", snapshotId, null);
     // The cloud may have created it all the same.
-    if (creation.attempt > 0) discardInstanceSnapshot(tx, snapshot);
+    if (task.jobs[0]!.attempt > 0) discardInstanceSnapshot(tx, snapshot);
   }
-  const vm = tx.get("vms", task.object.id);
-  if (rollback === undefined || vm?.instance === undefined) return;
-  // The snapshot has brought back its own size, so the next start must apply the definition's again.
-  const { size: _, ...instance } = vm.instance;
-  if ((reversion?.attempt ?? 0) > 0) tx.putVm({ ...vm, instance });
-  if (rollback.start && task.cancel === null && vm.claim === null && task.state !== "unknown") tryStart(tx, vm);
+  if (rollback === undefined) return;
+  // The instance has the snapshot's size again, so its next start repeats the resizes since then.
+  if (mayBeReverted) tx.putVm({ ...vm, instance: { ...instance, ...rollback.inCloud } });
+  if (rollback.start && task.cancel === null && vm.claim === null) tryStart(tx, vm);
 }
 
 export function dropInstanceSnapshots(tx: Transaction, { key, before, after }: Change<Vm>): void {
   if (before?.instance === undefined || after?.instance !== undefined) return;
-  for (const { id } of tx.rows("snapshots", ({ source, inCloud }) => inCloud === true && source.id === key)) tx.put("snapshots", id, null);
+  for (const task of tx.listOpenTasks(key)) if (task.action in CLOUD_TASKS) abandonTask(tx, task, msg("instance-left-cloud"));
+  for (const { id } of tx.rows("snapshots", ({ source, inCloud }) => inCloud !== undefined && source.id === key)) tx.put("snapshots", id, null);
 }

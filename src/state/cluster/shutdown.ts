@@ -5,6 +5,7 @@ import type { Cluster, ClusterShutdown } from "../../model/cluster/cluster.ts";
 import { isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
 import { startRestartTask } from "../ceph/tasks.ts";
+import { cancelMoves } from "../cloud/move-home.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -28,7 +29,7 @@ export function shutDown(tx: Transaction, { limitMs }: Command<"cluster.shut-dow
   const { actor } = tx.envelope;
   const on = tx.rows("vms", (vm) => vm.desired.power === "on" && !vm.desired.deleted && !vm.desired.hold).map((vm) => vm.id);
   // VMs that were still to be started after the last shutdown.
-  const vms = [...new Set([...before, ...on])];
+  const vms = [...new Set([...before, ...on, ...cancelMoves(tx, msg("cluster-shutdown-requested", { actor, count: on.length }))])];
   const shutdown = { phase: "stopping" as const, actor, beganMs: tx.atMs, limitMs, vms, runs: {} };
   return put(tx, cluster, shutdown, msg("cluster-shutdown-requested", { actor, count: vms.length }));
 }

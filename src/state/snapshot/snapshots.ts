@@ -115,7 +115,7 @@ export function rollBack(tx: Transaction, command: Command<"snapshot.rollback">)
   const snapshot = requireSnapshot(tx, snapshotId);
   const refusal = checkRollback(tx.state, snapshot);
   if (refusal !== null) throw refusal;
-  if (snapshot.inCloud === true) return { ids: [snapshot.source.id], taskIds: [rollBackInstance(tx, snapshot, command).id] };
+  if (snapshot.inCloud !== undefined) return { ids: [snapshot.source.id], taskIds: [rollBackInstance(tx, snapshot, command).id] };
   const request = { action: "rollback", source: getSnapshotSource(tx, snapshotId), start, force } as const;
   const { id } = snapshot.source;
   return snapshot.kind === "vm" ? copyIntoVm(tx, { ...request, vmId: id }) : copyIntoVolume(tx, { ...request, into: { volumeId: id } });
@@ -194,7 +194,7 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
   if (copy !== undefined) return [updateTask(tx, copy, cancel).id];
   tx.emit(kind === "template" ? "template.deleted" : "snapshot.deleted", id, name, why);
   tx.put("snapshots", id, null);
-  if (snapshot.inCloud === true) return discardInstanceSnapshot(tx, snapshot);
+  if (snapshot.inCloud !== undefined) return discardInstanceSnapshot(tx, snapshot);
   const imports = state === "making" ? disks.flatMap(({ volumeId }) => tx.listOpenTasks(volumeId)) : [];
   for (const task of imports) if (task.cancel === null) updateTask(tx, task, cancel);
   return discardSnapshotVolumes(tx, id, msg("part-of", { snapshot: nameSnapshot(snapshot) }));

@@ -11,7 +11,7 @@ import { onBackupEnded } from "../backup/backups.ts";
 import { onPullEnded, onRestoreEnded, onTestEnded } from "../backup/restore.ts";
 import { onStoreTaskEnded } from "../backup/store-tasks.ts";
 import { onExportEnded } from "../cloud/export-image.ts";
-import { onInstanceSnapshotEnded } from "../cloud/snapshots.ts";
+import { onInstanceSnapshotDeleted, onInstanceSnapshotEnded } from "../cloud/snapshots.ts";
 import { discardStagedFiles } from "../import/staged-files.ts";
 import { isNodeLost } from "../node/transitions.ts";
 import { type Change, isolate } from "../settle.ts";
@@ -76,6 +76,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   "export-image": { onEnd: onExportEnded },
   "snapshot-instance": { onEnd: onInstanceSnapshotEnded },
   "roll-back-instance": { onEnd: onInstanceSnapshotEnded },
+  "delete-snapshot": { onEnd: onInstanceSnapshotDeleted },
   backup: { onEnd: onBackupEnded },
   "scan-backups": STORE,
   "copy-backups": STORE,

@@ -70,7 +70,7 @@ export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySour
   const what = formatText(label);
   if (snapshot.state !== "ready")
     throw precondition("snapshot-not-ready", `${what} is still being created`, "follow its task with `roost task list --open`");
-  if (snapshot.inCloud === true) throw precondition("vm-in-cloud", `${what} is stored in a cloud, where roost cannot copy it`);
+  if (snapshot.inCloud !== undefined) throw precondition("vm-in-cloud", `${what} is stored in a cloud, where roost cannot copy it`);
   let nodeId: string | null = null;
   const disks = snapshot.disks.map(({ target, volumeId, sourceVolumeId }): SourceDisk => {
     const volume = tx.get("volumes", volumeId);

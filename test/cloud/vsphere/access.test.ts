@@ -4,7 +4,7 @@ import { buildResealCommand } from "../../../src/cluster/secrets/vault.ts";
 import { orchestrate, RoundRobin } from "../../../src/controllers/task/orchestrate.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
-import { createInventoryDriver } from "../../support/fakes/hypervisor-cloud.ts";
+import { createInventoryDriver } from "../../support/fakes/inventory.ts";
 import { createPool } from "../../support/cluster/commands.ts";
 
 const DENIED = { kind: "denied" };

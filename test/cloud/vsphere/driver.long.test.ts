@@ -73,9 +73,9 @@ for (const kind of ["esx", "vcenter"] as const)
     });
 
     await t.test("a new VM gets its user data and its size", async (t) => {
-      const spec = newInstanceSpec({ image: disk, context: { userData: "#!/bin/sh\necho '<&>'\n" } });
+      const spec = newInstanceSpec({ image: disk, tunnelPort: 51_871, context: { userData: "#!/bin/sh\necho '<&>'\n" } });
       const { id } = await admin.launch(spec);
-      await admin.prepareStart(id, spec, { cpus: 3, memoryMib: 640, diskBytes: 2 ** 30 });
+      await admin.prepareStart(id, spec, { cpus: 3, memoryMib: 637, diskBytes: 2 ** 30 });
       const config = await readConfig(id);
       t.same(
         [config.number("hardware", "numCPU"), config.number("hardware", "memoryMB"), listDisks(config)[0]?.sizeBytes],
@@ -83,6 +83,8 @@ for (const kind of ["esx", "vcenter"] as const)
       );
       const option = config.list("extraConfig").find((one) => one.text("key") === "guestinfo.userdata");
       t.match(Buffer.from(option?.rawText("value") ?? "", "base64").toString(), renderUserData(spec));
+      await admin.start(id);
+      t.match(await admin.list(), [{ tunnelEndpoint: "192.0.2.7:51871" }]);
       await admin.terminate(id);
     });
 
@@ -144,6 +146,12 @@ for (const kind of ["esx", "vcenter"] as const)
       await admin.prepareStart(instanceId, { ...claim, generation: 5 }, {});
       await admin.start(instanceId);
       t.notMatch((await readConfig(instanceId)).text("annotation"), "roost");
+    });
+
+    await t.test("a VM cannot move home through a host that a vCenter manages", async (t) => {
+      const managed = "<propSet><name>summary.managementServerIp</name><val>192.0.2.9</val></propSet>";
+      host.rewrite = (xml) => xml.replace(/<obj type="HostSystem">[^<]*<\/obj>/, `$&${managed}`);
+      t.equal((await admin.inventory.describeVms([foreign.id]))[0]?.moveBlockers.length, kind === "esx" ? 1 : 0);
     });
 
     await t.test("the power state of a VM on a lost host proves nothing", async (t) => {

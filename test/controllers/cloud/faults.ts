@@ -117,7 +117,7 @@ export async function runHypervisorFaults(t: Test, seed: number, steps: number):
   }
   const stored = new Set([...vc.snapshots.values()].flat());
   t.same(
-    [...store.state.snapshots.values()].filter(({ id, inCloud }) => inCloud === true && !stored.has(id)),
+    [...store.state.snapshots.values()].filter(({ id, inCloud }) => inCloud !== undefined && !stored.has(id)),
     [],
     "every listed snapshot exists",
   );

@@ -1,7 +1,9 @@
 /** What the cluster does with the VMs of a vSphere cloud. test/cloud/vsphere has the driver. */
+// @slow
 import t from "tap";
 import { cloudCluster } from "../../support/cluster/clouds.ts";
 
+t.setTimeout(120_000);
 const HOME = "--network default";
 
 await t.test("adopted VMs keep their power state, whatever the caps, and can be forgotten", async (t) => {
@@ -122,4 +124,64 @@ await t.test("a VM is not shut down for a move if no host could start it", async
   t.match((await run(`vm move-home erp ${HOME} --dry-run`)).out, "no node could start VM erp");
   t.match((await run(`vm move-home erp ${HOME}`)).err, "no node could start VM erp");
   t.match((await run(`vm move-home filler ${HOME}`)).err, "is not in a cloud");
+});
+
+await t.test("a move that failed while the guest was running does not restart the original during the next one", async (t) => {
+  const { addHypervisor, moves, pass, roost, vm } = await cloudCluster(t);
+  const original = (await addHypervisor("vc")).addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  Object.assign(moves, { ignoresShutdown: true, fate: () => "fail" });
+  await roost(`vm move-home erp ${HOME}`);
+  await pass(10);
+  Object.assign(moves, { ignoresShutdown: false, fate: () => "wait" });
+  await roost(`vm move-home erp ${HOME}`);
+  await pass(60);
+  t.same([original.state, vm("erp").state], ["stopped", "stopped"]);
+});
+
+await t.test("a start that outlasts an outage of vCenter does not cut the guest's power", async (t) => {
+  const { addHypervisor, pass, roost, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const original = vc.addForeignVm("erp", "stopped");
+  await roost("cloud adopt vc erp");
+  const methods: string[] = [];
+  let isDown = true;
+  vc.fault = (method) => (methods.push(method), isDown && original.state !== "stopped" ? "throttled" : null);
+  await roost("vm start erp");
+  await pass(200);
+  isDown = false;
+  await pass(90);
+  t.same([methods.includes("stop"), original.state, vm("erp").state], [false, "running", "running"]);
+});
+
+await t.test("a snapshot stays listed if its deletion fails, and a rollback keeps a size that vSphere's admins chose", async (t) => {
+  const { addHypervisor, pass, roost, store } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const { spec } = vc.addForeignVm("erp", "running");
+  await roost("cloud adopt vc erp");
+  spec.memoryMib = 999;
+  await roost("snapshot create erp clean");
+  await pass(4);
+  await roost("snapshot rollback erp clean --yes");
+  await pass(20);
+  t.equal(spec.memoryMib, 999);
+  vc.fault = () => "denied";
+  await roost("snapshot delete erp clean --yes");
+  await pass(4);
+  t.match([...store.state.snapshots.values()].find(({ name }) => name === "clean"), { state: "ready" });
+});
+
+await t.test("a cluster shutdown ends a move, and waits for no VM that starts meanwhile", async (t) => {
+  const { addHypervisor, moves, pass, roost, store, vm } = await cloudCluster(t);
+  const vc = await addHypervisor("vc");
+  const [, wiki] = [vc.addForeignVm("erp", "running"), vc.addForeignVm("wiki", "stopped")];
+  await roost("cloud adopt vc --all");
+  moves.fate = () => "wait";
+  await roost(`vm move-home erp ${HOME}`);
+  await pass(20);
+  await store.propose({ type: "cluster.shut-down", limitMs: 60_000 }, { actor: "test" });
+  vc.setState(wiki, "running");
+  await pass(20);
+  t.match([vm("erp"), vm("wiki")], [{ reservedDefinition: undefined, claim: null }, { claim: null }]);
+  t.same(store.state.cluster?.shutdown?.vms, [vm("erp").id]);
 });

@@ -50,7 +50,7 @@ await t.test("wrong credentials create nothing, and the secret is stored encrypt
   t.equal(store.state.clouds.size, 0);
   host.files.set("secret", "secret");
   await addCloud("aws");
-  t.match((await run("cloud set aws --endpoint https://example.org")).err, "must be given again when the endpoint changes");
+  t.match((await run("cloud set aws --endpoint https://example.org")).err, "must be given again");
 });
 
 await t.test("a cloud with VMs cannot be pointed at another account", async (t) => {

@@ -117,7 +117,7 @@ await t.test("a vdc uses only the clouds that are shared with it", async (t) => 
   await cluster.pass(2);
   await cluster.createVm("a", "--memory 1GiB --vdc acme --network none --cloud any");
   await cluster.pass(2);
-  t.match(listReasons(cluster, "a"), "vdc acme has no cloud that the VM allows");
+  t.match(listReasons(cluster, "a"), "vdc acme has no cloud that the VM and its policies allow");
   await cluster.roost("cloud set aws --vdcs acme");
   await cluster.pass(8);
   t.match(aws.alive, [{ spec: { vdc: "acme", tunnelPort: null } }]);

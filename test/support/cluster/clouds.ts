@@ -6,6 +6,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { decryptCloud } from "../../../src/cluster/secrets/resource-secrets.ts";
 import { addTunnel } from "../../../src/cluster/secrets/edge-keys.ts";
 import { listCloudVms } from "../../../src/model/cloud/cloud.ts";
+import { STEPS } from "../../../src/model/task/definitions.ts";
 import { isDispatched, type Task, toTaskError } from "../../../src/model/task/task.ts";
 import type { Vm } from "../../../src/model/vm/vm.ts";
 import { CloudController } from "../../../src/controllers/cloud/controller.ts";
@@ -72,7 +73,7 @@ export async function cloudCluster(t: Test) {
   });
 
   /** Decides what becomes of a move home, each time its job is seen. */
-  const moves = { fate: (): "wait" | "fail" | "succeed" => "succeed" };
+  const moves = { ignoresShutdown: false, fate: (): "wait" | "fail" | "succeed" => "succeed" };
   /** What the job does in vSphere: it succeeds only once the original is off and barred. */
   const advanceMove = ({ copy, object }: Task): "wait" | "fail" | "succeed" => {
     if (copy?.origin.kind !== "import" || copy.origin.source.kind !== "vsphere" || !copy.origin.source.movesHome) return "succeed";
@@ -80,10 +81,15 @@ export async function cloudCluster(t: Test) {
     const cloud = getCloud(store.state.clouds.get(cloudId)!.name) as FakeHypervisor;
     const original = cloud.instances.find(({ id }) => id === instanceId)!;
     if (original.state === "running" && !shutsDown) return "fail";
-    if (original.state === "running") cloud.setState(original, "stopping");
+    if (original.state === "running" && !moves.ignoresShutdown) cloud.setState(original, "stopping");
     if (original.state === "stopped") cloud.bars.set(instanceId, store.state.vms.get(object.id)!.generation);
     const fate = moves.fate();
     return fate === "succeed" && original.state !== "stopped" ? "wait" : fate;
+  };
+
+  const isOriginalOff = ({ object }: Task): boolean => {
+    const { id } = store.state.vms.get(object.id)?.instance ?? {};
+    return [...byName.values()].some((cloud) => cloud instanceof FakeHypervisor && cloud.bars.has(id ?? ""));
   };
 
   const step = async (): Promise<void> => {
@@ -95,7 +101,8 @@ export async function cloudCluster(t: Test) {
         if (fate === "wait") continue;
         const error = toTaskError(unavailable("injected", "the copy failed"));
         const outcome = fate === "fail" ? ({ ok: false, error } as const) : ({ ok: true } as const);
-        const result = { taskId, path, attempt, nodeId, generation, outcome, steps: [] as never[] } as const;
+        const steps = isOriginalOff(task) ? [{ atMs: store.nowMs, name: STEPS.originalOff, detail: "" }] : [];
+        const result = { taskId, path, attempt, nodeId, generation, outcome, steps } as const;
         await store.propose({ type: "task.answer", ...result }, { actor: "test" });
       }
     await setImmediate();

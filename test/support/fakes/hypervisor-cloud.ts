@@ -1,10 +1,10 @@
 /** Adds to a cloud in memory what vSphere has: VMs that are not the cluster's, sizes, snapshots, and the bar of a move home. */
 import { precondition } from "../../../src/base/errors.ts";
-import type { CloudDriver, CloudInventory, FoundVm } from "../../../src/cloud/driver.ts";
-import type { InventoryVm__Output } from "../../../src/gen/roost/v1/cloud.ts";
+import type { CloudDriver } from "../../../src/cloud/driver.ts";
 import type { CloudVm } from "../../../src/model/cloud/cloud.ts";
 import { newInstanceSpec } from "../../contract/cloud.ts";
 import { FakeCloud, type FakeInstance } from "./cloud.ts";
+import { createInventory } from "./inventory.ts";
 
 export class FakeHypervisor extends FakeCloud {
   /** The keys of each instance's snapshots, by its id. */
@@ -63,37 +63,4 @@ export class FakeHypervisor extends FakeCloud {
       ),
     };
   }
-}
-
-type Listed = Pick<InventoryVm__Output, "id" | "name" | "state" | "cpus" | "memoryMib">;
-
-/** Each VM has one disk, and a NIC on `VM Network`. Its ID is also its instance id. */
-export function createInventory(list: () => Listed[], sizeBytes = 2 ** 20): CloudInventory {
-  const describe = (text: string): FoundVm => {
-    const { id, name, state, cpus, memoryMib } = list().find((vm) => vm.id === text || vm.name === text)!;
-    const disks = [{ address: "scsi0:0", file: "[ds] a.vmdk", sizeBytes, controller: "pvscsi" as const }];
-    const nics = [{ model: "vmxnet3", network: "VM Network", mac: null, slot: null }];
-    const hardware = { cpus, sockets: null, memoryMib, firmware: "bios", tpm: false, os: "linux", smbiosUuid: null } as const;
-    const vm = { origin: "vmware" as const, name, description: "", ...hardware, disks, bootDisk: null, nics, unsupported: [] };
-    return { instanceId: id, vm, isRunning: state === "running", blockers: [] };
-  };
-  const blank = { host: "esx1", os: "Debian", usedBytes: sizeBytes, managedAs: "" };
-  const toVm = ({ id, name, state, cpus, memoryMib }: Listed) => ({ ...blank, id, instanceId: id, name, state, cpus, memoryMib });
-  return {
-    read: async () => ({ product: "VMware ESXi 8.0.2", hosts: [], datastores: [], vms: list().map(toVm) }),
-    describeVms: async (texts) => texts.map(describe),
-  };
-}
-
-/** A driver that only lists a running VM and a stopped one. */
-export function createInventoryDriver(sizeBytes?: number): CloudDriver {
-  const size = { cpus: 1, memoryMib: 64 };
-  const inventory = createInventory(
-    () => [
-      { id: "1", name: "erp", state: "running", ...size },
-      { id: "2", name: "wiki", state: "stopped", ...size },
-    ],
-    sizeBytes,
-  );
-  return { check: async () => {}, close: async () => {}, inventory } as CloudDriver;
 }

@@ -21,6 +21,8 @@ export const DISK_BYTES = 4 * 2 ** 20;
 export const LEASE_TIMEOUT_MS = 6_000;
 const SHUTDOWN_MS = 300;
 
+/** A bridge in the guest, and a virtual NIC. */
+const GUEST_NICS = [["172.17.0.1", -1], ["192.0.2.7", 4_000]].map(([ip, key]) => `<GuestNicInfo><ipAddress>fe80::1</ipAddress><ipAddress>${ip}</ipAddress><deviceConfigId>${key}</deviceConfigId></GuestNicInfo>`).join("");
 /** More than any host has. */
 const MAX_RESERVATION_MHZ = 1_000_000;
 
@@ -116,7 +118,8 @@ export class StrictHost {
   /** For what an admin does in vSphere. */
   async asAdmin<T>(use: (session: SoapSession) => Promise<T>): Promise<T> {
     const session = new SoapSession(this.cloud, new AbortController().signal);
-    return await use(session).finally(() => session.logOut());
+    await using _ = { [Symbol.asyncDispose]: () => session.logOut() };
+    return await use(session);
   }
 
   guest(id: string): GuestState {
@@ -217,7 +220,7 @@ export class StrictHost {
         );
     return xml
       .replace(/<device [^>]*"VirtualDisk">.*?<\/device>/s, (device) => (isNew ? device : toDisk(device, 1) + toDisk(device, 0)))
-      .replace("</objects>", isRunning ? `<propSet><name>guest.ipAddress</name><val>192.0.2.7</val></propSet>$&` : "$&")
+      .replace("</objects>", isRunning ? `<propSet><name>guest.net</name><val>${GUEST_NICS}</val></propSet>$&` : "$&")
       .replaceAll(/>powered(?:On|Off)</g, isRunning ? ">poweredOn<" : ">poweredOff<")
       .replace("guestToolsNotRunning", isRunning && hasTools !== false ? "guestToolsRunning" : "$&");
   }

@@ -7,6 +7,7 @@ import { SimulatedCluster } from "./cluster.ts";
 import { INJECTORS, repair } from "./faults.ts";
 import { DATA_DIR, Guests } from "./guests.ts";
 import { DRIVER_PAIRS, getPoolFlags } from "./pools.ts";
+import { listVsphereGuests, watchVsphere } from "./vsphere.ts";
 
 /** Consecutive seeds go through all pairs of drivers. */
 export const openVariedSimulation: OpenTestbed = (seed, judge, drivers = DRIVER_PAIRS[seed % DRIVER_PAIRS.length]) =>
@@ -25,6 +26,7 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
   const { simulation } = cluster;
   const guests: Guests = new Guests(simulation, judge);
   const target = { cluster, guests, view: judge.view, model: judge.model };
+  watchVsphere(simulation, judge);
   await cluster.create();
   return {
     get nowMs() {
@@ -54,8 +56,10 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     findAgent: (node) => cluster.getMachine(node).find("agent"),
     inject: (fault, args) => INJECTORS[fault](target, ...args),
     repair: () => repair(target),
-    listGuests: () =>
-      guests.listAll().map(({ domain, bootedMs }) => ({ vmId: domain.vmId, bootId: `${bootedMs}`, isRunning: domain.state === "running" })),
+    listGuests: () => [
+      ...listVsphereGuests(simulation, judge),
+      ...guests.listAll().map(({ domain, bootedMs }) => ({ vmId: domain.vmId, bootId: `${bootedMs}`, isRunning: domain.state === "running" })),
+    ],
     checkIdleVolumes() {
       guests.checkIdleVolumes();
       return true;
