@@ -164,6 +164,7 @@ export const BENCHMARKS: Readonly<Record<string, { args: readonly string[]; seco
   migration: { args: ["32", "1"], seconds: 35 },
   network: { args: ["reconcile"], seconds: 8 },
   placing: { args: ["100", "50", "100"], seconds: 8 },
+  rebalance: { args: ["1", "1"], seconds: 8 },
   recovery: { args: ["5"], seconds: 14 },
   scheduler: { args: ["single"], seconds: 22 },
   service: { args: ["3", "1"], seconds: 12 },

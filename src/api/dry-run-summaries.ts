@@ -54,6 +54,7 @@ const SUMMARIES: Summaries = {
   ShutdownCluster: () => "shut down all VMs, so that you can power off the nodes",
   StartCluster: () => "end the cluster shutdown, and start the VMs that it stopped",
   Repair: ({ repairs }) => `attempt ${formatCount(repairs.length, "repair")}`,
+  ApplyRebalance: (_, { numbers }) => `rebalance the cluster with ${formatCount(numbers?.length ?? 0, "live migration")}`,
   StartSelfTest: ({ disruptiveNode }) => `test each node and pool with a canary VM${clause("and reset node", disruptiveNode)}`,
   CancelSelfTest: () => "cancel the self-test",
   TestReceiver: ({ name }) => `send a test notification to receiver ${name}`,

@@ -298,7 +298,9 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   SchedulerService: {
     ExplainVm: view("vm", "GET /vms/{vm}/explain"),
     WhatIf: view("cluster", "POST /what-if"),
-    PlanRebalance: operate("cluster", "GET /rebalance"),
+    PlanRebalance: view("cluster", "GET /rebalance"),
+    ApplyRebalance: operate("cluster", "POST /rebalance"),
+    ListRebalanceMoves: view("cluster", "GET /rebalance/moves"),
     ReplayPlans: view("cluster", "POST /scheduler/replay"),
     ExportPlanFile: view("cluster", "GET /scheduler/plan-file"),
   },

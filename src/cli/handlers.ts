@@ -90,7 +90,7 @@ export interface Handlers {
   /** Plans migrations that balance the cluster in a file. A null limit means unlimited. */
   schedulerRebalance: (
     cluster: string,
-    options: { maxMib: number | null; maxSteps: number | null; minGain?: number },
+    options: { maxMib?: number; maxSteps?: number; minGain?: number },
   ) => Promise<OfflineResult>;
   schedulerWhatIf: (cluster: string, script: string) => Promise<OfflineResult>;
   /** Runs the contract suite against a plugin, and yields the result of each case. */

@@ -116,6 +116,26 @@ const RULES = {
     ...duration("30s", { min: "100ms", max: "10m" }),
     about: "Maximum delay before the scheduler retries a pending VM.",
   },
+  "rebalance.mode": {
+    ...choice("recommend", ["off", "recommend", "automatic"]),
+    storedOnlyIfSet: true,
+    about: "Whether migrations that relieve overloaded nodes are recommended by `roost cluster rebalance`, or also run automatically.",
+  },
+  "rebalance.cpuPercent": {
+    ...numberWithin(75, { min: 1, max: 100 }),
+    storedOnlyIfSet: true,
+    about: "Measured CPU utilization above which a node is overloaded.",
+  },
+  "rebalance.memoryPercent": {
+    ...numberWithin(90, { min: 1, max: 100 }),
+    storedOnlyIfSet: true,
+    about: "Measured memory utilization above which a node is overloaded.",
+  },
+  "rebalance.windowMs": {
+    ...duration("30m", { min: "1m", max: "1d" }),
+    storedOnlyIfSet: true,
+    about: "How long an overload must last before VMs are migrated. A migrated VM then stays on its node for four times as long.",
+  },
   "state.eventsKept": {
     ...numberWithin(20_000, { min: 100, max: 1_000_000 }),
     about: "Number of events to retain for clients that follow them. The activity timeline keeps this many notable events too.",

@@ -16,6 +16,7 @@ import type { Edge } from "./edge/edge.ts";
 import type { Lease } from "./network/network.ts";
 import type { Node } from "./node/node.ts";
 import type { ZoneRole } from "./placement/policy.ts";
+import type { RebalanceMove } from "./placement/rebalance.ts";
 import type { ResourceRows, ResourceTable } from "./resources.ts";
 import type { SelfTest } from "./self-test/self-test.ts";
 import type { Service } from "./service/service.ts";
@@ -89,6 +90,8 @@ export interface View extends ResourceTables {
   /** The audit log, by revision. */
   readonly audit: ReadonlyMap<string, AuditRow>;
   readonly policyIdByName: ReadonlyMap<string, string>;
+  /** By number. */
+  readonly rebalanceMoves: ReadonlyMap<string, RebalanceMove>;
   /** Roles of zones by name. Empty if the cluster is not active-active. */
   readonly zoneRoles: ReadonlyMap<string, ZoneRole>;
   /** Fence devices, by the id of the node that they power off. */

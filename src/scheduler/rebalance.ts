@@ -1,272 +1,299 @@
 /**
- * Plans live migrations that even out the cluster. Pure: nothing is moved here.
+ * Plans live migrations that relieve overloaded nodes, and with consolidating scoring, that empty nodes. Pure: nothing is moved here.
  *
- * The score is the standard deviation over the ready nodes of memory in use / physical memory, plus that of vCPUs / logical CPUs. Ganeti's hbal
- * weighs the same for VMs without mirrored disks, so both can be compared. Steps are planned one after the other. Each is the best single migration
- * that is left. A VM holds its room on the source until it has arrived.
+ * Each step starts from the result of those before it, and must be worth its cost in every interval of the measurements. So neither a burst nor a
+ * load that has just ended causes one. See docs/explanation/rebalancing.md.
  */
-import { computeUsage, fits, type Usage } from "../model/placement/capacity.ts";
-import { checkPlacement, getSettings } from "../model/placement/constraints.ts";
+import { MIB } from "../base/units.ts";
+import type { Node } from "../model/node/node.ts";
+import { computeUsage, copyUsage, nodeUsage, replaceVm, type Usage } from "../model/placement/capacity.ts";
+import { getSettings } from "../model/placement/constraints.ts";
+import { chooseCpus, isPinned, listPinnedCpus } from "../model/placement/cpu-pinning.ts";
+import { averageLoads, computeGains, computeOverload, computeShare, getAllocatedLoads, getRecentMs, getThresholds, type Load, type Loads, mean, NodeLoad, type Pressure } from "../model/placement/load.ts";
+import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
+import { listRestingVms, type RebalanceMove, type RebalanceStep } from "../model/placement/rebalance.ts";
+import { getToleranceGoal } from "../model/placement/tolerance.ts";
 import type { View } from "../model/view.ts";
-import { checkCpuNeeds, getCpuNeeds } from "../model/vm/cpu-model.ts";
-import { type CpuNeeds, getVmSize, type Vm } from "../model/vm/vm.ts";
-import { CPUS, LIMIT_CPUS, LIMIT_MEMORY, MEMORY, USED_CPUS, USED_MEMORY, WIDTH, buildArena, pinCpus, adjustUsage } from "./arena.ts";
-import type { Arena } from "./arena.ts";
-import type { FilterContext } from "./filters.ts";
-import { createClassifier, createOverlay, createPinning, type Item, type RequestClass } from "./items.ts";
-import { arenaReservations } from "./explain/pending-reasons.ts";
-import { findPoolWithoutSpace, withoutHomeNode } from "../model/volume/disk-transfer.ts";
+import { listClaimedVms, type Vm } from "../model/vm/vm.ts";
+import { findPoolWithoutSpace, sumLocalDiskBytes, withoutHomeNode } from "../model/volume/disk-transfer.ts";
+import { type FilterContext, preferenceTier, runFilters } from "./filters.ts";
+import { checkTolerance } from "./tolerance/tolerance.ts";
 
 export interface RebalanceOptions {
-  /** Most memory that may be moved in total, MiB; null for no limit. */
-  maxMib?: number | null;
-  maxSteps?: number | null;
-  /** Each step must lower the score by at least this much. */
-  minGain?: number;
-  /** Also migrate VMs with local disks, which copies these. */
-  withLocalDisks?: boolean;
-}
-
-export interface RebalanceStep {
-  vmId: string;
-  fromNodeId: string;
-  toNodeId: string;
-  /** Memory that is transferred, MiB. */
-  memoryMib: number;
-  /** CPUs of the target that the VM gets for itself, if it asks for them. */
-  cpus?: number[];
-  /** Score of the whole cluster, before and after this step. */
-  scoreBefore: number;
-  scoreAfter: number;
-  /** The target just before this step. With the VM added it is within both limits. `limitCpus` is null if there is no vCPU limit. */
-  target: { usedMib: number; limitMib: number; usedCpus: number; limitCpus: number | null };
+  /** Absent: even out the allocated memory and vCPUs. */
+  measured?: { loads: Loads; nowMs: number } | undefined;
+  /** The most that may be copied in total. */
+  maxMib?: number | undefined;
+  maxSteps?: number | undefined;
+  /** The percentage points that a step must gain beyond its cost. */
+  minGain?: number | undefined;
 }
 
 export interface RebalancePlan {
-  scoreBefore: number;
-  scoreAfter: number;
-  movedMib: number;
   steps: RebalanceStep[];
-  /** Why there are no more steps: none gains enough, or a limit is reached. */
-  stopped: "min-gain" | "max-mib" | "max-steps";
+  /** The ready nodes. Their pressure is null if it is unknown. */
+  nodes: { nodeId: string; isOverloaded: boolean; before: Pressure | null; after: Pressure | null }[];
 }
 
-const DEFAULT_MIN_GAIN = 0.001;
+const DEFAULTS = { maxSteps: 20, minGain: 1 };
+/** Copying as much as a node's whole memory costs this many points. */
+const COPY_COST = 20;
+/** What an empty node is worth, in points. */
+const EMPTY_GAIN = 100;
+/** Emptying a node leaves the others this far below the thresholds, so that a small rise in load does not undo it. */
+const EMPTYING_MARGIN = 15;
+/** For all failover checks of one plan. It takes some tenths of a second. */
+const FAILOVER_BUDGET = 20_000_000;
+const VERDICTS = ["protected", "unproven", "overcommitted"] as const;
 
-export function rebalance(view: View, options: RebalanceOptions = {}, usage: Usage = computeUsage(view)): RebalancePlan {
-  return new Rebalancer(view, usage, options).run();
+export function rebalance(view: View, options: RebalanceOptions = {}): RebalancePlan {
+  return new Rebalancer(view, options).run();
 }
 
-interface Candidate {
-  item: Item;
-  from: number;
-  to: number;
-  score: number;
+/** Checks a planned step against the current state. Returns the VM's dedicated CPUs on the target, or why it must not start. */
+export function checkStep(view: View, { vmId, fromNodeId, toNodeId }: RebalanceStep): { cpus?: number[] } | string {
+  const [vm, target] = [view.vms.get(vmId), view.nodes.get(toNodeId)];
+  if (vm?.claim?.nodeId !== fromNodeId || target === undefined) return "the VM or its target is no longer there";
+  const draft = new Draft(view);
+  const refusal = checkMovable(view, vm) ?? draft.tryMove(vm, target);
+  const cpus = draft.view.vms.get(vmId)?.claim?.cpus;
+  return refusal ?? (cpus === undefined ? {} : { cpus: [...cpus] });
+}
+
+/**
+ * The real gain of each move, by its number: what undoing it would lose, under the load that was measured afterwards. Changes in load that the move
+ * did not cause thus cancel out. A move whose VM or nodes were not measured is left out.
+ */
+export function measureGains(view: View, loads: Loads, moves: readonly RebalanceMove[]): Map<number, number> {
+  const nodes = NodeLoad.list(view, loads);
+  const thresholds = getThresholds(getSettings(view));
+  const gains = new Map<number, number>();
+  for (const { number, vmId, fromNodeId, toNodeId, reason } of moves.toReversed()) {
+    const [vm, source, target] = [loads.vms.get(vmId), nodes.get(fromNodeId), nodes.get(toNodeId)];
+    if (!vm || !source || !target || view.vms.get(vmId)?.claim?.nodeId !== toNodeId) continue;
+    target.shift(vm, source);
+    gains.set(number, reason === "empty" ? computeShare(vm, source) : mean(computeGains(thresholds, vm, source, target)));
+  }
+  return gains;
+}
+
+function checkMovable(view: View, vm: Vm): string | null {
+  if (vm.definition.rebalance === "off" || vm.isCanary === true) return "the VM is excluded from rebalancing";
+  if (vm.state !== "running" || view.tasksByObject.has(vm.id)) return "the VM is busy or not running";
+  return findSourceBlocker(view, vm)?.detail ?? null;
+}
+
+/** A view in which VMs can be moved. */
+class Draft {
+  readonly view: View & { vms: Map<string, Vm>; claimsByNode: Map<string, ReadonlySet<string>>; usage: Usage };
+  readonly #work = { left: FAILOVER_BUDGET };
+  readonly #riskBefore: number;
+
+  constructor(view: View) {
+    const usage = copyUsage(view.usage ?? computeUsage(view));
+    this.view = { ...view, vms: new Map(view.vms), claimsByNode: new Map(view.claimsByNode), usage };
+    this.#riskBefore = this.#rateFailoverRisk();
+  }
+
+  /** Moves the VM, or returns why it cannot go there. */
+  tryMove(vm: Vm, target: Node): string | null {
+    const { view } = this;
+    const request = { vms: [vm.id], mode: "one-by-one", kind: "migrate", live: true, scoring: null } as const;
+    const context: FilterContext = { view, settings: getSettings(view), request, usage: view.usage, pinning: "needed" };
+    const refusal = runFilters(context, withoutHomeNode(view, vm), target);
+    if (refusal !== null) return refusal.detail;
+    if (preferenceTier(context, vm, target) > preferenceTier(context, vm, view.nodes.get(vm.claim!.nodeId)!))
+      return `the VM's policies prefer its current node to ${target.name}`;
+    if (findPoolWithoutSpace(view, vm, target, "all") !== undefined) return `${target.name} has no space for the VM's local disks`;
+    const cpus = isPinned(vm) ? chooseCpus(target, vm, listPinnedCpus(view, vm, target.id, undefined)) : null;
+    this.put({ ...vm, homeNodeId: target.id, claim: { ...vm.claim!, nodeId: target.id, ...(cpus !== null && { cpus }) } });
+    if (this.#rateFailoverRisk() <= this.#riskBefore) return null;
+    this.put(vm);
+    return `the capacity of ${target.name} is reserved for failover`;
+  }
+
+  put(vm: Vm): void {
+    const { vms, claimsByNode, usage } = this.view;
+    const before = vms.get(vm.id)!;
+    const [from, to] = [before.claim!.nodeId, vm.claim!.nodeId];
+    vms.set(vm.id, vm);
+    replaceVm(usage, before, vm);
+    claimsByNode.set(from, new Set([...(claimsByNode.get(from) ?? [])].filter((id) => id !== vm.id)));
+    claimsByNode.set(to, new Set([...(claimsByNode.get(to) ?? []), vm.id]));
+  }
+
+  #rateFailoverRisk(): number {
+    const goal = getToleranceGoal(getSettings(this.view));
+    if (goal.nodes === 0 && !goal.zones) return 0;
+    return this.#work.left <= 0 ? Infinity : VERDICTS.indexOf(checkTolerance(this.view, goal, { first: true, work: this.#work }).verdict);
+  }
+}
+
+interface Movable {
+  vm: Vm;
+  loads: readonly Load[];
+  copyMib: number;
+  /** In percentage points, like a gain. */
+  cost: number;
 }
 
 class Rebalancer {
-  private readonly view: View;
-  private readonly options: RebalanceOptions;
-  private readonly arena: Arena;
-  private readonly context: FilterContext;
-  /** VMs that may move and have not moved yet, by the index of their node. */
-  private readonly vmsByNode: Item[][];
-  /** Indexes of the ready nodes. */
-  private readonly nodes: Int32Array;
-  private memorySum = 0;
-  private memorySquares = 0;
-  private cpuSum = 0;
-  private cpuSquares = 0;
-  private left: number;
+  readonly #options: RebalanceOptions;
+  readonly #draft: Draft;
+  readonly #loads: Loads;
+  /** The ready nodes whose load is known. */
+  readonly #nodes: NodeLoad[];
+  readonly #thresholds: Pressure;
+  readonly #isPacking: boolean;
+  /** VMs that may not move, which includes those that this plan has moved. */
+  readonly #resting: Set<string>;
+  readonly #steps: RebalanceStep[] = [];
 
-  constructor(view: View, usage: Usage, options: RebalanceOptions) {
-    this.view = view;
-    this.options = options;
-    this.left = options.maxMib ?? Number.POSITIVE_INFINITY;
-    this.arena = buildArena(view, { usage });
-    const request = { vms: [], mode: "one-by-one", kind: "migrate", scoring: null } as const;
-    this.context = { view, settings: getSettings(view), request, usage, pinning: "needed" };
-    this.nodes = Int32Array.from(
-      [...this.arena.nodes.keys()].filter((i) => {
-        const node = this.arena.nodes[i]!;
-        return node.state === "ready" && this.arena.cells[i * WIDTH + MEMORY]! > 0 && this.arena.cells[i * WIDTH + CPUS]! > 0;
-      }),
-    );
-    this.vmsByNode = this.arena.nodes.map(() => []);
-    // Use the kind `start`, because the present node of a VM is checked further below. VMs that differ only in their node then share a class.
-    const classOf = createClassifier({ ...this.context, request: { ...request, kind: "start" } }, this.arena);
-    const narrowed = new Map<string, RequestClass>();
-    const narrow = (all: RequestClass, needs: CpuNeeds): RequestClass => {
-      const key = `${all.id} ${JSON.stringify(needs)}`;
-      const canContinue = (i: number): boolean => checkCpuNeeds(needs, this.arena.nodes[i]!.info!) === null;
-      if (!narrowed.has(key)) narrowed.set(key, { ...all, eligible: all.eligible.filter(canContinue) });
-      return narrowed.get(key)!;
-    };
-    const ready = new Set(this.nodes);
-    const movable = [...view.vms.values()]
-      .filter(canMigrate)
-      .map((vm) => (options.withLocalDisks === true ? withoutHomeNode(view, vm) : vm));
-    for (const vm of movable.toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1))) {
-      const from = this.arena.indexOf.get(vm.claim!.nodeId);
-      if (from === undefined || !ready.has(from)) continue;
-      const needs = getCpuNeeds(vm, this.arena.nodes[from]!.info!);
-      const own = narrow(classOf(vm), needs);
-      const pinning = createPinning(this.context, this.arena, vm);
-      const overlay = createOverlay(this.context, this.arena, vm, own, pinning);
-      const { memoryMib: memory, cpus } = getVmSize(vm);
-      this.vmsByNode[from]!.push({ vm, memory, cpus, tie: 0, class: own, size: 0, rank: 0, overlay, pinning, score: null });
-    }
-    for (const i of this.nodes) this.count(i, 1);
+  constructor(view: View, options: RebalanceOptions) {
+    const { measured } = options;
+    const settings = getSettings(view);
+    this.#options = options;
+    this.#draft = new Draft(view);
+    this.#loads = measured?.loads ?? getAllocatedLoads(view);
+    this.#resting = measured === undefined ? new Set() : listRestingVms(view, measured.nowMs);
+    const changing = measured === undefined ? new Set() : listChangingNodes(view, measured.nowMs - getRecentMs(settings));
+    this.#nodes = [...NodeLoad.list(view, this.#loads).values()].filter(({ node }) => node.state === "ready" && !changing.has(node.id));
+    this.#thresholds = measured === undefined ? averageLoads(this.#nodes.map(getPressure)) : getThresholds(settings);
+    this.#isPacking = measured !== undefined && settings["scheduler.scoring"] === "consolidate";
   }
 
   run(): RebalancePlan {
-    const before = this.score();
-    const plan: RebalancePlan = { scoreBefore: before, scoreAfter: before, movedMib: 0, steps: [], stopped: "min-gain" };
-    while (plan.steps.length < (this.options.maxSteps ?? Number.POSITIVE_INFINITY)) {
-      const move = this.best();
-      if (move === null || plan.scoreAfter - move.score < (this.options.minGain ?? DEFAULT_MIN_GAIN)) {
-        if (this.left < largest(this.vmsByNode)) plan.stopped = "max-mib";
-        return plan;
-      }
-      plan.steps.push(this.commit(move, plan.scoreAfter));
-      plan.scoreAfter = move.score;
-      plan.movedMib += move.item.memory;
-      this.left -= move.item.memory;
+    const before = new Map(this.#nodes.map((one) => [one.node.id, getPressure(one)]));
+    const overloaded = new Set(this.#nodes.filter((one) => this.#getLastingOverload(one) > 0));
+    const overloadedIds = new Set([...overloaded].map(({ node }) => node.id));
+    while (overloaded.size > 0 && this.#hasStepsLeft()) {
+      const worst = [...overloaded].reduce((a, b) => (this.#getLastingOverload(b) > this.#getLastingOverload(a) ? b : a));
+      if (!this.#relieve(worst)) overloaded.delete(worst);
     }
-    plan.stopped = "max-steps";
-    return plan;
+    if (this.#isPacking && this.#steps.length === 0) this.#sortByAllocation().some((source) => this.#empty(source));
+    const after = new Map(this.#nodes.map((one) => [one.node.id, getPressure(one)]));
+    const ready = [...this.#draft.view.nodes.values()].filter(({ state, witness }) => state === "ready" && witness !== true);
+    const nodes = ready
+      .toSorted((a, b) => (a.name < b.name ? -1 : 1))
+      .map(({ id }) => ({ nodeId: id, isOverloaded: overloadedIds.has(id), before: before.get(id) ?? null, after: after.get(id) ?? null }));
+    return { steps: this.#steps, nodes };
   }
 
-  private score(): number {
-    return stdDev(this.memorySum, this.memorySquares, this.nodes.length) + stdDev(this.cpuSum, this.cpuSquares, this.nodes.length);
+  /** Plans the step away from this node that gains most beyond its cost. Returns false if there is none. */
+  #relieve(source: NodeLoad): boolean {
+    const { minGain = DEFAULTS.minGain } = this.#options;
+    // Targets that stay below the thresholds gain the same, so their order decides.
+    const targets = this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure();
+    const candidates = this.#listMovable(source).flatMap((movable) =>
+      targets.flatMap((target) => {
+        if (target === source) return [];
+        const gain = Math.min(...computeGains(this.#thresholds, movable.loads, source, target));
+        const worth = gain - movable.cost;
+        return worth > minGain && movable.copyMib <= this.#getMibLeft() ? [{ movable, target, gain, worth }] : [];
+      }),
+    );
+    const best = candidates
+      .toSorted((a, b) => b.worth - a.worth)
+      .find(({ movable, target }) => this.#hasMemory(movable, source, target) && this.#draft.tryMove(movable.vm, target.node) === null);
+    if (best === undefined) return false;
+    const pressure = getPressure(source);
+    const resource = pressure.cpu - this.#thresholds.cpu > pressure.memory - this.#thresholds.memory ? "cpu" : "memory";
+    const reason = this.#options.measured === undefined ? "even" : resource;
+    this.#addStep(best.movable, source, best.target, { reason, percent: pressure[resource], gain: best.gain });
+    return true;
   }
 
-  /** The single migration that lowers the score most. Ties are broken by the order of nodes and VMs. */
-  private best(): Candidate | null {
-    const { arena, nodes } = this;
-    const { cells } = arena;
-    const n = nodes.length;
-    const { withLocalDisks = false } = this.options;
-    // Compare by the slope of the score in both variances, so that the inner
-    // loop needs no square root. The full score is computed for the winner only.
-    const perMemory = 1 / Math.max(stdDev(this.memorySum, this.memorySquares, n), 1e-9);
-    const perCpu = 1 / Math.max(stdDev(this.cpuSum, this.cpuSquares, n), 1e-9);
-    let [bestItem, bestFrom, bestTo, bestWorth]: [Item | null, number, number, number] = [null, -1, -1, 0];
-    for (const from of nodes) {
-      const at = from * WIDTH;
-      for (const item of this.vmsByNode[from]!) {
-        if (item.memory > this.left) continue;
-        const { memory, cpus } = item;
-        const overlay = item.overlay?.(arena.where) ?? null;
-        const tiers = overlay?.tiers ?? item.class.tiers;
-        const outMemory = cells[at + USED_MEMORY]! / cells[at + MEMORY]!;
-        const outCpu = cells[at + USED_CPUS]! / cells[at + CPUS]!;
-        const lessMemory = memory / cells[at + MEMORY]!;
-        const lessCpu = cpus / cells[at + CPUS]!;
-        for (const to of item.class.eligible) {
-          if (to === from) continue;
-          const b = to * WIDTH;
-          const inMemory = cells[b + USED_MEMORY]! / cells[b + MEMORY]!;
-          const inCpu = cells[b + USED_CPUS]! / cells[b + CPUS]!;
-          const moreMemory = memory / cells[b + MEMORY]!;
-          const moreCpu = cpus / cells[b + CPUS]!;
-          const squares = moreMemory * (2 * inMemory + moreMemory) - lessMemory * (2 * outMemory - lessMemory);
-          const cpuSquares = moreCpu * (2 * inCpu + moreCpu) - lessCpu * (2 * outCpu - lessCpu);
-          const shiftMemory = moreMemory - lessMemory;
-          const shiftCpu = moreCpu - lessCpu;
-          const worth =
-            perMemory * (squares - ((2 * this.memorySum + shiftMemory) * shiftMemory) / n) +
-            perCpu * (cpuSquares - ((2 * this.cpuSum + shiftCpu) * shiftCpu) / n);
-          if (worth >= bestWorth) continue;
-          if (
-            !fits(cells[b + USED_MEMORY]!, memory, cells[b + LIMIT_MEMORY]!) ||
-            !fits(cells[b + USED_CPUS]!, cpus, cells[b + LIMIT_CPUS]!)
-          )
-            continue;
-          if (overlay !== null && overlay.blocked[to] !== 0) continue;
-          if (tiers !== null && tiers[to]! > tiers[from]!) continue;
-          if (withLocalDisks && findPoolWithoutSpace(this.view, item.vm, arena.nodes[to]!, "all") !== undefined) continue;
-          [bestItem, bestFrom, bestTo, bestWorth] = [item, from, to, worth];
-        }
-      }
+  /** A node that runs out of memory kills VMs, so no gain in CPU justifies that. */
+  #hasMemory({ loads }: Movable, source: NodeLoad, target: NodeLoad): boolean {
+    const limit = Math.max(this.#thresholds.memory, getPressure(source).memory);
+    return this.#options.measured === undefined || target.pressures(loads).every(({ memory }) => memory <= limit);
+  }
+
+  /** Plans steps for all VMs of the node, or none. They only go to fuller nodes, so emptying cannot form a cycle either. */
+  #empty(source: NodeLoad): boolean {
+    const nodes = this.#sortByAllocation();
+    const targets = nodes.slice(nodes.indexOf(source) + 1).toReversed();
+    const all = this.#listMovable(source).toSorted((a, b) => b.vm.definition.memoryMib - a.vm.definition.memoryMib);
+    const isWorthIt = all.reduce((sum, { cost }) => sum + cost, 0) < EMPTY_GAIN;
+    if (all.length === 0 || all.length < nodeUsage(this.#draft.view.usage, source.node.id).vms || !isWorthIt) return false;
+    const limits = { cpu: this.#thresholds.cpu - EMPTYING_MARGIN, memory: this.#thresholds.memory - EMPTYING_MARGIN };
+    const moved: { movable: Movable; target: NodeLoad }[] = [];
+    for (const movable of all) {
+      const target = targets.find(
+        (one) => computeOverload(limits, ...one.pressures(movable.loads)) === 0 && this.#draft.tryMove(movable.vm, one.node) === null,
+      );
+      if (target === undefined) break;
+      source.shift(movable.loads, target);
+      moved.push({ movable, target });
     }
-    if (bestItem === null) return null;
-    return { item: bestItem, from: bestFrom, to: bestTo, score: this.scoreWith(bestItem, bestFrom, bestTo) };
+    for (const { movable, target } of moved) target.shift(movable.loads, source);
+    if (moved.length < all.length) {
+      for (const { movable } of moved) this.#draft.put(movable.vm);
+      return false;
+    }
+    // If a limit cuts the list short, the next plan continues with this node, which is then emptier still.
+    for (const { movable, target } of moved) {
+      if (!this.#hasStepsLeft() || movable.copyMib > this.#getMibLeft()) break;
+      const gain = computeShare(movable.loads, source);
+      this.#addStep(movable, source, target, { reason: "empty", percent: getPressure(source).memory, gain });
+    }
+    return true;
   }
 
-  private scoreWith(item: Item, from: number, to: number): number {
-    const before = [this.memorySum, this.memorySquares, this.cpuSum, this.cpuSquares] as const;
-    this.shiftLoad(item, from, to);
-    const score = this.score();
-    this.shiftLoad(item, to, from);
-    [this.memorySum, this.memorySquares, this.cpuSum, this.cpuSquares] = before;
-    return score;
-  }
-
-  private shiftLoad({ memory, cpus }: Item, from: number, to: number): void {
-    this.count(from, -1);
-    this.count(to, -1);
-    adjustUsage(this.arena, from, memory, cpus, -1);
-    adjustUsage(this.arena, to, memory, cpus, 1);
-    this.count(from, 1);
-    this.count(to, 1);
-  }
-
-  private commit({ item, from, to, score }: Candidate, before: number): RebalanceStep {
-    const { arena, view, context } = this;
-    const [source, target] = [arena.nodes[from]!, arena.nodes[to]!];
-    // Check the step as the state will check it, after the steps before it. The VM still counts on its source.
-    const refusal = checkPlacement(view, item.vm, target, {
-      ...context,
-      inFlight: arenaReservations(context, arena, item),
-      where: arena.where,
+  #listMovable(source: NodeLoad): Movable[] {
+    const { view } = this.#draft;
+    const vms = listClaimedVms(view, source.node.id).toSorted((a, b) => a.number - b.number || (a.id < b.id ? -1 : 1));
+    return vms.flatMap((vm) => {
+      const loads = this.#loads.vms.get(vm.id);
+      if (loads === undefined || this.#resting.has(vm.id) || checkMovable(view, vm) !== null) return [];
+      const copyMib = Math.round(averageLoads(loads).memory + sumLocalDiskBytes(view, vm) / MIB);
+      return [{ vm, loads, copyMib, cost: (COPY_COST * copyMib) / source.node.info!.memoryMib }];
     });
-    if (refusal !== null) throw new TypeError(`a rebalancing step does not fit: ${refusal.detail}`);
-    const cells = arena.cells.slice(to * WIDTH, to * WIDTH + WIDTH);
-    const own = item.pinning?.(to) ?? null;
-    this.shiftLoad(item, from, to);
-    if (own !== null) pinCpus(arena, item.vm.id, { ...own, node: to });
-    if (item.overlay !== null) arena.where.set(item.vm.id, target.id);
-    this.vmsByNode[from] = this.vmsByNode[from]!.filter((one) => one !== item);
-    return {
-      vmId: item.vm.id,
-      fromNodeId: source.id,
-      toNodeId: target.id,
-      memoryMib: item.memory,
-      ...(own === null ? {} : { cpus: [...own.cpus] }),
-      scoreBefore: before,
-      scoreAfter: score,
-      target: {
-        usedMib: cells[USED_MEMORY]!,
-        limitMib: cells[LIMIT_MEMORY]!,
-        usedCpus: cells[USED_CPUS]!,
-        limitCpus: cells[LIMIT_CPUS] === Number.POSITIVE_INFINITY ? null : cells[LIMIT_CPUS]!,
-      },
-    };
   }
 
-  private count(i: number, sign: 1 | -1): void {
-    const { cells } = this.arena;
-    const at = i * WIDTH;
-    const memory = cells[at + USED_MEMORY]! / cells[at + MEMORY]!;
-    const cpus = cells[at + USED_CPUS]! / cells[at + CPUS]!;
-    this.memorySum += sign * memory;
-    this.memorySquares += sign * memory * memory;
-    this.cpuSum += sign * cpus;
-    this.cpuSquares += sign * cpus * cpus;
+  #addStep(movable: Movable, source: NodeLoad, target: NodeLoad, why: Pick<RebalanceStep, "reason" | "percent" | "gain">): void {
+    source.shift(movable.loads, target);
+    this.#resting.add(movable.vm.id);
+    this.#steps.push({ vmId: movable.vm.id, fromNodeId: source.node.id, toNodeId: target.node.id, ...why, copyMib: movable.copyMib });
+  }
+
+  #getLastingOverload(node: NodeLoad): number {
+    return Math.min(...node.pressures().map((pressure) => computeOverload(this.#thresholds, pressure)));
+  }
+
+  #sortByPressure(): NodeLoad[] {
+    return sortBy(this.#nodes, (one) => Math.max(...one.pressures().map(({ cpu, memory }) => Math.hypot(cpu, memory))));
+  }
+
+  #sortByAllocation(): NodeLoad[] {
+    return sortBy(this.#nodes, ({ node }) => nodeUsage(this.#draft.view.usage, node.id).memoryMib);
+  }
+
+  #hasStepsLeft(): boolean {
+    return this.#steps.length < (this.#options.maxSteps ?? DEFAULTS.maxSteps);
+  }
+
+  #getMibLeft(): number {
+    return this.#steps.reduce((left, { copyMib }) => left - copyMib, this.#options.maxMib ?? Infinity);
   }
 }
 
-/** True if the VM is running and should stay running. */
-function canMigrate(vm: Vm): boolean {
-  return vm.claim !== null && vm.state === "running" && vm.desired.power === "on" && !vm.desired.deleted && vm.diskMove === undefined;
+/** The nodes whose measurements do not show all of their VMs yet, or still show one that rebalancing has moved away. */
+function listChangingNodes(view: View, sinceMs: number): Set<string> {
+  const sources = [...view.rebalanceMoves.values()].filter(({ state, atMs }) => state === "measuring" && atMs > sinceMs);
+  const ids = new Set(sources.map(({ fromNodeId }) => fromNodeId));
+  for (const { claim, migration } of view.vms.values()) {
+    if (claim !== null && (claim.sinceMs > sinceMs || migration !== undefined)) ids.add(claim.nodeId);
+    if (migration !== undefined) ids.add(migration.claim.nodeId);
+  }
+  return ids;
 }
 
-function largest(on: readonly Item[][]): number {
-  return on.reduce((max, items) => items.reduce((more, { memory }) => Math.max(more, memory), max), 0);
+function getPressure(node: NodeLoad): Pressure {
+  return averageLoads(node.pressures());
 }
 
-/** Standard deviation of `n` values, from their sum and the sum of their squares. */
-function stdDev(sum: number, squares: number, n: number): number {
-  return Math.sqrt(Math.max(0, squares / n - (sum / n) ** 2));
+function sortBy<T>(items: readonly T[], getKey: (item: T) => number): T[] {
+  const keys = new Map(items.map((item) => [item, getKey(item)]));
+  return items.toSorted((a, b) => keys.get(a)! - keys.get(b)!);
 }

@@ -12,6 +12,7 @@ import { defaultSettings } from "../model/settings.ts";
 import { msg } from "../model/messages/message.ts";
 import * as alert from "./cluster/alerts.ts";
 import * as backup from "./cluster/state-backup.ts";
+import * as rebalance from "./placement/rebalance.ts";
 import * as selfTest from "./self-test/self-test.ts";
 import * as vmBackup from "./backup/backups.ts";
 import * as backupSchedule from "./backup/schedules.ts";
@@ -229,6 +230,10 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "alert.change": alert.change,
   "alert.sent": alert.markSent,
   "backup.report": backup.report,
+  "rebalance.queue": rebalance.queue,
+  "rebalance.start": rebalance.start,
+  "rebalance.skip": rebalance.skip,
+  "rebalance.measure": rebalance.measure,
   "self-test.start": selfTest.start,
   "self-test.cancel": selfTest.cancel,
   "self-test.report": selfTest.report,

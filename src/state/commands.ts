@@ -24,6 +24,7 @@ import { SERVICE_COMMANDS } from "./service/commands.ts";
 import { CLOUD_COMMANDS } from "./cloud/commands.ts";
 import { METERING_COMMANDS } from "./pricing/commands.ts";
 import { SCHEDULE_COMMANDS } from "./schedule/commands.ts";
+import { REBALANCE_COMMANDS } from "./placement/commands.ts";
 import { SELF_TEST_COMMANDS } from "./self-test/commands.ts";
 
 export const COMMANDS = {
@@ -38,6 +39,7 @@ export const COMMANDS = {
   ...VOLUME_COMMANDS,
   ...RESOURCE_COMMANDS,
   ...EDGE_COMMANDS,
+  ...REBALANCE_COMMANDS,
   ...SELF_TEST_COMMANDS,
   ...VM_BACKUP_COMMANDS,
   ...RESTORE_COMMANDS,

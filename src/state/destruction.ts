@@ -80,6 +80,7 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   users: null,
   vmBackupStatus: null,
   scheduleRuns: null,
+  rebalanceMoves: null,
   zoneRoles: null,
 };
 

@@ -55,6 +55,7 @@ export type SpecificEventKind =
   | "cluster.level"
   | "cluster.secrets"
   | "cluster.ca"
+  | "cluster.rebalance"
   | "cluster.recovered"
   | "cluster.self-test"
   | "cluster.diverged"

@@ -14,6 +14,7 @@ import type { DigestRow } from "../model/cluster/digest.ts";
 import type { Fencing } from "../model/ha/fencing.ts";
 import type { Node } from "../model/node/node.ts";
 import type { ZoneRole } from "../model/placement/policy.ts";
+import type { RebalanceMove } from "../model/placement/rebalance.ts";
 import { apiNames, getResourceVdc, type ResourceKind, type ResourceRow } from "../model/resource.ts";
 import { RESOURCE_KINDS, type ResourceRows, type ResourceTable } from "../model/resources.ts";
 import type { ScheduleRun } from "../model/schedule/run.ts";
@@ -145,6 +146,8 @@ export const TABLES = {
   tasks: table({ prefix: "19", rows: () => new TaskRows(), scheduler: "nothing" }),
   /** By the zone's name. */
   zoneRoles: table({ prefix: "17", rows: () => new Table<ZoneRole>(), scheduler: "all" }),
+  /** By number. */
+  rebalanceMoves: table({ prefix: "52", rows: () => new Table<RebalanceMove>(), scheduler: "nothing" }),
   /** By the node's id. Has secrets. */
   fencing: table({ prefix: "18", rows: () => new Table<Fencing>(), scheduler: "nothing" }),
   tokens: table({ prefix: "14", rows: () => new Table<JoinToken>(), scheduler: "nothing" }),

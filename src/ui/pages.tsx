@@ -73,6 +73,7 @@ const PAGES: readonly Page[] = [
   { path: "/services/:name", entry: "Services", docs: "how-to/services", view: lazyView("ServicePage") },
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
+  { path: "/rebalancing", entry: "Nodes", name: "Rebalancing", keywords: "drs load balance recommendations", isVisible: canViewCluster, docs: "how-to/rebalance", view: lazyView("Rebalancing") },
   { path: "/self-test", entry: "Nodes", name: "Self-test", keywords: "canary prove check watchdog", isVisible: canViewCluster, docs: "how-to/self-test", view: lazyView("SelfTestPage") },
   { path: "/host-devices", entry: "Nodes", name: "Host devices", keywords: "gpu pci usb passthrough", isVisible: canViewCluster, docs: "how-to/host-devices", kinds: ["host-device"], view: lazyView("KindTables") },
   { path: "/discovery/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/discover-hosts", view: lazyView("NodeDiscovery") },

@@ -219,7 +219,7 @@ function rebalancing(count: number): void {
   const last = /Cluster score improved from ([0-9.]+) to ([0-9.]+)/.exec(out);
   const steps = Number(/Solution length=([0-9]+)/.exec(out)?.[1] ?? most);
   const view = viewOf(made, where);
-  const { answer, cpuS: mineS } = ours(() => rebalance(view, { maxSteps: steps, minGain: 0 }));
+  const { answer, cpuS: mineS } = ours(() => rebalance(view, { maxSteps: steps, minGain: -Infinity }));
   const indexOf = new Map(made.nodes.map(({ name }, i) => [name, i]));
   const after: (number | undefined)[] = [...where];
   for (const { vmId, toNodeId } of answer.steps) after[Number(vmId.slice(2))] = indexOf.get(toNodeId);

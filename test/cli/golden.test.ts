@@ -531,39 +531,6 @@ t.test("scheduler explain, replay and what-if", async (t) => {
   golden(t, "decisions", first + second + third + fourth);
 });
 
-const UNEVEN = `vms:
-  - {name: a, cpus: 1, memory: 128MiB}
-  - {name: b, cpus: 2, memory: 256MiB}
-  - {name: c, cpus: 1, memory: 512MiB}
-  - {name: d, cpus: 2, memory: 640MiB}
-`;
-
-t.test("rebalancing", async (t) => {
-  const host = await cliHost(3);
-  t.teardown(() => host.close());
-  host.files.set("uneven.yaml", UNEVEN);
-  t.teardown(startFakeAgents(host.cluster));
-  golden(
-    t,
-    "rebalance",
-    await transcript(host, [
-      "cluster rebalance --dry-run",
-      "vm create -f uneven.yaml --wait",
-      "settings set scheduler.cpuRatio 2",
-      "cluster rebalance",
-      "cluster rebalance --dry-run",
-      "cluster rebalance --dry-run --max-steps 1 --explain",
-      "cluster rebalance --dry-run --max-mib 300 -o json",
-      "cluster rebalance --dry-run --min-gain 1",
-      "cluster rebalance --dry-run --max-mib 1.5",
-      "cluster rebalance --dry-run --min-gain often",
-      "node disable n2",
-      "node disable n3",
-      "cluster rebalance --dry-run",
-    ]),
-  );
-});
-
 t.test("settings, tokens, contexts, help", async (t) => {
   const host = await cliHost(1);
   t.teardown(() => host.close());

@@ -359,6 +359,7 @@ const CLUSTER_OPERATIONS: Operations = {
   SetZone: [1, (pick) => [`node set ${pick.node()} --zone east`, "wait 50", `zone set east ${pick.oneOf("primary", "none")}`]],
   StopAgent: [1, () => "down"],
   Repair: [2, () => [`write ${PATHS.shared}/vol-00000000-0000-4000-8000-000000000000.raw stray`, "doctor --fix --yes"]],
+  ApplyRebalance: [2, () => "cluster rebalance --even --apply --max-steps 2"],
   StartSelfTest: [1, () => "cluster test --no-wait"],
   CancelSelfTest: [1, () => ["cluster test --no-wait", "cluster test --cancel"]],
   VerifyCluster: [1, () => "cluster verify"],

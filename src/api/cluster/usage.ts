@@ -4,6 +4,8 @@ import { formatDuration, HOUR_MS, DAY_MS } from "../../base/units.ts";
 import type { GetUsageHistoryResponse, ListUsageResponse, Usage, UsagePoint__Output } from "../../gen/roost/v1/usage.ts";
 import type { Node } from "../../model/node/node.ts";
 import { type Rates, resolutionMs, USAGE_RETENTION_MS } from "../../model/health/usage.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { averageIntervals } from "../../model/placement/load.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { requireRole } from "../auth/authorize.ts";
@@ -17,13 +19,14 @@ export const usageService: ApiHandlers<"UsageService"> = {
   async ListUsage(request, context) {
     // A stale read, because usage does not depend on quorum.
     const view = context.store.view();
+    const { intervals } = request;
     const seesNodes = visibleVdcs(context.identity) === null;
-    if (request.localOnly) return { ...localUsage(context, view), ...(seesNodes ? {} : { nodes: [] }) };
+    if (request.localOnly) return { ...localUsage(context, view, intervals), ...(seesNodes ? {} : { nodes: [] }) };
     const wanted = request.nodes.map((name) => findNode(view, name));
     const nodes = wanted.length > 0 ? wanted : listClusterNodes(view);
     const answers = await queryNodes(context, nodes, async (client) => {
-      if (client === null) return localUsage(context, view);
-      return await client.call("UsageService", "ListUsage", { localOnly: true }, callLimits(context));
+      if (client === null) return localUsage(context, view, intervals);
+      return await client.call("UsageService", "ListUsage", { localOnly: true, intervals }, callLimits(context));
     });
     // A migrating VM is on two nodes.
     const isThere = (node: Node, vmId: string): boolean => view.vms.get(vmId)?.claim?.nodeId === node.id;
@@ -84,7 +87,9 @@ export const usageService: ApiHandlers<"UsageService"> = {
   },
 };
 
-function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageResponse {
+function localUsage({ hooks, nodeId, nowMs }: CallContext, view: View, withIntervals: boolean): ListUsageResponse {
+  const average = (vmId: string | null): Usage[] =>
+    withIntervals ? averageIntervals((fromMs) => hooks.usage.since(vmId, fromMs), nowMs(), getSettings(view)) : [];
   const node = view.nodes.get(nodeId)?.name ?? nodeId;
   const used = hooks.usage.node();
   return {
@@ -98,6 +103,7 @@ function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageRespon
               memoryTotalBytes: used.total.memoryTotalBytes,
               uptimeMs: used.total.uptimeMs,
               usage: used.rates && toUsage(used.rates),
+              intervals: average(null),
             },
           ],
     vms: hooks.usage.vms().flatMap(({ total, rates }) => {
@@ -105,7 +111,8 @@ function localUsage({ hooks, nodeId }: CallContext, view: View): ListUsageRespon
       if (definition === undefined) return [];
       const { name, memoryMib } = definition;
       const memoryTotalBytes = memoryMib * 2 ** 20;
-      return [{ vm: name, vmId: total.vmId, node, cpus: total.cpus, memoryTotalBytes, usage: rates && toUsage(rates) }];
+      const { vmId, cpus } = total;
+      return [{ vm: name, vmId, node, cpus, memoryTotalBytes, usage: rates && toUsage(rates), intervals: average(vmId) }];
     }),
     unreachableNodes: [],
   };

@@ -31,6 +31,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "cluster.diverged": ["The cluster state on % differs from that on the other nodes", "error"],
   "cluster.level": "The feature level was raised",
   "cluster.power": "Cluster power state changed",
+  "cluster.rebalance": "Rebalancing",
   "cluster.recovered": ["The cluster was recovered", "warning"],
   "cluster.secrets": "Encryption keys changed",
   "cluster.self-test": "Self-test of the cluster",

@@ -4,20 +4,17 @@ import type { VmExplanation } from "../../controllers/placement/explain.ts";
 import type { ReplayResult } from "../../controllers/placement/replay.ts";
 import type { Balance, WhatIf } from "../../controllers/placement/what-if.ts";
 import type { SuggestedChange, WhyNot } from "../../controllers/placement/why-not.ts";
-import type { RebalancePlan } from "../../scheduler/rebalance.ts";
 import type { Verdict } from "../../scheduler/explain/explain.ts";
 import type {
   MemoryBalance,
   NodeVerdict as VerdictMessage,
   PlacementChange,
   PlacementDecision,
-  PlanRebalanceResponse,
   ReplayedPlan,
   WhatIfResponse,
   WhyNot as WhyNotMessage,
 } from "../../gen/roost/v1/scheduler.ts";
 import { nodeName } from "./convert.ts";
-import { sumLocalDiskBytes } from "../../model/volume/disk-transfer.ts";
 import { formatText } from "../../model/messages/format.ts";
 
 export function toDecision(view: View, { decision, certificate }: VmExplanation): PlacementDecision | null {
@@ -118,34 +115,5 @@ export function toWhatIf(view: View, { steps, stranded, ha, nodes, balance }: Wh
     })),
     balanceBefore: shares(balance.before),
     balanceAfter: shares(balance.after),
-  };
-}
-
-export function toRebalance(view: View, { scoreBefore, scoreAfter, movedMib, stopped, steps }: RebalancePlan): PlanRebalanceResponse {
-  return {
-    viewRevision: view.index,
-    scoreBefore,
-    scoreAfter,
-    movedMib,
-    stopReason: stopped,
-    steps: steps.map(({ vmId, fromNodeId, toNodeId, target: { usedMib, limitMib, usedCpus, limitCpus }, ...step }) => {
-      const vm = view.vms.get(vmId);
-      const definition = vm?.definition;
-      return {
-        vm: definition?.name ?? vmId,
-        diskBytes: vm === undefined ? 0 : sumLocalDiskBytes(view, vm),
-        from: nodeName(view, fromNodeId),
-        to: nodeName(view, toNodeId),
-        memoryMib: step.memoryMib,
-        scoreBefore: step.scoreBefore,
-        scoreAfter: step.scoreAfter,
-        usedMib,
-        limitMib,
-        vcpus: definition?.cpus ?? 0,
-        usedVcpus: Math.ceil(usedCpus),
-        ...(limitCpus === null ? {} : { limitVcpus: limitCpus }),
-        cpus: step.cpus ?? [],
-      };
-    }),
   };
 }

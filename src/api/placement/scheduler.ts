@@ -1,4 +1,4 @@
-/** Explains placements and runs what-if scenarios. Read-only, and uses only the serving node's state. */
+/** Explains placements and runs what-if scenarios. Apart from rebalancing, it is read-only, and uses only the serving node's state. */
 import { invalid, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { validateDefinition } from "../../model/vm/validate.ts";
 import { findDefaultNetwork } from "../../model/network/tenancy.ts";
@@ -11,15 +11,15 @@ import { replay } from "../../controllers/placement/replay.ts";
 import { parseWhatIf } from "../../controllers/placement/what-if-script.ts";
 import { whatIfInSteps } from "../../controllers/placement/what-if.ts";
 import { whyNotInSteps } from "../../controllers/placement/why-not.ts";
-import { rebalance } from "../../scheduler/rebalance.ts";
 import { oldestHistoryIndex } from "../../state/history.ts";
 import { type ApiHandlers, readState, serveRead } from "../context.ts";
-import { toDecision, toRebalance, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../messages/scheduler.ts";
+import { toDecision, toReplayedPlan, toVerdict, toWhatIf, toWhyNot } from "../messages/scheduler.ts";
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, asState } from "../lookup.ts";
 import { runPaced, runPacedOnce } from "../time-slicing.ts";
 import { parseSettings } from "../../model/parse-settings.ts";
 import { explainClouds } from "../../model/cloud/bursting.ts";
+import { rebalanceMethods } from "./rebalance.ts";
 
 export const schedulerService: ApiHandlers<"SchedulerService"> = {
   ExplainVm: serveRead(async (view, request, context) => {
@@ -73,17 +73,7 @@ export const schedulerService: ApiHandlers<"SchedulerService"> = {
     return { ...toWhatIf(view, await runPaced(context, whatIfInSteps(asState(view), statements, models))), read: info };
   },
 
-  async PlanRebalance({ maxMib = null, maxSteps = null, minGain, withLocalDisks, consistency }, context) {
-    const violations: Violation[] = [];
-    for (const [field, value] of Object.entries({ max_mib: maxMib, max_steps: maxSteps, min_gain: minGain ?? null })) {
-      if (value !== null && !(Number.isFinite(value) && value >= 0))
-        violations.push({ field, message: `expected a non-negative number, not ${value}` });
-    }
-    throwIfInvalid(violations);
-    const { view, info } = await readState(context, consistency);
-    const options = { maxMib, maxSteps, withLocalDisks, ...(minGain === undefined ? {} : { minGain }) };
-    return { ...toRebalance(view, await runPacedOnce(context, () => rebalance(view, options, view.usage))), read: info };
-  },
+  ...rebalanceMethods,
 
   ExportPlanFile: serveRead(async (view, request, context) => ({
     text: await runPacedOnce(context, () => exportPlanFile(asState(view), { history: request.history })),

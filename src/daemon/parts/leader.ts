@@ -20,6 +20,8 @@ import { createDrainController } from "../../controllers/node/drain.ts";
 import { createCertificateController } from "../../controllers/edge/certificates.ts";
 import { createEdgeController } from "../../controllers/edge/controller.ts";
 import { createPlacementController } from "../../controllers/placement/controller.ts";
+import { createRebalanceController } from "../../controllers/placement/rebalance.ts";
+import { measureLoads } from "../../api/placement/rebalance.ts";
 import { type HostBoots, createOutageController } from "../../controllers/cluster/outage.ts";
 import { createServiceController } from "../../controllers/service/controller.ts";
 import { createStartOrderController } from "../../controllers/vm/start-order.ts";
@@ -76,6 +78,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     createCaRotationController(replica, vault),
     createOutageController(replica, boots, { clock, log }),
     createPlacementController(replica, { clock, newId }),
+    createRebalanceController(replica, { clock, measure: () => measureLoads(asRoot()) }),
     createEdgeController(replica, { clock, nodeId }),
     createCertificateController(replica, { vault, clock, dir: publicDir(context) }),
     createServiceController(replica, { clock }),

@@ -32,6 +32,9 @@ export const CLUSTER_MESSAGES = {
   "cluster-recovered": (v: { why: string; from: number; to: number }) => `${v.why} (generation ${v.from} → ${v.to})`,
   "silent-since-recovery": (v: { why: string }) => `they have not responded since the ${v.why}`,
   "secrets-reencrypted": (v: { why: string }) => `all secrets were re-encrypted: ${v.why}`,
+  "rebalance-move": (v: { vm: string; state: string }) => `rebalancing ${v.vm}: ${v.state}`,
+  "rebalance-cancelled": () => "the migration was cancelled",
+  "rebalance-stopped": (v: { vm: string }) => `the migration of ${v.vm} failed`,
   "self-test-started": (v: { node: string | null }) =>
     v.node === null
       ? "self-test started, with one canary VM for each node and pool"

@@ -174,6 +174,16 @@ const VM_FIELDS = {
     example: "windows-2022",
     usedBy: ["vm create", "vm show"],
   },
+  rebalance: {
+    type: choice("on", "off"),
+    topic: "start",
+    label: "Rebalancing",
+    help: "Allow rebalancing to migrate the VM",
+    default: "on",
+    example: "off",
+    live: true,
+    usedBy: [...EDITABLE, "vm show"],
+  },
 } as const satisfies { [Name in keyof VmDefinition__Output]?: VmField<VmDefinition__Output[Name]> };
 
 type VmFields = typeof VM_FIELDS;

@@ -14,6 +14,7 @@ import { onExportEnded } from "../cloud/export-image.ts";
 import { onInstanceSnapshotDeleted, onInstanceSnapshotEnded } from "../cloud/snapshots.ts";
 import { discardStagedFiles } from "../import/staged-files.ts";
 import { isNodeLost } from "../node/transitions.ts";
+import { onMigrationEnded } from "../placement/rebalance.ts";
 import { type Change, isolate } from "../settle.ts";
 import { abandonCapture, releaseCaptureWaiters } from "../snapshot/captures.ts";
 import type { Transaction } from "../transaction.ts";
@@ -58,6 +59,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   delete: { onEnd: keepUnsavedVm, onChange: recordSaves, onNodeLost: abandonSave },
   "move-disks": { onEnd: onStoppedMoveEnded },
   "live-move-disks": { onEnd: onDiskMoveEnded, onChange: beginDiskSwitch },
+  migrate: { onEnd: onMigrationEnded },
   "cold-migrate": { onEnd: onColdMigrationEnded },
   snapshot: copying(),
   clone: copying(),

@@ -1,4 +1,5 @@
 /** Forms for settings, tasks and the self-test. */
+import { formatList } from "../../base/text/words.ts";
 import type { Setting__Output } from "../../gen/roost/v1/cluster.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatSettingValue, settingDisplay, settingUnits } from "../view-models/settings.ts";
@@ -51,6 +52,12 @@ export function resetSetting({ key, defaultValue }: Setting__Output): Form {
 export function cancelTask(id: string): Form {
   const call = post(`/tasks/${id}/cancel`);
   return confirmForm(`Cancel task ${id}`, "Jobs that have already finished are rolled back.", call, ["task", "cancel", id]);
+}
+
+export function applyRebalance(steps: readonly { vm: string; to: string }[]): Form {
+  const about = `Live-migrates ${formatList(steps.map(({ vm, to }) => `${vm} to ${to}`))}, one at a time. Any that is no longer recommended is left out.`;
+  const targets = Object.fromEntries(steps.map(({ vm, to }) => [vm, to]));
+  return confirmForm("Apply recommendations", about, post("/rebalance", { targets }), ["cluster", "rebalance", "--apply"]);
 }
 
 export function startSelfTest(): Form {

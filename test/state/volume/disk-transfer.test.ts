@@ -251,7 +251,7 @@ t.test("a cold migration", async (t) => {
   t.same(log.place("v", "n3").ids, ["v"]);
 });
 
-t.test("drains copy local disks to a node with space, and rebalancing only on request", async (t) => {
+t.test("drains copy local disks to a node with space, and so does rebalancing", async (t) => {
   const log = cluster("local");
   log.running("w", "n2", { disks: disks("local") });
   const withFree = (freeBytes: number) => ({ ...NODE, pools: POOLS.map((status) => ({ ...status, totalBytes: 10 * GIB, freeBytes })) });
@@ -259,8 +259,7 @@ t.test("drains copy local disks to a node with space, and rebalancing only on re
   const drain = (keepsDisks: boolean) => planDrain(log.state, log.state.nodes.get("n2")!, { allowRestart: false, keepsDisks });
   t.match(drain(false), [{ move: { nodeId: "n3" } }, { move: { nodeId: "n3" } }]);
   t.match(drain(true), [{ action: "blocked" }, { action: "blocked" }]);
-  t.same(rebalance(log.state).steps, []);
-  t.match(rebalance(log.state, { withLocalDisks: true }).steps, [{ toNodeId: "n3" }]);
+  t.match(rebalance(log.state, { minGain: -100 }).steps, { 0: { toNodeId: "n3" } });
   log.hello("n1", withFree(0));
   t.match(planMigrations(log.state, ["v"], { seed: "", only: "n1" }).blocked[0]?.reasons.join(), /pool local is too full/);
   log.running("iso", "n2", { disks: [{ ...diskIn("local"), source: "local/a.iso", clone: false, readonly: true }] });

@@ -27,7 +27,7 @@ export function addClusterCommands(program: RoostCommand, io: Io, handlers: Hand
   addBenchCommand(cluster, io);
   addSelfTestCommand(cluster, io);
   addStateCommands(program, cluster, io, handlers);
-  addRebalance(cluster, io);
+  addRebalance(cluster);
   addPowerCommands(cluster, io);
   cluster
     .command("browser-ca")

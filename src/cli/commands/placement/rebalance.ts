@@ -1,14 +1,16 @@
 /** roost cluster rebalance, and the limits that it shares with `roost scheduler rebalance`. */
-import { formatMib, parseMib } from "../../../base/units.ts";
+import { setTimeout } from "node:timers/promises";
 import { invalid } from "../../../base/errors.ts";
-import type { PlanRebalanceResponse__Output, RebalanceStep__Output } from "../../../gen/roost/v1/scheduler.ts";
+import { formatMib, parseMib } from "../../../base/units.ts";
+import type { RebalanceMove__Output as Move } from "../../../gen/roost/v1/scheduler.ts";
+import { formatGain, formatPressureChange, summarizePlan } from "../../../model/placement/rebalance-text.ts";
+import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { followTask } from "../../client/follow-task.ts";
-import type { Io } from "../../io.ts";
-import { formatFields, formatTable, printValue } from "../../output/format.ts";
-import { type Session, withSession } from "../../client/session.ts";
-import { formatCopyEstimate } from "../../../model/pool/pool.ts";
+import { type Column, formatTable } from "../../output/format.ts";
+import { formatTime } from "../../output/time.ts";
+
+const POLL_MS = 250;
 
 export interface RebalanceFlags {
   maxMib?: string;
@@ -16,7 +18,7 @@ export interface RebalanceFlags {
   minGain?: string;
 }
 
-/** An absent field means no limit, or the planner's default minimum gain. */
+/** An absent field means the planner's default. */
 export interface RebalanceLimits {
   maxMib?: number;
   maxSteps?: number;
@@ -25,9 +27,9 @@ export interface RebalanceLimits {
 
 export function addRebalanceLimits(command: RoostCommand): RoostCommand {
   return command
-    .option("--max-mib <size>", "Maximum total memory to migrate, such as 64GiB; a bare number is MiB")
-    .option("--max-steps <n>", "Maximum number of migrations")
-    .option("--min-gain <x>", "Stop when no migration improves the balance score by at least this much (default: 0.001)");
+    .option("--max-mib <size>", "Maximum memory and local disks to copy, such as 64GiB; a bare number is MiB")
+    .option("--max-steps <n>", "Maximum number of migrations (default: 20)")
+    .option("--min-gain <points>", "Percentage points that a migration must gain beyond its cost (default: 1)");
 }
 
 export function rebalanceLimits({ maxMib, maxSteps, minGain }: RebalanceFlags): RebalanceLimits {
@@ -44,125 +46,92 @@ function parseMibFlag(option: string, text: string): number {
   throw invalid(option, `expected ${parsed.expected}, not ${JSON.stringify(text)}`);
 }
 
-export function addRebalance(cluster: RoostCommand, io: Io): void {
+interface Flags extends RebalanceFlags {
+  apply?: boolean;
+  history?: boolean;
+  even?: boolean;
+}
+
+export function addRebalance(cluster: RoostCommand): void {
   addRebalanceLimits(
     cluster
       .command("rebalance")
-      .description("Even out the load with live migrations")
-      .option("--dry-run", "Show the migrations without running them")
-      .option("--execute", "Run the migrations one at a time, stopping at the first failure"),
+      .description("Recommend live migrations that relieve overloaded nodes")
+      .option("--apply", "Run the migrations one at a time, stopping at the first failure")
+      .option("--even", "Even out the allocated memory and vCPUs instead, whatever the load is")
+      .option("--history", "List past migrations with their predicted and real gains"),
   )
-    .option("--with-local-disks", "Also migrate VMs with local disks, which copies the disks")
-    .option("--explain", "Show the checks behind each step")
     .addHelpText(
       "after",
-      "\nExamples:\n  roost cluster rebalance --dry-run\n  roost cluster rebalance --execute --max-steps 10\n  roost cluster rebalance --dry-run --max-mib 64GiB --max-steps 10\n  roost cluster rebalance --dry-run --explain -o json\n",
+      `
+A gain is the number of percentage points by which a migration lowers the overload of its two nodes.
+
+Examples:
+  roost cluster rebalance
+  roost cluster rebalance --apply --max-steps 5
+  roost cluster rebalance --even --apply
+  roost cluster rebalance --history
+  roost settings set rebalance.mode automatic
+`,
     )
-    .action(
-      async (
-        flags: RebalanceFlags & { dryRun?: boolean; execute?: boolean; explain?: boolean; withLocalDisks?: boolean },
-        command: RoostCommand,
-      ) => {
-        const limits = rebalanceLimits(flags);
-        if ((flags.dryRun === true) === (flags.execute === true))
-          throw invalid(
-            "--dry-run",
-            "either `--dry-run` or `--execute` is required",
-            "preview the migrations with `roost cluster rebalance --dry-run`",
-          );
-        await withSession(io, command, async (session) => {
-          const answer = await session.call("SchedulerService", "PlanRebalance", {
-            ...limits,
-            withLocalDisks: flags.withLocalDisks === true,
-            consistency: session.consistency,
-          });
-          if (flags.execute === true) await execute(session, answer.steps);
-          const form = command.outputFormat();
-          if (form === "json" || form === "yaml") return printValue(io, form, session.json("PlanRebalanceResponse")(answer));
-          io.out(
-            formatSummary(answer) +
-              (answer.steps.length === 0 ? "" : `\n${flags.explain === true ? formatChecks(answer) : stepTable(answer.steps)}`),
-          );
-        });
-      },
-    );
+    .sessionAction(async (session, flags: Flags) => {
+      const request = { ...rebalanceLimits(flags), even: flags.even === true };
+      if (flags.history !== true) return await (flags.apply === true ? apply : recommend)(session, request);
+      if (flags.apply === true) throw invalid("--history", "cannot be combined with `--apply`");
+      await session.printList("RebalanceMove", await listMoves(session), HISTORY_COLUMNS);
+    });
 }
 
-/** Runs the steps in order, because each was validated assuming that the earlier ones are done. Each is checked again when it starts. */
-async function execute(session: Session, steps: readonly RebalanceStep__Output[]): Promise<void> {
+type PlanRequest = RebalanceLimits & { even: boolean };
+
+const STEP_COLUMNS: Column<Move>[] = [
+  { header: "VM", cell: ({ vm }) => vm },
+  { header: "FROM", cell: ({ from }) => from },
+  { header: "TO", cell: ({ to }) => to },
+  { header: "COPIES", cell: ({ copyMib }) => formatMib(copyMib), right: true },
+  { header: "PREDICTED GAIN", cell: ({ predictedGain }) => formatGain(predictedGain), right: true },
+];
+
+const HISTORY_COLUMNS: Column<Move>[] = [
+  { header: "TIME", cell: ({ atMs }) => formatTime(atMs) },
+  ...STEP_COLUMNS,
+  { header: "REAL GAIN", cell: ({ realGain }) => formatGain(realGain), right: true },
+  { header: "STATE", cell: ({ state }) => state },
+  { header: "REASON", cell: ({ reason, detail }) => (detail === "" ? reason : `${reason}; ${detail}`) },
+];
+
+async function recommend(session: Session, request: PlanRequest): Promise<void> {
+  const plan = await session.call("SchedulerService", "PlanRebalance", { ...request, consistency: session.consistency });
+  const { mode, steps, nodes } = plan;
+  if (session.isStructured) return await session.printResult("PlanRebalanceResponse", plan, "");
+  const rows = nodes.map((one) => [one.node, one.state, formatPressureChange(one, "cpuPercent"), formatPressureChange(one, "memoryPercent")]);
+  session.io.out(`${summarizePlan(request.even ? "" : mode, steps.length, nodes)}. The mode is ${mode}.\n\n`);
+  session.io.out(formatTable(["NODE", "STATE", "CPU", "MEMORY"], rows));
+  if (steps.length === 0) return;
+  session.io.out("\n");
+  await session.printList("RebalanceMove", steps, [...STEP_COLUMNS, { header: "REASON", cell: ({ reason }) => reason }]);
+  session.io.err("\nTo run them, add `--apply`.\n");
+}
+
+/** The leader runs the migrations, so they continue if this command is interrupted. */
+async function apply(session: Session, request: PlanRequest): Promise<void> {
   const { io } = session;
-  for (const [i, step] of steps.entries()) {
-    io.err(`step ${i + 1} of ${steps.length}: ${step.vm}, ${step.from} → ${step.to}\n`);
-    // `force` is safe: the planner has checked that the target satisfies the VM's preferences at least as well.
-    const request = { vm: step.vm, node: step.to, mode: "live", force: true };
-    const { vm, task } = await session.call("VmService", "MigrateVm", request);
-    if (vm === null) continue;
-    // Throws if the migration fails, which skips the remaining steps.
-    if (task !== "") await followTask(session, { id: task, name: vm.name });
-    const after = (await session.call("VmService", "GetVm", { vm: vm.id, consistency: session.consistency })).vm;
-    if (after?.node === step.to) continue;
-    io.err(`${step.vm} is still on ${after?.node ?? "no node"}: ${after?.reason ?? ""}; skipping the remaining migrations\n`);
-    throw new Exit(EXIT.goal);
+  const { numbers } = await session.call("SchedulerService", "ApplyRebalance", request);
+  const ended: Move[] = [];
+  for (const [i, number] of numbers.entries()) {
+    const find = async (): Promise<Move> => (await listMoves(session)).find((move) => move.number === number)!;
+    let move = await find();
+    io.err(`step ${i + 1} of ${numbers.length}: ${move.vm}, ${move.from} → ${move.to}\n`);
+    for (; move.state === "queued" || move.state === "migrating"; move = await find()) await setTimeout(POLL_MS, null, { signal: io.signal });
+    ended.push(move);
   }
+  if (ended.length === 0 && !session.isStructured) return await recommend(session, request);
+  await session.printList("RebalanceMove", ended, HISTORY_COLUMNS);
+  if (ended.some(({ detail }) => detail !== "")) throw new Exit(EXIT.goal);
 }
 
-function formatSummary({ steps, scoreBefore, scoreAfter, movedMib, stopReason }: PlanRebalanceResponse__Output): string {
-  const diskBytes = steps.reduce((sum, step) => sum + step.diskBytes, 0);
-  const disks = diskBytes === 0 ? "" : ` and ${formatCopyEstimate(diskBytes)}`;
-  return formatFields([
-    ["Steps", steps.length === 0 ? "none" : `${steps.length}, migrating ${formatMib(movedMib)} of memory${disks}`],
-    ["Score", `${scoreBefore.toFixed(4)} → ${scoreAfter.toFixed(4)} (0 is perfectly balanced)`],
-    ["Stopped", STOP_REASONS[stopReason] ?? stopReason],
-  ]);
-}
-
-const STOP_REASONS: Readonly<Record<string, string>> = {
-  "min-gain": "no further migration improves the score enough",
-  "max-mib": "further migrations would exceed `--max-mib`",
-  "max-steps": "reached `--max-steps`",
-};
-
-function stepTable(steps: readonly RebalanceStep__Output[]): string {
-  return formatTable(
-    ["STEP", "VM", "FROM", "TO", "MEMORY", "SCORE BEFORE", "SCORE AFTER", "TARGET MEMORY", "TARGET VCPUS"],
-    steps.map((step, i) => [
-      String(i + 1),
-      step.vm,
-      step.from,
-      step.to,
-      formatMib(step.memoryMib),
-      step.scoreBefore.toFixed(4),
-      step.scoreAfter.toFixed(4),
-      formatMemoryCheck(step),
-      formatCpuCheck(step),
-    ]),
-    ["STEP", "MEMORY", "SCORE BEFORE", "SCORE AFTER"],
-  );
-}
-
-/** One paragraph per step, with the inputs and the result of each capacity check. */
-function formatChecks({ steps, viewRevision }: PlanRebalanceResponse__Output): string {
-  return steps
-    .map((step, i) =>
-      formatFields([
-        [`Step ${i + 1}`, `${step.vm}: ${step.from} → ${step.to}, ${formatMib(step.memoryMib)}`],
-        ["  State", `revision ${viewRevision}${i === 0 ? "" : ` with ${i === 1 ? "step 1" : `steps 1 to ${i}`} done`}`],
-        ["  Score", `${step.scoreBefore.toFixed(6)} − ${(step.scoreBefore - step.scoreAfter).toFixed(6)} = ${step.scoreAfter.toFixed(6)}`],
-        ["  Memory", `${formatMemoryCheck(step)}; also stays allocated on ${step.from} until the migration completes`],
-        ["  vCPUs", formatCpuCheck(step)],
-        ["  CPUs", step.cpus.length === 0 ? "" : `${step.cpus.join(", ")} (dedicated)`],
-        ["  Filters", `${step.to} passes all filters and satisfies the preferences at least as well as ${step.from}`],
-      ]),
-    )
-    .join("\n");
-}
-
-function formatMemoryCheck({ usedMib, memoryMib, limitMib }: RebalanceStep__Output): string {
-  return `${formatMib(usedMib)} + ${formatMib(memoryMib)} ≤ ${formatMib(limitMib)}`;
-}
-
-function formatCpuCheck({ usedVcpus, vcpus, limitVcpus }: RebalanceStep__Output): string {
-  return `${usedVcpus} + ${vcpus}${limitVcpus === undefined ? ", no limit" : ` ≤ ${limitVcpus}`}`;
+async function listMoves({ call, consistency }: Session): Promise<Move[]> {
+  return (await call("SchedulerService", "ListRebalanceMoves", { consistency })).moves;
 }
 
 function parseNonNegative(flag: string, text: string): number {

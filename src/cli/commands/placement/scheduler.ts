@@ -188,11 +188,10 @@ function addOffline(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   addRebalanceLimits(
     scheduler
       .command("rebalance")
-      .description("Plan a rebalance of the cluster in a plan file")
+      .description("Plan migrations that even out the cluster in a plan file")
       .requiredOption("--cluster <file>", "Plan file that describes the cluster, or - for standard input"),
   ).action(async ({ cluster, ...flags }: RebalanceFlags & { cluster: string }, command: RoostCommand) => {
-    const { maxMib = null, maxSteps = null, ...rest } = rebalanceLimits(flags);
-    await printOffline(io, command, await handlers.schedulerRebalance(cluster, { maxMib, maxSteps, ...rest }));
+    await printOffline(io, command, await handlers.schedulerRebalance(cluster, rebalanceLimits(flags)));
   });
   scheduler
     .command("what-if <statements>")

@@ -10,8 +10,12 @@ export interface SchedulerService {
   ReplayPlans: Rpc<ReplayPlansRequest__Output, ReplayPlansResponse__Output>;
   /** Runs a what-if script on a copy of the state, using the real scheduler. Changes nothing. */
   WhatIf: Rpc<WhatIfRequest__Output, WhatIfResponse__Output>;
-  /** Plans a series of live migrations that would balance the cluster. Changes nothing. */
+  /** Recommends live migrations, from the measured load of all nodes. Changes nothing. */
   PlanRebalance: Rpc<PlanRebalanceRequest__Output, PlanRebalanceResponse__Output>;
+  /** Plans like PlanRebalance, and queues the migrations. The leader runs them one at a time, and stops at the first that fails. */
+  ApplyRebalance: Rpc<ApplyRebalanceRequest__Output, ApplyRebalanceResponse__Output>;
+  /** Lists the last 500 migrations of rebalancing, newest first, with their predicted and real gains. */
+  ListRebalanceMoves: Rpc<ListRebalanceMovesRequest__Output, ListRebalanceMovesResponse__Output>;
   /** Exports the cluster as a plan file (docs/reference/planfile.md). */
   ExportPlanFile: Rpc<ExportPlanFileRequest__Output, ExportPlanFileResponse__Output>;
 }
@@ -251,59 +255,107 @@ export interface MemoryBalance__Output {
 export type MemoryBalance = Sent<MemoryBalance__Output>;
 
 export interface PlanRebalanceRequest__Output {
-  /** The maximum total memory to migrate. Absent for no limit. */
+  /** The maximum memory and local disks to copy in total. Absent for no limit. */
   maxMib?: number | undefined;
   _maxMib?: "maxMib" | undefined;
-  /** The maximum number of migrations. Absent for no limit. */
+  /** The maximum number of migrations, up to 100. Defaults to 20. */
   maxSteps?: number | undefined;
   _maxSteps?: "maxSteps" | undefined;
-  /** Stop when no migration improves the score by this much. Defaults to 0.001. */
+  /** The percentage points that a migration must gain beyond its cost. Defaults to 1. */
   minGain?: number | undefined;
   _minGain?: "minGain" | undefined;
+  /** Even out the allocated memory and vCPUs, whatever the measured load and `rebalance.mode` are. */
+  even: boolean;
   consistency: Consistency;
-  /** Also migrate VMs with local disks, which copies the disks. */
-  withLocalDisks: boolean;
 }
 export type PlanRebalanceRequest = Sent<PlanRebalanceRequest__Output>;
 
 export interface PlanRebalanceResponse__Output {
-  /** The revision that the plan is based on. */
-  viewRevision: number;
-  /** The sum of the standard deviations of memory and vCPU allocation across ready nodes. 0 is perfectly balanced. */
-  scoreBefore: number;
-  scoreAfter: number;
-  movedMib: number;
-  /** Why there are no more steps. One of: min-gain, max-mib, max-steps. */
-  stopReason: "min-gain" | "max-mib" | "max-steps";
-  /** In order: each step is valid once the previous ones are done. */
-  steps: RebalanceStep__Output[];
+  /** One of: off, recommend, automatic. */
+  mode: "off" | "recommend" | "automatic";
+  /** In order: each is valid once the previous ones are done. */
+  steps: RebalanceMove__Output[];
+  /** The ready nodes. */
+  nodes: NodePressure__Output[];
   read: ReadInfo__Output | null;
 }
 export type PlanRebalanceResponse = Sent<PlanRebalanceResponse__Output>;
 
-export interface RebalanceStep__Output {
+export interface NodePressure__Output {
+  node: string;
+  /** A node is overloaded if it was above a threshold throughout the window. One of: ok, overloaded, unknown. */
+  state: "ok" | "overloaded" | "unknown";
+  /** The average over the window, and the prediction for after all steps. Absent if unknown. */
+  before: Pressure__Output | null;
+  after: Pressure__Output | null;
+}
+export type NodePressure = Sent<NodePressure__Output>;
+
+export interface Pressure__Output {
+  cpuPercent: number;
+  memoryPercent: number;
+}
+export type Pressure = Sent<Pressure__Output>;
+
+export interface RebalanceMove__Output {
   vm: string;
   from: string;
   to: string;
-  /** The memory to transfer. */
-  memoryMib: number;
-  /** The score of the whole cluster. */
-  scoreBefore: number;
-  scoreAfter: number;
-  /** The target's allocation before this step. The VM fits on both nodes for the duration of the migration. */
-  usedMib: number;
-  limitMib: number;
-  vcpus: number;
-  usedVcpus: number;
-  /** Absent if vCPUs are not limited. */
-  limitVcpus?: number | undefined;
-  _limitVcpus?: "limitVcpus" | undefined;
-  /** The CPUs dedicated to the VM on the target, if it is pinned. */
-  cpus: number[];
-  /** The size of the local disks that the migration copies. Unallocated parts are skipped. */
-  diskBytes: number;
+  reason: string;
+  /** The percentage points by which it lowers the overload of the two nodes. If it empties a node: the VM's share of that node. */
+  predictedGain: number;
+  /** The memory and the local disks to copy. */
+  copyMib: number;
+  /** This and the following fields are empty in a plan. */
+  number: number;
+  /** One of: queued, migrating, measuring, done, failed, skipped, or empty. */
+  state: "queued" | "migrating" | "measuring" | "done" | "failed" | "skipped" | "";
+  /** The gain under the load that was measured afterwards. Absent until then, or if it could not be measured. */
+  realGain?: number | undefined;
+  _realGain?: "realGain" | undefined;
+  atMs: number;
+  /** `rebalancer` in automatic mode. */
+  actor: string;
+  taskId: string;
+  /** Why it failed or was skipped. */
+  detail: string;
 }
-export type RebalanceStep = Sent<RebalanceStep__Output>;
+export type RebalanceMove = Sent<RebalanceMove__Output>;
+
+export interface ApplyRebalanceRequest__Output {
+  /** The maximum memory and local disks to copy in total. Absent for no limit. */
+  maxMib?: number | undefined;
+  _maxMib?: "maxMib" | undefined;
+  /** The maximum number of migrations, up to 100. Defaults to 20. */
+  maxSteps?: number | undefined;
+  _maxSteps?: "maxSteps" | undefined;
+  /** The percentage points that a migration must gain beyond its cost. Defaults to 1. */
+  minGain?: number | undefined;
+  _minGain?: "minGain" | undefined;
+  /** Even out the allocated memory and vCPUs, whatever the measured load and `rebalance.mode` are. */
+  even: boolean;
+  /** Apply only these steps of the plan: the name of the target node, by the name of the VM. Empty for all. */
+  targets: { [key: string]: string };
+  requestId: string;
+}
+export type ApplyRebalanceRequest = Sent<ApplyRebalanceRequest__Output>;
+
+export interface ApplyRebalanceResponse__Output {
+  /** The numbers of the queued migrations. */
+  numbers: number[];
+}
+export type ApplyRebalanceResponse = Sent<ApplyRebalanceResponse__Output>;
+
+export interface ListRebalanceMovesRequest__Output {
+  consistency: Consistency;
+}
+export type ListRebalanceMovesRequest = Sent<ListRebalanceMovesRequest__Output>;
+
+export interface ListRebalanceMovesResponse__Output {
+  moves: RebalanceMove__Output[];
+  read: ReadInfo__Output | null;
+}
+export type ListRebalanceMovesResponse = Sent<ListRebalanceMovesResponse__Output>;
 
 export interface ExportPlanFileRequest__Output {
   /** Include the scheduler's history, so that the file can be replayed. */

@@ -135,6 +135,8 @@ export interface VmDefinition__Output {
   startOrder: number;
   /** How long VMs with a later start order wait after this one is running, such as 30s. */
   startDelay: string;
+  /** With `off`, rebalancing never migrates the VM. One of: on, off, or empty. */
+  rebalance: string;
 }
 export type VmDefinition = Sent<VmDefinition__Output>;
 

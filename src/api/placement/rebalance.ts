@@ -1,0 +1,87 @@
+/** Recommends and applies migrations that rebalance the cluster. Each node keeps its own measurements, so every plan asks them. */
+import { conflict, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import type { PlanRebalanceRequest__Output, RebalanceMove as MoveMessage } from "../../gen/roost/v1/scheduler.ts";
+import type { Usage } from "../../gen/roost/v1/usage.ts";
+import { formatText } from "../../model/messages/format.ts";
+import { getSettings } from "../../model/placement/constraints.ts";
+import { INTERVALS, type Loads, toLoad } from "../../model/placement/load.ts";
+import { describeReason, listMoves, MAX_STEPS, type RebalanceStep } from "../../model/placement/rebalance.ts";
+import type { View } from "../../model/view.ts";
+import { rebalance, type RebalancePlan } from "../../scheduler/rebalance.ts";
+import { usageService } from "../cluster/usage.ts";
+import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
+import { nodeName } from "../messages/convert.ts";
+import { runPacedOnce } from "../time-slicing.ts";
+
+type Limits = Pick<PlanRebalanceRequest__Output, "even" | "maxMib" | "maxSteps" | "minGain">;
+
+export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" | "ApplyRebalance" | "ListRebalanceMoves"> = {
+  PlanRebalance: serveRead(async (view, request, context) => {
+    const { steps, nodes } = await plan(view, request, context);
+    return {
+      mode: getSettings(view)["rebalance.mode"],
+      steps: steps.map((step) => toMove(view, step)),
+      nodes: nodes.map(({ nodeId, isOverloaded, before, after }) => ({
+        node: nodeName(view, nodeId),
+        state: before === null ? ("unknown" as const) : isOverloaded ? ("overloaded" as const) : ("ok" as const),
+        before: before && { cpuPercent: before.cpu, memoryPercent: before.memory },
+        after: after && { cpuPercent: after.cpu, memoryPercent: after.memory },
+      })),
+    };
+  }),
+
+  async ApplyRebalance(request, context) {
+    const { ids } = await proposeOnce(context, request.requestId, async (view) => {
+      const { steps } = await plan(view, request, context);
+      const isWanted = ({ vm, to }: MoveMessage): boolean => request.targets[vm ?? ""] === to;
+      if (Object.keys(request.targets).length === 0) return { type: "rebalance.queue", steps };
+      const wanted = steps.filter((step) => isWanted(toMove(view, step)));
+      if (wanted.length > 0) return { type: "rebalance.queue", steps: wanted };
+      throw conflict("plan-changed", "these migrations are no longer recommended", "see the current ones with `roost cluster rebalance`");
+    });
+    return { numbers: ids.map(Number) };
+  },
+
+  ListRebalanceMoves: serveRead((view) => ({
+    moves: listMoves(view)
+      .toReversed()
+      .map(({ number, vmName, state, atMs, actor, taskId = "", detail = "", realGain, ...step }) => ({
+        ...toMove(view, step),
+        ...{ number, vm: vmName, state, atMs, actor, taskId, detail: formatText(detail) },
+        ...(realGain !== undefined && { realGain }),
+      })),
+  })),
+};
+
+async function plan(view: View, { even, maxMib, maxSteps, minGain }: Limits, context: CallContext): Promise<RebalancePlan> {
+  const check = (field: string, value = 0, max: number): Violation[] =>
+    value >= 0 && value <= max ? [] : [{ field, message: `expected a number from 0 to ${max}, not ${value}` }];
+  throwIfInvalid([...check("max_mib", maxMib, 2 ** 40), ...check("max_steps", maxSteps, MAX_STEPS), ...check("min_gain", minGain, 100)]);
+  const measured = even ? undefined : { loads: await measureLoads(context), nowMs: context.nowMs() };
+  const isOff = !even && getSettings(view)["rebalance.mode"] === "off";
+  return await runPacedOnce(context, () => rebalance(view, { measured, maxMib, maxSteps: isOff ? 0 : maxSteps, minGain }));
+}
+
+/** A node that does not respond is left out, and so is anything with a gap in its measurements. */
+export async function measureLoads(context: CallContext): Promise<Loads> {
+  const { nodes, vms } = await usageService.ListUsage({ nodes: [], localOnly: false, intervals: true }, context);
+  const view = context.store.view();
+  const loads: Loads = { nodes: new Map(), vms: new Map() };
+  const record = (known: Loads["nodes"], id: string, cpus: number, intervals: readonly Usage[]): void => {
+    const own = intervals.map(({ cpuPercent, memoryBytes }) => toLoad({ cpuPercent: cpuPercent ?? 0, memoryBytes: memoryBytes ?? 0 }, cpus));
+    if (own.length === INTERVALS && own.every(({ cpu, memory }) => Number.isFinite(cpu + memory))) known.set(id, own);
+  };
+  for (const { node, intervals } of nodes ?? []) {
+    const id = view.nodeIdByName.get(node ?? "") ?? "";
+    record(loads.nodes, id, view.nodes.get(id)?.info?.cpus ?? 0, intervals ?? []);
+  }
+  for (const { vmId, cpus, intervals } of vms ?? []) record(loads.vms, vmId ?? "", cpus ?? 0, intervals ?? []);
+  return loads;
+}
+
+function toMove(view: View, step: RebalanceStep): MoveMessage {
+  const { vmId, fromNodeId, toNodeId, gain, copyMib } = step;
+  const from = nodeName(view, fromNodeId);
+  const vm = view.vms.get(vmId)?.definition.name ?? vmId;
+  return { vm, from, to: nodeName(view, toNodeId), reason: describeReason(step, from), predictedGain: gain, copyMib };
+}
