@@ -312,10 +312,9 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     CancelTask: inVdc(operate("task", "POST /tasks/{task}/cancel")),
   },
   LimitService: { ListLimits: view("task", "GET /limits"), ExplainLimits: view("task", "GET /tasks/{task}/limits") },
-  // Not for tenants, because the API token of another datacenter sees the VMs of all of them.
   DatacenterService: {
-    ListDatacenters: view("cluster", "GET /datacenters"),
-    GetDatacenter: view("cluster", "GET /datacenters/{datacenter}"),
+    ListDatacenters: inVdc(view("cluster", "GET /datacenters")),
+    GetDatacenter: inVdc(view("cluster", "GET /datacenter")),
   },
   StatusService: {
     GetStatus: inVdc(view("cluster", "GET /status")),

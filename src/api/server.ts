@@ -83,7 +83,7 @@ export interface ApiServer {
 /** Exposes the API to non-gRPC listeners, whose callers use tokens. Permissions and auditing are the same as over gRPC. */
 export interface ApiDispatcher {
   /** By gRPC path, `/roost.v1.VmService/ListVms`. */
-  methods: ReadonlyMap<string, Method>;
+  methods: Pick<ReadonlyMap<string, Method>, "get">;
   /** Returns the owner of the caller's token or session, or null if it is not valid. */
   identifyUser(info: CallInfo): string | null;
   /** Converts what a method threw to the error that the caller sees. Call it once per failed call. */

@@ -63,6 +63,7 @@ export const NO_DRY_RUN: ReadonlySet<string> = new Set([
   "keeper",
   "upgrade-successor",
   "login",
+  "datacenter login",
   "ui",
   "libvirt-uri",
   "libvirt-server",

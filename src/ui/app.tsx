@@ -3,9 +3,10 @@ import { type JSX, render } from "preact";
 import { runInBackground } from "../base/failures.ts";
 import { AppLayout } from "./layout/frame.tsx";
 import { Login } from "./layout/login.tsx";
-import { Skeleton, ErrorMessage } from "./components/basics.tsx";
+import { AllDatacentersLink, Skeleton, ErrorMessage } from "./components/basics.tsx";
 import { interceptLinks } from "./router.ts";
 import { phase, problem, start } from "./client/store.ts";
+import { datacenter } from "./client/datacenter.ts";
 
 function App(): JSX.Element {
   if (phase.value === "ready") return <AppLayout />;
@@ -13,6 +14,7 @@ function App(): JSX.Element {
   return (
     <main class="alone">
       {problem.value === null ? <Skeleton /> : <ErrorMessage what="Could not load the web UI." error={problem.value} />}
+      {datacenter !== "" && <AllDatacentersLink />}
     </main>
   );
 }

@@ -8,6 +8,7 @@ import { VmList } from "./pages/vm/list.tsx";
 import type * as LazyPages from "./pages/lazy.ts";
 import { Skeleton } from "./components/basics.tsx";
 import { hasRole, hasRoleAnywhere, nodes, canViewCluster, vms } from "./client/store.ts";
+import { datacenter } from "./client/datacenter.ts";
 
 /** The sidebar's entries, by heading. */
 const SIDEBAR = {
@@ -79,7 +80,7 @@ const PAGES: readonly Page[] = [
   { path: "/discovery/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/discover-hosts", view: lazyView("NodeDiscovery") },
   { path: "/clouds", entry: "Nodes", name: "Clouds", keywords: "ec2 aws burst vmware vsphere esxi vcenter", isVisible: canViewCluster, docs: "how-to/clouds", kinds: ["cloud"], view: lazyView("Clouds") },
   { path: "/clouds/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/vsphere", view: lazyView("CloudInventory") },
-  { path: "/datacenters", entry: "Nodes", name: "Datacenters", keywords: "clusters sites", isVisible: canViewCluster, docs: "how-to/datacenters", view: lazyView("Datacenters") },
+  { path: "/datacenters", entry: "VMs", name: "Datacenters", keywords: "clusters sites", isVisible: () => datacenter === "", docs: "how-to/datacenters", view: lazyView("Datacenters") },
   { path: "/storage", entry: "Storage", name: "Pools", key: "s", docs: "how-to/pools", kinds: ["pool"], view: lazyView("Pools") },
   { path: "/cluster-storage", entry: "Storage", name: "Cluster storage", keywords: "ceph osd disks hyperconverged", isVisible: canViewCluster, docs: "how-to/cluster-storage", view: lazyView("ClusterStorage") },
   { path: "/volumes", entry: "Storage", name: "Volumes", keywords: "disks", docs: "how-to/volumes", view: lazyView("Volumes") },

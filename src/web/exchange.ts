@@ -27,6 +27,8 @@ export interface Exchange {
   isKnown: boolean;
   /** The token or session that the caller presented, valid or not. */
   token: string | null;
+  /** The cookie that holds the session, if the request is for another datacenter. */
+  sessionCookie?: string;
   /** Aborted when the caller disconnects. */
   signal: AbortSignal;
   /** Memory budget for large requests. */
@@ -155,7 +157,7 @@ export function toCallInfo({ token, from, signal }: Pick<Exchange, "token" | "fr
 }
 
 /** Calls an API method with the caller's permissions. */
-export async function callMethod<T>(calls: ApiDispatcher, exchange: Exchange, path: string, request: object): Promise<T> {
+export async function callMethod<T>(calls: ApiDispatcher, exchange: Pick<Exchange, "token" | "from" | "signal">, path: string, request: object): Promise<T> {
   const method = calls.methods.get(path);
   const info = toCallInfo(exchange, path);
   if (method?.kind !== "unary") throw new Error(`${path} is not a unary method`);

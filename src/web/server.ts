@@ -16,6 +16,7 @@ import type { TlsIdentity } from "../base/rpc/rpc.ts";
 import { CALLER_QUOTA, type CallerQuota, CallerQuotas, quotaExceededError } from "../base/rpc/caller-memory-quota.ts";
 import { addressNetwork, UNAUTHENTICATED, ConnectionLimits } from "../base/rpc/connection-limits.ts";
 import { CONSOLE_PATH, serveConsole } from "./console.ts";
+import { DATACENTER_PARAM, openDatacenter } from "./datacenter.ts";
 import { type Exchange, toCallInfo, sendJson } from "./exchange.ts";
 import { handleMetrics, METRICS_PATH } from "./metrics.ts";
 import { sendUiAsset } from "./ui-assets.ts";
@@ -226,7 +227,9 @@ async function upgrade(
   if (user === null) throw denied("unauthenticated", "log in first");
   if (!shares.get(user).hold(socket, CALLER_QUOTA.pipe)) throw quotaExceededError();
   limits.markAuthenticated(socket);
-  await serveConsole(calls, request, { socket, head, token, ticket: url.searchParams.get("ticket") ?? "" });
+  const name = url.searchParams.get(DATACENTER_PARAM);
+  const target = name === null ? { calls, token } : await openDatacenter(calls, info, request.headers, name);
+  await serveConsole(target.calls, request, { socket, head, token: target.token, ticket: url.searchParams.get("ticket") ?? "" });
 }
 
 type Handler = (calls: ApiDispatcher, exchange: Exchange) => Promise<void>;
@@ -254,7 +257,12 @@ async function dispatch(calls: ApiDispatcher, exchange: Exchange, shared: Server
   }
   // The identity provider redirects the browser there. The callback is verified against the ticket.
   if (pathname !== PROVIDER_PATH) rejectCrossOrigin(exchange);
-  await limitAnonymous(exchange, shared, () => answering(calls, exchange));
+  const name = exchange.url.searchParams.get(DATACENTER_PARAM);
+  if (name === null) return await limitAnonymous(exchange, shared, () => answering(calls, exchange));
+  if (!pathname.startsWith(`${API_PREFIX}/`)) throw notFound("address", pathname, "only the API is forwarded to other datacenters");
+  exchange.url.searchParams.delete(DATACENTER_PARAM);
+  const { calls: remote, ...credentials } = await openDatacenter(calls, exchange, exchange.request.headers, name);
+  await answering(remote, { ...exchange, ...credentials });
 }
 
 /** The request is anonymous until its body has been read, and then counts against its user's quota. */

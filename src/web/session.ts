@@ -3,6 +3,7 @@
  * Other clients send `authorization: Bearer …` instead.
  */
 import type { ApiDispatcher } from "../api/server.ts";
+import { unavailable } from "../base/errors.ts";
 import type { BeginProviderLoginResponse__Output, LoginResponse__Output } from "../gen/roost/v1/user.ts";
 import { type Exchange, toCallInfo, readBody, sendJson } from "./exchange.ts";
 import { encodeRequest, parseBody, getMethodTypes } from "../base/rpc/json.ts";
@@ -13,6 +14,8 @@ import { API_PREFIX } from "./routes.ts";
 const SESSION_COOKIE = "__Host-roost";
 /** Holds the login state while the user is at the identity provider. */
 const TICKET_COOKIE = "__Host-roost-login";
+/** Each other datacenter has a session of its own (datacenter.ts). */
+export const DATACENTER_COOKIE_PREFIX = "__Host-roost-in-";
 const COOKIE_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
 /** An explicit token takes precedence over the cookie. */
@@ -22,7 +25,7 @@ export function extractToken({ authorization, cookie }: Partial<Record<"authoriz
   return readCookie(cookie, SESSION_COOKIE);
 }
 
-function readCookie(header: string | undefined, name: string): string | null {
+export function readCookie(header: string | undefined, name: string): string | null {
   const found = header?.split("; ").find((one) => one.startsWith(`${name}=`));
   return found?.slice(name.length + 1) || null;
 }
@@ -33,7 +36,9 @@ export const SESSION_PATH = `${API_PREFIX}/session`;
 export async function handleSession(calls: ApiDispatcher, exchange: Exchange): Promise<void> {
   const { request, response } = exchange;
   if (request.method === "DELETE") {
-    response.setHeader("set-cookie", `${SESSION_COOKIE}=; Max-Age=0; ${COOKIE_ATTRIBUTES}`);
+    const others = request.headers.cookie?.match(new RegExp(`${DATACENTER_COOKIE_PREFIX}[\\w-]+`, "g")) ?? [];
+    const names = exchange.sessionCookie === undefined ? [SESSION_COOKIE, ...others] : [exchange.sessionCookie];
+    response.setHeader("set-cookie", names.map((name) => `${name}=; Max-Age=0; ${COOKIE_ATTRIBUTES}`));
     // The cookie is cleared even if this fails, for example without a quorum. The error then tells the user that the session is still valid.
     if (exchange.isKnown) await call(calls, exchange, "EndSession", {});
     return sendJson(exchange, 200, {});
@@ -83,9 +88,11 @@ function redirect({ response }: Exchange, location: string): void {
 /** Calls a method that starts a session, and stores the session in the cookie. Returns its expiry in wall-clock ms. */
 async function startSession(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
   const { session, expiresAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
+  // It may come from another datacenter, which must not set the cookie's attributes.
+  if (!/^[\w.~+/=-]{1,512}$/.test(session)) throw unavailable("cloud-failed", "the login returned an invalid session");
   exchange.response.setHeader(
     "set-cookie",
-    `${SESSION_COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${COOKIE_ATTRIBUTES}`,
+    `${exchange.sessionCookie ?? SESSION_COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${COOKIE_ATTRIBUTES}`,
   );
   return expiresAtMs;
 }

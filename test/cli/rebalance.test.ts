@@ -87,16 +87,16 @@ t.test("a failed migration skips the rest", async (t) => {
   await whenQueued();
   await lead();
   await lead();
-  t.same(listStates(), ["a migrating", "b queued"]);
+  t.same(listStates(), ["b migrating", "a queued"]);
   await endMigration(false);
-  t.match(await applying, { code: 8, out: /failed .*the link went down.*\n.*skipped .*the migration of a failed/ });
+  t.match(await applying, { code: 8, out: /failed .*the link went down.*\n.*skipped .*the migration of b failed/ });
 });
 
 t.test("automatic mode checks each move again before it starts", async (t) => {
   const cases = {
     "settings set rebalance.mode recommend": /turned off/,
     "node disable n2": /a cannot migrate: n2/,
-    "node drain n3 --no-wait": /a drain/,
+    "node drain n3": /a drain/,
     "vm set a --rebalance off": /excluded/,
   };
   for (const [line, why] of Object.entries(cases)) {

@@ -69,14 +69,14 @@ t.test("a Grid Engine cluster", { skip: isInstalled("wg") ? await labSkipReason(
   const submit = (count: number): Promise<string> => onHead(`su alice -c 'qsub -cwd -j y -o /dev/null job;'\n`.repeat(count));
   const readStarted = (): Promise<string> => onHead("cat started.* 2>/dev/null");
   const readFinished = (): Promise<string> => onHead("cat finished.* 2>/dev/null");
-  const listVms = (): Promise<string> => roost(home, "vm list --all-datacenters");
+  const listVms = (): Promise<string> => roost(other, "vm list --all-datacenters");
   await onHead(`touch released; cat >job <<'END'\n${JOB}\nEND`);
 
   t.match(await submit(4), /Your job 4/);
   const started = await until("a second worker has a job", readStarted, (lines) => countLines(lines) === 2);
   const [, localHost, remoteHost] = /^1 (\S+) alice\n2 (\S+) alice\n$/.exec(started) ?? [];
   t.ok(remoteHost, `both workers know the account from NIS, and write to its home directory:\n${started}`);
-  t.match(await listVms(), /Datacenter west: .*\n.*\ngrid-worker-2 \(burst-\w+\) +running/);
+  t.match(await listVms(), /Datacenter .*\n.*\ngrid-worker-2 \(burst-\w+\) +running/);
   t.equal(other.qemuProcesses().length, 1, "the second worker is a guest of the other cluster");
 
   await onHead(`echo ${localHost} >>released`);

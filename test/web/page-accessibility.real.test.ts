@@ -9,6 +9,7 @@ const PATHS = [
   "/",
   "/vms",
   "/vms/web1",
+  "/rebalancing",
   "/self-test",
   "/vms/reports?tab=where",
   "/vms/shop1?tab=hardware",

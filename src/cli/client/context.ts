@@ -108,13 +108,13 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   const chosen = flag ?? io.env["ROOST_CONTEXT"];
   const token = await readApiToken(io, flags);
   if (chosen !== undefined && chosen !== "")
-    return fromFile(io, { chosen, token, from: flag === undefined ? "ROOST_CONTEXT" : "--context" });
+    return readContextTarget(io, { chosen, token, from: flag === undefined ? "ROOST_CONTEXT" : "--context" });
   const socket = io.env["ROOST_SOCKET"];
   if (socket !== undefined && socket !== "") return { endpoints: [absolute(socket)], from: "ROOST_SOCKET" };
   const data = io.env["ROOST_DATA"];
   if (data !== undefined && data !== "") return { endpoints: [absolute(socketPath(data))], from: "ROOST_DATA" };
   const current = await currentContext(io);
-  if (current !== null) return fromFile(io, { chosen: current, token, from: "roost context use" });
+  if (current !== null) return readContextTarget(io, { chosen: current, token, from: "roost context use" });
   if (token !== null) {
     throw invalid(
       "",
@@ -125,7 +125,7 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   return { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
 }
 
-async function fromFile(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
+export async function readContextTarget(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
   const path = chosen.includes("/") ? chosen : `${contextsDir(io)}/${chosen}.yaml`;
   const context = await readContext(io, path);
   if (io.isWorldReadable(path))

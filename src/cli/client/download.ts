@@ -1,5 +1,6 @@
 /** Downloads an image. Unless it is converted, an interrupted download resumes from any node, because all copies are identical. */
 import { createHash } from "node:crypto";
+import { PassThrough } from "node:stream";
 import { asRoostError, damaged, isRetryable, unavailable } from "../../base/errors.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import type { ExportFormat } from "../../model/image/catalog.ts";
@@ -66,4 +67,16 @@ export async function saveDownload(
   }
   await file.commit();
   io.out(`${name}: saved to ${path}\n`);
+}
+
+/** Turns a download into a stream, with backpressure. If the download fails, even after its last byte, so does the stream. */
+export function streamDownload(download: (write: (bytes: Uint8Array) => Promise<void>) => Promise<void>): AsyncIterable<Uint8Array> {
+  const stream = new PassThrough().on("error", () => {}); // its reader gets the error
+  const write = (bytes: Uint8Array): Promise<void> =>
+    new Promise((resolve, reject) => stream.write(bytes, (error) => (error ? reject(error) : resolve())));
+  download(write).then(
+    () => stream.end(),
+    (error: Error) => stream.destroy(error),
+  );
+  return stream;
 }

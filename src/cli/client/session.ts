@@ -7,7 +7,7 @@ import type { RpcClient } from "../../base/rpc/client.ts";
 import { isReadMethod } from "../../base/rpc/method-rules.ts";
 import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
-import { connect, refreshIfStale, resolveTarget } from "./context.ts";
+import { connect, refreshIfStale, resolveTarget, type Target } from "./context.ts";
 import { EXIT, Exit, printError } from "../exit.ts";
 import { guardDryRun, type Io, isDryRun } from "../io.ts";
 import { type Column, type Format, isHumanFormat, parseFormat, printList, printValue } from "../output/format.ts";
@@ -50,6 +50,8 @@ export interface Session {
   limits: { timeoutMs: number; signal: AbortSignal };
   /** The time limit for `--wait`. */
   waitMs: number;
+  /** Runs `work` in a session with another cluster and the same options. */
+  withTarget: <T>(target: Target, work: (session: Session) => Promise<T>) => Promise<T>;
 }
 
 const CALL_TIMEOUT_MS = 15_000;
@@ -63,16 +65,19 @@ export async function withSession(
   { votersOnly = false } = {},
 ): Promise<void> {
   const options = command.optsWithGlobals<GlobalOptions>();
+  await runSession(io, options, await resolveTarget(io, options), run, votersOnly);
+}
+
+async function runSession<T>(io: Io, options: GlobalOptions, target: Target, run: (session: Session) => Promise<T>, votersOnly = false): Promise<T> {
   const format = parseFormat(options.output);
   const timeoutMs = options.timeout === undefined ? null : parseDurationOption("--timeout", options.timeout, 1);
-  const target = await resolveTarget(io, options);
   const voters = votersOnly ? target.file?.context.voters : undefined;
   using client = await connect(voters === undefined ? target : { ...target, nodes: voters });
   const codes = Array.isArray(options.acceptLoss) ? options.acceptLoss : [];
   const guarded = sanitizingClient(format, consentingClient(io, guardDryRun(io, client), codes));
   const limits = { timeoutMs: timeoutMs ?? CALL_TIMEOUT_MS, signal: io.signal };
   const json = (await import("../../base/rpc/json.ts")).jsonEncoder;
-  await run({
+  const result = await run({
     io,
     client: guarded,
     call: (service, method, request) => guarded.call(service, method, isReadMethod(method) ? request : addRequestId(io, request), limits),
@@ -85,8 +90,10 @@ export async function withSession(
     consistency: options.stale === true ? "CONSISTENCY_STALE" : "CONSISTENCY_LINEARIZABLE",
     limits,
     waitMs: timeoutMs ?? WAIT_TIMEOUT_MS,
+    withTarget: (other, work) => runSession(io, options, other, work),
   });
   if (!isDryRun(io)) await refreshIfStale(io, target);
+  return result;
 }
 
 function addRequestId<T>(io: Io, request: T): T {

@@ -50,26 +50,33 @@ export class RemoteCluster {
 
   /** The token is only ever sent over a connection that the pinned CA has verified. */
   async #connect(): Promise<RpcClient> {
-    const ca = await Promise.any(this.endpoints.map((endpoint) => this.#fetchCa(endpoint))).catch(({ errors }: AggregateError) => {
-      const failures = (errors as unknown[]).map(asRoostError);
-      throw (
-        failures.find(({ fault }) => fault.kind === "denied") ??
-        unavailable("cloud-unreachable", failures.map(({ message }) => message).join("; "))
-      );
-    });
+    const ca = await fetchPinnedCa({ endpoints: this.endpoints, caFingerprint: this.#spec.caFingerprint }, this.#timeoutMs);
     return createClient({ endpoints: this.endpoints, tls: { ca }, token: this.#spec.secret });
   }
+}
 
-  async #fetchCa(endpoint: string): Promise<string> {
-    const chain = await fetchServerChain(endpoint, this.#timeoutMs).catch((error: Error) => {
+/** Returns the CA certificate with this fingerprint, from the first endpoint that has it. */
+export async function fetchPinnedCa(
+  { endpoints, caFingerprint }: { endpoints: readonly string[]; caFingerprint: string },
+  timeoutMs: number,
+): Promise<string> {
+  const pinned = normalizeFingerprint(caFingerprint);
+  const fetchCa = async (endpoint: string): Promise<string> => {
+    const chain = await fetchServerChain(endpoint, timeoutMs).catch((error: Error) => {
       throw unavailable("cloud-unreachable", `${endpoint}: ${cleanText(error.message)}`);
     });
-    const pinned = normalizeFingerprint(this.#spec.caFingerprint);
     const ca = chain.map((der) => new X509Certificate(der)).find(({ fingerprint256 }) => normalizeFingerprint(fingerprint256) === pinned);
     if (ca !== undefined) return ca.toString();
     const hint = "compare the fingerprint with the output of `roost cluster show` in that cluster";
     throw denied("ca-mismatch", `the CA of ${endpoint} does not have the configured fingerprint`, hint);
-  }
+  };
+  return await Promise.any(endpoints.map(fetchCa)).catch(({ errors }: AggregateError) => {
+    const failures = (errors as unknown[]).map(asRoostError);
+    throw (
+      failures.find(({ fault }) => fault.kind === "denied") ??
+      unavailable("cloud-unreachable", failures.map(({ message }) => message).join("; "))
+    );
+  });
 }
 
 /** Makes the other cluster's text safe to store and display. */

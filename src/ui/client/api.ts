@@ -1,5 +1,6 @@
 /** The REST client. The web UI uses no other API (docs/reference/rest.md). */
 import { settled } from "../../base/failures.ts";
+import { inDatacenter } from "./datacenter.ts";
 
 const BASE = "/v1";
 
@@ -81,7 +82,7 @@ export async function send<T>(method: string, path: string, body?: object, signa
 
 /** For bodies that are not JSON. Throws like `send`. */
 export async function request(path: string, content: RequestInit): Promise<Response> {
-  const answer = await fetch(BASE + path, content).catch(throwUnreachable);
+  const answer = await fetch(inDatacenter(BASE + path), content).catch(throwUnreachable);
   if (answer.ok) return answer;
   const { detail = `The server responded with status ${answer.status}.`, ...more } = ((await settled(answer.json())) ?? {}) as Problem;
   throw new ApiError(answer.status, detail, more);

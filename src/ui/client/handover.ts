@@ -5,6 +5,7 @@ import type { CreateHandoverLinksResponse__Output, HandoverLink__Output } from "
 import { navigate } from "../router.ts";
 import { send } from "./api.ts";
 import { isLive, link } from "./event-stream.ts";
+import { datacenter } from "./datacenter.ts";
 
 /** Browsers do not send the fragment, so the ticket appears in no proxy's log. */
 const FRAGMENT = "#handover=";
@@ -15,7 +16,8 @@ export const HANDOVER_REFRESH_MS = 60_000;
 export const handoverLinks = signal<readonly HandoverLink__Output[]>([]);
 
 export async function loadHandoverLinks(): Promise<void> {
-  if (!link.peek().connected) return;
+  // The links would lead to the nodes of the other datacenter.
+  if (!link.peek().connected || datacenter !== "") return;
   const { links } = await send<CreateHandoverLinksResponse__Output>("POST", "/handover-links", {});
   // A node that is cut off may consider all others unreachable, which is when their links are needed most.
   if (isLive.peek() || links.length > 0) handoverLinks.value = links;

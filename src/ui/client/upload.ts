@@ -2,6 +2,7 @@
 import { sleep } from "./sleep.ts";
 import { TransferRate } from "../../base/async/transfer-rate.ts";
 import { ApiError, request } from "./api.ts";
+import { datacenter } from "./datacenter.ts";
 
 /** Progress is reported after each chunk. */
 const CHUNK_BYTES = 4 * 2 ** 20;
@@ -19,7 +20,7 @@ export async function upload(file: File, about: Record<string, string>, sent: (p
   const rate = new TransferRate();
   sent({ bytes: 0, speed: null });
   // A checksum of the whole file would take too long.
-  const key = `upload ${JSON.stringify([file.name, file.size, file.lastModified, about])}`;
+  const key = `upload ${JSON.stringify([datacenter, file.name, file.size, file.lastModified, about])}`;
   const path = localStorage.getItem(key) ?? (await createUpload(file, about));
   localStorage.setItem(key, path);
   /** Null until the node has reported how much it has received. */

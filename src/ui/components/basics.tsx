@@ -8,6 +8,7 @@ import { query } from "../router.ts";
 import { hasQuorum, hasRole, canViewCluster, nodes, vmsByName, shownErrors, useListed } from "../client/store.ts";
 import { type HintPart, labelFieldPath, parseHint } from "../format/hints.ts";
 import { formatAge } from "../format/text.ts";
+import { datacenter } from "../client/datacenter.ts";
 
 /** run: healthy. go: in progress. wait: pending or degraded. off: stopped or unused. bad: failed. */
 export type Shape = "run" | "go" | "wait" | "off" | "bad";
@@ -174,11 +175,21 @@ export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly 
     <details>
       <summary>Equivalent command{hasYaml && " and YAML"}</summary>
       <div class="stack">
-        {texts.map((text) => (
+        {datacenter !== "" && <Code text={`export ROOST_CONTEXT=${datacenter}`} />}
+        {texts.filter((text) => datacenter === "" || !text.startsWith("curl ")).map((text) => (
           <Code key={text} text={text} />
         ))}
       </div>
     </details>
+  );
+}
+
+/** Leaves another datacenter. */
+export function AllDatacentersLink(): JSX.Element {
+  return (
+    <a href="/datacenters" target="_self" data-switch>
+      Back to all datacenters
+    </a>
   );
 }
 

@@ -8,7 +8,7 @@ import { AccountMenu } from "./account-menu.tsx";
 import { KeyboardShortcuts } from "./shortcuts.tsx";
 import { entryPages, loadLazyPages, matchPage, type Page, sidebarGroups } from "../pages.tsx";
 import { openForm } from "../components/form/button.tsx";
-import { clock, DocsLink, Since, Prose, useScrollToCurrent } from "../components/basics.tsx";
+import { AllDatacentersLink, clock, DocsLink, Since, Prose, useScrollToCurrent } from "../components/basics.tsx";
 import { path } from "../router.ts";
 import { openSearch, Search } from "./search.tsx";
 import { cluster, hasQuorum, nodes, canViewCluster, useQuery, unshownError } from "../client/store.ts";
@@ -16,13 +16,14 @@ import { isVoter } from "../view-models/node-state.ts";
 import { isLive, link } from "../client/event-stream.ts";
 import { compareNames, formatAge, formatNames, formatNumber, formatTime } from "../format/text.ts";
 import { continueOn, handoverLinks } from "../client/handover.ts";
+import { datacenter } from "../client/datacenter.ts";
 
 /** How long the event stream may be down before a banner reports stale data. */
 const STALE_MS = 4_000;
 
 export function AppLayout(): JSX.Element {
   const found = matchPage(path.value);
-  const clusterName = cluster.value?.name ?? "roost";
+  const clusterName = datacenter || (cluster.value?.name ?? "roost");
   const title = found === null ? "Page not found" : (found.page.title ?? found.page.name ?? found.name);
   useEffect(() => void (document.title = `${title} · ${clusterName} · roost`), [title, clusterName]);
   useEffect(() => void loadLazyPages(), []);
@@ -48,6 +49,11 @@ export function AppLayout(): JSX.Element {
         <AccountMenu />
       </header>
       <main id="main" tabIndex={-1}>
+        {datacenter !== "" && (
+          <p class="note">
+            <b>You are in datacenter {datacenter}.</b> <AllDatacentersLink />
+          </p>
+        )}
         <NoQuorumBanner />
         <OfflineBanner />
         <ShutdownBanner />
@@ -164,7 +170,7 @@ function OfflineBanner(): JSX.Element | null {
   return (
     <p class="note" role="status">
       <b class="st wait">
-        {location.hostname} is {connected ? "cut off from the cluster" : "not responding"}.
+        {datacenter || location.hostname} is {connected ? "cut off from the cluster" : "not responding"}.
       </b>{" "}
       The data on this page is <Since ms={knownMs} /> old. It will update automatically when the node is back online.
       <OtherNodes />

@@ -5,18 +5,25 @@ import { useEffect, useLayoutEffect } from "preact/hooks";
 import { ignore, runInBackground } from "../../base/failures.ts";
 import type { GetLoginMethodsResponse__Output } from "../../gen/roost/v1/user.ts";
 import { ApiError, send } from "../client/api.ts";
-import { Code, ErrorMessage } from "../components/basics.tsx";
+import { AllDatacentersLink, Code, ErrorMessage } from "../components/basics.tsx";
 import { TextField } from "../components/form/fields.tsx";
+import { datacenter } from "../client/datacenter.ts";
 
 export function Login(): JSX.Element {
   return (
     <main class="alone stack gap">
-      <h1>Log in to roost</h1>
+      <h1>Log in to {datacenter === "" ? "roost" : `datacenter ${datacenter}`}</h1>
       <LoginForm onSuccess={() => location.reload()} />
-      <div class="stack">
-        <p class="soft">No password? Run this command on a node to get a login link.</p>
-        <Code text="roost ui" />
-      </div>
+      {datacenter === "" ? (
+        <div class="stack">
+          <p class="soft">No password? Run this command on a node to get a login link.</p>
+          <Code text="roost ui" />
+        </div>
+      ) : (
+        <p class="soft">
+          Use your account in that datacenter. <AllDatacentersLink />
+        </p>
+      )}
     </main>
   );
 }
@@ -80,7 +87,7 @@ export function LoginForm({ initialUser = "", onSuccess, children }: LoginFormPr
       <div class="acts">
         <button class="main">{isBusy.value ? "Logging in…" : "Log in"}</button>
         {children}
-        {provider.value !== "" && (
+        {provider.value !== "" && datacenter === "" && (
           <a href="/login/provider" target="_self">
             Log in with {new URL(provider.value).host}
           </a>

@@ -1,5 +1,5 @@
 /** The health and the VMs of all datacenters. Each one loads on its own, so one that is unreachable does not delay the others. */
-import type { JSX } from "preact";
+import type { ComponentChildren, JSX } from "preact";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import type {
@@ -10,15 +10,16 @@ import type {
 } from "../../gen/roost/v1/datacenter.ts";
 import { formatNodeState } from "../../model/node/node.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
-import { PERIODIC, useQuery } from "../client/store.ts";
+import { inDatacenter } from "../client/datacenter.ts";
+import { PERIODIC, shownErrors, useListed, useQuery } from "../client/store.ts";
 import { ErrorMessage, type Shape, StatusBadge } from "../components/basics.tsx";
-import { Table, Timestamp } from "../components/table.tsx";
+import { Table } from "../components/table.tsx";
 
 const HEALTH: Readonly<Record<Datacenter__Output["health"], readonly [Shape, string]>> = {
   ok: ["run", "Healthy"],
   warning: ["wait", "Needs attention"],
   error: ["bad", "Error"],
-  unreachable: ["bad", "Unreachable"],
+  unknown: ["wait", "Unknown"],
 };
 
 const VM_SHAPES: ReadonlyMap<string, Shape> = new Map([
@@ -44,26 +45,47 @@ export function Datacenters(): JSX.Element {
         </p>
       )}
       {value?.datacenters.map((one) => (
-        <DatacenterSection key={one.id} {...one} />
+        <DatacenterSection key={`${one.local} ${one.name}`} {...one} />
       ))}
     </>
   );
 }
 
-function DatacenterSection({ id, name, local }: DatacenterRef__Output): JSX.Element {
-  const { value, error } = useQuery<GetDatacenterResponse__Output>(`/datacenters/${id}`, [PERIODIC]).value;
+function DatacenterSection({ name, local }: DatacenterRef__Output): JSX.Element {
+  const path = local ? "/datacenter" : `/datacenter?datacenter=${encodeURIComponent(name)}`;
+  const { value, error } = useQuery<GetDatacenterResponse__Output>(path, [PERIODIC]).value;
+  const Link = ({ to, children }: { to: string; children: ComponentChildren }): JSX.Element => (
+    <a href={inDatacenter(to, local ? "" : name)} target={local ? undefined : "_self"}>
+      {children}
+    </a>
+  );
+  const title = <h2>{local ? `${name} (this cluster)` : <Link to="/">{name}</Link>}</h2>;
+  useListed(shownErrors, error);
+  if (error !== null) {
+    return (
+      <section class="stack">
+        {title}
+        {error.status === 401 ? (
+          <p>
+            <Link to="/vms">Log in to {name}</Link> to see and manage its VMs.
+          </p>
+        ) : (
+          <ErrorMessage what="Its state is unknown." error={error} />
+        )}
+      </section>
+    );
+  }
   const datacenter = value?.datacenter ?? undefined;
   return (
     <section class="stack">
-      <h2>{local ? `${name} (this cluster)` : name}</h2>
+      {title}
       {datacenter !== undefined && <Summary {...datacenter} />}
       <Table
         rows={datacenter?.vms}
-        error={error}
         rowKey={(vm) => vm.name}
         searchTerms={(vm) => [vm.name, vm.instanceOf, vm.vdc, vm.node, vm.ip]}
         columns={[
-          ["VM", (vm) => (local || vm.instanceOf !== "" ? <VmLink name={vm.instanceOf || vm.name} /> : vm.name)],
+          ["VM", (vm) => <Link to={`/vms/${encodeURIComponent(vm.name)}`}>{vm.instanceOf === "" ? vm.name : `${vm.instanceOf} (${vm.name})`}</Link>],
           ["State", ({ state }) => <StatusBadge shape={VM_SHAPES.get(state) ?? "go"}>{formatVmState(state)}</StatusBadge>],
           ["Node", (vm) => vm.node || "–", "lo"],
           ["VDC", (vm) => vm.vdc, "lo"],
@@ -76,12 +98,8 @@ function DatacenterSection({ id, name, local }: DatacenterRef__Output): JSX.Elem
   );
 }
 
-function VmLink({ name }: { name: string }): JSX.Element {
-  return <a href={`/vms/${encodeURIComponent(name)}`}>{name}</a>;
-}
-
-function Summary({ health, problems, nodes, vms, seenAtMs }: Datacenter__Output): JSX.Element {
-  const [shape, label] = HEALTH[health];
+function Summary({ health, problems, nodes, vms }: Datacenter__Output): JSX.Element {
+  const [shape, label] = Object.hasOwn(HEALTH, health) ? HEALTH[health] : HEALTH.unknown;
   const counts = [
     ...nodes.map(({ state, count }) => `${formatCount(count, "node")} ${formatNodeState(state)}`),
     formatCount(vms.length, "VM"),
@@ -92,11 +110,7 @@ function Summary({ health, problems, nodes, vms, seenAtMs }: Datacenter__Output)
         <StatusBadge shape={shape}>{label}</StatusBadge>
         {problems.length > 0 && ` · ${problems.join("; ")}`}
       </p>
-      {seenAtMs !== 0 && (
-        <p class="soft">
-          {counts.join(", ")}. Last response: <Timestamp ms={seenAtMs} />
-        </p>
-      )}
+      <p class="soft">{counts.join(", ")}</p>
     </>
   );
 }

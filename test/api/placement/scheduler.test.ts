@@ -9,7 +9,6 @@ import { runSchedulerPlan } from "../../../src/offline/planfile/run.ts";
 import { runRecordingReplay } from "../../../src/offline/planfile/replay.ts";
 import { newKeyPair } from "../../../src/base/crypto/hpke.ts";
 import { Vault } from "../../../src/cluster/secrets/vault.ts";
-import { definition } from "../../state/log.ts";
 import { placementCluster } from "../../support/cluster/placing.ts";
 
 type Cluster = Awaited<ReturnType<typeof placementCluster>>;

@@ -2,6 +2,7 @@
 import { asRoostError, denied, invalid, unavailable } from "../../../base/errors.ts";
 import { parseAddress } from "../../../base/host-port.ts";
 import type { RpcClient } from "../../../base/rpc/client.ts";
+import { sanitize } from "../../../base/text/sanitize.ts";
 import { formatDuration } from "../../../base/units.ts";
 import type { LoginResponse__Output } from "../../../gen/roost/v1/user.ts";
 import {
@@ -19,7 +20,7 @@ import { confirm } from "../../input/confirm.ts";
 import type { Io } from "../../io.ts";
 
 /** What is needed to verify a cluster before sending it a password. */
-type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters">;
+type LoginTarget = Pick<ContextFile, "endpoints" | "ca" | "voters"> & { datacenter?: string };
 
 const LIMITS = { timeoutMs: 15_000 };
 
@@ -68,7 +69,7 @@ export async function readPassword(io: Io, question: string): Promise<string> {
   return text;
 }
 
-interface LoginFlags extends GlobalOptions {
+export interface LoginFlags extends GlobalOptions {
   user?: string;
   fingerprint?: string;
   browser?: boolean;
@@ -108,14 +109,14 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginRe
   }
 }
 
-/** Saves the session as a context and makes it current. */
-async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
+/** Saves the session as a context. Unless it is for another datacenter, that becomes the current one. */
+async function saveSession(io: Io, { endpoints, ca, voters, datacenter }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   using client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
   const caller = await client.call("UserService", "GetCaller", {}, LIMITS);
   const voting = caller.endpoints.filter(({ voter }) => voter);
   const ids = voting.map(({ nodeId }) => nodeId);
-  const name = `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
+  const name = datacenter ?? `${caller.name}@${caller.clusterName === "" ? caller.clusterId : caller.clusterName}`;
   const context: ContextFile = {
     name,
     // Keep the address that the user typed first: behind NAT, the nodes' own addresses are unreachable.
@@ -127,12 +128,12 @@ async function saveSession(io: Io, { endpoints, ca, voters }: LoginTarget, { ses
     seenMs: io.nowMs(),
   };
   await io.writeFile(`${contextsDir(io)}/${name}.yaml`, await serializeContext(context));
-  await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
-  io.out(`Logged in as ${caller.name} for ${formatDuration(expiresAtMs - io.nowMs())}. Switched to context ${name}.\n`);
+  if (datacenter === undefined) await io.writeFile(`${contextsDir(io)}/current`, `${name}\n`);
+  const next = datacenter === undefined ? `Switched to context ${name}.` : `To run a command there, add \`--context ${name}\`.`;
+  io.out(`Logged in as ${sanitize(caller.name)} for ${formatDuration(expiresAtMs - io.nowMs())}. ${next}\n`);
 }
 
-async function login(io: Io, address: string | undefined, flags: LoginFlags): Promise<void> {
-  const place = address === undefined ? await currentTarget(io, flags) : await trustOnFirstUse(io, address, flags.fingerprint);
+export async function logIn(io: Io, place: LoginTarget, flags: LoginFlags): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   const { VOTER_NAME } = await import("../../../base/rpc/rpc.ts");
   const { endpoints, ca, voters } = place;
@@ -144,17 +145,22 @@ async function login(io: Io, address: string | undefined, flags: LoginFlags): Pr
   );
 }
 
+export const LOGIN_OPTIONS = [
+  ["--user <name>", "Username (default: prompt)"],
+  ["--code <code>", "Two-factor code or recovery code (default: prompt if needed)"],
+  ["--browser", "Log in through the identity provider in a browser"],
+] as const;
+
 export function addLoginCommands(program: RoostCommand, io: Io): void {
   program
     .command("login [address]")
     .description("Log in with a password or single sign-on. The address is the HOST:PORT of a voting node (default: the current cluster).")
-    .option("--user <name>", "Username (default: prompt)")
-    .option("--code <code>", "Two-factor code or recovery code (default: prompt if needed)")
-    .option("--browser", "Log in through the identity provider in a browser")
+    .addOptions(LOGIN_OPTIONS)
     .option("--fingerprint <hex>", "Expected CA fingerprint, from `roost cluster show` (default: prompt)")
-    .action((address: string | undefined, _options: object, command: RoostCommand) =>
-      login(io, address, command.optsWithGlobals<LoginFlags>()),
-    );
+    .action(async (address: string | undefined, _options: object, command: RoostCommand) => {
+      const flags = command.optsWithGlobals<LoginFlags>();
+      await logIn(io, await (address === undefined ? currentTarget(io, flags) : trustOnFirstUse(io, address, flags.fingerprint)), flags);
+    });
   program
     .command("logout")
     .description("Log out of all your sessions on every machine. Certificates and API tokens stay valid.")

@@ -1,15 +1,21 @@
 /** roost datacenter list, and roost vm list --all-datacenters. Each datacenter is printed as soon as it responds. */
-import { asRoostError } from "../../../base/errors.ts";
-import { formatBytes, formatDuration } from "../../../base/units.ts";
+import { asRoostError, precondition } from "../../../base/errors.ts";
+import { sanitize } from "../../../base/text/sanitize.ts";
+import { formatBytes } from "../../../base/units.ts";
 import type { Datacenter__Output as Datacenter, DatacenterRef__Output, DatacenterVm__Output } from "../../../gen/roost/v1/datacenter.ts";
 import { formatVmState } from "../../../model/vm/lifecycle.ts";
+import { findDatacenter, findDatacenterContext, listDatacenters, withDatacenter } from "../../client/datacenter.ts";
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
-import { type Io, statePainter } from "../../io.ts";
+import { statePainter } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
+import { LOGIN_OPTIONS, logIn, type LoginFlags } from "../access/login.ts";
 
-const colorHealth = statePainter({ ok: "green", warning: "yellow", error: "red", unreachable: "red" });
+/** How long another datacenter may take to respond. */
+const TIMEOUT_MS = 5_000;
+
+const colorHealth = statePainter({ ok: "green", warning: "yellow", error: "red", unknown: "yellow" });
 
 const VM_COLUMNS: Column<DatacenterVm__Output>[] = [
   { header: "NAME", cell: ({ name, instanceOf }) => (instanceOf === "" ? name : `${instanceOf} (${name})`) },
@@ -22,15 +28,16 @@ const VM_COLUMNS: Column<DatacenterVm__Output>[] = [
 ];
 
 export function addDatacenterCommands(program: RoostCommand): void {
-  program
+  const datacenter = program
     .command("datacenter")
-    .description("Show this cluster and the other roost clusters that it uses. Add one with `roost cloud create NAME --driver roost`.")
+    .description("List the other roost clusters that this one knows, and log in to them. See `roost docs datacenters`.");
+  datacenter
     .command("list")
     .description("List datacenters and their health")
     .addHelpText(
       "after",
       `
-The exit code is 5 if a datacenter is unreachable.
+The exit code is 5 if the state of a datacenter is unknown.
 
 Examples:
   roost datacenter list
@@ -38,23 +45,39 @@ Examples:
 `,
     )
     .sessionAction(printDatacenters);
+  datacenter
+    .command("login <datacenter>")
+    .summary("Log in to another datacenter")
+    .description("Log in to another datacenter with your account there. This saves a context with its name.")
+    .addOptions(LOGIN_OPTIONS)
+    .addHelpText("after", "\nExamples:\n  roost datacenter login west --user ann\n  roost --context west vm stop db1\n")
+    .sessionAction(logInToDatacenter);
+}
+
+async function logInToDatacenter(session: Session, name: string, flags: LoginFlags): Promise<void> {
+  const ref = await findDatacenter(session, name);
+  if (ref.local) throw precondition("own-datacenter", `${name} is this cluster`, "log in with `roost login`");
+  if ((await findDatacenterContext(session.io, ref))?.cert !== undefined)
+    throw precondition("context-has-certificate", `your context ${name} has a certificate, and needs no login`, `to replace it, first run \`roost context delete ${name}\``);
+  const { fetchPinnedCa } = await import("../../../cloud/roost/client.ts");
+  await logIn(session.io, { endpoints: ref.endpoints, ca: await fetchPinnedCa(ref, TIMEOUT_MS), datacenter: name }, flags);
 }
 
 async function printDatacenters(session: Session): Promise<void> {
   const { io, isStructured } = session;
-  const refs = await listRefs(session);
+  const refs = await listDatacenters(session);
   // The widths are fixed in advance, because a row cannot wait for the ones below it.
   const width = Math.max("NAME".length, ...refs.map(({ name }) => name.length));
   const printRow = (name: string, health: string, nodes: string, vms: string, problems: string): void => {
-    const status = colorHealth(io, health) + " ".repeat("unreachable".length - health.length);
+    const status = colorHealth(io, health) + " ".repeat(Math.max(0, "unknown".length - health.length));
     if (!isStructured) io.out(`${name.padEnd(width)}  ${status}  ${nodes.padStart(7)}  ${vms.padStart(9)}  ${problems}\n`);
   };
   printRow("NAME", "HEALTH", "NODES", "VMS", "PROBLEMS");
   const all = await fetchEach(session, refs, (one) =>
-    printRow(one.name, one.health, countNodes(one), countVms(one), describe(io, one) || "-"),
+    printRow(one.name, one.health, countNodes(one), countVms(one), one.problems.join("; ") || "-"),
   );
   if (isStructured) await session.print(all.map(session.json("Datacenter")));
-  requireReachable(all);
+  requireKnown(all);
 }
 
 export async function printVmsByDatacenter(session: Session): Promise<void> {
@@ -62,46 +85,49 @@ export async function printVmsByDatacenter(session: Session): Promise<void> {
   let printed = Promise.resolve();
   let separator = "";
   const print = async (one: Datacenter): Promise<void> => {
-    const note = describe(io, one);
+    const note = one.problems.join("; ");
     io.out(`${separator}Datacenter ${one.name}: ${colorHealth(io, one.health)}${note === "" ? "" : ` (${note})`}\n`);
     separator = "\n";
-    if (one.seenAtMs !== 0) await session.printList("DatacenterVm", one.vms, VM_COLUMNS);
+    if (one.health !== "unknown") await session.printList("DatacenterVm", one.vms, VM_COLUMNS);
   };
-  const all = await fetchEach(session, await listRefs(session), (one) => {
+  const all = await fetchEach(session, await listDatacenters(session), (one) => {
     if (!isStructured) printed = printed.then(() => print(one));
-    else if (one.health === "unreachable") io.err(`Datacenter ${one.name} is unreachable: ${describe(io, one)}\n`);
+    else if (one.health === "unknown") io.err(`The VMs of datacenter ${one.name} are unknown: ${one.problems.join("; ")}\n`);
   });
   await printed;
   if (isStructured) await session.print(all.flatMap(({ vms }) => vms).map(session.json("DatacenterVm")));
-  requireReachable(all);
-}
-
-/** A stale read, so that the other datacenters can be seen while this one has no quorum. */
-async function listRefs({ call }: Session): Promise<DatacenterRef__Output[]> {
-  return (await call("DatacenterService", "ListDatacenters", { consistency: "CONSISTENCY_STALE" })).datacenters;
+  requireKnown(all);
 }
 
 function fetchEach(session: Session, refs: DatacenterRef__Output[], onResponse: (one: Datacenter) => void): Promise<Datacenter[]> {
-  const fetchOne = async (ref: DatacenterRef__Output): Promise<Datacenter> => {
-    const one = await session.call("DatacenterService", "GetDatacenter", { datacenter: ref.id, consistency: session.consistency }).then(
-      ({ datacenter }) => datacenter!,
-      (thrown): Datacenter => ({
-        ...ref,
-        health: "unreachable",
-        problems: [asRoostError(thrown).message],
-        nodes: [],
-        vms: [],
-        seenAtMs: 0,
-      }),
-    );
-    onResponse(one);
-    return one;
-  };
-  return Promise.all(refs.map(fetchOne));
+  return Promise.all(
+    refs.map(async (ref) => {
+      const one = await fetchDatacenter(session, ref);
+      onResponse(one);
+      return one;
+    }),
+  );
 }
 
-function requireReachable(all: readonly Datacenter[]): void {
-  if (all.some(({ health }) => health === "unreachable")) throw new Exit(EXIT.unavailable);
+async function fetchDatacenter(home: Session, ref: DatacenterRef__Output): Promise<Datacenter> {
+  const { name, local } = ref;
+  // An overview matters most when that cluster has no quorum.
+  const consistency = local ? home.consistency : "CONSISTENCY_STALE";
+  const limits = local ? home.limits : { ...home.limits, timeoutMs: TIMEOUT_MS };
+  try {
+    const { datacenter } = await withDatacenter(home, ref, ({ client }) => client.call("DatacenterService", "GetDatacenter", { consistency }, limits));
+    // It cannot pass itself off as another datacenter.
+    return { ...datacenter!, name, vms: datacenter!.vms.map((vm) => ({ ...vm, datacenter: name })) };
+  } catch (thrown) {
+    const { message, hint, fault } = asRoostError(thrown);
+    const isLoggedOut = !local && fault.kind === "denied" && fault.code !== "ca-mismatch";
+    const todo = isLoggedOut ? `run \`roost datacenter login ${name}\`` : fault.kind === "denied" ? hint : undefined;
+    return { name, health: "unknown", problems: [message, todo ?? []].flat().map(sanitize), nodes: [], vms: [] };
+  }
+}
+
+function requireKnown(all: readonly Datacenter[]): void {
+  if (all.some(({ health }) => health === "unknown")) throw new Exit(EXIT.unavailable);
 }
 
 function countNodes({ nodes }: Datacenter): string {
@@ -109,11 +135,6 @@ function countNodes({ nodes }: Datacenter): string {
   return total === 0 ? "-" : `${nodes.find(({ state }) => state === "ready")?.count ?? 0}/${total}`;
 }
 
-function countVms({ vms, seenAtMs }: Datacenter): string {
-  return seenAtMs === 0 ? "-" : `${vms.filter(({ state }) => state === "running").length}/${vms.length}`;
-}
-
-function describe(io: Io, { health, problems, seenAtMs }: Datacenter): string {
-  const isOld = health === "unreachable" && seenAtMs !== 0;
-  return [...problems, ...(isOld ? [`showing data from ${formatDuration(Math.max(0, io.nowMs() - seenAtMs))} ago`] : [])].join("; ");
+function countVms({ vms, health }: Datacenter): string {
+  return health === "unknown" ? "-" : `${vms.filter(({ state }) => state === "running").length}/${vms.length}`;
 }

@@ -1,16 +1,18 @@
 /** roost image. */
 import { basename, extname, resolve } from "node:path";
-import { invalid } from "../../../base/errors.ts";
+import { Readable } from "node:stream";
+import { invalid, precondition } from "../../../base/errors.ts";
 import { deriveImageName, EXPORT_FORMATS, KNOWN_IMAGES } from "../../../model/image/catalog.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { Image__Output } from "../../../gen/roost/v1/image.ts";
 import { addActionCommands } from "../../actions.ts";
 import { addReadCommands, getObject } from "../../client/objects.ts";
 import type { RoostCommand } from "../../command.ts";
-import { downloadImage, saveDownload } from "../../client/download.ts";
+import { COPY_OPTIONS, withCopyEnds } from "../../client/datacenter.ts";
+import { downloadImage, saveDownload, streamDownload } from "../../client/download.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import type { Handlers } from "../../handlers.ts";
-import type { Io } from "../../io.ts";
+import { type Io, isDryRun } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import type { Session } from "../../client/session.ts";
@@ -111,6 +113,20 @@ async function reportImport(session: Session, name: string, taskId: string, wait
   io.out(`${name}: ${wait ? "imported" : `importing; follow it with \`roost task watch ${taskId}\``}\n`);
 }
 
+/** The bytes are checked against the source's checksum here, and against this machine's in the target. */
+async function copyImage(source: Session, target: Session, original: string, options: CopyOptions): Promise<void> {
+  const { checksum, vdc } = await getObject(source, "image", original);
+  const { name = original, pool = "", forAll = false } = options;
+  if (vdc !== "default" && !forAll)
+    throw precondition("image-private", `image ${original} is private to vdc ${vdc}, but all vdcs could use its copy`, "to allow that, add `--for-all`");
+  const bytes = isDryRun(source.io) ? Readable.from([Buffer.alloc(1)]) : streamDownload((write) => downloadImage(source, { name: original, checksum }, write));
+  const uploaded = await uploadStream(target, bytes, { image: name, pool });
+  const { taskId } = await target.call("ImageService", "ImportImage", { name, ...uploaded });
+  await reportImport(target, name, taskId, true);
+}
+
+type CopyOptions = OptionValues<typeof COPY_OPTIONS> & { forAll?: boolean };
+
 async function exportToFile(session: Session, name: string, path: string | undefined, wanted: string): Promise<void> {
   const format = EXPORT_FORMATS.find((one) => one === wanted);
   if (format === undefined) throw invalid("--format", `expected one of ${EXPORT_FORMATS.join(", ")}`, "pass `--format` or `--cloud`");
@@ -166,6 +182,16 @@ Examples:
         downloadImage(session, { name, checksum: found.checksum }, write),
       );
     });
+
+  image
+    .command("copy <name>")
+    .summary("Copy an image to or from another datacenter")
+    .description("Copy an image to or from another datacenter, through this machine, and verify its checksum. See `roost docs datacenters`.")
+    .addOptions(COPY_OPTIONS)
+    .option("--for-all", "Copy a vdc's private image, although all vdcs can use the copy")
+    .sessionAction((session, name: string, options: CopyOptions) =>
+      withCopyEnds(session, options, (source, target) => copyImage(source, target, name, options)),
+    );
 
   image
     .command("export <name> [file]")

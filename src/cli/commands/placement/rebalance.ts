@@ -7,6 +7,7 @@ import { formatGain, formatPressureChange, summarizePlan } from "../../../model/
 import type { Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
+import { isDryRun } from "../../io.ts";
 import { type Column, formatTable } from "../../output/format.ts";
 import { formatTime } from "../../output/time.ts";
 
@@ -105,18 +106,20 @@ async function recommend(session: Session, request: PlanRequest): Promise<void> 
   const { mode, steps, nodes } = plan;
   if (session.isStructured) return await session.printResult("PlanRebalanceResponse", plan, "");
   const rows = nodes.map((one) => [one.node, one.state, formatPressureChange(one, "cpuPercent"), formatPressureChange(one, "memoryPercent")]);
-  session.io.out(`${summarizePlan(request.even ? "" : mode, steps.length, nodes)}. The mode is ${mode}.\n\n`);
+  const note = mode === "automatic" && !request.even ? " Rebalancing is automatic." : "";
+  session.io.out(`${summarizePlan(request.even ? "" : mode, steps.length, nodes)}.${note}\n\n`);
   session.io.out(formatTable(["NODE", "STATE", "CPU", "MEMORY"], rows));
   if (steps.length === 0) return;
   session.io.out("\n");
   await session.printList("RebalanceMove", steps, [...STEP_COLUMNS, { header: "REASON", cell: ({ reason }) => reason }]);
-  session.io.err("\nTo run them, add `--apply`.\n");
+  session.io.err("To run them, add `--apply`.\n");
 }
 
 /** The leader runs the migrations, so they continue if this command is interrupted. */
 async function apply(session: Session, request: PlanRequest): Promise<void> {
   const { io } = session;
   const { numbers } = await session.call("SchedulerService", "ApplyRebalance", request);
+  if (isDryRun(io)) return;
   const ended: Move[] = [];
   for (const [i, number] of numbers.entries()) {
     const find = async (): Promise<Move> => (await listMoves(session)).find((move) => move.number === number)!;

@@ -2,8 +2,10 @@
 import { createReadStream } from "node:fs";
 import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
+import type { OptionValues } from "../../../base/text/option-values.ts";
 import { addActionCommands } from "../../actions.ts";
-import { saveDownload } from "../../client/download.ts";
+import { COPY_OPTIONS, withCopyEnds } from "../../client/datacenter.ts";
+import { saveDownload, streamDownload } from "../../client/download.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { addReadCommands, getObject } from "../../client/objects.ts";
 import type { Session } from "../../client/session.ts";
@@ -105,6 +107,26 @@ Examples:
         path === "-" ? session.io.raw.input() : createReadStream(path, { highWaterMark: 2 ** 20 });
       await reportCreation(session, await uploadTemplate(session, { name, pool, vdc }, { path, open }), wait);
     });
+
+  template
+    .command("copy <template>")
+    .summary("Copy a template to or from another datacenter")
+    .description("Copy a template to or from another datacenter, through this machine, and verify its checksums. See `roost docs datacenters`.")
+    .addOptions(COPY_OPTIONS)
+    .option("--vdc <vdc>", "Virtual datacenter (tenant) that owns the copy (default: the one with the same name)")
+    .sessionAction((session, original: string, options: OptionValues<typeof COPY_OPTIONS> & { vdc?: string }) =>
+      withCopyEnds(session, options, async (source, target) => {
+        const found = await getObject(source, "template", original);
+        const { name = found.name, pool = "", vdc = found.vdc } = options;
+        if (isDryRun(session.io)) {
+          const request = { name, pool, vdc, definition: found.definition, validateOnly: true };
+          return void (await target.call("TemplateService", "ImportTemplate", request));
+        }
+        const { downloadTemplate, uploadTemplate } = await import("../../client/template-archive.ts");
+        const open = (): AsyncIterable<Uint8Array> => streamDownload((write) => downloadTemplate(source, found, write));
+        await reportCreation(target, await uploadTemplate(target, { name, pool, vdc }, { path: original, open }), true);
+      }),
+    );
 
   addActionCommands(template, "template");
 }

@@ -3,37 +3,33 @@ import type { Rpc, Sent } from "../../message.ts";
 import type { Consistency, ReadInfo__Output } from "./common.ts";
 import type { StateCount__Output } from "./status.ts";
 
-/** Call GetDatacenter for all datacenters in parallel, so that one that is unreachable does not delay the others. */
+/** A cluster never calls another one for a user with a credential of its own. For an overview, call GetDatacenter in each datacenter. */
 export interface DatacenterService {
-  /** Lists this cluster first, then each cloud with the driver `roost`. Contacts none of them. */
+  /** Lists this cluster first, then each cloud with the driver `roost` that the caller can see. Contacts none of them. */
   ListDatacenters: Rpc<ListDatacentersRequest__Output, ListDatacentersResponse__Output>;
-  /** Returns the health and the VMs of one datacenter, as far as its API token can see them. Only voters can contact other datacenters. */
+  /** Returns the health and the VMs of this cluster, as far as the caller can see them. */
   GetDatacenter: Rpc<GetDatacenterRequest__Output, GetDatacenterResponse__Output>;
 }
 
 export interface DatacenterRef__Output {
-  /** The id of the cloud, or of this cluster. */
-  id: string;
   name: string;
-  /** True for this cluster. */
+  /** True for this cluster, which has no endpoints or fingerprint here. */
   local: boolean;
+  /** The API addresses of its nodes. */
+  endpoints: string[];
+  caFingerprint: string;
 }
 export type DatacenterRef = Sent<DatacenterRef__Output>;
 
-/** If the datacenter is unreachable, `nodes` and `vms` are the last that the serving node received. */
 export interface Datacenter__Output {
-  id: string;
   name: string;
-  local: boolean;
-  /** One of: ok, warning, error, unreachable. */
-  health: "ok" | "warning" | "error" | "unreachable";
+  /** Clients use `unknown` for a datacenter that they could not ask. One of: ok, warning, error, unknown. */
+  health: "ok" | "warning" | "error" | "unknown";
   /** Why `health` is not ok, most severe first. */
   problems: string[];
-  /** Empty if the API token only has roles in some vdcs. */
+  /** Empty if the caller only has roles in some vdcs. */
   nodes: StateCount__Output[];
   vms: DatacenterVm__Output[];
-  /** When the datacenter last responded; 0 if it has not since the serving node started. */
-  seenAtMs: number;
 }
 export type Datacenter = Sent<Datacenter__Output>;
 
@@ -48,7 +44,7 @@ export interface DatacenterVm__Output {
   memoryMib: number;
   /** Its first address, if it has one. */
   ip: string;
-  /** If it is the instance of a VM of this cluster: that VM's name. */
+  /** If it is the instance of a VM of another cluster: that VM's name. */
   instanceOf: string;
 }
 export type DatacenterVm = Sent<DatacenterVm__Output>;
@@ -65,9 +61,6 @@ export interface ListDatacentersResponse__Output {
 export type ListDatacentersResponse = Sent<ListDatacentersResponse__Output>;
 
 export interface GetDatacenterRequest__Output {
-  /** Name or id. */
-  datacenter: string;
-  /** Applies to this cluster. Other datacenters are always read from the node that responds, which needs no quorum. */
   consistency: Consistency;
 }
 export type GetDatacenterRequest = Sent<GetDatacenterRequest__Output>;

@@ -7,6 +7,7 @@ import { Action } from "../basics.tsx";
 import { FormButton, type FormSelector } from "../form/button.tsx";
 import type { Submitter } from "../form/fields.tsx";
 import { Menu } from "../menu.tsx";
+import { inDatacenter } from "../../client/datacenter.ts";
 
 export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.Element | null {
   const vdc = getVdcName(vm);
@@ -97,5 +98,5 @@ export function VmActions({ vm, run }: { vm: Vm; run: Submitter["run"] }): JSX.E
 
 /** The window is named after the VM, so a second click reuses it. */
 function openConsole({ id, name }: Vm): void {
-  open(`/console.html?vm=${encodeURIComponent(name)}`, `console-${id}`, "popup,width=980,height=640")?.focus();
+  open(inDatacenter(`/console.html?vm=${encodeURIComponent(name)}`), `console-${id}`, "popup,width=980,height=640")?.focus();
 }
