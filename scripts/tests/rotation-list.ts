@@ -104,6 +104,7 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
     "agent/ceph/crashes",
     "cluster/certificates/rotate-ca",
     "e2e/convert-images",
+    "e2e/datacenters",
     "e2e/firmware-state",
     "e2e/import-vms",
     "e2e/replicas",

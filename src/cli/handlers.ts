@@ -88,10 +88,7 @@ export interface Handlers {
   /** Plans a request again and compares the result with an earlier one. Without a request, replays the recording in the cluster file. */
   schedulerReplay: (files: { cluster: string; request: string | null }, options: ReplayOptions) => Promise<OfflineResult>;
   /** Plans migrations that balance the cluster in a file. A null limit means unlimited. */
-  schedulerRebalance: (
-    cluster: string,
-    options: { maxMib?: number; maxSteps?: number; minGain?: number },
-  ) => Promise<OfflineResult>;
+  schedulerRebalance: (cluster: string, options: { maxMib?: number; maxSteps?: number; minGain?: number }) => Promise<OfflineResult>;
   schedulerWhatIf: (cluster: string, script: string) => Promise<OfflineResult>;
   /** Runs the contract suite against a plugin, and yields the result of each case. */
   testPlugin: (program: string, options: DriverTestOptions) => Promise<AsyncIterable<DriverTestResult>>;

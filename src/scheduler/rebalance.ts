@@ -9,7 +9,20 @@ import type { Node } from "../model/node/node.ts";
 import { computeUsage, copyUsage, nodeUsage, replaceVm, type Usage } from "../model/placement/capacity.ts";
 import { getSettings } from "../model/placement/constraints.ts";
 import { chooseCpus, isPinned, listPinnedCpus } from "../model/placement/cpu-pinning.ts";
-import { averageLoads, computeGains, computeOverload, computeShare, getAllocatedLoads, getRecentMs, getThresholds, type Load, type Loads, mean, NodeLoad, type Pressure } from "../model/placement/load.ts";
+import {
+  averageLoads,
+  computeGains,
+  computeOverload,
+  computeShare,
+  getAllocatedLoads,
+  getRecentMs,
+  getThresholds,
+  type Load,
+  type Loads,
+  mean,
+  NodeLoad,
+  type Pressure,
+} from "../model/placement/load.ts";
 import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
 import { listRestingVms, type RebalanceMove, type RebalanceStep } from "../model/placement/rebalance.ts";
 import { getToleranceGoal } from "../model/placement/tolerance.ts";

@@ -102,9 +102,14 @@ function forward(local: Method | undefined, path: string, { datacenter, connect,
   }
 
   const codec = { decode: local.decode, encode: local.encode };
-  if (local.kind === "duplex") return { ...codec, kind: "duplex", call: (requests, info) => ({ answers: relayDuplex(requests, info), check: requireLocalLogin }) };
+  if (local.kind === "duplex")
+    return { ...codec, kind: "duplex", call: (requests, info) => ({ answers: relayDuplex(requests, info), check: requireLocalLogin }) };
   if (local.kind === "stream")
-    return { ...codec, kind: "stream", call: (request, { signal }) => relay((client) => client.watch(service, name, request as never, { signal })) };
+    return {
+      ...codec,
+      kind: "stream",
+      call: (request, { signal }) => relay((client) => client.watch(service, name, request as never, { signal })),
+    };
   return {
     ...codec,
     kind: "unary",

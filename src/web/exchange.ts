@@ -157,7 +157,12 @@ export function toCallInfo({ token, from, signal }: Pick<Exchange, "token" | "fr
 }
 
 /** Calls an API method with the caller's permissions. */
-export async function callMethod<T>(calls: ApiDispatcher, exchange: Pick<Exchange, "token" | "from" | "signal">, path: string, request: object): Promise<T> {
+export async function callMethod<T>(
+  calls: ApiDispatcher,
+  exchange: Pick<Exchange, "token" | "from" | "signal">,
+  path: string,
+  request: object,
+): Promise<T> {
   const method = calls.methods.get(path);
   const info = toCallInfo(exchange, path);
   if (method?.kind !== "unary") throw new Error(`${path} is not a unary method`);

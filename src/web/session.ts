@@ -16,6 +16,8 @@ const SESSION_COOKIE = "__Host-roost";
 const TICKET_COOKIE = "__Host-roost-login";
 /** Each other datacenter has a session of its own (datacenter.ts). */
 export const DATACENTER_COOKIE_PREFIX = "__Host-roost-in-";
+/** RFC 6265, section 4.1.1. */
+const COOKIE_VALUE = /^[!#-+\--:<-[\]-~]+$/;
 const COOKIE_ATTRIBUTES = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
 /** An explicit token takes precedence over the cookie. */
@@ -27,7 +29,8 @@ export function extractToken({ authorization, cookie }: Partial<Record<"authoriz
 
 export function readCookie(header: string | undefined, name: string): string | null {
   const found = header?.split("; ").find((one) => one.startsWith(`${name}=`));
-  return found?.slice(name.length + 1) || null;
+  const value = found?.slice(name.length + 1) ?? "";
+  return COOKIE_VALUE.test(value) ? value : null;
 }
 
 export const SESSION_PATH = `${API_PREFIX}/session`;
@@ -38,7 +41,10 @@ export async function handleSession(calls: ApiDispatcher, exchange: Exchange): P
   if (request.method === "DELETE") {
     const others = request.headers.cookie?.match(new RegExp(`${DATACENTER_COOKIE_PREFIX}[\\w-]+`, "g")) ?? [];
     const names = exchange.sessionCookie === undefined ? [SESSION_COOKIE, ...others] : [exchange.sessionCookie];
-    response.setHeader("set-cookie", names.map((name) => `${name}=; Max-Age=0; ${COOKIE_ATTRIBUTES}`));
+    response.setHeader(
+      "set-cookie",
+      names.map((name) => `${name}=; Max-Age=0; ${COOKIE_ATTRIBUTES}`),
+    );
     // The cookie is cleared even if this fails, for example without a quorum. The error then tells the user that the session is still valid.
     if (exchange.isKnown) await call(calls, exchange, "EndSession", {});
     return sendJson(exchange, 200, {});
@@ -89,7 +95,7 @@ function redirect({ response }: Exchange, location: string): void {
 async function startSession(calls: ApiDispatcher, exchange: Exchange, name: string, fields: Record<string, unknown>): Promise<number> {
   const { session, expiresAtMs } = await call<LoginResponse__Output>(calls, withoutSession(exchange), name, fields);
   // It may come from another datacenter, which must not set the cookie's attributes.
-  if (!/^[\w.~+/=-]{1,512}$/.test(session)) throw unavailable("cloud-failed", "the login returned an invalid session");
+  if (!COOKIE_VALUE.test(session)) throw unavailable("cloud-failed", "the login returned an invalid session");
   exchange.response.setHeader(
     "set-cookie",
     `${exchange.sessionCookie ?? SESSION_COOKIE}=${session}; Expires=${new Date(expiresAtMs).toUTCString()}; ${COOKIE_ATTRIBUTES}`,

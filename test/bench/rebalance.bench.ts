@@ -5,7 +5,14 @@
  */
 import { formatTable } from "../../src/cli/output/format.ts";
 import { mean } from "../../src/model/placement/load.ts";
-import { computeLowerBound, computeUnbalancedOverload, countReturns, createScenario, findBestFixed, simulate } from "../sim/rebalance/simulation.ts";
+import {
+  computeLowerBound,
+  computeUnbalancedOverload,
+  countReturns,
+  createScenario,
+  findBestFixed,
+  simulate,
+} from "../sim/rebalance/simulation.ts";
 
 const [seeds = 10, days = 3] = process.argv.slice(2).map(Number);
 console.log(`seeds 1 to ${seeds}, ${days} days each`);

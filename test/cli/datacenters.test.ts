@@ -32,7 +32,15 @@ async function prepare(host: CliHost, ...lines: string[]): Promise<void> {
 
 function addCloud(cloud: Partial<CloudSpec> & { name: string }): void {
   const caFingerprint = new X509Certificate(west.cluster.ca.certificatePem).fingerprint256;
-  const row = { id: cloud.name, driver: "roost", endpoint: `127.0.0.1:${api.port}`, caFingerprint, vdcs: ["default"], instanceTypes: [], ...cloud };
+  const row = {
+    id: cloud.name,
+    driver: "roost",
+    endpoint: `127.0.0.1:${api.port}`,
+    caFingerprint,
+    vdcs: ["default"],
+    instanceTypes: [],
+    ...cloud,
+  };
   home.cluster.store.state.write({ table: "clouds", key: row.id, row: row as CloudSpec });
 }
 

@@ -77,7 +77,12 @@ t.test("recommendations are applied, and then show their real gain", async (t) =
   t.same(listStates(), ["b measuring"]);
   store.nowMs += 30 * MINUTE_MS;
   await lead();
-  const after = await transcript(host, ["cluster rebalance --history", "cluster rebalance", "settings set rebalance.mode off", "cluster rebalance"]);
+  const after = await transcript(host, [
+    "cluster rebalance --history",
+    "cluster rebalance",
+    "settings set rebalance.mode off",
+    "cluster rebalance",
+  ]);
   golden(t, "rebalance", [before, applied, after].join("\n"));
 });
 

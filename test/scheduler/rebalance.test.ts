@@ -108,7 +108,10 @@ t.test("what was not measured is unknown", async (t) => {
     loads[table].delete(id);
     return loads;
   };
-  t.match(rebalance(view, { measured: { loads: without("nodes", "n2"), nowMs: NOW_MS } }), { steps: { length: 0 }, nodes: { 1: { before: null } } });
+  t.match(rebalance(view, { measured: { loads: without("nodes", "n2"), nowMs: NOW_MS } }), {
+    steps: { length: 0 },
+    nodes: { 1: { before: null } },
+  });
   t.same(plan(view, without("vms", "a")), ["b n2 cpu"]);
   t.same(plan(view, measure(view, BUSY), 30_000), [], "VMs that have just started are not in the measurements");
 
@@ -118,12 +121,33 @@ t.test("what was not measured is unknown", async (t) => {
       if (isSampled(agoMs)) series.add(NOW_MS - agoMs, { cpuPercent: agoMs <= 5 * MINUTE_MS ? 80 : 20, memoryBytes: 1 } as UsagePoint);
     return averageIntervals((fromMs) => series.since(fromMs, NOW_MS), NOW_MS, defaultSettings()).map(({ cpuPercent }) => cpuPercent);
   };
-  t.same(average(() => true), [20, 20, 20, 20, 20, 80, 80]);
-  t.same(average((agoMs) => agoMs > 2 * MINUTE_MS), [], "stale");
-  t.same(average((agoMs) => agoMs < 8 * MINUTE_MS), [], "too new");
+  t.same(
+    average(() => true),
+    [20, 20, 20, 20, 20, 80, 80],
+  );
+  t.same(
+    average((agoMs) => agoMs > 2 * MINUTE_MS),
+    [],
+    "stale",
+  );
+  t.same(
+    average((agoMs) => agoMs < 8 * MINUTE_MS),
+    [],
+    "too new",
+  );
 });
 
-const MOVE = { vmId: "a", vmName: "a", fromNodeId: "n2", toNodeId: "n1", reason: "cpu", percent: 0, gain: 0, copyMib: 0, actor: "" } as const;
+const MOVE = {
+  vmId: "a",
+  vmName: "a",
+  fromNodeId: "n2",
+  toNodeId: "n1",
+  reason: "cpu",
+  percent: 0,
+  gain: 0,
+  copyMib: 0,
+  actor: "",
+} as const;
 
 t.test("a VM rests after a move, and longer after each failure", async (t) => {
   const countRestHours = (...states: RebalanceMove["state"][]): number => {
@@ -172,7 +196,10 @@ t.test("plans for random clusters are valid, deterministic and end", async (t) =
     }
     const cpus = Object.fromEntries(vms.map(({ id }) => [id, 1.5 * random.unit()]));
     const members = [...new Map(vms.map(({ id, claim }) => [claim!.nodeId, id])).values()].slice(0, 3);
-    const settings: Partial<Settings> = { "scheduler.scoring": round % 2 === 0 ? "balance" : "consolidate", "ha.tolerate": round % 4 >> 1 };
+    const settings: Partial<Settings> = {
+      "scheduler.scoring": round % 2 === 0 ? "balance" : "consolidate",
+      "ha.tolerate": (round % 4) >> 1,
+    };
     const build = (all: Vm[]): View => ({ ...testView(nodes, all, [], settings), policies: apart(members, "must") });
     const isProtected = (): boolean => checkTolerance(build(vms), { nodes: 1, zones: false }).verdict === "protected";
     const mustStayProtected = settings["ha.tolerate"] === 1 && isProtected();

@@ -4,12 +4,11 @@ import t from "tap";
 import { WebSocket } from "ws";
 import { scopeStore } from "../../src/api/auth/vdc-scope.ts";
 import { datacenterService } from "../../src/api/cluster/datacenter.ts";
-import { testCluster } from "../support/api/cluster.ts";
+import { autoCluster } from "../support/cluster/live-cluster.ts";
 import { addDatacenter, ANN } from "../support/web/other-datacenter.ts";
 import { startTestWeb } from "../support/web/server.ts";
 
-const home = await testCluster(1);
-home.store.nowMs = Date.now();
+const home = await autoCluster(1, 2_048);
 const web = await startTestWeb(t, home);
 const west = await addDatacenter(t, home);
 const local = await web.login();
@@ -24,7 +23,11 @@ async function logIn(): Promise<string> {
 }
 
 t.test("it takes a login in both clusters", async (t) => {
-  t.match(await call("GET", "/vms", local), { status: 401, body: { detail: /log in to datacenter west/ } }, "the cloud's token is not used");
+  t.match(
+    await call("GET", "/vms", local),
+    { status: 401, body: { detail: /log in to datacenter west/ } },
+    "the cloud's token is not used",
+  );
   t.match(await call("POST", "/session", local, { ...ANN, password: "wrong" }), { status: 401 });
   t.match(await call("POST", "/session", "", ANN), { status: 401, body: { detail: /log in to this cluster/ } });
   const remote = await logIn();
@@ -41,14 +44,17 @@ t.test("calls, dry runs, events and consoles have the user's permissions there",
   const { body } = await call("GET", "/datacenter", cookie);
   t.match(body, { datacenter: { nodes: { length: 0 }, vms: { length: 1, 0: { name: "db1", state: "running" } } } });
   t.match(await call("GET", "/nodes", cookie), { status: 403 });
-  t.match(await call("POST", "/vms/payroll/stop", cookie, {}), { status: 404 });
+  t.match(await call("POST", "/vms/payroll/shutdown", cookie, {}), { status: 404 });
 
   west.cluster.server.hooks.consoles.serial = async function* (_vm, _wish, input) {
     yield Buffer.from("login: ");
     yield* input;
   };
   const { ticket } = (await call("POST", "/vms/db1/console-tickets", cookie, { kind: "serial" })).body as { ticket: string };
-  const socket = new WebSocket(`wss://127.0.0.1:${web.port}/v1/console?ticket=${ticket}&datacenter=west`, { ca: web.ca, headers: { cookie } });
+  const socket = new WebSocket(`wss://127.0.0.1:${web.port}/v1/console?ticket=${ticket}&datacenter=west`, {
+    ca: web.ca,
+    headers: { cookie },
+  });
   await new Promise<void>((resolve) =>
     socket.on("message", (data: Buffer) => {
       if (String(data) === "login: ") socket.send(Buffer.from("ann"));
@@ -58,9 +64,9 @@ t.test("calls, dry runs, events and consoles have the user's permissions there",
   socket.close();
   await once(socket, "close");
 
-  t.match(await call("POST", "/dry-run/vms/db1/stop", cookie, {}), { status: 200, body: { summary: /db1/ } });
+  t.match(await call("POST", "/dry-run/vms/db1/shutdown", cookie, {}), { status: 200, body: { summary: /db1/ } });
   const events = await web.open("GET", `/v1/events?fromRevision=${west.cluster.store.state.index + 1}&datacenter=west`, { cookie });
-  t.match(await call("POST", "/vms/db1/stop", cookie, {}), { status: 200, body: { vm: { name: "db1" } } });
+  t.match(await call("POST", "/vms/db1/shutdown", cookie, {}), { status: 200, body: { vm: { name: "db1" } } });
   let text = "";
   for await (const part of events as AsyncIterable<Buffer>) if ((text += String(part)).includes("db1")) break;
   t.match([...west.cluster.store.state.tasks.values()].at(-1), { actor: /ann/ });
@@ -69,7 +75,8 @@ t.test("calls, dry runs, events and consoles have the user's permissions there",
 t.test("the session goes only to the CA that issued it, and ends with the local one", async (t) => {
   const remote = await logIn();
   const cookie = `${local}; ${remote}`;
-  const setCloud = (changes: object): void => home.store.state.write({ table: "clouds", key: west.cloud.id, row: { ...west.cloud, ...changes } });
+  const setCloud = (changes: object): void =>
+    home.store.state.write({ table: "clouds", key: west.cloud.id, row: { ...west.cloud, ...changes } });
   setCloud({ caFingerprint: "ab".repeat(32) });
   t.match(await call("GET", "/vms", cookie), { status: 403, body: { detail: /fingerprint/ } });
   setCloud({});

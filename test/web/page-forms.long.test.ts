@@ -25,6 +25,7 @@ import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
 import { listHostDeviceCases } from "./host-device-form-cases.ts";
+import { overloadNode } from "../support/cluster/rebalancing.ts";
 import { POLICY_CASES } from "./policy-form-cases.ts";
 import { SCHEDULE_CASES } from "./schedule-form-cases.ts";
 import { listSelfTestCases } from "./self-test-form-cases.ts";
@@ -348,6 +349,14 @@ const CASES: Record<string, Case> = {
   "deleteResource firewall": { at: "/firewalls", press: ["Delete firewall web"], would: /guest would accept all inbound connections/ },
   ...listFloatingIpCases(must),
 
+  applyRebalance: {
+    before: () => overloadNode(cluster),
+    at: "/rebalancing",
+    press: ["Apply recommendations"],
+    would: /with 1 live migration/,
+    shows: "The cluster is rebalancing",
+    after: () => lead({ type: "rebalance.skip", why: "tested" }).then(() => must("roost vm delete busy1 busy2 --yes")),
+  },
   ...POLICY_CASES,
   ...listSelfTestCases(state, lead),
 

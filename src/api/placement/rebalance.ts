@@ -1,5 +1,6 @@
 /** Recommends and applies migrations that rebalance the cluster. Each node keeps its own measurements, so every plan asks them. */
 import { conflict, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { MIB } from "../../base/units.ts";
 import type { PlanRebalanceRequest__Output, RebalanceMove as MoveMessage } from "../../gen/roost/v1/scheduler.ts";
 import type { Usage } from "../../gen/roost/v1/usage.ts";
 import { formatText } from "../../model/messages/format.ts";
@@ -67,13 +68,17 @@ export async function measureLoads(context: CallContext): Promise<Loads> {
   const { nodes, vms } = await usageService.ListUsage({ nodes: [], localOnly: false, intervals: true }, context);
   const view = context.store.view();
   const loads: Loads = { nodes: new Map(), vms: new Map() };
-  const record = (known: Loads["nodes"], id: string, cpus: number, intervals: readonly Usage[]): void => {
-    const own = intervals.map(({ cpuPercent, memoryBytes }) => toLoad({ cpuPercent: cpuPercent ?? 0, memoryBytes: memoryBytes ?? 0 }, cpus));
+  const record = (known: Loads["nodes"], id: string, cpus: number, intervals: readonly Usage[], memoryScale = 1): void => {
+    const own = intervals.map(({ cpuPercent, memoryBytes }) =>
+      toLoad({ cpuPercent: cpuPercent ?? 0, memoryBytes: (memoryBytes ?? 0) * memoryScale }, cpus),
+    );
     if (own.length === INTERVALS && own.every(({ cpu, memory }) => Number.isFinite(cpu + memory))) known.set(id, own);
   };
-  for (const { node, intervals } of nodes ?? []) {
+  for (const { node, intervals, memoryTotalBytes } of nodes ?? []) {
     const id = view.nodeIdByName.get(node ?? "") ?? "";
-    record(loads.nodes, id, view.nodes.get(id)?.info?.cpus ?? 0, intervals ?? []);
+    const { cpus = 0, memoryMib = 0 } = view.nodes.get(id)?.info ?? {};
+    // A node may be configured with less memory than its host has, but the pressure is that of the host.
+    record(loads.nodes, id, cpus, intervals ?? [], (memoryMib * MIB) / (memoryTotalBytes ?? 0));
   }
   for (const { vmId, cpus, intervals } of vms ?? []) record(loads.vms, vmId ?? "", cpus ?? 0, intervals ?? []);
   return loads;

@@ -125,7 +125,10 @@ export async function resolveTarget(io: Io, flags: TargetFlags): Promise<Target>
   return { endpoints: [socketPath(CONFIG_RULES.data.initial)], from: "the default" };
 }
 
-export async function readContextTarget(io: Io, { chosen, token: given, from }: { chosen: string; token: string | null; from: string }): Promise<Target> {
+export async function readContextTarget(
+  io: Io,
+  { chosen, token: given, from }: { chosen: string; token: string | null; from: string },
+): Promise<Target> {
   const path = chosen.includes("/") ? chosen : `${contextsDir(io)}/${chosen}.yaml`;
   const context = await readContext(io, path);
   if (io.isWorldReadable(path))

@@ -68,7 +68,13 @@ export async function withSession(
   await runSession(io, options, await resolveTarget(io, options), run, votersOnly);
 }
 
-async function runSession<T>(io: Io, options: GlobalOptions, target: Target, run: (session: Session) => Promise<T>, votersOnly = false): Promise<T> {
+async function runSession<T>(
+  io: Io,
+  options: GlobalOptions,
+  target: Target,
+  run: (session: Session) => Promise<T>,
+  votersOnly = false,
+): Promise<T> {
   const format = parseFormat(options.output);
   const timeoutMs = options.timeout === undefined ? null : parseDurationOption("--timeout", options.timeout, 1);
   const voters = votersOnly ? target.file?.context.voters : undefined;

@@ -120,7 +120,8 @@ export function computeGains(thresholds: Pressure, vm: readonly Load[], source: 
   const [sourceBefore, sourceAfter] = [source.pressures(), source.pressures(vm, -1)];
   const [targetBefore, targetAfter] = [target.pressures(), target.pressures(vm, 1)];
   return vm.map(
-    (_, i) => computeOverload(thresholds, sourceBefore[i]!, targetBefore[i]!) - computeOverload(thresholds, sourceAfter[i]!, targetAfter[i]!),
+    (_, i) =>
+      computeOverload(thresholds, sourceBefore[i]!, targetBefore[i]!) - computeOverload(thresholds, sourceAfter[i]!, targetAfter[i]!),
   );
 }
 

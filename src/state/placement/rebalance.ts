@@ -14,7 +14,11 @@ export function queue(tx: Transaction, { steps }: Command<"rebalance.queue">): C
   if (steps.length > MAX_STEPS) throw invalid("steps", `expected at most ${MAX_STEPS} migrations`);
   const earlier = listMoves(tx.state);
   if (earlier.some(isPending))
-    throw precondition("rebalance-running", "the cluster is already rebalancing", "see its progress with `roost cluster rebalance --history`");
+    throw precondition(
+      "rebalance-running",
+      "the cluster is already rebalancing",
+      "see its progress with `roost cluster rebalance --history`",
+    );
   const first = (earlier.at(-1)?.number ?? 0) + 1;
   for (const [i, step] of steps.entries()) {
     const vmName = tx.requireVm(step.vmId).definition.name;

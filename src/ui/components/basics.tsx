@@ -176,9 +176,11 @@ export function EquivalentCommand({ texts, hasYaml = false }: { texts: readonly 
       <summary>Equivalent command{hasYaml && " and YAML"}</summary>
       <div class="stack">
         {datacenter !== "" && <Code text={`export ROOST_CONTEXT=${datacenter}`} />}
-        {texts.filter((text) => datacenter === "" || !text.startsWith("curl ")).map((text) => (
-          <Code key={text} text={text} />
-        ))}
+        {texts
+          .filter((text) => datacenter === "" || !text.startsWith("curl "))
+          .map((text) => (
+            <Code key={text} text={text} />
+          ))}
       </div>
     </details>
   );

@@ -85,7 +85,12 @@ function DatacenterSection({ name, local }: DatacenterRef__Output): JSX.Element 
         rowKey={(vm) => vm.name}
         searchTerms={(vm) => [vm.name, vm.instanceOf, vm.vdc, vm.node, vm.ip]}
         columns={[
-          ["VM", (vm) => <Link to={`/vms/${encodeURIComponent(vm.name)}`}>{vm.instanceOf === "" ? vm.name : `${vm.instanceOf} (${vm.name})`}</Link>],
+          [
+            "VM",
+            (vm) => (
+              <Link to={`/vms/${encodeURIComponent(vm.name)}`}>{vm.instanceOf === "" ? vm.name : `${vm.instanceOf} (${vm.name})`}</Link>
+            ),
+          ],
           ["State", ({ state }) => <StatusBadge shape={VM_SHAPES.get(state) ?? "go"}>{formatVmState(state)}</StatusBadge>],
           ["Node", (vm) => vm.node || "–", "lo"],
           ["VDC", (vm) => vm.vdc, "lo"],

@@ -180,7 +180,7 @@ export function findBestFixed({ vms, start, minutes }: Scenario): number {
   };
   for (const [i, { demand }] of vms.entries()) exchange(where[i]!, demand, none);
   const rates = sums.map((_, node) => rate(node));
-  for (let improved = true; improved; ) {
+  for (let improved = true; improved;) {
     improved = false;
     // The indexes after the VMs stand for a plain move to each node.
     for (const [i, { demand }] of vms.entries()) {
@@ -204,7 +204,8 @@ export function findBestFixed({ vms, start, minutes }: Scenario): number {
 
 export function computeUnbalancedOverload(scenario: Scenario): number {
   let total = 0;
-  for (let minute = 0; minute < scenario.minutes; minute++) for (const cpus of sumDemand(scenario, scenario.start, minute)) total += toExcess(cpus);
+  for (let minute = 0; minute < scenario.minutes; minute++)
+    for (const cpus of sumDemand(scenario, scenario.start, minute)) total += toExcess(cpus);
   return total / NODE.count / scenario.minutes;
 }
 

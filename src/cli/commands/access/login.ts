@@ -110,7 +110,11 @@ async function loginWithBrowser(io: Io, loginClient: RpcClient): Promise<LoginRe
 }
 
 /** Saves the session as a context. Unless it is for another datacenter, that becomes the current one. */
-async function saveSession(io: Io, { endpoints, ca, voters, datacenter }: LoginTarget, { session: token, expiresAtMs }: LoginResult): Promise<void> {
+async function saveSession(
+  io: Io,
+  { endpoints, ca, voters, datacenter }: LoginTarget,
+  { session: token, expiresAtMs }: LoginResult,
+): Promise<void> {
   const { createClient } = await import("../../../base/rpc/client.ts");
   using client = createClient({ endpoints, tls: { ca }, token, ...(voters === undefined ? {} : { nodes: voters }) });
   const caller = await client.call("UserService", "GetCaller", {}, LIMITS);

@@ -58,7 +58,11 @@ async function logInToDatacenter(session: Session, name: string, flags: LoginFla
   const ref = await findDatacenter(session, name);
   if (ref.local) throw precondition("own-datacenter", `${name} is this cluster`, "log in with `roost login`");
   if ((await findDatacenterContext(session.io, ref))?.cert !== undefined)
-    throw precondition("context-has-certificate", `your context ${name} has a certificate, and needs no login`, `to replace it, first run \`roost context delete ${name}\``);
+    throw precondition(
+      "context-has-certificate",
+      `your context ${name} has a certificate, and needs no login`,
+      `to replace it, first run \`roost context delete ${name}\``,
+    );
   const { fetchPinnedCa } = await import("../../../cloud/roost/client.ts");
   await logIn(session.io, { endpoints: ref.endpoints, ca: await fetchPinnedCa(ref, TIMEOUT_MS), datacenter: name }, flags);
 }
@@ -115,7 +119,9 @@ async function fetchDatacenter(home: Session, ref: DatacenterRef__Output): Promi
   const consistency = local ? home.consistency : "CONSISTENCY_STALE";
   const limits = local ? home.limits : { ...home.limits, timeoutMs: TIMEOUT_MS };
   try {
-    const { datacenter } = await withDatacenter(home, ref, ({ client }) => client.call("DatacenterService", "GetDatacenter", { consistency }, limits));
+    const { datacenter } = await withDatacenter(home, ref, ({ client }) =>
+      client.call("DatacenterService", "GetDatacenter", { consistency }, limits),
+    );
     // It cannot pass itself off as another datacenter.
     return { ...datacenter!, name, vms: datacenter!.vms.map((vm) => ({ ...vm, datacenter: name })) };
   } catch (thrown) {

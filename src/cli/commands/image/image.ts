@@ -118,8 +118,14 @@ async function copyImage(source: Session, target: Session, original: string, opt
   const { checksum, vdc } = await getObject(source, "image", original);
   const { name = original, pool = "", forAll = false } = options;
   if (vdc !== "default" && !forAll)
-    throw precondition("image-private", `image ${original} is private to vdc ${vdc}, but all vdcs could use its copy`, "to allow that, add `--for-all`");
-  const bytes = isDryRun(source.io) ? Readable.from([Buffer.alloc(1)]) : streamDownload((write) => downloadImage(source, { name: original, checksum }, write));
+    throw precondition(
+      "image-private",
+      `image ${original} is private to vdc ${vdc}, but all vdcs could use its copy`,
+      "to allow that, add `--for-all`",
+    );
+  const bytes = isDryRun(source.io)
+    ? Readable.from([Buffer.alloc(1)])
+    : streamDownload((write) => downloadImage(source, { name: original, checksum }, write));
   const uploaded = await uploadStream(target, bytes, { image: name, pool });
   const { taskId } = await target.call("ImageService", "ImportImage", { name, ...uploaded });
   await reportImport(target, name, taskId, true);
@@ -186,7 +192,9 @@ Examples:
   image
     .command("copy <name>")
     .summary("Copy an image to or from another datacenter")
-    .description("Copy an image to or from another datacenter, through this machine, and verify its checksum. See `roost docs datacenters`.")
+    .description(
+      "Copy an image to or from another datacenter, through this machine, and verify its checksum. See `roost docs datacenters`.",
+    )
     .addOptions(COPY_OPTIONS)
     .option("--for-all", "Copy a vdc's private image, although all vdcs can use the copy")
     .sessionAction((session, name: string, options: CopyOptions) =>

@@ -105,7 +105,12 @@ async function recommend(session: Session, request: PlanRequest): Promise<void> 
   const plan = await session.call("SchedulerService", "PlanRebalance", { ...request, consistency: session.consistency });
   const { mode, steps, nodes } = plan;
   if (session.isStructured) return await session.printResult("PlanRebalanceResponse", plan, "");
-  const rows = nodes.map((one) => [one.node, one.state, formatPressureChange(one, "cpuPercent"), formatPressureChange(one, "memoryPercent")]);
+  const rows = nodes.map((one) => [
+    one.node,
+    one.state,
+    formatPressureChange(one, "cpuPercent"),
+    formatPressureChange(one, "memoryPercent"),
+  ]);
   const note = mode === "automatic" && !request.even ? " Rebalancing is automatic." : "";
   session.io.out(`${summarizePlan(request.even ? "" : mode, steps.length, nodes)}.${note}\n\n`);
   session.io.out(formatTable(["NODE", "STATE", "CPU", "MEMORY"], rows));
@@ -125,7 +130,8 @@ async function apply(session: Session, request: PlanRequest): Promise<void> {
     const find = async (): Promise<Move> => (await listMoves(session)).find((move) => move.number === number)!;
     let move = await find();
     io.err(`step ${i + 1} of ${numbers.length}: ${move.vm}, ${move.from} → ${move.to}\n`);
-    for (; move.state === "queued" || move.state === "migrating"; move = await find()) await setTimeout(POLL_MS, null, { signal: io.signal });
+    for (; move.state === "queued" || move.state === "migrating"; move = await find())
+      await setTimeout(POLL_MS, null, { signal: io.signal });
     ended.push(move);
   }
   if (ended.length === 0 && !session.isStructured) return await recommend(session, request);

@@ -111,7 +111,9 @@ Examples:
   template
     .command("copy <template>")
     .summary("Copy a template to or from another datacenter")
-    .description("Copy a template to or from another datacenter, through this machine, and verify its checksums. See `roost docs datacenters`.")
+    .description(
+      "Copy a template to or from another datacenter, through this machine, and verify its checksums. See `roost docs datacenters`.",
+    )
     .addOptions(COPY_OPTIONS)
     .option("--vdc <vdc>", "Virtual datacenter (tenant) that owns the copy (default: the one with the same name)")
     .sessionAction((session, original: string, options: OptionValues<typeof COPY_OPTIONS> & { vdc?: string }) =>
