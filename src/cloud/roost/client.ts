@@ -1,11 +1,9 @@
 /** An ordinary API connection to another cluster. Nothing that the other side sends is trusted. */
-import { X509Certificate } from "node:crypto";
 import { asRoostError, denied, exhausted, invalid, RoostError, unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
-import { normalizeFingerprint } from "../../base/http.ts";
 import { createClient, type RpcClient } from "../../base/rpc/client.ts";
+import { fetchPinnedCa } from "../../base/rpc/pinned-ca.ts";
 import type { Request, ResponseOut, ServiceName, UnaryMethod } from "../../base/rpc/rpc.ts";
-import { fetchServerChain } from "../../base/rpc/server-certificates.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import type { CloudSpec } from "../../model/cloud/cloud.ts";
 
@@ -53,30 +51,6 @@ export class RemoteCluster {
     const ca = await fetchPinnedCa({ endpoints: this.endpoints, caFingerprint: this.#spec.caFingerprint }, this.#timeoutMs);
     return createClient({ endpoints: this.endpoints, tls: { ca }, token: this.#spec.secret });
   }
-}
-
-/** Returns the CA certificate with this fingerprint, from the first endpoint that has it. */
-export async function fetchPinnedCa(
-  { endpoints, caFingerprint }: { endpoints: readonly string[]; caFingerprint: string },
-  timeoutMs: number,
-): Promise<string> {
-  const pinned = normalizeFingerprint(caFingerprint);
-  const fetchCa = async (endpoint: string): Promise<string> => {
-    const chain = await fetchServerChain(endpoint, timeoutMs).catch((error: Error) => {
-      throw unavailable("cloud-unreachable", `${endpoint}: ${cleanText(error.message)}`);
-    });
-    const ca = chain.map((der) => new X509Certificate(der)).find(({ fingerprint256 }) => normalizeFingerprint(fingerprint256) === pinned);
-    if (ca !== undefined) return ca.toString();
-    const hint = "compare the fingerprint with the output of `roost cluster show` in that cluster";
-    throw denied("ca-mismatch", `the CA of ${endpoint} does not have the configured fingerprint`, hint);
-  };
-  return await Promise.any(endpoints.map(fetchCa)).catch(({ errors }: AggregateError) => {
-    const failures = (errors as unknown[]).map(asRoostError);
-    throw (
-      failures.find(({ fault }) => fault.kind === "denied") ??
-      unavailable("cloud-unreachable", failures.map(({ message }) => message).join("; "))
-    );
-  });
 }
 
 /** Makes the other cluster's text safe to store and display. */

@@ -63,7 +63,7 @@ async function logInToDatacenter(session: Session, name: string, flags: LoginFla
       `your context ${name} has a certificate, and needs no login`,
       `to replace it, first run \`roost context delete ${name}\``,
     );
-  const { fetchPinnedCa } = await import("../../../cloud/roost/client.ts");
+  const { fetchPinnedCa } = await import("../../../base/rpc/pinned-ca.ts");
   await logIn(session.io, { endpoints: ref.endpoints, ca: await fetchPinnedCa(ref, TIMEOUT_MS), datacenter: name }, flags);
 }
 
