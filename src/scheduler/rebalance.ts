@@ -57,6 +57,9 @@ const EMPTY_GAIN = 100;
 const EMPTYING_MARGIN = 15;
 /** For all failover checks of one plan. It takes some tenths of a second. */
 const FAILOVER_BUDGET = 20_000_000;
+/** The moves that one plan may rate, and the nodes that it may sort. This takes some tenths of a second too. */
+const WORK_BUDGET = 100_000;
+const TARGETS_AT_ONCE = 32;
 const VERDICTS = ["protected", "unproven", "overcommitted"] as const;
 
 export function rebalance(view: View, options: RebalanceOptions = {}): RebalancePlan {
@@ -161,6 +164,7 @@ class Rebalancer {
   /** VMs that may not move, which includes those that this plan has moved. */
   readonly #resting: Set<string>;
   readonly #steps: RebalanceStep[] = [];
+  #work = 0;
 
   constructor(view: View, options: RebalanceOptions) {
     const { measured } = options;
@@ -179,11 +183,11 @@ class Rebalancer {
     const before = new Map(this.#nodes.map((one) => [one.node.id, getPressure(one)]));
     const overloaded = new Set(this.#nodes.filter((one) => this.#getLastingOverload(one) > 0));
     const overloadedIds = new Set([...overloaded].map(({ node }) => node.id));
-    while (overloaded.size > 0 && this.#hasStepsLeft()) {
+    while (overloaded.size > 0 && this.#canContinue()) {
       const worst = [...overloaded].reduce((a, b) => (this.#getLastingOverload(b) > this.#getLastingOverload(a) ? b : a));
       if (!this.#relieve(worst)) overloaded.delete(worst);
     }
-    if (this.#isPacking && this.#steps.length === 0) this.#sortByAllocation().some((source) => this.#empty(source));
+    if (this.#isPacking && this.#steps.length === 0) this.#sortByAllocation().some((source) => this.#canContinue() && this.#empty(source));
     const after = new Map(this.#nodes.map((one) => [one.node.id, getPressure(one)]));
     const ready = [...this.#draft.view.nodes.values()].filter(({ state, witness }) => state === "ready" && witness !== true);
     const nodes = ready
@@ -194,26 +198,36 @@ class Rebalancer {
 
   /** Plans the step away from this node that gains most beyond its cost. Returns false if there is none. */
   #relieve(source: NodeLoad): boolean {
-    const { minGain = DEFAULTS.minGain } = this.#options;
-    // Targets that stay below the thresholds gain the same, so their order decides.
-    const targets = this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure();
-    const candidates = this.#listMovable(source).flatMap((movable) =>
-      targets.flatMap((target) => {
-        if (target === source) return [];
-        const gain = Math.min(...computeGains(this.#thresholds, movable.loads, source, target));
-        const worth = gain - movable.cost;
-        return worth > minGain && movable.copyMib <= this.#getMibLeft() ? [{ movable, target, gain, worth }] : [];
-      }),
-    );
-    const best = candidates
-      .toSorted((a, b) => b.worth - a.worth)
-      .find(({ movable, target }) => this.#hasMemory(movable, source, target) && this.#draft.tryMove(movable.vm, target.node) === null);
+    const best = this.#findBestMove(source);
     if (best === undefined) return false;
     const pressure = getPressure(source);
     const resource = pressure.cpu - this.#thresholds.cpu > pressure.memory - this.#thresholds.memory ? "cpu" : "memory";
     const reason = this.#options.measured === undefined ? "even" : resource;
     this.#addStep(best.movable, source, best.target, { reason, percent: pressure[resource], gain: best.gain });
     return true;
+  }
+
+  #findBestMove(source: NodeLoad): { movable: Movable; target: NodeLoad; gain: number } | undefined {
+    const { minGain = DEFAULTS.minGain } = this.#options;
+    const movables = this.#listMovable(source).filter(({ copyMib }) => copyMib <= this.#getMibLeft());
+    // Targets that stay below the thresholds gain the same, so their order decides.
+    const all = (this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure()).filter((one) => one !== source);
+    for (let at = 0; at < all.length && this.#canContinue(); at += TARGETS_AT_ONCE) {
+      const targets = all.slice(at, at + TARGETS_AT_ONCE);
+      this.#work += movables.length * targets.length;
+      const candidates = movables.flatMap((movable) =>
+        targets.flatMap((target) => {
+          const gain = Math.min(...computeGains(this.#thresholds, movable.loads, source, target));
+          return gain - movable.cost > minGain ? [{ movable, target, gain }] : [];
+        }),
+      );
+      const best = candidates
+        .toSorted((a, b) => b.gain - b.movable.cost - (a.gain - a.movable.cost))
+        .find(({ movable, target }) => this.#hasMemory(movable, source, target) && this.#draft.tryMove(movable.vm, target.node) === null);
+      // If no move was worth trying, one to a busier target is not either.
+      if (best !== undefined || (candidates.length === 0 && !this.#isPacking)) return best;
+    }
+    return undefined;
   }
 
   /** A node that runs out of memory kills VMs, so no gain in CPU justifies that. */
@@ -232,6 +246,7 @@ class Rebalancer {
     const limits = { cpu: this.#thresholds.cpu - EMPTYING_MARGIN, memory: this.#thresholds.memory - EMPTYING_MARGIN };
     const moved: { movable: Movable; target: NodeLoad }[] = [];
     for (const movable of all) {
+      this.#work += targets.length;
       const target = targets.find(
         (one) => computeOverload(limits, ...one.pressures(movable.loads)) === 0 && this.#draft.tryMove(movable.vm, one.node) === null,
       );
@@ -275,11 +290,17 @@ class Rebalancer {
   }
 
   #sortByPressure(): NodeLoad[] {
+    this.#work += this.#nodes.length;
     return sortBy(this.#nodes, (one) => Math.max(...one.pressures().map(({ cpu, memory }) => Math.hypot(cpu, memory))));
   }
 
   #sortByAllocation(): NodeLoad[] {
+    this.#work += this.#nodes.length;
     return sortBy(this.#nodes, ({ node }) => nodeUsage(this.#draft.view.usage, node.id).memoryMib);
+  }
+
+  #canContinue(): boolean {
+    return this.#work < WORK_BUDGET && this.#hasStepsLeft();
   }
 
   #hasStepsLeft(): boolean {

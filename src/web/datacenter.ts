@@ -101,7 +101,7 @@ function forward(local: Method | undefined, path: string, { datacenter, connect,
     yield* relay((client) => client.connect(service, name, both, { signal }));
   }
 
-  const codec = { decode: local.decode, encode: local.encode };
+  const codec = { decode: local.decode.bind(local), encode: local.encode.bind(local) };
   if (local.kind === "duplex")
     return { ...codec, kind: "duplex", call: (requests, info) => ({ answers: relayDuplex(requests, info), check: requireLocalLogin }) };
   if (local.kind === "stream")

@@ -69,6 +69,7 @@ export class NodeLoad {
   readonly node: Node;
   readonly #capacity: Load;
   #loads: readonly Load[];
+  #pressures: Pressure[] | undefined;
 
   private constructor(node: Node, capacity: Load, loads: readonly Load[]) {
     this.node = node;
@@ -90,7 +91,8 @@ export class NodeLoad {
   }
 
   /** In each interval, with the VM added (1) or removed (-1). */
-  pressures(vm: readonly Load[] = [], sign: 1 | -1 = 1): Pressure[] {
+  pressures(vm?: readonly Load[], sign: 1 | -1 = 1): readonly Pressure[] {
+    if (vm === undefined) return (this.#pressures ??= this.#loads.map((load) => this.toPressure(load)));
     return addLoads(this.#loads, vm, sign).map((load) => this.toPressure(load));
   }
 
@@ -98,6 +100,7 @@ export class NodeLoad {
   shift(vm: readonly Load[], target: NodeLoad): void {
     this.#loads = addLoads(this.#loads, vm, -1);
     target.#loads = addLoads(target.#loads, vm, 1);
+    this.#pressures = target.#pressures = undefined;
   }
 }
 
@@ -109,7 +112,7 @@ function addLoads(loads: readonly Load[], vm: readonly Load[], sign: 1 | -1): Lo
  * The percentage points by which nodes exceed the thresholds. The excesses are combined as the root of their squares, so one large excess weighs
  * more than two small ones. Lowering it for two nodes lowers it for the whole cluster, so moves under a steady load cannot form a cycle.
  */
-export function computeOverload(thresholds: Pressure, ...nodes: Pressure[]): number {
+export function computeOverload(thresholds: Pressure, ...nodes: readonly Pressure[]): number {
   let squares = 0;
   for (const { cpu, memory } of nodes) squares += Math.max(0, cpu - thresholds.cpu) ** 2 + Math.max(0, memory - thresholds.memory) ** 2;
   return Math.sqrt(squares);

@@ -21,6 +21,7 @@ export function queue(tx: Transaction, { steps }: Command<"rebalance.queue">): C
     );
   const first = (earlier.at(-1)?.number ?? 0) + 1;
   for (const [i, step] of steps.entries()) {
+    if (step.fromNodeId === step.toNodeId) throw invalid("steps", "a migration needs two different nodes");
     const vmName = tx.requireVm(step.vmId).definition.name;
     put(tx, { ...step, number: first + i, vmName, state: "queued", atMs: tx.atMs, actor: tx.envelope.actor });
   }
