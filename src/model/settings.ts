@@ -389,5 +389,7 @@ export function findSettingsConflict(settings: Settings): string | null {
     return `ha.killLeadMs (${formatDurationExact(settings["ha.killLeadMs"])}) must be at most half of ha.claimMs (${formatDurationExact(claim)})`;
   if (settings["ha.marginMs"] < claim * 0.01)
     return `ha.marginMs (${formatDurationExact(settings["ha.marginMs"])}) must be at least 1% of ha.claimMs (${formatDurationExact(claim)})`;
+  if (settings["rebalance.windowMs"] < 12 * settings["usage.everyMs"])
+    return `rebalance.windowMs (${formatDurationExact(settings["rebalance.windowMs"])}) must be at least 12 times usage.everyMs (${formatDurationExact(settings["usage.everyMs"])})`;
   return null;
 }

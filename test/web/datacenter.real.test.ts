@@ -38,7 +38,7 @@ t.test("a user logs in to another datacenter, stops a VM there, and returns", as
     .getByRole("button", { name: /^(Stop|Shut down)/ })
     .first()
     .click();
-  if (await page.locator("dialog button.main").isVisible()) await page.click("dialog button.main");
+  await page.click("dialog button.main");
   await asked;
   await west.cluster.settle();
   await page.locator("main", { hasText: /stopped/i }).waitFor();

@@ -12,8 +12,8 @@ export function summarizePlan(mode: string, steps: number, nodes: readonly NodeP
   return unknown.length > 0 ? `The load of ${formatList(unknown)} is not known yet` : "No migration is needed";
 }
 
-export function formatGain(points: number | undefined): string {
-  return points === undefined ? "-" : `${points.toFixed(1)} points`;
+export function formatGain(points: number | null | undefined): string {
+  return typeof points === "number" ? `${points.toFixed(1)} points` : "-";
 }
 
 export function formatPressureChange({ before, after }: NodePressure__Output, field: "cpuPercent" | "memoryPercent"): string {

@@ -1,5 +1,5 @@
 /** roost cluster rebalance, and the limits that it shares with `roost scheduler rebalance`. */
-import { setTimeout } from "node:timers/promises";
+import { sleep } from "../../../base/async/timeout.ts";
 import { invalid } from "../../../base/errors.ts";
 import { formatMib, parseMib } from "../../../base/units.ts";
 import type { RebalanceMove__Output as Move } from "../../../gen/roost/v1/scheduler.ts";
@@ -131,7 +131,7 @@ async function apply(session: Session, request: PlanRequest): Promise<void> {
     let move = await find();
     io.err(`step ${i + 1} of ${numbers.length}: ${move.vm}, ${move.from} → ${move.to}\n`);
     for (; move.state === "queued" || move.state === "migrating"; move = await find())
-      await setTimeout(POLL_MS, null, { signal: io.signal });
+      await sleep(POLL_MS, io.signal);
     ended.push(move);
   }
   if (ended.length === 0 && !session.isStructured) return await recommend(session, request);
