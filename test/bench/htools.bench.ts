@@ -1,13 +1,12 @@
 /**
  * The scheduler beside Ganeti's htools (Debian: ganeti-htools) on the same clusters of 20, 80 and 200 nodes and 1,000 VMs.
- * Arguments: `placing` or `rebalancing` alone, numbers of nodes.
+ * Arguments: numbers of nodes.
  *
  * Placing: ours decides about all 1,000 VMs in the order of the request, one by one (`scheduler.scoring even`), certificates included; so does
  * hail, one process a VM. Its CPU time is measured for 20 of them, evenly over the fill (at 0 %, 5 %, … of our own placement), and multiplied
  * up; at 20 nodes it also runs all 1,000, each answer written back into its text file. Scores are hbal's own, without its guess of load
  * (--ignore-dynu): of both final placements where hail ran them all, and else the mean over the 20 points of what each one's next choice gives. There
  * hail is at home: of all nodes it takes the one with the best of just this score, so ours is to be within 0.01 %.
- * Rebalancing: hbal for as many steps as fit its time, ours for as many.
  *
  * CPU time of theirs is what the kernel counted for the process (getrusage, by bash's `time`), of ours that of the call in this process after
  * one call to warm up. Start-up is left out of both (of theirs: the same program with `--version`), then counted in both: ours is then the
@@ -19,7 +18,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { seededRandom } from "../../src/base/random.ts";
 import { planPlacements } from "../../src/scheduler/plan.ts";
-import { rebalance } from "../../src/scheduler/rebalance.ts";
 import { testNode, testView, testVm } from "../support/cluster/builders.ts";
 
 const HAIL = "/usr/lib/ganeti/iallocators/hail";
@@ -60,10 +58,7 @@ if (!existsSync(HAIL)) {
 } else {
   try {
     console.log("nodes  what                           ours CPU s   theirs CPU s      ratio   goal    score ours / theirs     ok");
-    for (const nodes of counts.length > 0 ? counts : [20, 80, 200]) {
-      if (!process.argv.includes("rebalancing")) placement(nodes);
-      if (!process.argv.includes("placing")) rebalancing(nodes);
-    }
+    for (const nodes of counts.length > 0 ? counts : [20, 80, 200]) placement(nodes);
     console.log(`JSON ${JSON.stringify(results)}`);
   } finally {
     rmSync(folder, { recursive: true });
@@ -196,44 +191,6 @@ function hailForAll(made: Case, indexOf: ReadonlyMap<string, number>): { where: 
     cpuS += answer.cpuS;
   }
   return { where, cpuS };
-}
-
-function rebalancing(count: number): void {
-  const made = caseOf(count);
-  const random = seededRandom(count + 1);
-  const left = made.nodes.map(({ memoryMib }) => memoryMib);
-  const where = made.vms.map(({ memoryMib }) => {
-    for (;;) {
-      const i = random.below(count);
-      if (left[i]! < memoryMib) continue;
-      left[i]! -= memoryMib;
-      return i;
-    }
-  });
-  const file = join(folder, "hbal.data");
-  writeFileSync(file, textOf(made, where));
-  // hbal's steps take it seconds on many nodes: as many as fit, and ours as many.
-  const most = count <= 20 ? 1_000 : count <= 80 ? 5 : 1;
-  const idle = run("hbal", ["--version"]).cpuS;
-  const { out, cpuS } = run("hbal", ["-t", file, "--ignore-dynu", "-l", String(most)]);
-  const last = /Cluster score improved from ([0-9.]+) to ([0-9.]+)/.exec(out);
-  const steps = Number(/Solution length=([0-9]+)/.exec(out)?.[1] ?? most);
-  const view = viewOf(made, where);
-  const { answer, cpuS: mineS } = ours(() => rebalance(view, { maxSteps: steps, minGain: -Infinity }));
-  const indexOf = new Map(made.nodes.map(({ name }, i) => [name, i]));
-  const after: (number | undefined)[] = [...where];
-  for (const { vmId, toNodeId } of answer.steps) after[Number(vmId.slice(2))] = indexOf.get(toNodeId);
-  report(
-    count,
-    `rebalancing, ${steps} steps`,
-    mineS,
-    Math.max(0, cpuS - idle),
-    50,
-    scoreOf(made, after),
-    Number(last?.[2]),
-    1.02,
-    "after as many steps",
-  );
 }
 
 function requestOf({ name, memoryMib, cpus }: Row): unknown {

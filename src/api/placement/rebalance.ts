@@ -48,7 +48,13 @@ export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" |
       .toReversed()
       .map(({ number, vmName, state, atMs, actor, taskId = "", detail = "", realGain, ...step }) => ({
         ...toMove(view, step),
-        number, vm: vmName, state, atMs, actor, taskId, detail: formatText(detail),
+        number,
+        vm: vmName,
+        state,
+        atMs,
+        actor,
+        taskId,
+        detail: formatText(detail),
         ...(realGain !== undefined && { realGain }),
       })),
   })),

@@ -130,8 +130,7 @@ async function apply(session: Session, request: PlanRequest): Promise<void> {
     const find = async (): Promise<Move> => (await listMoves(session)).find((move) => move.number === number)!;
     let move = await find();
     io.err(`step ${i + 1} of ${numbers.length}: ${move.vm}, ${move.from} → ${move.to}\n`);
-    for (; move.state === "queued" || move.state === "migrating"; move = await find())
-      await sleep(POLL_MS, io.signal);
+    for (; move.state === "queued" || move.state === "migrating"; move = await find()) await sleep(POLL_MS, io.signal);
     ended.push(move);
   }
   if (ended.length === 0 && !session.isStructured) return await recommend(session, request);
