@@ -48,7 +48,7 @@ t.test("calls, dry runs, events and consoles have the user's permissions there",
 
   west.cluster.server.hooks.consoles.serial = async function* (_vm, _wish, input) {
     yield Buffer.from("login: ");
-    yield* input;
+    for await (const bytes of input) yield Buffer.from(bytes);
   };
   const { ticket } = (await call("POST", "/vms/db1/console-tickets", cookie, { kind: "serial" })).body as { ticket: string };
   const socket = new WebSocket(`wss://127.0.0.1:${web.port}/v1/console?ticket=${ticket}&datacenter=west`, {
@@ -87,7 +87,7 @@ t.test("the session goes only to the CA that issued it, and ends with the local 
 });
 
 t.test("a tenant reaches only the datacenters that are shared with their vdc", async (t) => {
-  const tenant = home.as({ kind: "user", name: "olga", grants: { role: null, vdcs: { web: "operator" } }, endsMs: Infinity });
+  const tenant = home.as({ kind: "user", name: "olga", grants: { vdcs: { web: "operator" } }, endsMs: Infinity });
   const context = { ...tenant, store: scopeStore(home.store, tenant.identity, "") };
   const count = async () => (await datacenterService.ListDatacenters({ consistency: "CONSISTENCY_STALE" }, context)).datacenters?.length;
   t.equal(await count(), 1);
