@@ -24,13 +24,13 @@ import {
   type Pressure,
 } from "../model/placement/load.ts";
 import { findSourceBlocker } from "../model/placement/migration-blockers.ts";
-import { listRestingVms, type RebalanceMove, type RebalanceStep } from "../model/placement/rebalance.ts";
+import { listResting, type RebalanceMove, type RebalanceStep } from "../model/placement/rebalance.ts";
 import { getToleranceGoal } from "../model/placement/tolerance.ts";
 import type { View } from "../model/view.ts";
 import { listClaimedVms, type Vm } from "../model/vm/vm.ts";
 import { findPoolWithoutSpace, sumLocalDiskBytes, withoutHomeNode } from "../model/volume/disk-transfer.ts";
 import { type FilterContext, preferenceTier, runFilters } from "./filters.ts";
-import { checkTolerance } from "./tolerance/tolerance.ts";
+import { checkTolerance, type ToleranceOptions } from "./tolerance/tolerance.ts";
 
 export interface RebalanceOptions {
   /** Absent: even out the allocated memory and vCPUs. */
@@ -88,7 +88,8 @@ export function measureGains(view: View, loads: Loads, moves: readonly Rebalance
     const [vm, source, target] = [loads.vms.get(vmId), nodes.get(fromNodeId), nodes.get(toNodeId)];
     if (!vm || !source || !target || view.vms.get(vmId)?.claim?.nodeId !== toNodeId) continue;
     target.shift(vm, source);
-    gains.set(number, reason === "empty" ? computeShare(vm, source) : mean(computeGains(thresholds, vm, source, target)));
+    if (reason !== "empty") gains.set(number, mean(computeGains(thresholds, vm, source, target)));
+    else gains.set(number, listClaimedVms(view, fromNodeId).length === 0 ? computeShare(vm, source) : 0);
   }
   return gains;
 }
@@ -141,7 +142,12 @@ class Draft {
   #rateFailoverRisk(): number {
     const goal = getToleranceGoal(getSettings(this.view));
     if (goal.nodes === 0 && !goal.zones) return 0;
-    return this.#work.left <= 0 ? Infinity : VERDICTS.indexOf(checkTolerance(this.view, goal, { first: true, work: this.#work }).verdict);
+    if (this.#work.left <= 0) return Infinity;
+    const rate = (options: ToleranceOptions): number =>
+      VERDICTS.indexOf(checkTolerance(this.view, goal, { ...options, first: true, work: this.#work }).verdict);
+    const risk = rate({});
+    // A VM that is lost wherever the others run must not hide what a move takes from them.
+    return VERDICTS[risk] === "overcommitted" ? risk + rate({ blame: new Set() }) : risk;
   }
 }
 
@@ -161,7 +167,7 @@ class Rebalancer {
   readonly #nodes: NodeLoad[];
   readonly #thresholds: Pressure;
   readonly #isPacking: boolean;
-  /** VMs that may not move, which includes those that this plan has moved. */
+  /** VMs that may not move, which includes those that this plan has moved, and nodes that may not receive any. */
   readonly #resting: Set<string>;
   readonly #steps: RebalanceStep[] = [];
   #work = 0;
@@ -172,7 +178,7 @@ class Rebalancer {
     this.#options = options;
     this.#draft = new Draft(view);
     this.#loads = measured?.loads ?? getAllocatedLoads(view);
-    this.#resting = measured === undefined ? new Set() : listRestingVms(view, measured.nowMs);
+    this.#resting = measured === undefined ? new Set() : listResting(view, measured.nowMs);
     const changing = measured === undefined ? new Set() : listChangingNodes(view, measured.nowMs - getRecentMs(settings));
     this.#nodes = [...NodeLoad.list(view, this.#loads).values()].filter(({ node }) => node.state === "ready" && !changing.has(node.id));
     this.#thresholds = measured === undefined ? averageLoads(this.#nodes.map(getPressure)) : getThresholds(settings);
@@ -211,7 +217,7 @@ class Rebalancer {
     const { minGain = DEFAULTS.minGain } = this.#options;
     const movables = this.#listMovable(source).filter(({ copyMib }) => copyMib <= this.#getMibLeft());
     // Targets that stay below the thresholds gain the same, so their order decides.
-    const all = (this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure()).filter((one) => one !== source);
+    const all = (this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure()).filter((one) => one !== source && !this.#resting.has(one.node.id));
     for (let at = 0; at < all.length && this.#canContinue(); at += TARGETS_AT_ONCE) {
       const targets = all.slice(at, at + TARGETS_AT_ONCE);
       this.#work += movables.length * targets.length;
@@ -239,7 +245,7 @@ class Rebalancer {
   /** Plans steps for all VMs of the node, or none. They only go to fuller nodes, so emptying cannot form a cycle either. */
   #empty(source: NodeLoad): boolean {
     const nodes = this.#sortByAllocation();
-    const targets = nodes.slice(nodes.indexOf(source) + 1).toReversed();
+    const targets = nodes.slice(nodes.indexOf(source) + 1).filter(({ node }) => !this.#resting.has(node.id)).toReversed();
     const all = this.#listMovable(source).toSorted((a, b) => b.vm.definition.memoryMib - a.vm.definition.memoryMib);
     const isWorthIt = all.reduce((sum, { cost }) => sum + cost, 0) < EMPTY_GAIN;
     if (all.length === 0 || all.length < nodeUsage(this.#draft.view.usage, source.node.id).vms || !isWorthIt) return false;

@@ -27,7 +27,7 @@ const CALL_TIMEOUT_MS = 35_000;
 /** The page that shows all datacenters should not wait that long for one of them. */
 const OVERVIEW_TIMEOUT_MS = 5_000;
 
-/** By fingerprint, so an entry is never out of date. */
+/** By fingerprint and endpoints, so an entry is never out of date. */
 const certificates = new Map<string, string>();
 
 type Caller = Pick<Exchange, "token" | "from" | "signal">;
@@ -48,8 +48,9 @@ export async function openDatacenter(
   // A session is never sent to another CA than the one that issued it, nor used by the next user of this browser.
   const sessionCookie = DATACENTER_COOKIE_PREFIX + createHash("sha256").update(`${datacenter.caFingerprint} ${user}`).digest("base64url");
   const token = readCookie(headers.cookie, sessionCookie);
-  const ca = certificates.get(datacenter.caFingerprint) ?? (await fetchPinnedCa(datacenter, CA_TIMEOUT_MS));
-  certificates.set(datacenter.caFingerprint, ca);
+  const key = [datacenter.caFingerprint, ...datacenter.endpoints].join();
+  const ca = certificates.get(key) ?? (await fetchPinnedCa(datacenter, CA_TIMEOUT_MS));
+  certificates.set(key, ca);
   const requireLocalLogin = (): void => {
     if (local.identifyUser(toCallInfo(caller, "")) === null) throw denied("unauthenticated", "your session in this cluster has ended");
   };

@@ -102,6 +102,7 @@ t.test("automatic mode checks each move again before it starts", async (t) => {
     "settings set rebalance.mode recommend": /turned off/,
     "node disable n2": /a cannot migrate: n2/,
     "node drain n3": /a drain/,
+    "cluster shutdown --yes --no-wait": /a shutdown/,
     "vm set a --rebalance off": /excluded/,
   };
   for (const [line, why] of Object.entries(cases)) {

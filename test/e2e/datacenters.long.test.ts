@@ -35,7 +35,7 @@ t.test("two datacenters", { skip: await labSkipReason() }, async (t) => {
   const cloud = `--driver roost --endpoint ${west.ip}:${DEFAULT_API_PORT} --ca-fingerprint ${fingerprint} --max-vms 0`;
   await roost(home, `cloud create west ${cloud} --secret-file -`, token);
   t.match(await run(home, "datacenter list"), { code: 5, stdout: /west +unknown .*roost datacenter login west/ });
-  await roost(home, "datacenter login west --user ann", PASSWORD);
+  await roost(home, `datacenter login west --user ann --fingerprint ${fingerprint}`, PASSWORD);
 
   await new Cluster(lab).writeButtonImage();
   await roost(home, `image import button ${join(lab.sharedDir, "button.img")} --wait`);

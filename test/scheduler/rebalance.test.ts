@@ -90,15 +90,18 @@ t.test("capacity that is reserved for failover stays free", async (t) => {
   // Only n2 has space for `db` if n3 fails. `a` would take it.
   const unprotected = { ha: { enabled: false, priority: 0, onQuorumLoss: "stop" } } as const;
   const vms = [vm("a", "n1", { memoryMib: 300, ...unprotected }), vm("big", "n1", { memoryMib: 500, rebalance: "off", ...unprotected })];
-  const build = (tolerate: number): View =>
+  const build = (tolerate: number, more: Vm[] = []): View =>
     testView(
       [node("n1"), node("n2"), node("n3")],
-      [...vms.map((one) => ({ ...one, underHa: false })), vm("db", "n3", { memoryMib: 800 })],
+      [...vms.map((one) => ({ ...one, underHa: false })), vm("db", "n3", { memoryMib: 800 }), ...more],
       [],
       { "ha.tolerate": tolerate },
     );
   t.same(plan(build(0), measure(build(0), { a: 4, big: 6 })), ["a n2 cpu"]);
   t.same(plan(build(1), measure(build(1), { a: 4, big: 6 })), []);
+  const doomed = build(1, [vm("bound", "n3", { memoryMib: 10, requirements: 'HOSTNAME = "n3"' })]);
+  t.equal(checkTolerance(doomed, { nodes: 1, zones: false }).verdict, "overcommitted");
+  t.same(plan(doomed, measure(doomed, { a: 4, big: 6 })), [], "also if another VM cannot fail over anyway");
 });
 
 t.test("what was not measured is unknown", async (t) => {
@@ -162,12 +165,22 @@ t.test("a VM rests after a move, and longer after each failure", async (t) => {
   t.same([countRestHours("failed", "done"), countRestHours(...Array<"failed">(9).fill("failed"))], [2, 24]);
 });
 
+t.test("a node on which migrations keep failing is no target for a while", async (t) => {
+  const planAfter = (...vmIds: string[]): string[] => {
+    const moves = vmIds.map((vmId, number) => [vmId, { ...MOVE, vmId, toNodeId: "n2", number, state: "failed", atMs: NOW_MS }] as const);
+    const view = { ...busyView(), rebalanceMoves: new Map(moves) };
+    return plan(view, measure(view, BUSY));
+  };
+  t.same([planAfter("x"), planAfter("x", "y")], [["a n2 cpu"], []]);
+});
+
 t.test("the real gain is what undoing the move would lose now", async (t) => {
   const view = testView([node("n1"), node("n2")], [vm("a", "n1"), vm("big", "n2")]);
   const moves = [{ ...MOVE, number: 1, state: "measuring", atMs: 0 }] as const;
   t.same([...measureGains(view, measure(view, { a: 3, big: 6 }), moves)], [[1, 15]]);
   t.same([...measureGains(view, measure(view, { a: 3, big: 1 }), moves)], [[1, 0]], "the overload would have ended anyway");
   t.same([...measureGains(view, { ...measure(view, {}), vms: new Map() }, moves)], []);
+  t.same([...measureGains(view, measure(view, { a: 3 }), [{ ...moves[0], reason: "empty" }])], [[1, 0]], "the node is not empty");
 });
 
 t.test("consolidation empties a whole node or leaves it alone", async (t) => {

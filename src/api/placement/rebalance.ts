@@ -36,7 +36,9 @@ export const rebalanceMethods: ApiHandlers<"SchedulerService", "PlanRebalance" |
       const { steps } = await plan(view, request, context);
       const isWanted = ({ vm, to }: MoveMessage): boolean => request.targets[vm ?? ""] === to;
       if (Object.keys(request.targets).length === 0) return { type: "rebalance.queue", steps };
-      const wanted = steps.filter((step) => isWanted(toMove(view, step)));
+      // Each step counts on those before it.
+      const end = steps.findIndex((step) => !isWanted(toMove(view, step)));
+      const wanted = end === -1 ? steps : steps.slice(0, end);
       if (wanted.length > 0) return { type: "rebalance.queue", steps: wanted };
       throw conflict("plan-changed", "these migrations are no longer recommended", "see the current ones with `roost cluster rebalance`");
     });

@@ -1,6 +1,7 @@
 /** Gets another cluster's CA certificate by its fingerprint. */
 import { X509Certificate } from "node:crypto";
-import { asRoostError, denied, unavailable } from "../errors.ts";
+import { asRoostError, denied, invalid, unavailable } from "../errors.ts";
+import { parseAddress } from "../host-port.ts";
 import { normalizeFingerprint } from "../http.ts";
 import { sanitize } from "../text/sanitize.ts";
 import { fetchServerChain } from "./server-certificates.ts";
@@ -10,6 +11,9 @@ export async function fetchPinnedCa(
   { endpoints, caFingerprint }: { endpoints: readonly string[]; caFingerprint: string },
   timeoutMs: number,
 ): Promise<string> {
+  // A client would take anything else for a socket, which it does not verify.
+  const bad = endpoints.find((endpoint) => parseAddress(endpoint) === null);
+  if (bad !== undefined) throw invalid("endpoint", `expected HOST:PORT, not ${JSON.stringify(bad)}`);
   const pinned = normalizeFingerprint(caFingerprint);
   const fetchCa = async (endpoint: string): Promise<string> => {
     const chain = await fetchServerChain(endpoint, timeoutMs).catch((error: Error) => {

@@ -41,7 +41,7 @@ export function needsLoads(view: View, nowMs: number): boolean {
 export function decideRebalance(view: View, nowMs: number, loads: Loads | null): Command | null {
   const moves = listMoves(view);
   const next = moves.find(isPending);
-  if (next !== undefined) return next.state === "queued" ? startMove(view, next, isWindowOver(view, moves, nowMs)) : null;
+  if (next !== undefined) return next.state === "queued" ? startMove(view, next, nowMs) : null;
   if (loads === null || !needsLoads(view, nowMs)) return null;
   const arrived = moves.filter(({ state }) => state === "measuring");
   if (arrived.length > 0) {
@@ -53,9 +53,10 @@ export function decideRebalance(view: View, nowMs: number, loads: Loads | null):
   return steps.length === 0 ? null : { type: "rebalance.queue", steps };
 }
 
-function startMove(view: View, move: RebalanceMove, isStale: boolean): Command {
+function startMove(view: View, move: RebalanceMove, nowMs: number): Command {
   const skip = (why: string): Command => ({ type: "rebalance.skip", why });
-  if (isStale) return skip("its measurements are out of date");
+  if (move.reason !== "even" && isWindowOver(view, [move], nowMs)) return skip("its measurements are out of date");
+  if (isInUpheaval(view)) return skip("a shutdown, power loss or rolling reboot came first");
   if (move.actor === REBALANCER && !isAutomatic(view)) return skip("automatic rebalancing was turned off");
   if (move.actor === REBALANCER && !isCalm(view)) return skip("a drain, failover or other migration came first");
   const checked = checkStep(view, move);
@@ -73,9 +74,16 @@ function isAutomatic(view: View): boolean {
   return settings["rebalance.mode"] === "automatic" && settings["scheduler.enabled"] === "on";
 }
 
+/** The load is then not the usual one, and a migrating VM would miss its turn to shut down. */
+function isInUpheaval({ cluster }: View): boolean {
+  return cluster?.shutdown !== undefined || cluster?.outage !== undefined || cluster?.reboot?.state === "running";
+}
+
 /** Drains and failovers need the free capacity and the network more. */
-function isCalm({ nodes, vms }: View): boolean {
+function isCalm(view: View): boolean {
+  const { nodes, vms } = view;
   return (
+    !isInUpheaval(view) &&
     [...nodes.values()].every(({ state }) => state !== "draining") &&
     [...vms.values()].every(({ state }) => state !== "migrating" && state !== "recovering")
   );

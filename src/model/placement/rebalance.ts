@@ -52,15 +52,20 @@ export function isPending({ state }: RebalanceMove): boolean {
   return state === "queued" || state === "migrating";
 }
 
-/** The VMs that have moved recently, or whose migration has failed. The wait doubles with each failure in a row. */
-export function listRestingVms(view: View, nowMs: number): Set<string> {
+/**
+ * The ids of the VMs that have moved recently or have failed to, and of the nodes on which several migrations in a row have failed.
+ * The wait doubles with each failure in a row.
+ */
+export function listResting(view: View, nowMs: number): Set<string> {
   const windowMs = getSettings(view)["rebalance.windowMs"];
   const attempts = listMoves(view).filter(({ state }) => state !== "skipped");
-  const resting = [...Map.groupBy(attempts, ({ vmId }) => vmId)].filter(([, moves]) => {
-    const failures = moves.length - 1 - moves.findLastIndex(({ state }) => state !== "failed");
-    return nowMs < moves.at(-1)!.atMs + windowMs * Math.min(COOLDOWN * 2 ** failures, MAX_BACKOFF);
-  });
-  return new Set(resting.map(([vmId]) => vmId));
+  const list = (key: "vmId" | "toNodeId", minFailures: number): string[] =>
+    [...Map.groupBy(attempts, (move) => move[key])].flatMap(([id, moves]) => {
+      const failures = moves.length - 1 - moves.findLastIndex(({ state }) => state !== "failed");
+      const untilMs = moves.at(-1)!.atMs + windowMs * Math.min(COOLDOWN * 2 ** failures, MAX_BACKOFF);
+      return failures >= minFailures && nowMs < untilMs ? id : [];
+    });
+  return new Set([...list("vmId", 0), ...list("toNodeId", 2)]);
 }
 
 export function describeReason({ reason, percent }: Pick<RebalanceStep, "reason" | "percent">, source: string): string {

@@ -55,7 +55,7 @@ export function cancelTask(id: string): Form {
 }
 
 export function applyRebalance(steps: readonly { vm: string; to: string }[]): Form {
-  const about = `Live-migrates ${formatList(steps.map(({ vm, to }) => `${vm} to ${to}`))}, one at a time. Any that is no longer recommended is left out.`;
+  const about = `Live-migrates ${formatList(steps.map(({ vm, to }) => `${vm} to ${to}`))}, one at a time. It ends where the recommendations have changed.`;
   const targets = Object.fromEntries(steps.map(({ vm, to }) => [vm, to]));
   return confirmForm("Apply recommendations", about, post("/rebalance", { targets }), ["cluster", "rebalance", "--apply"]);
 }

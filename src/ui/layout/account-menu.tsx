@@ -1,5 +1,6 @@
 /** The menu in the top bar: who is logged in, help, and logout. */
 import type { JSX } from "preact";
+import { datacenter } from "../client/datacenter.ts";
 import { send } from "../client/api.ts";
 import { caller } from "../client/store.ts";
 import { DocsLink } from "../components/basics.tsx";
@@ -34,7 +35,7 @@ export function AccountMenu(): JSX.Element {
       </button>
       <hr />
       <button type="button" onClick={() => void logOut()}>
-        Log out
+        Log out{datacenter !== "" && ` of ${datacenter}`}
       </button>
     </Menu>
   );

@@ -35,7 +35,12 @@ async function trustOnFirstUse(io: Io, address: string, expected: string | undef
   });
   const ca = shown.map((der) => new X509Certificate(der)).find((certificate) => certificate.ca);
   if (ca === undefined) throw denied("not-a-roost-node", `the server at ${address} is not a roost node`);
-  const fingerprint = ca.fingerprint256.replaceAll(":", "").toLowerCase();
+  await confirmFingerprint(io, address, ca.fingerprint256, expected);
+  return { endpoints: [address], ca: ca.toString() };
+}
+
+export async function confirmFingerprint(io: Io, address: string, found: string, expected: string | undefined): Promise<void> {
+  const fingerprint = found.replaceAll(":", "").toLowerCase();
   if (expected !== undefined && expected.replaceAll(":", "").toLowerCase() !== fingerprint) {
     const hint = "check the address and the fingerprint; someone may be impersonating the cluster";
     throw denied("ca-mismatch", `fingerprint mismatch: the CA of ${address} has the fingerprint ${fingerprint}`, hint);
@@ -48,7 +53,6 @@ async function trustOnFirstUse(io: Io, address: string, expected: string | undef
     );
   const notice = `The CA fingerprint of ${address} is ${fingerprint}. Compare it with the output of \`roost cluster show\` on a node.`;
   await confirm(io, [notice], "Trust this cluster?", expected !== undefined);
-  return { endpoints: [address], ca: ca.toString() };
 }
 
 /** The cluster that the current context or the local socket points to. */
@@ -153,6 +157,7 @@ export const LOGIN_OPTIONS = [
   ["--user <name>", "Username (default: prompt)"],
   ["--code <code>", "Two-factor code or recovery code (default: prompt if needed)"],
   ["--browser", "Log in through the identity provider in a browser"],
+  ["--fingerprint <hex>", "Expected CA fingerprint, from `roost cluster show` (default: prompt)"],
 ] as const;
 
 export function addLoginCommands(program: RoostCommand, io: Io): void {
@@ -160,7 +165,6 @@ export function addLoginCommands(program: RoostCommand, io: Io): void {
     .command("login [address]")
     .description("Log in with a password or single sign-on. The address is the HOST:PORT of a voting node (default: the current cluster).")
     .addOptions(LOGIN_OPTIONS)
-    .option("--fingerprint <hex>", "Expected CA fingerprint, from `roost cluster show` (default: prompt)")
     .action(async (address: string | undefined, _options: object, command: RoostCommand) => {
       const flags = command.optsWithGlobals<LoginFlags>();
       await logIn(io, await (address === undefined ? currentTarget(io, flags) : trustOnFirstUse(io, address, flags.fingerprint)), flags);

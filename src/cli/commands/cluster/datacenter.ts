@@ -10,7 +10,7 @@ import type { RoostCommand } from "../../command.ts";
 import { EXIT, Exit } from "../../exit.ts";
 import { statePainter } from "../../io.ts";
 import type { Column } from "../../output/format.ts";
-import { LOGIN_OPTIONS, logIn, type LoginFlags } from "../access/login.ts";
+import { confirmFingerprint, LOGIN_OPTIONS, logIn, type LoginFlags } from "../access/login.ts";
 
 /** How long another datacenter may take to respond. */
 const TIMEOUT_MS = 5_000;
@@ -57,14 +57,18 @@ Examples:
 async function logInToDatacenter(session: Session, name: string, flags: LoginFlags): Promise<void> {
   const ref = await findDatacenter(session, name);
   if (ref.local) throw precondition("own-datacenter", `${name} is this cluster`, "log in with `roost login`");
-  if ((await findDatacenterContext(session.io, ref))?.cert !== undefined)
+  const known = await findDatacenterContext(session.io, ref);
+  if (known?.cert !== undefined)
     throw precondition(
       "context-has-certificate",
       `your context ${name} has a certificate, and needs no login`,
       `to replace it, first run \`roost context delete ${name}\``,
     );
   const { fetchPinnedCa } = await import("../../../base/rpc/pinned-ca.ts");
-  await logIn(session.io, { endpoints: ref.endpoints, ca: await fetchPinnedCa(ref, TIMEOUT_MS), datacenter: name }, flags);
+  const ca = await fetchPinnedCa(ref, TIMEOUT_MS);
+  // This cluster alone must not decide who gets the password.
+  if (known === null || flags.fingerprint !== undefined) await confirmFingerprint(session.io, name, ref.caFingerprint, flags.fingerprint);
+  await logIn(session.io, { endpoints: ref.endpoints, ca, datacenter: name }, flags);
 }
 
 async function printDatacenters(session: Session): Promise<void> {
