@@ -20,6 +20,7 @@ import { corruptError, type DiskSource, type FileSource, readBytes, streamRange 
 import { unpack } from "./unpack.ts";
 import { Workspace } from "./workspace.ts";
 import { runTool } from "../confine.ts";
+import { rejectUnusableHyperVDisk } from "./hyper-v.ts";
 
 export interface ImportOptions extends Omit<CreateVolumeOptions, "compare"> {
   /** The volume's format, if the pool offers a choice. Default: raw for a raw source, otherwise qcow2. */
@@ -77,6 +78,8 @@ export async function importDisk(pool: StoragePool, volume: string, source: Disk
 async function makeSeekable(source: DiskSource, pool: StoragePool, space: Workspace, options: ImportOptions): Promise<FileSource> {
   const { name, format } = source;
   if ("file" in source && (format === "raw" || findDecompressor(await readBytes(source.file, 0, 8)) === undefined)) return source;
+  // The unpacked copy has no siblings.
+  if ("file" in source) await rejectUnusableHyperVDisk(source);
   const stream = "file" in source ? { name, stream: streamRange(source.file), streamBytes: source.file.length } : source;
   const declared = options.sizeBytes ?? (await pool.status()).totalBytes;
   const maxBytes = format === "raw" ? declared : Math.ceil(declared * MAX_OVERHEAD.factor) + MAX_OVERHEAD.bytes;
@@ -147,7 +150,7 @@ async function runQemuImg(
     if (/Could not open.*(?:Operation not supported|non-NULL (?:link|parent) UUID)/.test(reason))
       throw invalid(
         "file",
-        `${name} is a differencing disk, or uses another unsupported feature, such as 4 KiB logical sectors`,
+        `${name} is a differencing disk, or uses another unsupported feature`,
         "if it has a parent, merge the two first",
       );
     throw args[0] === "check" || /Could not open|error while reading/.test(error.stderr) ? corruptError(name, reason) : error;

@@ -13,6 +13,7 @@ import {
 import { corruptError, type FileRange, type FileSource, readBytes } from "./source.ts";
 import { openArchive } from "./tar.ts";
 import { formatDescriptor, readVmdkChain, rejectStaleBase, type VmdkLayer } from "./vmdk.ts";
+import { rejectUnusableHyperVDisk } from "./hyper-v.ts";
 
 /** QMP's `BlockdevOptions`. */
 export type Blockdev = Record<string, unknown>;
@@ -31,7 +32,6 @@ export interface InspectedImage {
 
 const SECTOR = 512;
 const VHD_FIXED = 2;
-const VHD_DIFFERENCING = 4;
 
 /** @param createScratch returns the path of a new temporary file */
 export async function inspectDisk(source: FileSource, createScratch: () => Promise<string>): Promise<InspectedImage> {
@@ -43,6 +43,7 @@ export async function inspectDisk(source: FileSource, createScratch: () => Promi
   if (file.length === 0) throw invalid("file", `${name} is empty`);
   if (siblings !== undefined) await rejectStaleBase(name, siblings);
   if (format === "raw") return image("raw");
+  await rejectUnusableHyperVDisk(source);
   const start = await readBytes(file, 0, SAMPLE_BYTES);
   const end = await readBytes(file, file.length - SECTOR, SECTOR);
   const found = detectForeignFormat(start, end);
@@ -56,7 +57,7 @@ export async function inspectDisk(source: FileSource, createScratch: () => Promi
       "import the snapshot's descriptor, NAME-000001.vmdk",
     );
   if (format === "vmdk") throw corruptError(name, "it does not start like a vmdk");
-  // QEMU itself refuses one that is truncated or has a parent.
+  // QEMU itself refuses one that is truncated.
   if (found === "vhdx") return image("vhdx");
   if (found === "vdi") {
     const [dataOffset, blockBytes, blocks] = [start.readUInt32LE(344), start.readUInt32LE(376), start.readUInt32LE(388)];
@@ -66,8 +67,6 @@ export async function inspectDisk(source: FileSource, createScratch: () => Promi
   if (found === "vhd" || /\.vhd(\.(gz|xz|zst))?$/i.test(name)) {
     const footer = findVhdFooter(end);
     if (footer === null) throw corruptError(name, "its VHD footer is missing");
-    if (footer.readUInt32BE(60) === VHD_DIFFERENCING)
-      throw invalid("file", `${name} is a differencing disk`, "merge it with its parent first");
     // Without this option QEMU may derive the size from the geometry, and cut off the end of the disk.
     if (footer.readUInt32BE(60) !== VHD_FIXED) return image("vpc", { force_size_calc: "current_size" });
     // QEMU would take a header that the guest wrote for the real one.

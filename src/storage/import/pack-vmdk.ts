@@ -8,13 +8,16 @@ import { resolveLinks } from "../../base/files/no-follow.ts";
 import { detectForeignFormat } from "../images/validate-content.ts";
 import { findFile, listDirectory, readBytes, streamRange } from "./source.ts";
 import { readVmdkChain, rejectStaleBase } from "./vmdk.ts";
+import { rejectHyperVExport, rejectUnusableHyperVDisk } from "./hyper-v.ts";
 
 /** Checks a local image before it is uploaded. Returns an archive of its files, or null if it is a single file. */
 export async function packVmdk(path: string): Promise<AsyncIterable<Uint8Array> | null> {
+  await rejectHyperVExport(path);
   const file = await findFile(await resolveLinks(path).catch(ignore(ANY_ERRNO, path)));
   if (file === null) return null;
   const [name, siblings] = [basename(file.path), listDirectory(dirname(file.path))];
   await rejectStaleBase(name, siblings);
+  await rejectUnusableHyperVDisk({ name, file, siblings });
   const start = await readBytes(file, 0, 512);
   if (detectForeignFormat(start, start) !== "vmdk") return null;
   const chain = await readVmdkChain({ name, file, siblings });

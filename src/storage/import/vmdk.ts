@@ -59,16 +59,14 @@ export async function readVmdkChain({ name, file, siblings }: FileSource): Promi
 
 /** Refuses a file whose newer data is in a snapshot next to it. */
 export async function rejectStaleBase(name: string, siblings: Siblings): Promise<void> {
-  if (!/\.(vmdk|vhdx?)$/i.test(name)) return;
+  if (!/\.vmdk$/i.test(name)) return;
   const descriptor = name.replace(/-flat\.vmdk$/, ".vmdk");
-  const stem = descriptor.replace(/(-\d{6})?\.(vmdk|vhdx?)$/i, "").toLowerCase();
+  const stem = descriptor.replace(/(-\d{6})?\.vmdk$/i, "").toLowerCase();
   const others = new Set(await siblings.list());
   for (const other of others) {
     const suffix = other.toLowerCase().startsWith(stem) ? other.slice(stem.length) : "";
     if (/^-\d{6}-(delta|sesparse)\.vmdk$/.test(suffix) && !others.has(other.replace(/-\w+\.vmdk$/, ".vmdk")))
       throw invalid("file", `${name} may lack the changes in ${other}, whose descriptor is missing`, TOGETHER_HINT);
-    if (/^_[-\da-f]{36}\.avhdx?$/i.test(suffix))
-      throw invalid("file", `${name} lacks the changes in its checkpoint ${other}`, "delete the VM's checkpoints in Hyper-V first");
     const file = /^-\d{6}\.vmdk$/.test(suffix) ? await siblings.find(other) : null;
     if (file !== null && readParent(await readDescriptor(other, file))?.name === descriptor)
       throw invalid("file", `${name} lacks the changes in its snapshot ${other}`, `import ${other} instead, which includes ${name}`);

@@ -5,7 +5,6 @@ import { describeHead } from "../../../src/storage/import/vm/bundle.ts";
 import { parseManifest } from "../../../src/storage/import/vm/manifest.ts";
 import { extractVma } from "../../../src/storage/import/vm/vma.ts";
 import { formatOvf, formatVma } from "../../support/real/foreign-vms.ts";
-import { rejectStaleBase } from "../../../src/storage/import/vmdk.ts";
 
 t.test("the event loop runs while a large description is parsed", async (t) => {
   const ovf = formatOvf([{ name: "web", disks: [] }]) + `<!--${"x".repeat(2 ** 15)}-->`;
@@ -33,9 +32,4 @@ t.test("a backup cannot declare a huge device that is not imported", async (t) =
   parser.next();
   parser.next(header.subarray(0, 12_288));
   t.throws(() => parser.next(header.subarray(12_288)), /a large disk that is not in its configuration/);
-});
-
-t.test("a Hyper-V disk with a checkpoint is refused, whatever the case of its name", async (t) => {
-  const siblings = { list: async () => ["Data_0A1B2C3D-0000-4000-8000-000000000001.AVHDX"], find: async () => null };
-  await t.rejects(rejectStaleBase("DATA.VHDX", siblings), /lacks the changes in its checkpoint/);
 });

@@ -25,9 +25,7 @@ await t.test("an image with a data file or a parent is refused", async (t) => {
   // The flags follow the block size, which is the first item of the metadata.
   patch("child.vhdx", (bytes) => bytes.writeUInt32LE(2, bytes.indexOf("metadata") + 65_536 + 4));
   await refuses("data.qcow2", /data file|another file/);
-  for (const name of ["child.vdi", "child.vhd"]) await refuses(name, /is a differencing disk/);
-  // It has the flag, but no parent locator.
-  await refuses("child.vhdx", /corrupt/);
+  for (const name of ["child.vdi", "child.vhd", "child.vhdx"]) await refuses(name, /is a differencing disk/);
   await refuses("child.qed", /qed/i);
 });
 

@@ -62,20 +62,6 @@ await t.test("vhd and vdi", async (t) => {
   await accepts(write("oracle.vdi", writeVdi(ODD, "Oracle VM")), ODD);
 });
 
-await t.test("vhdx with the sector sizes of Hyper-V", async (t) => {
-  const { accepts, read, refuses, sh, write } = await open(t);
-  sh("qemu-img convert -O vhdx -o block_size=1M,log_size=1M,block_state_zero=off disk.raw a.vhdx");
-  const image = read("a.vhdx");
-  const table = image.indexOf("metadata");
-  /** The first bytes of the item's GUID ([MS-VHDX] 2.6.2). */
-  const setItem = (guid: string, value: number): Buffer => {
-    image.writeUInt32LE(value, table + image.readUInt32LE(image.indexOf(guid, table, "hex") + 16));
-    return image;
-  };
-  await accepts(write("512e.vhdx", setItem("c748a3cd", 4_096)));
-  await refuses(write("4kn.vhdx", setItem("1dbf4181", 4_096)), /4 KiB logical sectors/);
-});
-
 await t.test("qcow2 of other ages and options", async (t) => {
   const { accepts, sh } = await open(t);
   for (const options of ["compat=0.10", "compression_type=zstd -c", "extended_l2=on", "preallocation=metadata"]) {

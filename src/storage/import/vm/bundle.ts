@@ -15,6 +15,7 @@ import { type DiskData, findDisk, findOvfDisk, requireSibling } from "./disk-fil
 import { type Digest, parseManifest, verifyDigest } from "./manifest.ts";
 import { parseDescription } from "./parse-description.ts";
 import { decompressHead, isVma, readVmaHeader } from "./vma.ts";
+import { rejectHyperVExport } from "../hyper-v.ts";
 
 /** `disk` is the address of the disk whose data it is. Without `siblings`, these are the other files that were given. */
 export type GivenFile = FileSource & { disk?: string | undefined };
@@ -30,7 +31,7 @@ export interface Bundle {
 }
 
 /** By extension, or as in Proxmox VE or oVirt. */
-const DISK_NAME = /\.(?:vmdk|qcow2|raw|img|vhdx?|vdi)(?:\.gz)?$|^(?:vm|base)-\d+-|^[\da-f-]{36}$/i;
+const DISK_NAME = /\.(?:vmdk|qcow2|raw|img|a?vhdx?|vdi)(?:\.gz)?$|^(?:vm|base)-\d+-|^[\da-f-]{36}$/i;
 
 /**
  * A user has chosen this path, so it may be a link. The files that it refers to may not.
@@ -39,6 +40,7 @@ const DISK_NAME = /\.(?:vmdk|qcow2|raw|img|vhdx?|vdi)(?:\.gz)?$|^(?:vm|base)-\d+
 export async function openHostFile(path: string, disk?: string, resolve = resolveLinks): Promise<GivenFile> {
   const real = await resolve(path);
   if ((await nullIfMissing(lstat(real))) === null) throw notFound("file", path);
+  await rejectHyperVExport(real);
   const file = await findFile(real);
   if (file === null)
     throw invalid("file", `${path} is not a regular file`, "name the VM's description or archive; copy a block device into a file first");

@@ -6,6 +6,7 @@ import { detectForeignFormat } from "../../images/validate-content.ts";
 import { corruptError, type FileSource, readBytes, type Siblings } from "../source.ts";
 import { toPlainName } from "../tar.ts";
 import { readVmdkChain, rejectStaleBase } from "../vmdk.ts";
+import { rejectUnusableHyperVDisk } from "../hyper-v.ts";
 
 const SECTOR = 512;
 
@@ -56,7 +57,8 @@ export async function findDisk(source: FileSource, disk: ForeignDisk): Promise<D
   if (disk.isDelta === true && [`${base}.vmdk`, `${base}-flat.vmdk`].includes(name))
     throw invalid("file", `${name} lacks the changes since the VM's snapshot`, `use ${toPlainName(disk.file ?? "")} instead`);
   if (siblings !== undefined) await rejectStaleBase(name, siblings);
-  if (/\.(?:vmdk|qcow2|vhdx?|vdi|gz|xz|zst)$/i.test(name) && !name.endsWith("-flat.vmdk")) {
+  if (/\.(?:vmdk|qcow2|a?vhdx?|vdi|gz|xz|zst)$/i.test(name) && !name.endsWith("-flat.vmdk")) {
+    await rejectUnusableHyperVDisk(source);
     const own = await inspectImage(source);
     return { name, chunks: [source], files: own?.files ?? [source], sizeBytes: requireSize(name, own?.sizeBytes ?? disk.sizeBytes) };
   }
