@@ -73,6 +73,7 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
     "compat/grpc-clients",
     "compat/terraform/kinds",
     "compat/terraform/sequences",
+    "compat/terraform/services",
     "e2e/backup-files",
     "e2e/ec2",
     "e2e/host-disks",

@@ -55,7 +55,11 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     const result = cached ?? (await propose(context, built!.command, requestId));
     const isNew = context.store.view().tasks.get(result.taskIds?.[0] ?? "")?.action === "deploy-service";
     const outcome = result.ids?.length === 0 ? "unchanged" : isNew ? "created" : "changed";
-    return { ...respond(context, definition.name, result), change: outcome, warnings: built?.warnings ?? [], losses: built?.losses ?? [] };
+    const { warnings = [], losses = [] } = built ?? {};
+    const after = context.store.view();
+    const row = tryFindService(after, definition.name);
+    const stored = row === undefined ? null : expandUserData(after, toServiceDefinition(after, row, context.identity));
+    return { ...respond(context, definition.name, result), change: outcome, warnings, losses, definition: stored };
   },
 
   ListServices: serveRead((view, _request, context) => {

@@ -6,7 +6,7 @@ import { serviceDefinition } from "../../base/rpc/rpc.ts";
 import type { Session } from "../../cli/client/session.ts";
 import type { Values } from "../../model/resource-fields.ts";
 import { findAttribute } from "./diagnostics.ts";
-import type { ResourceType, Written } from "./resource-type.ts";
+import { getName, type ResourceType, type Written } from "./resource-type.ts";
 import { isContainer, isUnknown, someLeaf } from "./values.ts";
 
 /** The dry run stopped at a step outside the cluster state, such as writing to a backup store. */
@@ -25,10 +25,12 @@ export class DryRuns {
   readonly #newNames = new Set<string>();
 
   /** Each dry run alone would find the name free. @throws RoostError `invalid` */
-  reserveName(type: ResourceType, { name, vdc = null }: Values): void {
+  reserveName(type: ResourceType, config: Values): void {
+    const [name, vdc = null] = [getName(type, config), config["vdc"]];
     if (isUnknown(name) || isUnknown(vdc)) return;
     const key = JSON.stringify([type.name, name, vdc]);
-    if (this.#newNames.has(key)) throw invalid("name", `another ${type.name} in this plan is also named ${String(name)}`);
+    const how = type.identifiedBy === undefined ? "is also named" : "is also for";
+    if (this.#newNames.has(key)) throw invalid(type.identifiedBy ?? "name", `another ${type.name} in this plan ${how} ${String(name)}`);
     this.#newNames.add(key);
   }
 

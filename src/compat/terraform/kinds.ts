@@ -53,8 +53,9 @@ function isKept({ name, secret, isGrant }: NamedField): boolean {
   return secret === true || isGrant === true || name === "subnet6";
 }
 
-function deriveAttributes(kind: ResourceKind): Attributes {
-  const inputs = listFields(kind).map(({ key, type, help, required, secret, immutable }): [string, Attribute] => [
+export function deriveKindInputs(kind: Parameters<typeof listFields>[0], isWanted: (field: string) => boolean = () => true): Attributes {
+  const fields = listFields(kind).filter(({ name }) => isWanted(name));
+  const inputs = fields.map(({ key, type, help, required, secret, immutable }): [string, Attribute] => [
     toAttributeName(key),
     {
       key,
@@ -65,11 +66,15 @@ function deriveAttributes(kind: ResourceKind): Attributes {
       ...(immutable && { immutable: "always" }),
     },
   ]);
+  return Object.fromEntries(inputs);
+}
+
+function deriveAttributes(kind: ResourceKind): Attributes {
   const attributes = {
     ...deriveOutputs(apiNames(kind).type, (field) => !(field in kind.fields)),
     ...declare("id", "string", "output", "The same as the name."),
     ...amend(declare("name", "string", "required", "The name."), ["name"], { immutable: "always" }),
-    ...Object.fromEntries(inputs),
+    ...deriveKindInputs(kind),
   };
   // In a message whose fields hold their own names, the secret's value is the name of its field.
   const names = Object.fromEntries(Object.keys(attributes).map((name) => [name, name]));

@@ -28,7 +28,7 @@ export interface Change {
 }
 
 export async function read(session: Session, type: ResourceType, state: Values, memo: Memo): Promise<Outcome> {
-  const remote = await type.read(session, String(state["id"])).catch(ignore("not-found", null));
+  const remote = await type.read(session, String(state["id"]), memo).catch(ignore("not-found", null));
   // The name of a deleted resource, such as db01, may be a prefix of another one's id.
   if (remote === null || remote["id"] !== state["id"]) return { state: null, memo: null };
   // The state may still have a change that someone has undone since.
@@ -100,7 +100,7 @@ export async function apply(session: Session, change: Change, planned: Values | 
   let { remote } = written;
   try {
     await written.finish?.();
-    if (written.finish !== undefined) remote = await type.read(session, String(remote["id"]));
+    if (written.finish !== undefined) remote = await type.read(session, String(remote["id"]), { config, remote });
   } catch (error) {
     errors.push(...toErrors(error));
   }

@@ -10,16 +10,18 @@ import { DryRuns } from "./dry-run.ts";
 import { defineKind } from "./kinds.ts";
 import { apply, type Change, type Memo, type Outcome, plan, read } from "./lifecycle.ts";
 import type { WireRequest } from "./protocol.ts";
-import type { ResourceType } from "./resource-type.ts";
+import { getName, type ResourceType } from "./resource-type.ts";
 import { amend, declare, toAttributeName, toDataSource, toWireSchema } from "./schema.ts";
 import { defineImage, defineTemplate, defineVolume } from "./storage.ts";
 import { conform, decodeValue, encodeValue, isUnknown } from "./values.ts";
 import { VM } from "./vm.ts";
+import { SERVICE } from "./service.ts";
+import { VOLUME_ATTACHMENT } from "./volume-attachment.ts";
 
 export type Methods = Record<string, (request: WireRequest) => Promise<object | void> | object | void>;
 
 export const TYPES: ReadonlyMap<string, ResourceType> = new Map(
-  [...RESOURCE_KINDS.map(defineKind), VM, defineImage(), defineVolume(), defineTemplate()].map((type) => [
+  [...RESOURCE_KINDS.map(defineKind), VM, defineImage(), defineVolume(), VOLUME_ATTACHMENT, defineTemplate(), SERVICE].map((type) => [
     `roost_${toAttributeName(type.name)}`,
     type,
   ]),
@@ -40,7 +42,7 @@ export function createProvider(io: Io, isDone: Promise<void>): Methods {
   const dryRuns = new DryRuns();
   /** The resources in Terraform's state, by type and name. */
   const managed = new Map<string, Values>();
-  const toKey = (type: ResourceType, values: Values | null): string => `${type.name} ${String(values?.["name"])}`;
+  const toKey = (type: ResourceType, values: Values | null): string => `${type.name} ${String(getName(type, values))}`;
   let connected: Session | undefined;
   let clusterId = "";
   const getSession = (): Session => {
@@ -102,12 +104,13 @@ export function createProvider(io: Io, isDone: Promise<void>): Methods {
 }
 
 function describeProvider(): object {
-  const describe = (derive: (type: ResourceType) => ResourceType["attributes"]): object =>
-    Object.fromEntries([...TYPES].map(([name, type]) => [name, toWireSchema(derive(type), type.description)]));
+  const named = [...TYPES].filter(([, { identifiedBy }]) => identifiedBy === undefined);
+  const describe = (types: typeof named, derive: (type: ResourceType) => ResourceType["attributes"]): object =>
+    Object.fromEntries(types.map(([name, type]) => [name, toWireSchema(derive(type), type.description)]));
   return {
     provider: toWireSchema(SETTINGS, "Manages a roost cluster."),
-    resources: describe(({ attributes }) => attributes),
-    dataSources: describe(({ attributes }) => toDataSource(attributes)),
+    resources: describe([...TYPES], ({ attributes }) => attributes),
+    dataSources: describe(named, ({ attributes }) => toDataSource(attributes)),
     capabilities: { plansDestroy: true, isSchemaCallOptional: true },
   };
 }

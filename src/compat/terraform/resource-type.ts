@@ -33,10 +33,12 @@ export interface ResourceType {
   name: string;
   description: string;
   attributes: Attributes;
+  /** The attribute that is unique, if the resource has no `name`. It then has no data source. */
+  identifiedBy?: string;
   /** Converts a configuration to a request. @throws RoostError `invalid` */
   parse: (config: Values) => object;
-  /** @param id or a name @throws RoostError `not-found` */
-  read: (session: Session, id: string) => Promise<Values>;
+  /** @param id or a name @param applied absent for an import or a data source @throws RoostError `not-found` */
+  read: (session: Session, id: string, applied?: Applied | null) => Promise<Values>;
   create: (session: Session, config: Values) => Promise<Written>;
   /** Absent if every change replaces the resource. */
   update?: (session: Session, update: Update) => Promise<Written>;
@@ -47,6 +49,10 @@ export interface ResourceType {
   listStableOutputs?: (planned: Values, prior: Values) => string[];
   /** Throws if the resource must not be destroyed. */
   checkDelete?: (state: Values) => void;
+}
+
+export function getName({ identifiedBy = "name" }: ResourceType, values: Values | null): unknown {
+  return values?.[identifiedBy];
 }
 
 export function requireValid<T>({ input, violations }: { input: T; violations: Violation[] }): T {

@@ -114,7 +114,7 @@ export function defineVolume(): ResourceType {
   };
 }
 
-async function getVolume({ call, consistency }: Session, id: string): Promise<Volume__Output> {
+export async function getVolume({ call, consistency }: Session, id: string): Promise<Volume__Output> {
   const { volume } = await call("VolumeService", "GetVolume", { volume: id, consistency });
   if (volume === null || volume.state === "trash" || volume.state === "deleting") throw notFound("volume", id);
   return volume;

@@ -18,7 +18,7 @@ interface DiskMatch {
   previous: Values | undefined;
 }
 
-export function listObjects(values: unknown, name: "disks" | "nics"): Values[] {
+export function listObjects(values: unknown, name: "disks" | "nics" | "roles"): Values[] {
   const list = getChild(values, name);
   return Array.isArray(list) ? list.map((item) => (isContainer(item) ? item : {})) : [];
 }

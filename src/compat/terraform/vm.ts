@@ -11,7 +11,7 @@ import type { Values } from "../../model/resource-fields.ts";
 import { parseImageName } from "../../model/image/catalog.ts";
 import { desiredDefinition } from "../../model/vm/definition-diff.ts";
 import { type DefinitionInput, readDefinition, writeDefinition } from "../../model/vm/definition-format.ts";
-import { requireValid, type ResourceType, type Update, waitForTasks, type Written } from "./resource-type.ts";
+import { requireValid, type Applied, type ResourceType, type Update, waitForTasks, type Written } from "./resource-type.ts";
 import { amend, type Attributes, declare, deriveInputs, deriveOutputs } from "./schema.ts";
 import { fromDocument, toDocument } from "./values.ts";
 import { buildDefinition, hasNewOrigin, listObjects } from "./vm-update.ts";
@@ -39,10 +39,10 @@ export const VM: ResourceType = {
   description: "A virtual machine.",
   attributes: ATTRIBUTES,
   parse,
-  async read(session, id) {
+  async read(session, id, applied) {
     const vm = await getVm(session, id);
     if (vm.desired === "deleted") throw notFound("vm", id);
-    return toValues(vm);
+    return toValues(vm, applied ? await listForeignTargets(session, vm, applied.config, applied) : []);
   },
   create,
   update,
@@ -60,12 +60,23 @@ function parse(config: Values): DefinitionInput {
   return requireValid(readDefinition(toDocument(ATTRIBUTES, { ...config, running: null })));
 }
 
-function toValues(vm: Vm__Output): Values {
+/** @param hidden the targets of disks to leave out */
+function toValues(vm: Vm__Output, hidden: readonly unknown[] = []): Values {
   const document = { ...vm, ...writeDefinition(desiredDefinition(vm)), ip: vm.addresses[0]?.ip, running: vm.desired === "on" };
   const values = fromDocument(ATTRIBUTES, document);
   // The API returns only the source that an image stands for, but an imported VM must match a configuration with either.
   const disks = listObjects(values, "disks").map((disk) => ({ ...disk, image: parseImageName(String(disk["source"])) }));
-  return { ...values, disks };
+  return { ...values, disks: disks.filter((disk: Values) => !hidden.includes(disk["target"])) };
+}
+
+/** The volumes that were attached by other means, such as a roost_volume_attachment. This resource neither shows nor detaches them. */
+async function listForeignTargets(session: Session, vm: Vm__Output, config: Values, applied: Applied | null): Promise<string[]> {
+  const wanted = listObjects(config, "disks");
+  // After an import, the configuration describes the first disks.
+  const known = [...wanted, ...(applied === null ? listObjects(toValues(vm), "disks").slice(0, wanted.length) : [])];
+  known.push(...listObjects(applied?.remote, "disks"));
+  const volumes = await listVolumes(session, vm, (id) => !known.some((disk) => disk["volume_id"] === id));
+  return volumes.flatMap(({ standalone, target }) => (standalone ? target : []));
 }
 
 async function create(session: Session, config: Values): Promise<Written> {
@@ -96,7 +107,13 @@ async function create(session: Session, config: Values): Promise<Written> {
 async function update(session: Session, { id, config, applied, isDryRun }: Update): Promise<Written> {
   const { call, io } = session;
   const before = await getVm(session, id);
-  const definition = parse(buildDefinition(config, toValues(before), applied));
+  const foreign = await listForeignTargets(session, before, config, applied);
+  const own = parse(buildDefinition(config, toValues(before), applied ?? { config: {}, remote: toValues(before, foreign) }));
+  const isForeign = ({ target }: { target?: unknown }): boolean => foreign.includes(target as string);
+  const taken = listObjects(config, "disks").findIndex(isForeign);
+  if (taken >= 0) throw invalid(`disks[${taken}].target`, "is used by a volume that was attached by other means; name it with `volume_id`");
+  const disks = [...(own.disks ?? []).filter((disk) => !isForeign(disk)), ...(desiredDefinition(before).disks ?? []).filter(isForeign)];
+  const definition = { ...own, disks };
   const isRemoved = ({ target }: { target?: unknown }): boolean => !definition.disks?.some((disk) => disk.target === target);
   const volumes = desiredDefinition(before).disks?.some(isRemoved) ? await listVolumes(session, before) : [];
   // A removed disk would go to the trash. A detached one stays until someone deletes it.
@@ -122,7 +139,7 @@ async function update(session: Session, { id, config, applied, isDryRun }: Updat
     if (method !== false) await waitForTasks(session, vm.name, [(await call("VmService", method, { vm: id, requestId: io.newId() })).task]);
     if (config["wait_for_address"] === true) await waitForAddresses(session, vm);
   }
-  return { remote: { ...toValues(vm), running: isOn }, warnings, finish };
+  return { remote: { ...toValues(vm, foreign), running: isOn }, warnings, finish };
 }
 
 /** A volume would stay attached to the VM in the trash, where neither the VM's replacement nor Terraform could use it. */
@@ -145,8 +162,8 @@ async function destroy(session: Session, id: string): Promise<void> {
 }
 
 /** Leaves out the volumes that have not been created yet. */
-async function listVolumes({ call, consistency }: Session, vm: Vm__Output): Promise<Volume__Output[]> {
-  const ids = (desiredDefinition(vm).disks ?? []).flatMap(({ volumeId }) => volumeId || []);
+async function listVolumes({ call, consistency }: Session, vm: Vm__Output, isWanted = (_id: string) => true): Promise<Volume__Output[]> {
+  const ids = (desiredDefinition(vm).disks ?? []).flatMap(({ volumeId }) => volumeId || []).filter(isWanted);
   const responses = await Promise.all(ids.map((volume) => call("VolumeService", "GetVolume", { volume, consistency })));
   return responses.flatMap(({ volume }) => (volume === null || volume.state === "planned" ? [] : volume));
 }

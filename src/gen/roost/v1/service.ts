@@ -207,6 +207,8 @@ export interface ApplyServiceResponse__Output {
   warnings: string[];
   /** The members that are replaced or removed although they may hold data. Ask the user about them after a dry run. */
   losses: string[];
+  /** As GetService returns it. */
+  definition: ServiceDefinition__Output | null;
 }
 export type ApplyServiceResponse = Sent<ApplyServiceResponse__Output>;
 

@@ -1,0 +1,112 @@
+/** roost_service. Its inputs are the keys of a service file, with the roles as a list. */
+import { alreadyExists, invalid, notFound, precondition } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
+import type { Session } from "../../cli/client/session.ts";
+import type { GetServiceResponse__Output, ServiceDefinition } from "../../gen/roost/v1/service.ts";
+import { parseImageName } from "../../model/image/catalog.ts";
+import type { Values } from "../../model/resource-fields.ts";
+import { LOAD_BALANCER } from "../../model/resources/load-balancer.ts";
+import { POLICY } from "../../model/resources/policy.ts";
+import { OWN_FIELDS, readServiceFile, writeServiceFile } from "../../model/service/service-file.ts";
+import { deriveKindInputs } from "./kinds.ts";
+import { requireValid, type ResourceType, waitForTasks, type Written } from "./resource-type.ts";
+import { amend, type Attributes, declare, deriveInputs, deriveOutputs } from "./schema.ts";
+import { fromDocument, getChild, toDocument } from "./values.ts";
+import { listObjects } from "./vm-update.ts";
+
+const ATTRIBUTES = ((): Attributes => {
+  const isSettable = (field: string): boolean => !OWN_FIELDS.has(field);
+  /** The API has milliseconds, where the file has a duration such as `5m`. */
+  const deriveTimed = (message: string, key: string): Attributes => ({
+    ...deriveInputs(message, (field) => field !== `${key}Ms`),
+    ...declare(key, "string", "optional", deriveInputs(message)[`${key}_ms`]!.description),
+  });
+  const vm = deriveInputs("VmDefinition", (field) => !["name", "vdc", "protected", "noNics"].includes(field));
+  const types = {
+    // A template can supply the size.
+    vm: amend(vm, ["cpus", "memory"], { role: "optional" }),
+    ready: deriveTimed("GuestCheck", "timeout"),
+    drain: deriveTimed("GuestCheck", "timeout"),
+    autoscale: deriveTimed("Autoscale", "window"),
+    placement: deriveKindInputs(POLICY, isSettable),
+    load_balancer: deriveKindInputs(LOAD_BALANCER, isSettable),
+  };
+  const role = Object.entries(types).reduce((all, [name, type]) => amend(all, [name], { type }), deriveInputs("RoleDefinition"));
+  const all: Attributes = {
+    ...deriveOutputs("Service", (field) => field === "id" || field === "state"),
+    ...amend(deriveInputs("ServiceDefinition"), ["roles"], { type: role }),
+    ...declare("endpoints", "string", "output", "The ADDRESS:PORT of each role's load balancer, by role."),
+    ...declare("running", "bool", "optional", "Keep the service running or stopped. If unset, a new one is started and then left alone."),
+    ...declare("allow_data_loss", "bool", "local", "Let an update replace or remove members whose disks may hold data."),
+  };
+  return amend(amend(all, ["endpoints"], { collection: "map" }), ["name", "vdc"], { immutable: "always" });
+})();
+
+export const SERVICE: ResourceType = {
+  name: "service",
+  description: "A group of VMs that is deployed, scaled and updated as one.",
+  attributes: ATTRIBUTES,
+  parse,
+  async read({ call, consistency }, service) {
+    const found = await call("ServiceService", "GetService", { service, consistency });
+    if (found.service?.state === "deleting") throw notFound("service", service);
+    return toValues(found);
+  },
+  async create(session, config) {
+    const { call, consistency } = session;
+    const service = String(config["name"]);
+    // Applying would take it over, and destroying would then delete it.
+    if (await call("ServiceService", "GetService", { service, consistency }).catch(ignore("not-found", null)))
+      throw alreadyExists("service", service);
+    return await write(session, config);
+  },
+  async update(session, { config, isDryRun }) {
+    if (!isDryRun) await write(session, config, true);
+    return await write(session, config);
+  },
+  async delete(session, service) {
+    const { task } = await session.call("ServiceService", "DeleteService", { service, requestId: session.io.newId() });
+    await waitForTasks(session, service, [task]);
+  },
+};
+
+function parse(config: Values): ServiceDefinition {
+  // Each role alone, because `toDocument` drops a whole attribute for one unknown value.
+  const roles = listObjects(config, "roles").map((role) => toDocument(ATTRIBUTES["roles"]!.type as Attributes, role));
+  const names = roles.map(({ name }, i) => (name as string | undefined) ?? `unknown-${i}`);
+  const twice = names.find((name, i) => names.indexOf(name) < i);
+  if (twice !== undefined) throw invalid("roles", `there are two roles named ${twice}`);
+  const file = toDocument(ATTRIBUTES, { ...config, roles: null, running: null });
+  const byName = Object.fromEntries(roles.map(({ name: _, ...role }, i) => [names[i]!, role]));
+  return requireValid(readServiceFile({ ...file, roles: byName }));
+}
+
+function toValues({ service, definition }: Pick<GetServiceResponse__Output, "service" | "definition">): Values {
+  const file = writeServiceFile(definition ?? {});
+  const roles = (definition?.roles ?? []).map(({ name }) => {
+    const role = getChild(file["roles"], name) as Values;
+    // As in roost_vm, an imported service must match a configuration with the image or with its source.
+    const disks = listObjects(role["vm"], "disks").map((disk) => ({ ...disk, image: parseImageName(String(disk["source"])) }));
+    return { ...role, name, vm: { ...(role["vm"] as Values), disks } };
+  });
+  const endpoints = Object.fromEntries(service?.roles.flatMap(({ name, endpoint }) => (endpoint === "" ? [] : [[name, endpoint]])) ?? []);
+  const running = service?.state !== "stopped" && service?.state !== "stopping";
+  return fromDocument(ATTRIBUTES, { ...service, ...file, roles, endpoints, running });
+}
+
+/** @param dryRun only checks. A plan cannot, if the update depends on other changes. */
+async function write(session: Session, config: Values, dryRun = false): Promise<Written> {
+  const { call, io } = session;
+  const response = await call("ServiceService", "ApplyService", { definition: parse(config), dryRun, requestId: io.newId() });
+  const { task, warnings, losses } = response;
+  if (losses.length > 0 && config["allow_data_loss"] !== true)
+    throw precondition("data-loss", losses.join(" "), "if their data can go, set `allow_data_loss = true`");
+  const remote = toValues(response);
+  const [service, running] = [String(remote["name"]), config["running"] ?? remote["running"]];
+  async function finish(): Promise<void> {
+    const method = running === remote["running"] ? null : running === true ? "StartService" : "StopService";
+    const last = method === null ? task : (await call("ServiceService", method, { service, requestId: io.newId() })).task;
+    await waitForTasks(session, service, [last]);
+  }
+  return { remote: { ...remote, running }, warnings: [...warnings, ...losses], finish };
+}
