@@ -57,6 +57,9 @@ const SUGGESTS = [
   "fence-agents",
   "chrony",
   "lego",
+  "xen-system-amd64",
+  "grub-xen-host",
+  "qemu-system-xen",
   "tpm2-tools",
 ];
 
@@ -112,6 +115,7 @@ export function buildPackage({ binary, folder, quick }: { binary: string; folder
   execFileSync("gzip", ["-9n", join(tree, "/usr/share/man/man1/roost.1")]);
   add("/etc/roost/config.yaml", configTemplate());
   add("/usr/share/roost/apparmor/swtpm", readFileSync(join(ROOT, "scripts", "package", "swtpm.apparmor")));
+  add("/usr/lib/roost/xen.py", readFileSync(join(ROOT, "examples", "plugins", "xen.py")), 0o755);
   add("/usr/share/doc/roost/copyright", `${readFileSync(join(ROOT, "LICENSE"), "utf8")}\n${ask("licenses")}`);
   const docs = readDocs();
   for (const [path, contents] of docs) add(`/usr/share/doc/roost/${path}`, contents);

@@ -8,6 +8,8 @@ export interface MachineOptions {
   initrdPath: string;
   cmdline: string;
   memoryMib: number;
+  /** Xen as an uncompressed ELF file. The kernel then runs as its dom0. */
+  xen?: { path: string; cmdline: string };
   /** QEMU's `-cpu`. Default: Nehalem. */
   cpu?: string;
   /** A raw or `.qcow2` image, which is /dev/vda in the machine. */
@@ -38,8 +40,6 @@ export class Machine {
   }
 
   static async boot(options: MachineOptions): Promise<Machine> {
-    const boot = ["-kernel", options.kernelPath, "-initrd", options.initrdPath];
-    const cmdline = ["-append", `console=ttyS0 quiet panic=-1 no_timer_check ${options.cmdline}`];
     const net = options.network === undefined ? ["-nic", "none"] : networkCard(options.network);
     const format = options.diskPath?.endsWith(".qcow2") === true ? "qcow2" : "raw";
     const disk = options.diskPath === undefined ? [] : ["-drive", `file=${options.diskPath},format=${format},if=virtio,cache=unsafe`];
@@ -48,7 +48,7 @@ export class Machine {
     const enter =
       options.network !== undefined && "netns" in options.network ? ["nsenter", `--net=/run/netns/${options.network.netns}`] : [];
     const qemu = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", options.cpu ?? "Nehalem", "-nographic", "-no-reboot"];
-    const [program = "", ...args] = [...enter, ...qemu, ...memory, ...boot, ...cmdline, ...net, ...disk, ...clock];
+    const [program = "", ...args] = [...enter, ...qemu, ...memory, ...bootArguments(options), ...net, ...disk, ...clock];
     const process = spawn(program, args, { stdio: ["pipe", "pipe", "inherit"] });
     const machine = new Machine(options.name, process);
     try {
@@ -114,6 +114,13 @@ export class Machine {
       await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
     }
   }
+}
+
+function bootArguments({ kernelPath, initrdPath, cmdline: own, xen }: MachineOptions): string[] {
+  const cmdline = `console=ttyS0 quiet panic=-1 no_timer_check ${own}`;
+  if (xen === undefined) return ["-kernel", kernelPath, "-initrd", initrdPath, "-append", cmdline];
+  // With Multiboot, `-initrd` lists the modules, each with its arguments.
+  return ["-kernel", xen.path, "-initrd", `${kernelPath} ${cmdline},${initrdPath}`, "-append", xen.cmdline];
 }
 
 function networkCard(network: NonNullable<MachineOptions["network"]>): string[] {

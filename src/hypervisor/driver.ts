@@ -524,7 +524,7 @@ export type DriverAction =
   | "console"
   | "stats";
 
-export interface Capabilities extends Pick<NodeInfo, "cpuVendor" | "notReady" | "problems"> {
+export interface Capabilities extends Pick<NodeInfo, "computePlugin" | "cpuVendor" | "notReady" | "problems"> {
   hypervisor: string;
   version: string;
   arch: string;
@@ -533,6 +533,8 @@ export interface Capabilities extends Pick<NodeInfo, "cpuVendor" | "notReady" | 
   cpus: number;
   /** Its guests run on another machine, so `cpus` counts instead of this host's CPUs. */
   isRemote?: boolean;
+  /** The memory for guests, if they do not take it from this host's kernel. */
+  guestMemoryMib?: number;
   memoryMib: number;
   cpuModel: string;
   /** Null if unknown. */

@@ -1,5 +1,5 @@
 /** `roost driver test`: runs the driver contract on a plugin, in a temporary directory and under a cluster ID of its own. */
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../base/async/timeout.ts";
@@ -15,13 +15,14 @@ import { GUEST_UP, guestDisk } from "../hypervisor/contract/guest.ts";
 import { openScriptDriver } from "../hypervisor/script/driver.ts";
 import { Plugin } from "../hypervisor/script/plugin.ts";
 import type { DriverTestOptions, DriverTestResult } from "../model/cluster/offline-reports.ts";
-import { identifyImage } from "../storage/images/header.ts";
+import { identifyImage, inspectImage } from "../storage/images/header.ts";
 
 /** Without a serial console, nothing shows when the guest has booted. */
 const BLIND_BOOT_MS = 10_000;
+const IMAGE_BOOT_TIMEOUT_MS = 600_000;
 
 /** @throws RoostError if the plugin cannot be started, or its `hello` is invalid */
-export async function* testPlugin(program: string, { url, signal }: DriverTestOptions): AsyncGenerator<DriverTestResult> {
+export async function* testPlugin(program: string, { url, guest, signal }: DriverTestOptions): AsyncGenerator<DriverTestResult> {
   await using cleanup = new AsyncDisposableStack();
   const plugin = cleanup.use(await Plugin.start(program));
   const { compute, probe = false, cloud = false, schemes = [] } = await plugin.hello();
@@ -49,7 +50,7 @@ export async function* testPlugin(program: string, { url, signal }: DriverTestOp
       return "passed";
     });
   if (compute === undefined) return;
-  const harness = cleanup.adopt(await openPluginHarness(program, dir), ({ driver }) => driver.close());
+  const harness = cleanup.adopt(await openPluginHarness(program, dir, guest), ({ driver }) => driver.close());
   for (const one of CORE_CASES) if (!signal.aborted) yield await attempt(one.name, () => runCase(harness, one));
 }
 
@@ -60,7 +61,9 @@ async function attempt(name: string, run: () => Promise<"passed" | "skipped">): 
   );
 }
 
-async function openPluginHarness(program: string, dir: string): Promise<CoreHarness> {
+async function openPluginHarness(program: string, dir: string, guest: DriverTestOptions["guest"]): Promise<CoreHarness> {
+  const { format } = guest === undefined ? ({ format: "raw" } as const) : await inspectImage(guest.path, guest.path);
+  const [memoryMib, readyText] = guest === undefined ? [64, GUEST_UP] : [256, guest.readyText];
   const clusterId = newId();
   const options = { program, dir, clusterId, owns: (id: string) => id === "n1", clock: systemClock, log: silentLogger, pollMs: 200 };
   const driver = await openScriptDriver(options);
@@ -69,16 +72,17 @@ async function openPluginHarness(program: string, dir: string): Promise<CoreHarn
     clusterId,
     again: () => openScriptDriver(options),
     async spec(vm) {
-      const path = join(dir, `${vm.vmId}-${vm.generation}.raw`);
-      await writeFile(path, guestDisk());
-      const source = { kind: "file", path, format: "raw" } as const;
+      const path = join(dir, `${vm.vmId}-${vm.generation}.${format}`);
+      await (guest === undefined ? writeFile(path, guestDisk()) : copyFile(guest.path, path));
+      const source = { kind: "file", path, format } as const;
       const disks = [{ source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "default" } as const];
-      return { ...vm, clusterId, nodeId: "n1", cpus: 1, memoryMib: 64, boot: null, disks, nics: [], serialLogPath: `${path}.log` };
+      return { ...vm, clusterId, nodeId: "n1", cpus: 1, memoryMib, boot: null, disks, nics: [], serialLogPath: `${path}.log` };
     },
     async guestReady({ serialLogPath }, boots = 1) {
       if (!(await driver.capabilities()).actions.includes("console")) return await sleep(BLIND_BOOT_MS);
       const read = (): Promise<string> => readFile(serialLogPath ?? "", "utf8").catch(ignore("ENOENT", ""));
-      await waitUntil(`"${GUEST_UP}" in the serial log`, async () => (await read()).split(GUEST_UP).length > boots);
+      const isReady = async (): Promise<boolean> => (await read()).split(readyText).length > boots;
+      await waitUntil(`"${readyText}" in the serial log`, isReady, guest && IMAGE_BOOT_TIMEOUT_MS);
     },
   };
 }

@@ -26,6 +26,7 @@ import type { PlanRequest } from "./types.ts";
 import { describeStartWait } from "../model/vm/start-order.ts";
 import { listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { listHostDisks } from "../model/volume/host-disk.ts";
+import { getHypervisor, listNeededFeatures } from "../model/placement/hypervisor.ts";
 
 export interface FilterContext extends PlacementContext {
   readonly request: PlanRequest;
@@ -48,6 +49,7 @@ const CHECK_KEYS: Partial<Record<string, (context: FilterContext, vm: Vm) => str
   "start-order": (context, vm) => describeStartWait(context.view, vm) ?? "",
   outage: (context, vm) => getAwaitedHome(context.view, vm) ?? "",
   target: (_context, vm) => findTarget(vm) ?? "",
+  hypervisor: ({ view }, vm) => `${getHypervisor(vm.definition)} ${listNeededFeatures(view, vm).join()}`,
   architecture: (_context, vm) => vm.definition.arch,
   cpu: (_context, vm) =>
     JSON.stringify([vm.definition.cpu ?? null, requiredMachineType(vm), vm.memoryImage?.isComplete && vm.memoryImage.host]),

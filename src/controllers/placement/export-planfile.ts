@@ -81,6 +81,7 @@ function nodeEntry(state: State, node: Node): Fields {
       state: node.state === "ready" ? undefined : node.state === "joining" ? "disabled" : node.state,
       driver: info.driver,
       hypervisor: info.hypervisor,
+      ...info.computePlugin,
       accelerated: info.hardwareAccelerated ? undefined : false,
       ...pick(info, ["cpuModel", "cpuVendor", "cpuModels", "cpuFeatures", "firmwares", "tpm", "hugePagesMib"]),
       hostDevices: info.deviceGroups?.flatMap((group) => (group.problem === "" ? (findGroupName(state, node, group) ?? []) : [])),
@@ -123,7 +124,7 @@ function vmEntry(state: State, vm: Vm): Fields {
     cpuFeatures: definition.cpu?.features,
     runningCpuModel: claim?.cpu?.model,
     runningCpuFeatures: claim?.cpu?.features,
-    ...pick(definition, ["firmware", "tpm", "hugePages", "hostDevices", "cpuShare"]),
+    ...pick(definition, ["hypervisor", "firmware", "tpm", "hugePages", "hostDevices", "cpuShare"]),
   });
 }
 

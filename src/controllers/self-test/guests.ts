@@ -16,6 +16,8 @@ import { Canary, importGuest } from "./canary.ts";
 import { type Endpoint, KVM_SIGNATURE } from "./guest.ts";
 import { CONCURRENT_NODES } from "./hosts.ts";
 import { fail, skip, type TestRun, type Verdict } from "./run.ts";
+import { getNodeHypervisor } from "../../model/placement/hypervisor.ts";
+import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
 
 /** Long enough for three attempts. */
 const ECHO_TIMEOUT_MS = 3_000;
@@ -31,6 +33,7 @@ export function listTestedPools(view: View): Pool[] {
 export function checkCanaryHost(node: Node): string | null {
   const { info, state } = node;
   if (info === null || !acceptsCanaries(node)) return `the node is ${formatNodeState(state)}`;
+  if (getNodeHypervisor(info) !== DEFAULT_HYPERVISOR) return `canaries need QEMU, not ${getNodeHypervisor(info)}`;
   return runsOnHost(info.driver) && info.arch === "x86_64" ? null : `canaries need QEMU on x86_64, not ${info.driver} on ${info.arch}`;
 }
 

@@ -71,6 +71,7 @@ export interface NodeInfoSources {
 /** Fields that need the hypervisor. */
 const HYPERVISOR_FIELDS = [
   "hypervisor",
+  "computePlugin",
   "maxSessions",
   "hardwareAccelerated",
   "arch",
@@ -93,7 +94,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
   const { config, driver, pools, probes, load, connections, wantedGuardian } = informants;
   // If the hypervisor is unresponsive, keep its previous information.
   const capabilities = informants.notReady?.blind === true ? null : await driver.capabilities();
-  const memoryMib = parseMemoryOption(config.memory);
+  const memoryMib = parseMemoryOption(config.memory) ?? capabilities?.guestMemoryMib ?? null;
   const probed = await probeNode({ memoryMib, reserveMib: memoryMib === null ? null : 0 });
   const { values, problems, plugins } = probes.current;
   const { guardian, watchdogMs } = await informants.keeper();
@@ -106,8 +107,8 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(capabilities?.problems ?? []),
     ...(guardian === null && wantedGuardian !== "none" ? [`no guardian: ${wantedGuardian} is not active`] : []),
   ];
-  const { resetFor } = informants;
-  const foreign = capabilities === null ? (informants.before?.foreign ?? []) : await listUnmanagedVms(informants);
+  const { resetFor, before } = informants;
+  const foreign = capabilities === null ? (before?.foreign ?? []) : await listUnmanagedVms(informants);
   const firmwares = runsOnHost(driver.kind) ? installedFirmwares() : [];
   // VMs can use a bridge that roost made only if its network is complete.
   const bridges = [...probed.bridges.filter((name) => !isManagedInterface(name)), ...networks.bridges()].toSorted();
@@ -134,14 +135,16 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     version: VERSION,
     driver: driver.kind,
     ...(driver.killRecipe === undefined ? { keeperCannotKill: true as const } : {}),
-    ...(capabilities === null ? previousHypervisorInfo(informants.before, probed) : toHypervisorInfo(capabilities, driver, probed)),
+    ...(capabilities === null ? previousHypervisorInfo(before, probed) : toHypervisorInfo(capabilities, driver, probed)),
     ...(capabilities?.notReady !== undefined && { notReady: capabilities.notReady }),
     ...(connections.length === 0 ? {} : { connections: [...connections] }),
     ...(informants.backupStores.length === 0 ? {} : { backupStores: informants.backupStores }),
     ...(Object.keys(values).length === 0 ? {} : { values }),
     ...(problems.length === 0 ? {} : { probeProblems: problems }),
     ...(plugins !== undefined && { plugins }),
-    ...(await load.sample(probed.memoryMib)),
+    // This host's load says nothing about guests that run beside it or elsewhere.
+    ...(capabilities?.isRemote !== true && (await load.sample(probed.memoryMib))),
+    ...(capabilities === null && before?.computePlugin !== undefined && pick(before, ["memoryMib", "reserveMib"])),
     guardian,
     ...(watchdogMs === undefined ? {} : { watchdogMs }),
     electionMs: maxElectionMs(Number(config.raftTickMs)),
@@ -179,7 +182,7 @@ function toHypervisorInfo(capabilities: Capabilities, { kind }: Driver, host: No
   const { cpuTopology, cpuModels, cpuFeatures, cpuVendor, deviceGroups = [] } = capabilities;
   return {
     hypervisor: `${capabilities.hypervisor} ${capabilities.version}`.trim(),
-    ...pick(capabilities, ["maxSessions", "hardwareAccelerated", "arch"]),
+    ...pick(capabilities, ["computePlugin", "maxSessions", "hardwareAccelerated", "arch"]),
     // Placement counts the CPUs that the driver can provide.
     cpus: runsOnHost(kind) && capabilities.isRemote !== true ? host.cpus : capabilities.cpus,
     ...(cpuTopology === null ? {} : { cpuTopology }),

@@ -21,9 +21,9 @@ export interface CoreHarness {
   again(): Promise<Driver>;
 }
 
-export async function waitUntil(what: string, isDone: () => boolean | Promise<boolean>): Promise<void> {
-  for (const endMs = performance.now() + WAIT_TIMEOUT_MS; !(await isDone()); await sleep(10))
-    if (performance.now() > endMs) throw new RoostError({ kind: "timeout", what: `waiting for ${what}`, afterMs: WAIT_TIMEOUT_MS });
+export async function waitUntil(what: string, isDone: () => boolean | Promise<boolean>, afterMs = WAIT_TIMEOUT_MS): Promise<void> {
+  for (const endMs = performance.now() + afterMs; !(await isDone()); await sleep(10))
+    if (performance.now() > endMs) throw new RoostError({ kind: "timeout", what: `waiting for ${what}`, afterMs });
 }
 
 export class EventLog {

@@ -30,6 +30,7 @@ import { PluginConnection } from "./connection.ts";
 import { clean, QUERY_TIMEOUT_MS } from "./plugin.ts";
 import type { Method, PluginDomain, Result } from "./protocol.ts";
 import { DomainRecords } from "./records.ts";
+import { PLUGIN_FEATURES } from "../../model/placement/hypervisor.ts";
 
 const POLL_MS = 1_000;
 const ACTION_TIMEOUT_MS = 120_000;
@@ -101,19 +102,23 @@ class ScriptDriver implements Driver {
       .catch((thrown: unknown) => (this.#capabilities === null ? Promise.reject(thrown) : null));
     if (connected === null) return this.#capabilities!;
     const { hello, compute } = connected;
+    const actions = OPTIONAL_ACTIONS.filter((action) => compute.actions?.includes(action));
+    const features = PLUGIN_FEATURES.filter((feature) => compute.features?.includes(feature));
     return (this.#capabilities = {
+      computePlugin: { family: toFamily(compute.family ?? hello.name), features: [...features, ...actions] },
       hypervisor: clean(compute.hypervisor, 63),
       version: `(plugin ${`${hello.name} ${hello.version}`.trim()})`,
       arch: clean(compute.arch ?? machine(), 20),
       hardwareAccelerated: compute.hardwareAccelerated === true,
       cpus: clamp(compute.cpus ?? availableParallelism(), 8_192),
       ...(compute.cpus !== undefined && { isRemote: true }),
+      ...(compute.memoryMib !== undefined && { guestMemoryMib: clamp(compute.memoryMib, 2 ** 26) }),
       memoryMib: Math.floor(totalmem() / 2 ** 20),
       cpuModel: "",
       cpuTopology: null,
       cpuModels: null,
       cpuFeatures: null,
-      actions: [...REQUIRED_ACTIONS, ...OPTIONAL_ACTIONS.filter((action) => compute.actions?.includes(action))],
+      actions: [...REQUIRED_ACTIONS, ...actions],
       maxSessions: MAX_SESSIONS,
     });
   }
@@ -335,6 +340,11 @@ class ScriptDriver implements Driver {
     this.#cancelPoll();
     if (this.#listeners.size > 0) this.#cancelPoll = this.#options.clock.after(this.#options.pollMs ?? POLL_MS, () => void this.check());
   }
+}
+
+/** Makes any name one that a VM definition accepts. */
+function toFamily(name: string): string {
+  return /[a-z][a-z0-9-]{0,30}/.exec(name.toLowerCase())?.[0] ?? "plugin";
 }
 
 function clamp(count: number, max: number): number {

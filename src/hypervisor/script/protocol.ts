@@ -6,12 +6,17 @@ export const PROTOCOL_VERSION = 1;
 
 const compute = object({
   hypervisor: text,
+  /** The `hypervisor` in the definitions of its VMs. Absent: the plugin's name. */
+  family: optional(text),
+  /** What those definitions may use (model/placement/hypervisor.ts). Unknown ones are ignored. */
+  features: optional(list(text)),
   /** Besides `start`, `resume` and `destroy`, which are required. Unknown ones are ignored. */
   actions: optional(list(text)),
   arch: optional(text),
   hardwareAccelerated: optional(flag),
-  /** Set if the guests run on another machine. */
+  /** Set if the node's own CPUs and memory are not those of the guests, as with a remote hypervisor or in Xen's dom0. */
   cpus: optional(wholeNumber),
+  memoryMib: optional(wholeNumber),
 });
 
 const domain = object({

@@ -13,7 +13,7 @@ export const ioCapsSchema = object({
 
 export type IoCaps = Infer<typeof ioCapsSchema>;
 
-export function findIoCaps({ vdcs }: Pick<View, "vdcs">, { definition }: Vm): IoCaps {
+export function findIoCaps({ vdcs }: Pick<View, "vdcs">, { definition }: Pick<Vm, "definition">): IoCaps {
   return vdcs.get(definition.vdc ?? DEFAULT_VDC)?.ioCaps ?? {};
 }
 

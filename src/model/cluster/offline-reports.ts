@@ -75,6 +75,8 @@ export interface RestoreReport {
 export interface DriverTestOptions {
   /** An image for a transfer plugin to download. */
   url: string | undefined;
+  /** A disk image for a compute plugin to boot instead of the built-in guest, and the text that it prints at each boot. */
+  guest?: { path: string; readyText: string } | undefined;
   signal: AbortSignal;
 }
 

@@ -310,6 +310,8 @@ export const nodeInfoSchema = object({
   publicKey: optional(text),
   driver: text,
   hypervisor: text,
+  /** Set if a plugin runs its VMs: the `hypervisor` in their definitions, and the plugin's features and actions. See placement/hypervisor.ts. */
+  computePlugin: optional(object({ family: text, features: list(text) })),
   /** Sessions that the driver allows at the same time; absent or null: as many as there are CPUs. */
   maxSessions: optional(nullable(wholeNumber)),
   /** Network devices that this node has drivers for. */

@@ -33,6 +33,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   bridges: "keep",
   cas: "keep",
   certificateEndsMs: "keep",
+  computePlugin: "keep",
   connections: "keep",
   cpuFeatures: "keep",
   cpuModel: "keep",

@@ -35,6 +35,7 @@ import { checkDevicesFree, checkDevicesPresent } from "./host-devices.ts";
 import { isHostDisk, listHostDisks, offersHostDisk } from "../volume/host-disk.ts";
 import { checkCpuSupport, resolveCpu } from "../vm/cpu-model.ts";
 import { checkHugePages } from "./huge-pages.ts";
+import { checkHypervisor } from "./hypervisor.ts";
 
 export type RejectionCode =
   | "node-not-ready"
@@ -45,6 +46,7 @@ export type RejectionCode =
   | "outage"
   | "target"
   | "partition"
+  | "hypervisor"
   | "architecture"
   | "cpu"
   | "firmware"
@@ -192,6 +194,12 @@ export const PLACEMENT_CHECKS: readonly PlacementCheck[] = [
       const nodePartition = its === "" ? "no partition" : `partition ${its}`;
       return rejection("partition", node, `node is in ${nodePartition}, but the VM is in ${mine === "" ? "no partition" : mine}`);
     },
+  },
+  {
+    code: "hypervisor",
+    kind: "fixed",
+    about: "the node runs the VM's hypervisor, with the features that the VM needs",
+    check: ({ view }, vm, node) => rejectIf("hypervisor", node, checkHypervisor(view, vm, requireNodeInfo(node))),
   },
   {
     code: "architecture",

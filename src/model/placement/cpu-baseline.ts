@@ -39,7 +39,16 @@ const FEATURES = `${[...CPU_LEVELS.values()].at(-1)!.join(" ")} aes pclmuldq sha
   arat tsc-deadline tsc_adjust`;
 
 /** The checks that exclude a node for as long as the VM runs. A node that is only down, full or without the VM's disks may be a target later. */
-const LASTING: readonly RejectionCode[] = ["partition", "architecture", "cpu", "firmware", "host-device", "requirements", "policy"];
+const LASTING: readonly RejectionCode[] = [
+  "partition",
+  "hypervisor",
+  "architecture",
+  "cpu",
+  "firmware",
+  "host-device",
+  "requirements",
+  "policy",
+];
 
 /** A node that uses KVM and has reported its CPU. */
 type KvmNode = Node & { info: NodeInfo };

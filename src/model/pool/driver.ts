@@ -15,6 +15,8 @@ export interface PoolDriver {
   hasQcow2: boolean;
   /** Every node reaches the storage over the network. So the pool is always shared, and a VM that starts waits for an outage to end. */
   isRemote: boolean;
+  /** The hypervisor connects to the storage itself, without a file or device on the node. */
+  hasNetworkDisks?: true;
   /** The storage itself rejects a fenced client's writes, even those in flight (docs/explanation/never-twice.md, rule 29). */
   fencesWrites: boolean;
   /**

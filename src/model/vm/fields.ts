@@ -11,6 +11,7 @@ import { type OptionRow, parseChoice, parseIntOption } from "../../base/text/opt
 import { formatMib } from "../../base/units.ts";
 import type { VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
 
+export const DEFAULT_HYPERVISOR = "qemu";
 export const MAX_CPUS = 512;
 /** More vCPUs need interrupt remapping, which roost's machines lack. */
 export const MAX_HOTPLUG_CPUS = 255;
@@ -45,6 +46,19 @@ const EDITABLE = ["vm create", "vm set", "form"] as const;
 const HARDWARE = ["hypervisor", "uploaded template"] as const;
 
 const VM_FIELDS = {
+  hypervisor: {
+    type: checkedText("name", (value, key, errors) => {
+      if (!/^[a-z][a-z0-9-]{0,30}$/.test(value))
+        errors.add(key, `expected a name in lowercase, such as qemu or xen, not ${JSON.stringify(value)}`);
+      return value === DEFAULT_HYPERVISOR ? undefined : value;
+    }),
+    topic: "machine",
+    label: "Hypervisor",
+    help: "Run only on nodes with this hypervisor, such as xen",
+    default: DEFAULT_HYPERVISOR,
+    example: "xen",
+    usedBy: [...EDITABLE, "uploaded template", "vm show"],
+  },
   // The hypervisor gets `countSockets`.
   sockets: {
     type: count(MAX_CPUS, "a number of sockets"),
@@ -247,6 +261,7 @@ type Storing<Received, Stored> = FieldType<Received> & { schema: Schema<Stored> 
 
 /** The part of `Validator` that the types use. That class depends on the whole definition. */
 interface Checks {
+  add(key: string, message: string): void;
   integer(key: string, value: number, min: number, max: number, what: string): number;
   choice(key: string, value: string, choices: readonly string[], initial: string): string;
   name(key: string, value: string): string;

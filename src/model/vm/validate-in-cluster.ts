@@ -10,7 +10,7 @@ import { listIdentifiers, formatExpressionError, parseDynamicName } from "../exp
 import { getVdcName } from "../access/vdc.ts";
 import { checkAllowedAddresses } from "../network/allowed-addresses.ts";
 import { checkLeasable, findNetworkByName, networkBridgeName } from "../network/network.ts";
-import type { Node } from "../node/node.ts";
+import type { Node, NodeInfo } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
 import type { Settings } from "../settings.ts";
 import type { View } from "../view.ts";
@@ -18,6 +18,7 @@ import { countCpus, roundCpus } from "./cpu-share.ts";
 import { countMemory } from "./memory.ts";
 import { listDefinitions, type VmDefinition } from "./vm.ts";
 import { isHostDisk, offersHostDisk } from "../volume/host-disk.ts";
+import { checkHypervisor, getHypervisor, getNodeHypervisor } from "../placement/hypervisor.ts";
 
 /**
  * Returns a validator for unknown references and for requests that no node could satisfy even when empty. `onlyNode` is the requested node, if any.
@@ -34,7 +35,10 @@ export function createViewValidator(view: View, onlyNode: Node | null, isInCloud
     ...validateClouds(definition, view),
     ...(offer === null
       ? []
-      : [...(fitsAnyCloud(view, definition) ? [] : validateSize(definition, offer)), ...validateArch(definition, offer)]),
+      : [
+          ...(fitsAnyCloud(view, definition) ? [] : [...validateSize(definition, offer), ...validateHypervisor(definition, view, offer)]),
+          ...validateArch(definition, offer),
+        ]),
   ];
 }
 
@@ -47,6 +51,8 @@ interface MaxCapacity {
   widest: { node: Node; cpus: number };
   /** Sorted. */
   archs: string[];
+  /** One node for each hypervisor and set of features. */
+  kinds: { name: string; info: NodeInfo }[];
 }
 
 /** Null if the limits are unknown: the cluster has no nodes, or one has not reported its resources yet. */
@@ -55,8 +61,10 @@ function computeMaxCapacity(view: View, onlyNode: Node | null): MaxCapacity | nu
   if (nodes.length === 0 || nodes.some((node) => node.info === null)) return null;
   const settings = getSettings(view);
   const limits = nodes.map((node) => ({ node, ...getNodeLimits(node, settings) }));
+  const hosts = nodes.flatMap(({ name, info, witness }) => (info === null || witness === true ? [] : { name, info }));
   return {
     nodes: nodes.length,
+    kinds: [...new Map(hosts.map((host) => [JSON.stringify(host.info.computePlugin), host])).values()],
     settings,
     overheadMib: getVmOverheadMib(view),
     largest: limits.reduce((a, b) => (b.memoryMib > a.memoryMib ? b : a)),
@@ -187,6 +195,20 @@ function validateSize(definition: VmDefinition, { nodes, settings, overheadMib, 
     violations.push({ field: "cpus", message });
   }
   return violations;
+}
+
+function validateHypervisor(definition: VmDefinition, view: View, { nodes, kinds }: MaxCapacity): Violation[] {
+  const [first] = kinds;
+  if (first === undefined || kinds.some(({ info }) => checkHypervisor(view, { definition }, info) === null)) return [];
+  const wanted = getHypervisor(definition);
+  const closest = kinds.find(({ info }) => getNodeHypervisor(info) === wanted);
+  if (closest !== undefined) {
+    const why = checkHypervisor(view, { definition }, closest.info);
+    return [{ field: "hypervisor", message: `node ${closest.name} cannot run this VM: ${why}; see \`roost docs plugins\`` }];
+  }
+  const flags = new Set(kinds.map(({ info }) => `\`--hypervisor ${getNodeHypervisor(info)}\``));
+  const who = nodes === 1 ? `node ${first.name} does not run` : "no node runs";
+  return [{ field: "hypervisor", message: `${who} ${wanted}; if the guest supports it, pass ${[...flags].toSorted().join(" or ")}` }];
 }
 
 function validateArch({ arch }: VmDefinition, { archs }: MaxCapacity): Violation[] {

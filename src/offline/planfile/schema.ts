@@ -46,6 +46,9 @@ const NODE = {
   state: { is: "choice", of: ["ready", "not-ready", "disabled", "draining", "maintenance", "unreachable", "fenced"] },
   driver: { is: "text" },
   hypervisor: { is: "text" },
+  /** As its compute plugin declares them; absent: it has none. */
+  family: { is: "name" },
+  features: { is: "names" },
   /** Hardware virtualization (KVM); true by default. Live migration requires both nodes to match. */
   accelerated: { is: "boolean" },
   cpuModel: { is: "text" },
@@ -97,6 +100,7 @@ const VM = {
   /** What it has been started with. Absent: anything that its node has. */
   runningCpuModel: { is: "text" },
   runningCpuFeatures: { is: "names" },
+  hypervisor: { is: "name" },
   firmware: { is: "choice", of: ["uefi", "uefi-secure"] },
   tpm: { is: "boolean" },
   hugePages: { is: "boolean" },

@@ -11,6 +11,7 @@ import type { PlanRequest } from "../../scheduler/types.ts";
 import { PROGRAM_LEVEL } from "../../state/feature-levels.ts";
 import { State } from "../../state/state.ts";
 import type { PlanCluster, PlanFileRequest, PlanNode, PlanPolicy, PlanVm } from "./schema.ts";
+import { DEFAULT_HYPERVISOR } from "../../model/vm/fields.ts";
 
 const ARCH = "x86_64";
 
@@ -132,7 +133,9 @@ function nodeRow(node: PlanNode, peerId: number, cluster: PlanCluster, poolNames
       hypervisor: node.hypervisor ?? "",
       arch: node.arch ?? ARCH,
       hardwareAccelerated: node.accelerated ?? true,
-      actions: ["migrate"],
+      ...(node.family === undefined
+        ? { actions: ["migrate"] }
+        : { computePlugin: { family: node.family, features: node.features ?? [] }, keeperCannotKill: true as const }),
       cpus: node.cpus,
       cpuModel: node.cpuModel ?? "",
       ...(node.cpuVendor !== undefined && { cpuVendor: node.cpuVendor }),
@@ -232,6 +235,7 @@ function vmRow(vm: PlanVm, number: number, kvm: boolean): Vm {
       cpu:
         vm.cpuModel === undefined && vm.cpuFeatures === undefined ? null : { model: vm.cpuModel ?? null, features: vm.cpuFeatures ?? [] },
       ...(vm.vdc === undefined ? {} : { vdc: vm.vdc }),
+      ...(vm.hypervisor !== undefined && vm.hypervisor !== DEFAULT_HYPERVISOR && { hypervisor: vm.hypervisor }),
       ...(vm.firmware === undefined ? {} : { firmware: vm.firmware }),
       ...(vm.hugePages === true && { hugePages: true as const }),
       ...(vm.tpm === true ? { tpm: true as const } : {}),

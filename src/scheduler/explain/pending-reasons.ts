@@ -13,7 +13,7 @@ const POLICY_FILTERS = FILTERS.filter((filter) => filter.code === "policy" || fi
 const POLICY_CODES = new Set(POLICY_FILTERS.map((filter) => filter.code));
 /** Filters that refuse a node whether it is up or down. */
 const PERMANENT_FILTERS = FILTERS.filter(({ code }) =>
-  ["partition", "architecture", "host-device", "bridge", "requirements", "policy"].includes(code),
+  ["partition", "hypervisor", "architecture", "host-device", "bridge", "requirements", "policy"].includes(code),
 );
 /** Codes for nodes that were never candidates. They come last, because the useful reason is why the intended node was rejected. */
 const INELIGIBLE_CODES: ReadonlySet<string> = new Set(["requested-node", "home-node", "current-node"]);

@@ -13,6 +13,7 @@ import { requireNoDiskMove } from "../volume/disk-move.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
+import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
 /** From the end, where new disks of the VM are least likely to need them. The cloud-init seed is vdz. */
 const TARGETS = ["vdy", "vdx", "vdw", "vdv", "vdu", "vdt", "vds", "vdr"];
@@ -28,6 +29,7 @@ export function attach(tx: Transaction, { backupId, disk, vmId }: Command<"resto
     const hint = "attach it to a VM in its own vdc";
     throw precondition("wrong-vdc", `backup ${backupId} is in vdc ${backup.vdc}, but VM ${name} is in vdc ${vdc}`, hint);
   }
+  requireHypervisorSupport(tx.state, vm, "attach-backup");
   const attached = vm.backupDisks ?? [];
   const same = attached.find((one) => one.backupId === backupId && one.disk === disk);
   const taken = [...attached, ...listDefinitions(vm).flatMap(({ disks }) => disks)].map(({ target }) => target);

@@ -49,6 +49,9 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
       `disk ${damaged.target} of ${formatText(source.label)} is damaged`,
       `choose another backup with \`--backup\`, or rescue the rest of its data with \`--live\`; if you have repaired the store, run \`roost backup verify ${backupId}\``,
     );
+  const { hypervisor } = config.definition;
+  if (live && hypervisor !== undefined)
+    throw precondition("hypervisor-unsupported", `a ${hypervisor} VM cannot run from a backup`, "restore it completely, without `--live`");
   const nodes = listRestoreNodes(tx, backup, command.nodeId);
   if (into.kind === "volume") {
     requireVolumeNameFree(tx, source.vdc, into.name);

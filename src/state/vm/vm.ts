@@ -47,6 +47,7 @@ import { addSaveJobs } from "../volume/save.ts";
 import { getFairShare, hasFairShare } from "../access/fair-share.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { joinMessages, type Message, msg, quoteError } from "../../model/messages/message.ts";
+import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
 const STOP_ACTIONS: ReadonlySet<VmAction> = new Set<VmAction>(["shutdown", "force-shutdown", "delete"]);
 
@@ -214,12 +215,16 @@ function enqueueAction(tx: Transaction, vm: Vm, { action, nodeId, keepDisks = fa
     }
     case "pause":
     case "unpause":
+      if (action === "pause") requireHypervisorSupport(tx.state, vm, action);
       if (same?.action === action && same.cancel === null) return same;
       return enqueue(tx, { action, vm, cause: msg("asked") });
     case "restart":
     case "force-restart":
       cancelShutdown(tx, vm);
-      if (vm.nextDefinition === undefined) return enqueue(tx, { action, vm, cause: msg("asked") });
+      if (vm.nextDefinition === undefined) {
+        requireHypervisorSupport(tx.state, vm, action === "restart" ? "reboot" : "reset");
+        return enqueue(tx, { action, vm, cause: msg("asked") });
+      }
       // A guest reboot keeps the hypervisor process, and with it the old definition.
       tx.putVm({ ...tx.requireVm(vm.id), renews: true });
       return enqueue(tx, {

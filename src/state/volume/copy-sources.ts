@@ -12,6 +12,7 @@ import type { Transaction } from "../transaction.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
+import { requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
 export interface CopySource {
   origin: CopyOrigin;
@@ -41,6 +42,7 @@ export function getVmSource(tx: Transaction, vmId: string, targets?: readonly st
   if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
   const incomplete = checkRestored(tx.state, vm);
   if (incomplete !== null) throw incomplete;
+  requireHypervisorSupport(tx.state, vm, "capture");
   const own = definition.disks.filter(isOwnDisk);
   if (own.length === 0)
     throw precondition("no-disks", `VM ${name} has no disks of its own`, `save its configuration with \`roost vm export ${name}\` instead`);

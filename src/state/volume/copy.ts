@@ -27,6 +27,7 @@ import type { Transaction } from "../transaction.ts";
 import type { CopySource, SourceDisk } from "./copy-sources.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { getVolumePool } from "./volumes.ts";
+import { checkHypervisor } from "../../model/placement/hypervisor.ts";
 
 export interface Placement {
   /** The pool of the new volumes. Default: that of the disk that each replaces, or else of its source. */
@@ -86,7 +87,9 @@ export function startCopy(
   if (nodeId !== undefined && nodeId !== required)
     throw invalid("node", `${formatText(source.label)} can only be copied on its own node`, "omit the node");
   const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
-  const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required });
+  // A restore has checked its node already, or was told to put the VM there so that it can be changed.
+  const created = destination.kind === "vm" && destination.isNew && action !== "restore" ? tx.get("vms", destination.vmId) : undefined;
+  const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required }, created);
   const use = (kind: ResourceUse["kind"], access: ResourceUse["access"]) => (id: string) => ({ kind, id, access });
   const uses: ResourceUse[] = [
     ...disks.flatMap(({ volumeId, replaces }) => [volumeId, replaces ?? []].flat()).map(use("volume", "exclusive")),
@@ -116,12 +119,20 @@ function listBackupsRead(tx: Transaction, origin: CopySource["origin"], disks: r
   return origin.kind === "vm" ? [] : [...new Set(disks.flatMap(({ from }) => tx.get("volumes", from)?.backing?.backupId ?? []))];
 }
 
-function chooseNode(tx: Transaction, pools: ReadonlySet<string>, wish: { required: string } | { preferred: (string | null)[] }): string {
+/** @param created the new VM, which disks in a local pool tie to the node */
+function chooseNode(
+  tx: Transaction,
+  pools: ReadonlySet<string>,
+  wish: { required: string } | { preferred: (string | null)[] },
+  created?: Vm,
+): string {
   const check = (nodeId: string): string | null => {
     const node = tx.requireNode(nodeId);
     if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
     for (const pool of pools) {
-      const { id } = getVolumePool(tx, { pool });
+      const { id, shared } = getVolumePool(tx, { pool });
+      const mismatch = shared || created === undefined || node.info === null ? null : checkHypervisor(tx.state, created, node.info);
+      if (mismatch !== null) return `pool ${pool} would tie the VM to ${node.name}: ${mismatch}`;
       const status = node.info?.pools.find(({ poolId, available }) => poolId === id && available);
       if (status === undefined) return `node ${node.name} cannot reach pool ${pool}`;
       if (getSpaceLevel(status) === "full") return `pool ${pool} on node ${node.name} is ${formatPoolSpace(status)}`;

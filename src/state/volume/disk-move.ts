@@ -21,6 +21,7 @@ import { msg } from "../../model/messages/message.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
 import { getDiskVolume } from "./copy-rows.ts";
+import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -44,6 +45,8 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   if (incomplete !== null) throw incomplete;
   const targets = command.disks;
   if (targets !== undefined) requireMovable(tx, vm, targets);
+  requireHypervisorSupport(tx.state, vm, "capture");
+  requirePoolSupport(tx, vm, pool);
   if (vm.claim !== null) return moveLive(tx, vm, vm.claim, pool, command);
   const disks = listDisksToMove(definition, pool.name, targets);
   if (disks.length === 0) return { ids: [vm.id] };
@@ -66,6 +69,16 @@ export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): C
   const lent = checkDisksDeletable(tx, vm);
   if (lent !== null) throw lent;
   return { ids: [vm.id], taskIds: [startStoppedMove(tx, vm, chooseCopyNode(tx, vm, pool, disks), pool, disks).id] };
+}
+
+/** The VM could not start again from a pool that none of its hypervisor's nodes can use. */
+function requirePoolSupport(tx: Transaction, { definition }: Vm, pool: Pool): void {
+  const moved = { definition: { ...definition, disks: definition.disks.map((disk) => ({ ...disk, pool: pool.name })) } };
+  const canRun = (vm: Pick<Vm, "definition">): boolean =>
+    tx.rows("nodes", ({ info, witness }) => info !== null && witness !== true && checkHypervisor(tx.state, vm, info) === null).length > 0;
+  if (canRun(moved) || !canRun({ definition })) return;
+  const reason = `the ${getHypervisor(definition)} plugin does not support network-disks, such as those in pool ${pool.name}`;
+  throw precondition("hypervisor-unsupported", reason, "choose a pool of files or block devices");
 }
 
 function requireMovable(

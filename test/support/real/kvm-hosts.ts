@@ -27,7 +27,7 @@ export const SLOW_HOST_SETTINGS = {
 
 const ROOT = { release: "13", kernel: "linux-image-amd64", packages: ["nfs-common", "wireguard-tools"] } as const;
 /** Emulation makes these slow: a hundred AppArmor profiles that confine nothing, and the jobs of a first boot. */
-const SPEED_UP = `grep -ls 'flags=(unconfined' /etc/apparmor.d/* | xargs rm
+const SPEED_UP = `grep -ls 'flags=(unconfined' /etc/apparmor.d/* | xargs -r rm
 systemctl mask --quiet getty@tty1 apt-daily.timer apt-daily-upgrade.timer logrotate.timer dpkg-db-backup.timer
 touch /etc/.updated /var/.updated`;
 /** Without ASLR, QEMU translates each library only once. Level 3 shows the watchdog's last words. */

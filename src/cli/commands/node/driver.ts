@@ -47,10 +47,13 @@ export function addDriverCommands(program: RoostCommand, io: Io, handlers: Handl
       "Run the contract suite against a plugin on this machine. It needs no cluster. A compute plugin starts and destroys small test VMs.",
     )
     .option("--url <url>", "Image to download with a transfer plugin")
-    .action(async (path: string, { url }: { url?: string }) => {
+    .option("--image <file>", "Raw or qcow2 disk for a compute plugin to boot (default: a built-in guest that needs a BIOS)")
+    .option("--ready <text>", "Text that the guest of `--image` prints on its console when it has booted", "login:")
+    .action(async (path: string, { url, image, ready }: { url?: string; image?: string; ready: string }) => {
+      const guest = image === undefined ? undefined : { path: resolve(image), readyText: ready };
       const format = driver.outputFormat();
       const results: DriverTestResult[] = [];
-      for await (const one of await handlers.testPlugin(resolve(path), { url, signal: io.signal })) {
+      for await (const one of await handlers.testPlugin(resolve(path), { url, guest, signal: io.signal })) {
         results.push(one);
         if (isHumanFormat(format)) io.out(`${one.result.padEnd(7)}  ${one.name}${one.reason === "" ? "" : `: ${sanitize(one.reason)}`}\n`);
       }

@@ -63,6 +63,8 @@ export interface VmDefinition__Output {
   memoryMib: number;
   /** The CPU architecture, as in `uname -m`. One of: x86_64, aarch64, riscv64, ppc64le, s390x, or empty. Defaults to that of the node that handles the call. */
   arch: string;
+  /** The hypervisor that the guest is made for, such as xen. It runs only on nodes that have it. The default is qemu. */
+  hypervisor: string;
   /** Direct kernel boot. If unset, the VM boots from its disks. */
   boot: Boot__Output | null;
   /** Disks and CD drives. */

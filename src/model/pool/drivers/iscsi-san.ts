@@ -34,6 +34,7 @@ export const SAN_DRIVER: PoolDriver = {
   hasFiles: false,
   hasQcow2: false,
   isRemote: true,
+  hasNetworkDisks: true,
   fencesWrites: false,
   hasForeignVolumes: true,
   hasLunId: true,

@@ -22,6 +22,7 @@ export const ISCSI_DRIVER: PoolDriver = {
   hasFiles: false,
   hasQcow2: false,
   isRemote: true,
+  hasNetworkDisks: true,
   fencesWrites: false,
   hasForeignVolumes: false,
   hasLunId: false,

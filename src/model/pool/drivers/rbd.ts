@@ -33,6 +33,7 @@ export const RBD_DRIVER: PoolDriver = {
   hasFiles: false,
   hasQcow2: false,
   isRemote: true,
+  hasNetworkDisks: true,
   fencesWrites: true,
   hasForeignVolumes: false,
   hasLunId: false,

@@ -1,0 +1,123 @@
+/** The Xen plugin of the installed package, on an emulated Xen host that joins two QEMU nodes in namespaces. Allow 25 minutes. */
+import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import t, { type Test } from "tap";
+import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
+import { formCluster } from "../../scripts/lab/cluster.ts";
+import { Lab, waitFor } from "../../scripts/lab/lab.ts";
+import { bootDebianDisk } from "../support/real/debian-machine.ts";
+import { Cluster } from "../support/real/e2e.ts";
+import { connect, SLOW_HOST_SETTINGS } from "../support/real/kvm-hosts.ts";
+import { buildXenFiles } from "../support/real/xen-host.ts";
+
+const STEP_MS = 600_000;
+const PLUGIN = "/usr/lib/roost/xen.py";
+
+t.setTimeout(3_600_000);
+t.test("Xen beside QEMU", async (t) => {
+  // Not `t.comment`, which waits for the end of a step.
+  const say = (text: string): void => console.log(`${Math.round(process.uptime())}s ${text.trim()}`.replaceAll(/^/gm, "# "));
+  const work = await mkdtemp(join(tmpdir(), "roost-xen-"));
+  // The QEMU of a lab node has its own user.
+  await chmod(work, 0o755);
+  const { host, guestPath } = await buildXenFiles(work, say);
+  const lab = await Lab.up({ nodes: 3, base: join(work, "lab"), ground: "namespaces" });
+  const cluster = new Cluster(lab);
+  t.teardown(async () => {
+    await cluster.close();
+    await lab.down();
+    await rm(work, { recursive: true });
+  });
+  const { ip, network } = await connect(lab, "h1", 1);
+  const [machine] = await Promise.all([bootDebianDisk({ ...host, network }), formCluster(lab, say, ["n3"])]);
+  const roost = async (line: string): Promise<string> => {
+    const output = await cluster.must([...line.split(" "), "--timeout", "10m"], { timeoutMs: STEP_MS });
+    say(`$ roost ${line}\n${output}`);
+    return output;
+  };
+  const refuse = async (line: string): Promise<string> => {
+    const { code, stderr } = await cluster.roost(line.split(" "));
+    say(`$ roost ${line}\n${stderr}`);
+    return code === 0 ? "it was accepted" : stderr;
+  };
+  const type = async (line: string): Promise<string> => {
+    const output = await machine.must(line);
+    say(`h1$ ${line.slice(0, 200)}\n${output}`);
+    return output;
+  };
+  const untilLogged = (vm: string, text: string): Promise<unknown> =>
+    waitFor(text, async () => (await cluster.must(["vm", "logs", vm])).includes(text), STEP_MS, { everyMs: 5_000 });
+  /** Each step builds on the previous ones. */
+  const step = (name: string, body: (t: Test) => Promise<void>): Promise<unknown> =>
+    t.test(name, { skip: t.passing() ? false : "an earlier step has failed", timeout: 3 * STEP_MS }, body);
+  const create = (name: string, more: string): string => `vm create ${name} --cpus 1 --memory 256MiB ${more}`;
+  for (const [name, value] of Object.entries(SLOW_HOST_SETTINGS)) await roost(`settings set ${name} ${value}`);
+
+  await step("the host joins", async (t) => {
+    await type(`ip addr add ${ip}/24 dev eth0 && ip link set eth0 up && echo 127.0.0.1 localhost h1 >/etc/hosts`);
+    const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
+    t.match(await type(`echo ${token} | roost join --driver script --driver-program ${PLUGIN}`), /has joined/);
+    await cluster.untilNodes("ready", ["h1"], ({ state }) => state === "ready", STEP_MS);
+    t.match(await roost("driver list"), /h1 +script +compute +Xen 4\.17\S* \(plugin xen 1\.0\) +ok/);
+    t.match(await roost("node show h1"), /whose VMs the keeper cannot kill/);
+    // Xen has 4 GiB, of which dom0 has 2.
+    const { memoryMib } = await cluster.json<{ memoryMib: number }>(["node", "show", "h1"]);
+    t.ok(memoryMib > 1_800 && memoryMib < 1_900, `it offers ${memoryMib} MiB`);
+  });
+
+  await step("each VM is scheduled on its own hypervisor", async (t) => {
+    await writeBootSectorDisk(join(work, "tiny.raw"), "tiny");
+    await roost(`image import tiny ${join(work, "tiny.raw")} --wait`);
+    await roost(`image import linux ${guestPath} --wait`);
+    await roost(create("old", "--image tiny --wait"));
+    await roost(create("web", "--image linux --hypervisor xen --wait"));
+    t.match([(await cluster.vm("old")).node, (await cluster.vm("web")).node], [/^n[12]$/, "h1"]);
+    t.match(await type("xl list"), /roost-\S+ +\d+ +25\d +1/);
+    await untilLogged("web", "guest up on xen PVH, boot 1");
+    await untilLogged("web", "guest address 10.");
+  });
+
+  await step("what cannot work is refused", async (t) => {
+    t.match(await refuse(create("x", "--image tiny --node h1")), /node h1 does not run qemu/);
+    t.match(await refuse(create("x", "--image linux --hypervisor xen --firmware uefi")), /xen plugin does not support firmware/);
+    t.match(await refuse("vm migrate old --node h1"), /node runs xen, but the VM is for qemu|does not support live migration/);
+    t.match(await refuse("vm migrate web --node n1"), /does not support live migration|the VM is for xen/);
+    t.match(await refuse("vm suspend web --yes"), /not supported/);
+    t.match(await refuse("snapshot create web"), /the xen plugin does not support that/);
+  });
+
+  await step("the guest stops, starts with its data, and is deleted", async (t) => {
+    await roost("vm stop web --wait");
+    t.notMatch(await type("xl list"), /roost-/);
+    t.match(await refuse("vm migrate web --node n1"), /node runs qemu, but the VM is for xen/);
+    await roost("snapshot create web --wait");
+    await roost("vm start web --wait");
+    await untilLogged("web", "boot 2");
+    await roost("vm delete web --now --yes --wait");
+    t.notMatch(await type("xl list"), /roost-/);
+    t.equal(await type("ls /var/lib/roost/script/state"), "");
+    t.equal((await cluster.vm("old")).state, "running");
+  });
+
+  await step("a kernel gets its command line unchanged, and its panic is a crash", async (t) => {
+    const cmdline = String.raw`console=hvc0 a="b\" c='d' disk=["/dev/vda,raw,xvda"] \\`;
+    await type("cp /boot/vmlinuz-* $(dirname $(find /var/lib/roost -name .roost-pool))/vmlinuz");
+    const boot = { kernel: "default/vmlinuz", cmdline };
+    const definition = { name: "bare", cpus: 1, memory: "256MiB", hypervisor: "xen", restart: "never", nics: [], boot };
+    await writeFile(join(work, "bare.json"), JSON.stringify(definition));
+    await roost(`vm create -f ${join(work, "bare.json")} --wait`);
+    await cluster.until("failed", ["bare"], ({ state }) => state === "failed", STEP_MS);
+    await untilLogged("bare", `Command line: ${cmdline}`);
+    t.match(await roost("vm history bare"), /the guest has crashed/);
+    await roost("vm delete bare --now --yes --wait");
+  });
+
+  await t.test("the plugin passes the contract suite", { timeout: 3 * STEP_MS }, async (t) => {
+    await type("systemctl stop roost");
+    // It takes longer than one command may.
+    await type(`(setsid sh -c 'roost driver test ${PLUGIN} --image /guest.raw --ready "guest up"; echo exit $?' >/report 2>&1 &)`);
+    await waitFor("the report", async () => /exit \d/.test(await machine.run("cat /report")), 3 * STEP_MS, { everyMs: 10_000 });
+    t.match(await type("cat /report"), /^(passed .*\n){11}exit 0$/);
+  });
+});
