@@ -15,6 +15,8 @@ interface DriverEntry {
   checkHost?(config: NodeConfig): Promise<string | null>;
   /** True if its guests are processes on this host, and use the host's CPUs, firmware, bridges and files. */
   runsOnHost: boolean;
+  /** Its guests are slow without /dev/kvm. A plugin reports its own acceleration. */
+  usesKvm?: true;
   /** True if it has `Driver.guestAgents`. Other nodes use this to refuse a request early. */
   hasGuestAgents: boolean;
   /** The host memory that each VM needs beyond its guest's: the emulator's code and heap, disk caches and video memory. */
@@ -23,7 +25,7 @@ interface DriverEntry {
 
 /** A new driver needs an entry here, and its name in the `driver` option (src/model/node/config.ts). */
 const DRIVERS: Readonly<Record<string, DriverEntry>> = {
-  libvirt: { open: openLibvirt, checkHost: checkLibvirtHost, runsOnHost: true, hasGuestAgents: true, vmOverheadMib: 128 },
+  libvirt: { open: openLibvirt, checkHost: checkLibvirtHost, runsOnHost: true, usesKvm: true, hasGuestAgents: true, vmOverheadMib: 128 },
   script: { open: openScript, checkHost: checkScriptHost, runsOnHost: true, hasGuestAgents: false },
   simulated: { open: openSimulated, runsOnHost: false, hasGuestAgents: false },
 };

@@ -1,9 +1,15 @@
-/** The Xen plugin of the installed package, on an emulated Xen host that joins two QEMU nodes in namespaces. Allow 25 minutes. */
-import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
+/**
+ * The Xen plugin of the installed package, in dom0 of an emulated Xen host, in a cluster with two QEMU nodes. Allow 20 minutes.
+ *
+ * An agent in an emulated dom0 misses its own timeouts. So the agent is the lab's n3, which reaches the plugin over TCP, and shares its files with
+ * dom0 under the same paths. The guests' bridge in dom0 leads nowhere.
+ */
+import { chmod, copyFile, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { writeBootSectorDisk } from "../../scripts/guest/boot-sector.ts";
+import { agentCommand, roostCommand } from "../../scripts/lab/agent.ts";
 import { formCluster } from "../../scripts/lab/cluster.ts";
 import { Lab, waitFor } from "../../scripts/lab/lab.ts";
 import { bootDebianDisk } from "../support/real/debian-machine.ts";
@@ -13,6 +19,16 @@ import { buildXenFiles } from "../support/real/xen-host.ts";
 
 const STEP_MS = 600_000;
 const PLUGIN = "/usr/lib/roost/xen.py";
+
+/** The plugin's state has sockets, so it cannot be in the shared directory. */
+function formatRelay(ip: string): string {
+  return `#!/bin/bash
+exec 3<>/dev/tcp/${ip}/7000
+cat <&3 &
+sed -u 's|"stateDir":"[^"]*"|"stateDir":"/run/plugin"|' >&3
+kill $!
+`;
+}
 
 t.setTimeout(3_600_000);
 t.test("Xen beside QEMU", async (t) => {
@@ -30,7 +46,11 @@ t.test("Xen beside QEMU", async (t) => {
     await rm(work, { recursive: true });
   });
   const { ip, network } = await connect(lab, "h1", 1);
-  const [machine] = await Promise.all([bootDebianDisk({ ...host, network }), formCluster(lab, say, ["n3"])]);
+  const hardware = ["-virtfs", `local,path=${work},mount_tag=work,security_model=none`];
+  const [machine] = await Promise.all([bootDebianDisk({ ...host, network, hardware }), formCluster(lab, say, [], lab.nodes.slice(0, 2))]);
+  const n3 = cluster.node("n3");
+  const [relay, pool] = [join(work, "xen.sh"), join(lab.base, "shared", "vms")];
+  await writeFile(relay, formatRelay(ip), { mode: 0o755 });
   const roost = async (line: string): Promise<string> => {
     const output = await cluster.must([...line.split(" "), "--timeout", "10m"], { timeoutMs: STEP_MS });
     say(`$ roost ${line}\n${output}`);
@@ -55,33 +75,39 @@ t.test("Xen beside QEMU", async (t) => {
   for (const [name, value] of Object.entries(SLOW_HOST_SETTINGS)) await roost(`settings set ${name} ${value}`);
 
   await step("the host joins", async (t) => {
-    await type(`ip addr add ${ip}/24 dev eth0 && ip link set eth0 up && echo 127.0.0.1 localhost h1 >/etc/hosts`);
-    const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1);
-    t.match(await type(`echo ${token} | roost join --driver script --driver-program ${PLUGIN}`), /has joined/);
-    await cluster.untilNodes("ready", ["h1"], ({ state }) => state === "ready", STEP_MS);
-    t.match(await roost("driver list"), /h1 +script +compute +Xen 4\.17\S* \(plugin xen 1\.0\) +ok/);
-    t.match(await roost("node show h1"), /whose VMs the keeper cannot kill/);
-    // Xen has 4 GiB, of which dom0 has 2.
-    const { memoryMib } = await cluster.json<{ memoryMib: number }>(["node", "show", "h1"]);
+    await type(`ip addr add ${ip}/24 dev eth0 && ip link set eth0 up && ip link add roost1 up type bridge`);
+    await type(`mkdir -p ${work} /run/plugin && mount -t 9p -o trans=virtio,msize=131072 work ${work}`);
+    await type(`(setsid systemd-socket-activate --listen 7000 --accept --inetd ${PLUGIN} >/dev/null 2>&1 &)`);
+    const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1) ?? "";
+    await n3.startAgent(agentCommand(n3.place, { kind: "join", token }, { args: ["--driver", "script", "--driver-program", relay] }));
+    await cluster.untilNodes("ready", ["n3"], ({ state }) => state === "ready", STEP_MS);
+    t.match(await roost("driver list"), /n3 +script +compute +Xen 4\.17\S* \(plugin xen 1\.0\) +ok/);
+    // Xen has 3 GiB, of which dom0 has 1.
+    const { memoryMib } = await cluster.json<{ memoryMib: number }>(["node", "show", "n3"]);
     t.ok(memoryMib > 1_800 && memoryMib < 1_900, `it offers ${memoryMib} MiB`);
   });
 
   await step("each VM is scheduled on its own hypervisor", async (t) => {
     await writeBootSectorDisk(join(work, "tiny.raw"), "tiny");
-    await roost(`image import tiny ${join(work, "tiny.raw")} --wait`);
-    await roost(`image import linux ${guestPath} --wait`);
-    await roost(create("old", "--image tiny --wait"));
-    await roost(create("web", "--image linux --hypervisor xen --wait"));
-    t.match([(await cluster.vm("old")).node, (await cluster.vm("web")).node], [/^n[12]$/, "h1"]);
+    await mkdir(pool, { recursive: true });
+    await roost(`pool create vms --path ${pool} --shared`);
+    await roost(`image import tiny ${join(work, "tiny.raw")} --pool vms --wait`);
+    await roost(`image import linux ${guestPath} --pool vms --wait`);
+    await roost(create("old", "--image tiny --pool vms --wait"));
+    await roost(create("web", "--image linux --pool vms --hypervisor xen --wait"));
+    t.match([(await cluster.vm("old")).node, (await cluster.vm("web")).node], [/^n[12]$/, "n3"]);
     t.match(await type("xl list"), /roost-\S+ +\d+ +25\d +1/);
     await untilLogged("web", "guest up on xen PVH, boot 1");
-    await untilLogged("web", "guest address 10.");
+    const [, mac] = /guest has NIC (\S+)/.exec(await cluster.must(["vm", "logs", "web"])) ?? [];
+    t.match(await roost("vm export web"), String(mac));
+    t.notMatch(await type("ls /sys/class/net/roost1/brif"), /^(vif|$)/, "its port has the name that firewalls expect");
+    t.match(await roost("ha show"), /whose VMs the keeper cannot kill/);
   });
 
   await step("what cannot work is refused", async (t) => {
-    t.match(await refuse(create("x", "--image tiny --node h1")), /node h1 does not run qemu/);
+    t.match(await refuse(create("x", "--image tiny --node n3")), /node n3 does not run qemu/);
     t.match(await refuse(create("x", "--image linux --hypervisor xen --firmware uefi")), /xen plugin does not support firmware/);
-    t.match(await refuse("vm migrate old --node h1"), /node runs xen, but the VM is for qemu|does not support live migration/);
+    t.match(await refuse("vm migrate old --node n3"), /node runs xen, but the VM is for qemu|does not support live migration/);
     t.match(await refuse("vm migrate web --node n1"), /does not support live migration|the VM is for xen/);
     t.match(await refuse("vm suspend web --yes"), /not supported/);
     t.match(await refuse("snapshot create web"), /the xen plugin does not support that/);
@@ -96,14 +122,14 @@ t.test("Xen beside QEMU", async (t) => {
     await untilLogged("web", "boot 2");
     await roost("vm delete web --now --yes --wait");
     t.notMatch(await type("xl list"), /roost-/);
-    t.equal(await type("ls /var/lib/roost/script/state"), "");
+    t.equal(await type("ls /run/plugin"), "");
     t.equal((await cluster.vm("old")).state, "running");
   });
 
   await step("a kernel gets its command line unchanged, and its panic is a crash", async (t) => {
     const cmdline = String.raw`console=hvc0 a="b\" c='d' disk=["/dev/vda,raw,xvda"] \\`;
-    await type("cp /boot/vmlinuz-* $(dirname $(find /var/lib/roost -name .roost-pool))/vmlinuz");
-    const boot = { kernel: "default/vmlinuz", cmdline };
+    await copyFile(host.kernelPath, join(pool, "vmlinuz"));
+    const boot = { kernel: "vms/vmlinuz", cmdline };
     const definition = { name: "bare", cpus: 1, memory: "256MiB", hypervisor: "xen", restart: "never", nics: [], boot };
     await writeFile(join(work, "bare.json"), JSON.stringify(definition));
     await roost(`vm create -f ${join(work, "bare.json")} --wait`);
@@ -114,10 +140,10 @@ t.test("Xen beside QEMU", async (t) => {
   });
 
   await t.test("the plugin passes the contract suite", { timeout: 3 * STEP_MS }, async (t) => {
-    await type("systemctl stop roost");
-    // It takes longer than one command may.
-    await type(`(setsid sh -c 'roost driver test ${PLUGIN} --image /guest.raw --ready "guest up"; echo exit $?' >/report 2>&1 &)`);
-    await waitFor("the report", async () => /exit \d/.test(await machine.run("cat /report")), 3 * STEP_MS, { everyMs: 10_000 });
-    t.match(await type("cat /report"), /^(passed .*\n){11}exit 0$/);
+    await n3.stopAgent();
+    const words = [...roostCommand(), "driver", "test", relay, "--image", guestPath, "--ready", "guest up"];
+    const { stdout, stderr } = await n3.exec(["env", `TMPDIR=${work}`, ...words], { timeoutMs: 3 * STEP_MS });
+    say(stdout + stderr);
+    t.match(stdout, /^(passed .*\n){11}$/);
   });
 });

@@ -1,5 +1,5 @@
 /** roost_volume_attachment. Its id is `VOLUME_ID/VM_ID`, so that it never detaches a volume that has gone to another VM. */
-import { notFound, precondition } from "../../base/errors.ts";
+import { invalid, notFound, precondition } from "../../base/errors.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { getVm } from "../../cli/commands/vm/select.ts";
 import type { Values } from "../../model/resource-fields.ts";
@@ -31,7 +31,15 @@ export const VOLUME_ATTACHMENT: ResourceType = {
     const request = parse(config);
     const { volume, taskId } = await session.call("VolumeService", "AttachVolume", { ...request, requestId: session.io.newId() });
     const { id: vmId } = await getVm(session, volume!.vm);
-    return { remote: { ...config, id: `${volume!.id}/${vmId}` }, finish: () => waitForTasks(session, volume!.name, [taskId]) };
+    const id = `${volume!.id}/${vmId}`;
+    async function finish(): Promise<void> {
+      await waitForTasks(session, volume!.name, [taskId]);
+      const actual = await read(session, id);
+      // A volume that was attached already keeps its options.
+      const other = ["bus", "readonly"].find((name) => (config[name] ?? actual[name]) !== actual[name]);
+      if (other !== undefined) throw invalid(other, "differs from how the volume is attached already", "apply again to reattach it");
+    }
+    return { remote: { ...config, id }, finish };
   },
   async delete(session, id) {
     const volume = String((await read(session, id))["volume_id"]);

@@ -2,7 +2,7 @@
 import { accessSync, constants, existsSync } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { dirname } from "node:path";
-import { checkHypervisor, runsOnHost } from "../../hypervisor/drivers.ts";
+import { checkHypervisor, findDriver, runsOnHost } from "../../hypervisor/drivers.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { asRoostError } from "../../base/errors.ts";
@@ -127,7 +127,7 @@ export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
   return {
     ...place,
     hypervisor: await checkHypervisor(config),
-    kvm: runsOnHost(config.driver) && config.acceleration !== "emulation" ? kvmState() : "usable",
+    kvm: findDriver(config.driver)?.usesKvm === true && config.acceleration !== "emulation" ? kvmState() : "usable",
     clockSynchronized: await clockState(),
     formerAddress: known === null ? null : findStaleAddress(known, addresses),
     addresses,

@@ -19,6 +19,8 @@ export interface Draft {
   isWindows: boolean;
   firmware: string;
   tpm: boolean;
+  /** Absent or empty: QEMU. */
+  hypervisor?: string;
   cpus: number;
   cpuModel: string;
   memoryGib: number;
@@ -152,6 +154,7 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.isWindows ? { os: machine.os, clock: machine.clock } : {}),
     ...(draft.firmware === "bios" ? {} : { firmware: draft.firmware }),
     ...(draft.tpm ? { tpm: true } : {}),
+    ...(draft.hypervisor ? { hypervisor: draft.hypervisor.trim() } : {}),
     ...(draft.image === "" ? {} : { context: toContext(draft) }),
     ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),
@@ -168,7 +171,7 @@ const FIELD_PATTERNS: readonly [key: RegExp, place: DraftField][] = [
   [/^disks\[0\]\.(image|source)/, "image"],
   [/^disks\[0\]\.pool/, "pool"],
   [/^disks\[[1-9]/, "cd"],
-  [/^(firmware|tpm|os)/, "machine"],
+  [/^(firmware|tpm|os|hypervisor)/, "machine"],
   [/^disks/, "disk"],
   [/^nics\[0\]\.ip/, "ip"],
   [/^nics/, "network"],

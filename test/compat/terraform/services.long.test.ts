@@ -62,7 +62,7 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     t.match(await space.must("apply", "-auto-approve", '-replace=roost_vm.all["b"]'), /3 added, 0 changed, 3 destroyed/);
     t.match(await show("volume", "data"), { id, vm: "b" }, "the volume follows a VM that is replaced");
 
-    await space.must("state", "rm", "roost_volume_attachment.data", 'roost_vm.all["b"]');
+    await space.must("state rm", "roost_volume_attachment.data", 'roost_vm.all["b"]');
     const imports = ['roost_volume_attachment.data\n id = "data"', 'roost_vm.all["b"]\n id = "b"'];
     await space.write(imports.map((body) => `import {\n to = ${body}\n}\n`).join(""), "imports.tf");
     t.match(await space.apply(), /2 imported, 0 added, \d changed, 0 destroyed/);
@@ -96,7 +96,7 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
         ]
       }
       output "url" { value = roost_service.shop.endpoints["web"] }`;
-    const listMembers = async (): Promise<string> => (await host.must("vm", "list")).match(/(shop|store)-\w+-\d+/g)?.join(" ") ?? "";
+    const listMembers = async (): Promise<string> => (await host.must("vm", "list")).match(/(shop|store)-\w+-\d+/g)?.toSorted().join(" ") ?? "";
     const created = await space.apply(config());
     t.match(created, /2 added[^]*url = "10\.[\d.]+:80"/);
     t.notMatch(created, "hidden");
@@ -116,17 +116,17 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
     t.match(await space.plan(), /2 members of role db will be replaced[^]*allow_data_loss = true/);
     await space.write(config({ count: 999 }));
     t.match(await space.plan(), /Error: roles\.db\.member_count: expected 0 to/);
-    await space.apply(config({ memory: 96, more: "allow_data_loss = true" }));
-    t.match(await listMembers(), /^shop-db-3 shop-web-1 shop-web-2$/);
-    await space.apply(config({ memory: 96, more: "running = false" }));
+    await space.apply(config({ count: 2, memory: 96, more: "allow_data_loss = true" }));
+    t.equal((await host.must("vm", "list")).match(/^shop-db-\d+ +running .* 96 MiB/gm)?.length, 2, "the apply waits for the update");
+    await space.apply(config({ count: 2, memory: 96, more: "running = false" }));
     t.match(await show("service", "shop"), { state: "stopped" });
-    await space.apply(config({ memory: 96, more: "running = true" }));
-    t.match(await show("service", "shop"), { state: "running" });
+    await space.apply(config({ count: 2, memory: 96, more: "running = true" }));
+    t.equal((await host.must("vm", "list")).match(/^shop-\S+ +running/gm)?.length, 4);
 
-    await space.must("state", "rm", "roost_service.shop");
+    await space.must("state rm", "roost_service.shop");
     t.match(await space.plan(), /service "shop" already exists/);
     await space.write('import {\n to = roost_service.shop\n id = "shop"\n}\n', "imports.tf");
-    const imported = await space.apply(config({ memory: 96 }));
+    const imported = await space.apply(config({ count: 2, memory: 96 }));
     t.match(imported, /1 imported, 0 added, 0 changed, 0 destroyed/, imported);
     await space.write('data "roost_service" "same" { name = roost_service.shop.name }', "imports.tf");
     t.match(await space.apply(config({ name: "store" })), /1 added, 0 changed, 1 destroyed/);

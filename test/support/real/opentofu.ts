@@ -50,7 +50,7 @@ export class Workspace {
   }
 
   tofu(command: string, ...words: string[]): Promise<HostResult> {
-    return this.#run(TOFU, [command, "-no-color", ...words]);
+    return this.#run(TOFU, [...command.split(" "), "-no-color", ...words]);
   }
 
   async must(command: string, ...words: string[]): Promise<string> {

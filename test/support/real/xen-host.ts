@@ -16,13 +16,12 @@ const ROOT = {
   packages: ["xen-hypervisor-4.17-amd64", "xen-utils-4.17", "grub-xen-host", "qemu-system-xen"],
 } as const;
 /** Without a console of its own, Xen leaves the serial port to dom0. Its mitigations are slow under emulation. */
-const XEN_CMDLINE = "console=none dom0_mem=2G,max:2G no_timer_check smap=0 spec-ctrl=no xpti=0 pv-l1tf=0";
+const XEN_CMDLINE = "console=none dom0_mem=1G,max:1G no_timer_check smap=0 spec-ctrl=no xpti=0 pv-l1tf=0";
 const GUEST_CMDLINE = "console=hvc0 quiet mitigations=off cryptomgr.notests";
 
-/** Counts its boots in a file on its disk, asks for an address, and runs a shell on its console. */
+/** Counts its boots in a file on its disk and runs a shell on its console. */
 const GUEST_RC = `for name in poweroff reboot; do printf '#!/bin/sh\\n/bin/%s -f\\n' $name >/sbin/$name; chmod +x /sbin/$name; done
-printf '#!/bin/sh\\n[ $1 = bound ] && ifconfig eth0 $ip netmask $subnet && echo "guest address $ip"\\n' >/bound; chmod +x /bound
-if [ -e /sys/class/net/eth0 ]; then ifconfig eth0 up; udhcpc -i eth0 -s /bound -A 3 & fi
+echo "guest has NIC $(cat /sys/class/net/eth0/address)"
 mkdir /disk && mount -t ext4 /dev/xvda /disk && echo >>/disk/boots && boots=$(wc -l </disk/boots) && umount /disk
 echo "guest up on $(cat /sys/hypervisor/type) $(cat /sys/hypervisor/guest_type), boot $boots, $(cat /proc/cmdline)"
 exec sh
@@ -31,7 +30,7 @@ exec sh
 export interface XenFiles {
   /** For `bootDebianDisk`. */
   host: DebianDisk & Partial<MachineOptions>;
-  /** A raw disk with a kernel and GRUB's configuration. It is also /guest.raw on the host. */
+  /** A raw disk with a kernel and GRUB's configuration. */
   guestPath: string;
 }
 
@@ -40,7 +39,6 @@ export async function buildXenFiles(work: string, progress: Progress): Promise<X
   const disk = await buildKvmDisk(work, progress, {}, ROOT, async (root) => {
     await writeFile(path, gunzipSync(await readFile(join(root, "boot", "xen-4.17-amd64.gz"))));
     await writeGuest(guestPath, root, join(work, "guest"));
-    await copyFile(guestPath, join(root, "guest.raw"));
     await run([
       "chroot",
       root,
@@ -56,7 +54,7 @@ export async function buildXenFiles(work: string, progress: Progress): Promise<X
   });
   const cpu = "qemu64,+svm,+npt,+ssse3,+sse4.1,+sse4.2,+popcnt";
   const cmdline = "loglevel=3 mitigations=off cryptomgr.notests norandmaps net.ifnames=0 systemd.default_timeout_start_sec=900";
-  return { host: { ...disk, cpu, cmdline, memoryMib: 4_096, xen: { path, cmdline: XEN_CMDLINE } }, guestPath };
+  return { host: { ...disk, cpu, cmdline, memoryMib: 3_072, xen: { path, cmdline: XEN_CMDLINE } }, guestPath };
 }
 
 async function writeGuest(path: string, root: string, files: string): Promise<void> {

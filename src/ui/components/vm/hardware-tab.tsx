@@ -64,8 +64,8 @@ const BOOT: readonly Setting[] = [
   },
   {
     name: "Firmware",
-    format: ({ firmware, tpm, smbiosUuid }) =>
-      joinParts(FIRMWARES[firmware || "bios"], tpm && "TPM 2.0", smbiosUuid && `SMBIOS UUID ${smbiosUuid}`),
+    format: ({ hypervisor, firmware, tpm, smbiosUuid }) =>
+      joinParts(hypervisor && `Hypervisor ${hypervisor}`, FIRMWARES[firmware || "bios"], tpm && "TPM 2.0", smbiosUuid && `SMBIOS UUID ${smbiosUuid}`),
     form: "changeFirmware",
   },
 ];
