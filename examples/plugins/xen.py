@@ -18,6 +18,7 @@ import subprocess
 import sys
 import termios
 import threading
+import time
 import tty
 import uuid
 from collections import namedtuple
@@ -27,6 +28,7 @@ from pathlib import Path
 GRUB = {"pvh": "/usr/lib/grub-xen/grub-i386-xen_pvh.bin", "pv": "/usr/lib/grub-xen/grub-x86_64-xen.bin"}
 # What Xen allocates for itself, and for each domain's page tables and grants.
 RESERVE_MIB, RESERVE_SHARE = 128, 0.02
+DISK_TIMEOUT_SECONDS = 20
 # By Xen's shutdown code. Any other code is a crash.
 POWER_OFF, REBOOT = "0", "1"
 
@@ -146,10 +148,10 @@ def format_disk(disk, name):
     if source["kind"] not in ("file", "block") or "backing" in disk:
         raise RuntimeError(f"disk {disk['target']} is neither a file nor a block device")
     # The kernel serves raw devices, and QEMU the rest. `target` comes last, because a path may contain commas.
+    # `direct-io-safe` would bypass dom0's cache, but Debian's QEMU for Xen then fails to open the disk.
     backend = "phy" if (source["kind"], source["format"]) == ("block", "raw") else "qdisk"
-    direct = "direct-io-safe," if backend == "qdisk" and disk["cache"] == "none" else ""
     access = "ro" if disk["readonly"] or disk["device"] == "cdrom" else "rw"
-    return f"vdev={name},format={source['format']},access={access},backendtype={backend},{direct}target={source['path']}"
+    return f"vdev={name},format={source['format']},access={access},backendtype={backend},target={source['path']}"
 
 
 def format_nic(nic):
@@ -172,6 +174,7 @@ def format_value(value):
 def create(home):
     # -p: paused. -e: no process of xl stays behind, which would restart the guest without roost.
     xl("create", "-q", "-p", "-e", str(home / "xl.cfg"))
+    wait_for_disks(home)
     terminal = run("xenstore-read", f"/local/domain/{find_id(home)}/console/tty").strip()
     (home / "serial").unlink(missing_ok=True)
     with socket.socket(socket.AF_UNIX) as server:
@@ -180,6 +183,17 @@ def create(home):
         # The relay gets a session of its own, so that it survives the plugin.
         command = [sys.executable, __file__, terminal, read_json(home / "spec.json")["serialLogPath"] or os.devnull]
         subprocess.Popen(command, stdin=server, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True)
+
+
+def wait_for_disks(home):
+    """`xl create` succeeds even if QEMU cannot open a disk. That disk's backend stays in state 1."""
+    if "backendtype=qdisk" not in (home / "xl.cfg").read_text(encoding="utf-8"):
+        return
+    domain, deadline = read_domains()[home.name], time.monotonic() + DISK_TIMEOUT_SECONDS
+    while '/state = "1"' in run("xenstore-ls", "-f", f"/local/domain/0/backend/qdisk/{domain.id}"):
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"QEMU has not opened a disk; see /var/log/xen/qemu-dm-{domain.name}.log")
+        time.sleep(0.2)
 
 
 def restart(home):

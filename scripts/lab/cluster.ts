@@ -17,7 +17,12 @@ export async function roostOn(node: LabNode, words: readonly string[], timeoutMs
 }
 
 /** Creates the cluster on the first node, joins the others (the named ones as witnesses), and writes the CLI's context file. */
-export async function formCluster(lab: Lab, progress: Progress = () => {}, witnesses: readonly string[] = [], nodes = lab.nodes): Promise<void> {
+export async function formCluster(
+  lab: Lab,
+  progress: Progress = () => {},
+  witnesses: readonly string[] = [],
+  nodes = lab.nodes,
+): Promise<void> {
   const [first, ...others] = nodes;
   if (first === undefined) throw new Error("the lab has no nodes");
   await first.startAgent({ kind: "found" });

@@ -77,6 +77,9 @@ t.test("Xen beside QEMU", async (t) => {
   await step("the host joins", async (t) => {
     await type(`ip addr add ${ip}/24 dev eth0 && ip link set eth0 up && ip link add roost1 up type bridge`);
     await type(`mkdir -p ${work} /run/plugin && mount -t 9p -o trans=virtio,msize=131072 work ${work}`);
+    // It has the cloud-init disks.
+    await n3.must(`mkdir -p ${work}/run /run/roost && mount --bind ${work}/run /run/roost`);
+    await type(`rm -rf /run/roost && ln -s ${work}/run /run/roost`);
     await type(`(setsid systemd-socket-activate --listen 7000 --accept --inetd ${PLUGIN} >/dev/null 2>&1 &)`);
     const token = (await cluster.must(["token", "create"])).trim().split("\n").at(-1) ?? "";
     await n3.startAgent(agentCommand(n3.place, { kind: "join", token }, { args: ["--driver", "script", "--driver-program", relay] }));

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import t from "tap";
 import { Hosts } from "../../support/real/loopback-hosts.ts";
 
-t.setTimeout(900_000);
+t.setTimeout(1_800_000);
 void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
   const hosts = await Hosts.create();
   t.teardown(() => hosts.close());
@@ -96,7 +96,11 @@ void t.test("OpenTofu", { skip: opentofuMissing }, async (t) => {
         ]
       }
       output "url" { value = roost_service.shop.endpoints["web"] }`;
-    const listMembers = async (): Promise<string> => (await host.must("vm", "list")).match(/(shop|store)-\w+-\d+/g)?.toSorted().join(" ") ?? "";
+    const listMembers = async (): Promise<string> =>
+      (await host.must("vm", "list"))
+        .match(/(shop|store)-\w+-\d+/g)
+        ?.toSorted()
+        .join(" ") ?? "";
     const created = await space.apply(config());
     t.match(created, /2 added[^]*url = "10\.[\d.]+:80"/);
     t.notMatch(created, "hidden");

@@ -44,6 +44,7 @@ async function setUp(t: Test) {
   await mkdir(join(dir, "domains"));
   await writeFile(join(dir, "xl"), XL, { mode: 0o755 });
   await writeFile(join(dir, "xenstore-read"), "#!/bin/sh\necho /dev/null\n", { mode: 0o755 });
+  await writeFile(join(dir, "xenstore-ls"), `#!/bin/sh\necho '/qdisk/1/51712/state = "2"'\n`, { mode: 0o755 });
   process.env["PATH"] = `${dir}:${PATH}`;
   const drivers: Driver[] = [];
   const open = async (): Promise<Driver> => {
@@ -120,7 +121,7 @@ await t.test("the configuration", async (t) => {
     cmdline: 'a" disk = ["/dev/sda"] \\',
     disk: [
       "vdev=xvdb,format=raw,access=ro,backendtype=qdisk,target=/a,b.iso",
-      "vdev=xvda,format=qcow2,access=rw,backendtype=qdisk,direct-io-safe,target=/a.qcow2",
+      "vdev=xvda,format=qcow2,access=rw,backendtype=qdisk,target=/a.qcow2",
       "vdev=xvdc,format=raw,access=rw,backendtype=phy,target=/dev/vg/a",
     ],
     vif: ["mac=02:00:00:00:00:01,bridge=br0,vifname=port1,mtu=1450"],

@@ -254,7 +254,12 @@ function MachineFields({ draft, onChange, error }: PartProps): JSX.Element {
         </select>
       </Field>
       <Field id="hypervisor" label="Hypervisor">
-        <input id="hypervisor" placeholder="qemu" value={draft.hypervisor} onInput={(event) => onChange({ hypervisor: event.currentTarget.value })} />
+        <input
+          id="hypervisor"
+          placeholder="qemu"
+          value={draft.hypervisor}
+          onInput={(event) => onChange({ hypervisor: event.currentTarget.value })}
+        />
       </Field>
       <label class="check beside">
         <input type="checkbox" checked={draft.tpm} onChange={(event) => onChange({ tpm: event.currentTarget.checked })} /> TPM 2.0

@@ -65,7 +65,12 @@ const BOOT: readonly Setting[] = [
   {
     name: "Firmware",
     format: ({ hypervisor, firmware, tpm, smbiosUuid }) =>
-      joinParts(hypervisor && `Hypervisor ${hypervisor}`, FIRMWARES[firmware || "bios"], tpm && "TPM 2.0", smbiosUuid && `SMBIOS UUID ${smbiosUuid}`),
+      joinParts(
+        hypervisor && `Hypervisor ${hypervisor}`,
+        FIRMWARES[firmware || "bios"],
+        tpm && "TPM 2.0",
+        smbiosUuid && `SMBIOS UUID ${smbiosUuid}`,
+      ),
     form: "changeFirmware",
   },
 ];
