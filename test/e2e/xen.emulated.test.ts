@@ -113,14 +113,14 @@ t.test("Xen beside QEMU", async (t) => {
     t.match(await refuse("vm migrate old --node n3"), /node runs xen, but the VM is for qemu|does not support live migration/);
     t.match(await refuse("vm migrate web --node n1"), /does not support live migration|the VM is for xen/);
     t.match(await refuse("vm suspend web --yes"), /not supported/);
-    t.match(await refuse("snapshot create web"), /the xen plugin does not support that/);
+    t.match(await refuse("snapshot create web s1"), /the xen plugin does not support that/);
   });
 
   await step("the guest stops, starts with its data, and is deleted", async (t) => {
     await roost("vm stop web --wait");
     t.notMatch(await type("xl list"), /roost-/);
     t.match(await refuse("vm migrate web --node n1"), /node runs qemu, but the VM is for xen/);
-    await roost("snapshot create web --wait");
+    await roost("snapshot create web s1 --wait");
     await roost("vm start web --wait");
     await untilLogged("web", "boot 2");
     await roost("vm delete web --now --yes --wait");

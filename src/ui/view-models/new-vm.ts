@@ -19,8 +19,8 @@ export interface Draft {
   isWindows: boolean;
   firmware: string;
   tpm: boolean;
-  /** Absent or empty: QEMU. */
-  hypervisor?: string;
+  /** Empty for QEMU. */
+  hypervisor: string;
   cpus: number;
   cpuModel: string;
   memoryGib: number;
@@ -154,7 +154,7 @@ export function toDefinition(draft: Draft): VmDefinition {
     ...(draft.isWindows ? { os: machine.os, clock: machine.clock } : {}),
     ...(draft.firmware === "bios" ? {} : { firmware: draft.firmware }),
     ...(draft.tpm ? { tpm: true } : {}),
-    ...(draft.hypervisor ? { hypervisor: draft.hypervisor.trim() } : {}),
+    ...(draft.hypervisor === "" ? {} : { hypervisor: draft.hypervisor.trim() }),
     ...(draft.image === "" ? {} : { context: toContext(draft) }),
     ...(draft.labels === "" ? {} : { labels: parsePairs("labels", draft.labels) }),
     ...(draft.vdc === "default" ? {} : { vdc: draft.vdc }),

@@ -42,6 +42,7 @@ export function CreateVm(): JSX.Element {
     pool: "",
     cds: [],
     isWindows: false,
+    hypervisor: "",
     firmware: "bios",
     tpm: false,
     cpus: 2,
