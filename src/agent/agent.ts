@@ -284,6 +284,7 @@ export class Agent {
         },
         runExclusive: (ref, run) => this.#executor?.runExclusive({ ...ref, goal: "immigrate", job: null, actions: [] }, run) === true,
         prepareIncoming: (vm, signal, files) => volumes.prepareIncoming(vm, signal, files),
+        receiveBootFiles: async (vm, offered, peer) => await volumes.receiveBootFiles?.(vm, offered, peer),
         onPaused: (ref, pausedMs) => (this.#cache.entry(ref).pausedAtMs = this.#deps.clock.monotonicMs() - pausedMs),
         transport: this.#deps.transport,
         nicsUp: this.#deps.nicsUp,
@@ -493,7 +494,8 @@ export class Agent {
           const source = { nodeId, view: () => store.view(), identity, transport, serialLogPath, propose: this.#propose, log: this.#log };
           const describeLocalFiles = volumes.describeLocalFiles?.bind(volumes) ?? (() => Promise.resolve([]));
           const detachedDisks = (domain: DomainRef) => this.#hypervisor.detachedDisks(domain);
-          return sendMigration({ ...source, driver, flows, describeLocalFiles, detachedDisks }, session, vm, ref, signal);
+          const offerBootFiles = volumes.offerBootFiles?.bind(volumes) ?? (() => Promise.resolve([]));
+          return sendMigration({ ...source, driver, flows, describeLocalFiles, offerBootFiles, detachedDisks }, session, vm, ref, signal);
         },
         cache: this.#cache,
         reporter: createStatusReporter(this.#options, () => store.view().nodes.get(nodeId)?.run ?? null, this.#propose, this.#log),

@@ -174,7 +174,11 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
   const isKept = after?.desired.keepDisks === true || tx.get("trash", vm.id) !== undefined;
   // A guest may have sealed the keys of these volumes in its TPM.
   const isTpmNeeded = command.type === "vm.desire" && command.keepVolumes === true;
-  return listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmNeeded ? dropTpm(vm, disk) : dropDisk(tx, vm, disk, isKept)));
+  const overwritten = getWanted(vm).disks.filter((disk) => disk.save === disk.source && mayHoldData(tx.state, vm, disk));
+  return [
+    ...overwritten.map(({ target, save = "" }): Loss => ({ id: save, kind: "requested", action: `overwrite ${save} with ${describeDisk(vm, target)}` })),
+    ...listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmNeeded ? dropTpm(vm, disk) : dropDisk(tx, vm, disk, isKept))),
+  ];
 }
 
 function listChangeLosses(tx: Transaction, before: Vm, after: Vm): Loss[] {

@@ -414,6 +414,8 @@ export interface CreateVolumeOptions extends ProgressOptions {
   compare?: boolean;
   /** Only in a pool of files: the new volume atomically replaces the one with its name. */
   replace?: boolean;
+  /** Only in a pool of files: a user chose the name, which may be in a subdirectory. No link is followed to get there. */
+  mayNest?: boolean;
   /** Ignored by pools that offer no choice. */
   policy?: StoragePolicy | undefined;
 }

@@ -12,7 +12,7 @@ import type { StoragePool } from "./pool.ts";
 import { DEFAULT_POOL_KIND } from "../model/pool/drivers.ts";
 
 /** A kernel or an initrd is far smaller. The limit keeps a tenant from filling the node's disk. */
-const MAX_FILE_BYTES = 2 ** 30;
+export const MAX_BOOT_FILE_BYTES = 2 ** 30;
 const COPY_TIMEOUT_MS = 300_000;
 /** QEMU reads such a file once, when it starts. */
 const FILE_RETENTION_MS = 3_600_000;
@@ -42,8 +42,8 @@ async function fetchFile(pool: StoragePool, name: string, dir: string): Promise<
   const reference = `${pool.pool.name}/${name}`;
   const info = await pool.stat(name);
   if (info === null) throw notFound("file", reference);
-  if (info.sizeBytes > MAX_FILE_BYTES)
-    throw invalid("name", `${reference} is larger than ${formatBytes(MAX_FILE_BYTES)}, the limit for a kernel or an initrd`);
+  if (info.sizeBytes > MAX_BOOT_FILE_BYTES)
+    throw invalid("name", `${reference} is larger than ${formatBytes(MAX_BOOT_FILE_BYTES)}, the limit for a kernel or an initrd`);
   const source = await pool.attach(name, { format: "raw", exclusive: false });
   await mkdir(dir, { recursive: true, mode: 0o711 });
   await sweepFiles(dir);

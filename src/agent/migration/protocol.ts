@@ -10,6 +10,7 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Tunnels } from "../transfer/transport.ts";
+import type { BootFile } from "./boot-files.ts";
 import type { LocalFile } from "./local-disks.ts";
 import type { Flows } from "../../network/fabric.ts";
 
@@ -23,7 +24,7 @@ const MAX_QUEUED_MESSAGES = 16;
 /** The messages of each side, in order. `over` and `failed` may come at any time. */
 export type WireMessage =
   /** `streams`: how many parallel connections the source would like. */
-  | { say: "offer"; vmId: string; generation: number; offer: string; streams: number; files: LocalFile[] }
+  | { say: "offer"; vmId: string; generation: number; offer: string; streams: number; files: LocalFile[]; bootFiles: BootFile[] }
   /** `ticket` is for the hypervisor driver, and the tunnels are for the transport. */
   | { say: "ticket"; ticket: string; tunnel: string; diskTunnel?: string | undefined }
   /** With the last output on its serial console, the connections that its firewalls know, and how long it has been paused. */

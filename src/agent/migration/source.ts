@@ -22,6 +22,7 @@ import { requireSafeToClose } from "../vm/disks/only-copy.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import type { Command } from "../../state/commands.ts";
 import { isCopiedByMigration } from "../../model/volume/disk-transfer.ts";
+import type { BootFile, Peer } from "./boot-files.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 import type { FlowCarrier } from "../network/networks.ts";
 import type { Flows } from "../../network/fabric.ts";
@@ -33,6 +34,7 @@ export interface SourceDeps {
   transport: Tunnels;
   driver: Pick<Driver, "watch">;
   describeLocalFiles(vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]>;
+  offerBootFiles(vm: Vm, peer: Peer): Promise<BootFile[]>;
   detachedDisks(ref: DomainRef): Promise<DetachedDisk[]>;
   serialLogPath(vm: Vm): string | null;
   flows?: FlowCarrier | undefined;
@@ -98,10 +100,11 @@ export async function sendMigration(
   try {
     const startedMs = performance.now();
     const files = await deps.describeLocalFiles(vm, session, ref);
+    const bootFiles = await deps.offerBootFiles(vm, { transport: deps.transport, peerId: target.id, signal: wire.closed });
     const emigration = await session.migrateOut(ref, { disks });
     try {
       const streams = chooseStreams(settings, vm, deps.transport);
-      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams, files });
+      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams, files, bootFiles });
       deps.transport.warmUp(streams);
       // A large VM takes minutes to start. The pings tell whether the target is still there.
       const started = wire.receive("ticket", settings["vm.migrateTimeoutMs"], "vm.migrateTimeoutMs");

@@ -13,6 +13,7 @@ import type { Tunnels } from "../transfer/transport.ts";
 import { appendMigratedOutput } from "../vm/console/serial-output.ts";
 import type { PlanContext } from "../vm/executor.ts";
 import { chooseStreams, MigrationWire } from "./protocol.ts";
+import type { BootFile, Peer } from "./boot-files.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 import type { FlowCarrier } from "../network/networks.ts";
 
@@ -25,6 +26,7 @@ export interface TargetDeps {
   /** Runs `run` exclusively for the VM, or returns false if it is busy. Call `register` (with the keeper) before creating anything. */
   runExclusive(ref: DomainRef, run: (tools: PlanContext) => Promise<void>): boolean;
   prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
+  receiveBootFiles(vm: Vm, offered: readonly BootFile[], peer: Peer): Promise<void>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
   /** The source paused the guest this long ago. */
   onPaused(ref: DomainRef, pausedMs: number): void;
@@ -44,7 +46,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
   const wire = new MigrationWire(stream);
   let name = "the target";
   try {
-    const { vmId, generation, offer, streams: wantedStreams, files } = await wire.receive("offer", OFFER_TIMEOUT_MS);
+    const { vmId, generation, offer, streams: wantedStreams, files, bootFiles = [] } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     name = nodeName(view, deps.nodeId);
     const vm = view.vms.get(vmId);
@@ -69,6 +71,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
       try {
         deps.transport.warmUp(streams);
         await register();
+        await deps.receiveBootFiles(vm, bootFiles, { transport: deps.transport, peerId: caller, signal: AbortSignal.any([signal, wire.closed]) });
         const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal, files);
         const spec = deps.spec(vm, ref, attachments);
         const options = { streams, disks: listMirroredDisks(vm), timeoutMs: settings["vm.migrateTimeoutMs"] };

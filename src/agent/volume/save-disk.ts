@@ -1,7 +1,11 @@
 /** Copies a disk of a VM that is being deleted to the file that its `save` names. The file is replaced in one step, or not at all. */
 import { precondition } from "../../base/errors.ts";
-import { checkSave, listFileRows } from "../../model/volume/save.ts";
-import { diskFileName } from "../../model/volume/volume.ts";
+import { ignore } from "../../base/failures.ts";
+import { checkSave, listFileRows, listNeededFiles } from "../../model/volume/save.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { diskFileName, listVmsWithTrashed } from "../../model/volume/volume.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import { computeChecksum } from "../../storage/images/checksum.ts";
 import { parseVolumeReference } from "../../storage/names.ts";
@@ -29,8 +33,10 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
       await context.confirmAttempt();
       const refusal = checkSave(view(), vm, disk, job.nodeId);
       if (refusal !== null) throw refusal;
+      if (!replace) return;
       // This refuses a file that is open, or that backs another image.
-      if (replace) await pool.attach(file, { format: null, exclusive: true }, context);
+      await pool.attach(file, { format: null, exclusive: true }, context);
+      await rejectAliases(view(), vm, pool, file);
     };
     await requireAllowed();
     if (old === null || replace) {
@@ -41,7 +47,7 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
         return requireAllowed();
       };
       const options = toCreateOptions({ ...context, confirmAttempt }, { file }, `saving ${target} to ${to}`);
-      await pool.clone(from, file, want, { ...options, compare: true, replace });
+      await pool.clone(from, file, want, { ...options, compare: true, replace, mayNest: true });
     }
     const saved = await pool.attach(file, { format: null, exclusive: false }, context);
     // The file may be from an attempt that crashed before it could report.
@@ -59,3 +65,12 @@ export const saveDiskJob: JobHandler<"save-disk"> = {
   },
   undo: null,
 };
+
+/** The cluster compares names. Only this node sees that a symbolic link gives the file a second one, under which it may be another VM's disk. */
+async function rejectAliases(view: View, saver: Vm, pool: StoragePool, file: string): Promise<void> {
+  const [path, prefix] = [await pool.file(file), `${pool.pool.name}/`];
+  for (const vm of listVmsWithTrashed(view))
+    for (const other of listNeededFiles(vm, saver).filter((one) => one.startsWith(prefix)))
+      if ((await pool.file(other.slice(prefix.length)).catch(ignore(["not-found", "invalid", "denied"], null))) === path)
+        throw precondition("save-refused", `VM ${vm.definition.name} uses ${prefix}${file} through the symbolic link ${other}`);
+}

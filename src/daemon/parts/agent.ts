@@ -68,6 +68,7 @@ import type { HypervisorPart } from "./hypervisor.ts";
 import type { KeeperPart } from "./keeper.ts";
 import { BackupExports } from "../../agent/backup/exports.ts";
 import { createRestoreServices } from "./restores.ts";
+import { offerBootFiles, receiveBootFiles } from "../../agent/migration/boot-files.ts";
 import { createLocalFiles, describeLocalFiles } from "../../agent/migration/local-disks.ts";
 import { previewHandover } from "../../model/volume/disk-transfer.ts";
 import { withIsolatedPools } from "../../model/ceph/links.ts";
@@ -387,6 +388,8 @@ function createVmVolumes(
       return await withSeed(arrived.vm, { signal, arriving: true }, arrived.view);
     },
     describeLocalFiles: async (vm, session, ref) => await describeLocalFiles(replica.view(), vm, await pools.current(), session, ref),
+    offerBootFiles: async (vm, peer) => await offerBootFiles(replica.view(), vm, await pools.current(), peer),
+    receiveBootFiles: async (vm, offered, peer) => await receiveBootFiles(replica.view(), vm, await pools.current(), offered, peer),
     createMemoryImage: async (vm, signal) => await createMemoryImage(replica.view(), vm, await pools.current(), { signal }),
     findMemoryImage: async (vm, purpose) => await findMemoryImage(replica.view(), vm, await pools.current(), purpose),
     storeMemoryImage: async (vm) => await storeMemoryImage(replica.view(), vm, await pools.current()),

@@ -28,6 +28,11 @@ export function listLocalDisks(
   return [...created, ...(created.length === 0 ? [] : listNvramDisks(definition))].filter(({ pool }) => isLocalPool(view, pool));
 }
 
+/** The kernel and initrd that a live migration must copy, as `POOL/FILE`. */
+export function listLocalBootFiles(view: PoolView, { boot }: VmDefinition): string[] {
+  return [boot?.kernel, boot?.initrd].flatMap((file) => (file && isLocalPool(view, file.split("/", 1)[0]!) ? file : []));
+}
+
 /** True if a live migration copies the disk out of QEMU, and so rescues it. */
 export function isCopiedByMigration(view: View, vm: Vm, target: string): boolean {
   return listLocalDisks(view, vm).some((disk) => disk.target === target && !isNvram(disk));
@@ -51,7 +56,13 @@ export function findCopyBlocker(view: View, vm: Vm): string | null {
     (path) => vm.claim !== null || offersHostDisk(view.nodes.get(vm.homeNodeId ?? ""), path),
   );
   if (device !== undefined) return `VM ${name} uses host block device ${device}, which is local to its node`;
-  const inPlace = findLocalPool(view, { ...vm.definition, disks: disks.filter((disk) => !isOwnDisk(disk) && !isHostDisk(disk)) });
+  // A copy of a volume would have no row, and so no owner.
+  const bootFile = listLocalBootFiles(view, vm.definition).find(
+    (file) => vm.claim === null || [...view.volumes.values()].some((volume) => volumeReference(volume) === file),
+  );
+  if (bootFile !== undefined)
+    return `VM ${name} boots ${bootFile}, which is local to its node; only a live migration copies such a file, unless it is a volume`;
+  const inPlace = findLocalPool(view, { ...vm.definition, boot: null, disks: disks.filter((disk) => !isOwnDisk(disk) && !isHostDisk(disk)) });
   if (inPlace !== null) return `VM ${name} uses a file directly from pool ${inPlace}, which is local to its node`;
   const [lent] = listSharedDisks(view, vm).filter(({ volume }) => isLocalPool(view, volume.pool));
   if (lent !== undefined) return `${volumeReference(lent.volume)}, a local disk of VM ${name}, is in use by another VM`;

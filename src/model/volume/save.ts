@@ -3,7 +3,7 @@ import { precondition, type RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import { splitReference } from "../vm/validator.ts";
-import { type DiskDefinition, listDefinitions, type Vm, type VmDefinition } from "../vm/vm.ts";
+import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
 import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import { isReservedFileName } from "./names.ts";
 import { isInternalVolume, listVmsWithTrashed, parseCaptureSource, type Volume, volumeReference } from "./volume.ts";
@@ -26,6 +26,15 @@ export function checkSave(view: View, vm: Vm, disk: DiskDefinition, nodeId: stri
   return why === null ? null : precondition("save-refused", `cannot save disk ${target} of VM ${name} to ${reference}: ${why}`, hint);
 }
 
+/** The files that `saver` must not overwrite, because the VM boots them, uses them in place or will save to them. */
+export function listNeededFiles(vm: Vm, saver: Vm): string[] {
+  return listDefinitions(vm).flatMap(({ boot, disks }) =>
+    [boot?.kernel, boot?.initrd, ...disks.map((disk) => (!isOwnDisk(disk) ? disk.source : vm.id === saver.id ? null : disk.save))].filter(
+      (file) => typeof file === "string",
+    ),
+  );
+}
+
 export function formatSaveHint(name: string, target: string): string {
   return `the VM and its disks were kept; fix the cause, or run \`roost vm set ${name} --save ${target}=POOL/FILE\` or \`--save ${target}=no\`, then delete it again`;
 }
@@ -35,7 +44,6 @@ function findObstacle(view: View, vm: Vm, { save: reference = "", source }: Disk
   const pool = findPoolByName(view, poolName);
   if (pool === undefined) return `pool ${poolName} does not exist`;
   if (!hasFiles(pool)) return `only a directory or NFS pool can replace a file atomically, and pool ${poolName} is neither`;
-  if (file.includes("/")) return "it is in a subdirectory of its pool";
   const rows = listFileRows(view, reference);
   // The job compares the file of an earlier attempt with the disk, and never overwrites it.
   const isEarlierAttempt = (row: Volume): boolean => row.lastVmId === vm.id && parseCaptureSource(row.source)?.reference === reference;
@@ -43,12 +51,7 @@ function findObstacle(view: View, vm: Vm, { save: reference = "", source }: Disk
   if (reference !== source && isReservedFileName(file)) return "roost reserves that name for its own files";
   if (rows.some((row) => row.vmId !== null || isInternalVolume(row) || row.removed !== undefined))
     return "it belongs to a VM or a template, or is in the trash";
-  const uses = ({ boot, disks }: VmDefinition, isSelf: boolean): boolean =>
-    [boot?.kernel, boot?.initrd].includes(reference) ||
-    disks.some((disk) => (!isOwnDisk(disk) && disk.source === reference) || (!isSelf && disk.save === reference));
-  const users = listVmsWithTrashed(view).filter((other) =>
-    listDefinitions(other).some((definition) => uses(definition, other.id === vm.id)),
-  );
+  const users = listVmsWithTrashed(view).filter((other) => listNeededFiles(other, vm).includes(reference));
   if (users.length > 0)
     return `it is used in place, or saved to, by ${formatList(users.map(({ definition }) => definition.name).toSorted())}`;
   if (nodeId === null) return null;

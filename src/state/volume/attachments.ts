@@ -38,6 +38,7 @@ import { checkSave } from "../../model/volume/save.ts";
 export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isNew = false): { vm: Vm; definition: VmDefinition } {
   rejectInternalSources(tx, wanted, isNew ? [] : listDefinitions(before));
   requireBlockDevicesFree(tx, before.id, wanted.disks);
+  rejectWritesToSaveTargets(tx, before.id, wanted, isNew ? [] : listDefinitions(before));
   requireSavable(tx, { ...before, definition: wanted }, isNew ? [] : listDefinitions(before));
   let vm = before;
   const present = isNew ? [] : listDefinitions(vm).flatMap(({ disks }) => disks.filter(isOwnDisk));
@@ -58,6 +59,16 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
     return withVolumePolicy(disk, volume, `disks[${i}].policy`);
   });
   return { vm, definition: { ...wanted, disks } };
+}
+
+/** The save would later overwrite the only copy of what this VM has written. */
+function rejectWritesToSaveTargets(tx: Transaction, vmId: string, wanted: VmDefinition, present: readonly VmDefinition[]): void {
+  const listWritten = ({ disks }: VmDefinition): string[] => disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly ? [] : disk.source!));
+  for (const file of listWritten(wanted).filter((one) => !present.flatMap(listWritten).includes(one))) {
+    const saves = (vm: Vm): boolean => vm.id !== vmId && listDefinitions(vm).some(({ disks }) => disks.some(({ save }) => save === file));
+    if ([...tx.find("vms", "bySourceFile", file), ...tx.writtenRows("vms")].some(saves))
+      throw invalid("disks", `cannot write to ${file} in place, because another VM's \`save\` will overwrite it`, "clone it instead");
+  }
 }
 
 function requireSavable(tx: Transaction, vm: Vm, present: readonly VmDefinition[]): void {

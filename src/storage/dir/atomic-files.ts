@@ -67,7 +67,7 @@ export async function publish(temp: string, name: string, replace = false): Prom
     const [ours, theirs] = await Promise.all([lstat(temp), lstat(path)]);
     if (ours.ino !== theirs.ino || ours.dev !== theirs.dev) return false;
   }
-  await syncDirectory(dirname(temp));
+  await syncDirectory(dirname(path));
   return true;
 }
 

@@ -3,7 +3,7 @@
  * overlays, because an overlay breaks as soon as its template changes.
  */
 import { access, constants, statfs } from "node:fs/promises";
-import { isAbsolute, join } from "node:path";
+import { dirname, isAbsolute, join } from "node:path";
 import {
   listRegularFiles,
   lstat,
@@ -429,12 +429,13 @@ export class DirPool implements StoragePool {
     options: CreateVolumeOptions,
     fill: (temp: string) => Promise<void>,
   ): Promise<VolumeInfo> {
-    checkVolumeName(name);
+    (options.mayNest === true ? checkFileName : checkVolumeName)(name);
     const taken = (): RoostError => alreadyExists(`volume in pool ${JSON.stringify(this.pool.name)}`, name);
     const temp = await this.#withPool(work, async () => {
       if (!this.#swept) await this.#sweep();
       if (options.replace !== true && (await nullIfMissing(lstat(join(this.#dir.path, name)))) !== null) throw taken();
       await this.#dir.protect();
+      if (name.includes("/")) await mkdir(dirname(join(this.#dir.path, name)));
       return await createTemp(this.#dir.path, this.#nodeId);
     });
     try {
@@ -491,7 +492,7 @@ export class DirPool implements StoragePool {
       if (options?.stamp !== undefined && (await fileStamp(path)) !== options.stamp) return false;
       // The path of the name itself, not of the file to which a link leads.
       const deleted = await unlinkIfExists(join(this.#dir.path, name));
-      if (deleted) await syncDirectory(this.#dir.path);
+      if (deleted) await syncDirectory(dirname(join(this.#dir.path, name)));
       return deleted;
     });
   }

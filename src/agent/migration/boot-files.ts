@@ -1,0 +1,81 @@
+/**
+ * Takes a kernel and an initrd in a local pool along in a live migration. QEMU reads them again on the target, and so does every later start.
+ * The source keeps its files, and the target never replaces one, because other VMs may boot them.
+ */
+import { once } from "node:events";
+import { get, type IncomingMessage } from "node:http";
+import { deferAsync } from "../../base/defer.ts";
+import { invalid, precondition, unavailable } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
+import { lstat, open } from "../../base/files/no-follow.ts";
+import type { View } from "../../model/view.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import { listLocalBootFiles } from "../../model/volume/disk-transfer.ts";
+import { computeChecksum } from "../../storage/images/checksum.ts";
+import { parseVolumeReference } from "../../storage/names.ts";
+import { MAX_BOOT_FILE_BYTES } from "../../storage/staging.ts";
+import type { Tunnels } from "../transfer/transport.ts";
+import { type Pools, requirePool } from "../vm/disks/disks.ts";
+import { requireSpaceFor } from "../volume/new-file.ts";
+
+export interface BootFile {
+  reference: string;
+  sizeBytes: number;
+  sha256: string;
+  /** Of a tunnel that serves it over HTTP. */
+  ticket: string;
+}
+
+/** The other node of the migration. */
+export interface Peer {
+  transport: Tunnels;
+  peerId: string;
+  signal: AbortSignal;
+}
+
+export async function offerBootFiles(view: View, vm: Vm, pools: Pools, { transport, ...peer }: Peer): Promise<BootFile[]> {
+  const offered: BootFile[] = [];
+  for (const reference of listLocalBootFiles(view, vm.definition)) {
+    const { pool, file } = parseVolumeReference(reference);
+    const path = await requirePool(pools, pool, reference).file(file);
+    const sha256 = await computeChecksum(path, "sha256", `reading ${reference}`, peer);
+    offered.push({ reference, sizeBytes: (await lstat(path)).size, sha256, ticket: (await transport.offerFile(path, peer)).ticket });
+  }
+  return offered;
+}
+
+/** Creates only the files that the VM's definition names. `offered` comes from the source, which may be hostile. */
+export async function receiveBootFiles(view: View, vm: Vm, pools: Pools, offered: readonly BootFile[], peer: Peer): Promise<void> {
+  for (const reference of listLocalBootFiles(view, vm.definition)) {
+    const wanted = offered.find((one) => one.reference === reference);
+    if (wanted === undefined || !(wanted.sizeBytes <= MAX_BOOT_FILE_BYTES))
+      throw invalid("boot", `the source node did not offer ${reference}, or it is too large for a kernel or an initrd`);
+    const { pool: name, file } = parseVolumeReference(reference);
+    const pool = requirePool(pools, name, reference);
+    const matches = async (path: string): Promise<boolean> =>
+      (await computeChecksum(path, "sha256", `reading ${reference}`, peer)) === wanted.sha256;
+    if ((await pool.file(file).catch(ignore("not-found", null))) === null) {
+      await requireSpaceFor(pool, wanted.sizeBytes, `copying ${reference}`);
+      const write = async (path: string): Promise<void> => {
+        await download(wanted, path, peer);
+        if (!(await matches(path))) throw unavailable("copy-differs", `${reference} has changed while it was being copied`);
+      };
+      // Another migration may bring the same file.
+      await pool.createFile?.(file, "raw", { signal: peer.signal, confirm: null, mayNest: true }, write).catch(ignore("exists"));
+    }
+    if (!(await matches(await pool.file(file))))
+      throw precondition("boot-file-differs", `${reference} differs between the two nodes`, "make them equal, or rename the target's file");
+  }
+}
+
+async function download({ reference, ticket, sizeBytes }: BootFile, path: string, { transport, ...peer }: Peer): Promise<void> {
+  const tunnel = await transport.connect(ticket, peer);
+  await using _ = deferAsync(() => tunnel.close());
+  await using file = await open(path, "r+");
+  const [response] = (await once(get({ socketPath: tunnel.socketPath, signal: peer.signal }), "response")) as [IncomingMessage];
+  let left = sizeBytes;
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    if ((left -= chunk.length) < 0) throw invalid("boot", `the source node sent more than the size of ${reference}`);
+    await file.appendFile(chunk);
+  }
+}
