@@ -40,5 +40,5 @@ export const HANDLERS: Handlers = {
   inventory: async (session, options) => (await import("./compat/ssh/inventory.ts")).buildInventory(session, options),
   sshConfig: async (session, options) => (await import("./compat/ssh/hosts.ts")).buildSshConfig(session, options),
   libvirtUri: async (session, options) => (await import("./compat/libvirt/uri.ts")).createLibvirtUri(session, options),
-  serveLibvirt: async (session) => (await import("./compat/libvirt/server.ts")).serveLibvirt(session),
+  serveLibvirt: async (...args) => (await import("./compat/libvirt/server.ts")).serveLibvirt(...args),
 };

@@ -101,7 +101,7 @@ export interface Handlers {
   /** Writes the script that libvirt starts, and returns the URI that names it. */
   libvirtUri: (session: Session, options: GlobalOptions) => Promise<string>;
   /** Answers libvirt's RPC on standard input and output. */
-  serveLibvirt: (session: Session) => Promise<void>;
+  serveLibvirt: (session: Session, warningsPath?: string) => Promise<void>;
 }
 
 export interface SshHostOptions extends GlobalOptions {

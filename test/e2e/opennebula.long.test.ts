@@ -1,5 +1,5 @@
 /** OpenNebula's templates, commands and XML-RPC, with a real agent and real guests. */
-import { copyFile, mkdir, readFile, symlink, writeFile } from "node:fs/promises";
+import { copyFile, mkdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import t from "tap";
@@ -8,6 +8,7 @@ import { cpioArchive } from "../../scripts/guest/cpio.ts";
 import { roostCommand } from "../../scripts/lab/agent.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import { webAddress } from "../../src/daemon/parts/web.ts";
+import { DESKTOP_XML_PATH } from "../model/import/descriptions.ts";
 import { findExample } from "../compat/opennebula/examples.ts";
 import { type Cluster, clusterForTest, SOON_MS } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
@@ -113,4 +114,74 @@ t.test("onevm and XML-RPC migrate a running guest without a reboot", { skip: awa
   t.equal(cluster.qemu(web!.id).node.name, web!.node);
   const marks = await cluster.waitForMarks(cluster.node(web!.node), "web", returnedMs);
   t.match(marks, { boots: 1, foundN: 0 }, "it is still in its first boot");
+});
+
+t.test("the classic example, with files in a local pool", { skip: await labSkipReason() }, async (t) => {
+  const cluster = await clusterForTest(t, "one-classic", 2);
+  await cluster.sampler.stop();
+  const [n1, n2] = [cluster.node(1), cluster.node(2)];
+  const inPool = (node: LabNode, file: string): string => join(node.place.dataDir, "disks/images/etch", file);
+  const guest = await ensureGuest(() => {});
+  await mkdir(inPool(n1, ""), { recursive: true });
+  await copyFile(guest.kernelPath, inPool(n1, "vmlinuz"));
+  const init = gzipSync(cpioArchive([{ path: "init", kind: "file", content: PROBE }]));
+  await writeFile(inPool(n1, "initrd.img"), Buffer.concat([await readFile(guest.initrdPath), init]));
+  await writeFile(inPool(n1, "disk.img"), Buffer.concat([Buffer.from("etch")], 2 ** 20));
+  const waitForProbe = (node: LabNode, name: string): Promise<string> =>
+    waitFor("the guest's report", async () => /PROBE.*END/.exec(await node.serialLog(name).catch(() => ""))?.[0], 4 * SOON_MS);
+  const toTemplate = (name: string, disk: string): string => `NAME = ${name} CPU = 1 MEMORY = 128
+    OS = [ kernel = "/images/etch/vmlinuz", initrd = "/images/etch/initrd.img", root = "sda" ]
+    DISK = [ source = "/images/etch/disk.img", target = "sda", ${disk} ]
+    GRAPHICS = [ TYPE = vnc, LISTEN = 0.0.0.0 ] LOGO = "images/logos/debian.png"`.replaceAll('"/images', '"default/images');
+  const deploy = async (name: string, disk: string): Promise<string> => {
+    await cluster.must(["onevm", "create", "-", "--hold"], { input: toTemplate(name, disk) });
+    await cluster.must(["onevm", "deploy", name, n1.name, "--wait"]);
+    return await waitForProbe(n1, name);
+  };
+
+  t.match(await deploy("etch", "save = yes"), "root=/dev/vda etch");
+  const sharing = await cluster.roost(["onevm", "create", "-"], { input: toTemplate("other", "clone = no") });
+  t.match(sharing.stderr, "another VM's `save` will overwrite it");
+
+  await mkdir(inPool(n2, ""), { recursive: true });
+  await writeFile(inPool(n2, "vmlinuz"), "another kernel");
+  t.match((await cluster.roost(["onevm", "migrate", "etch", n2.name, "--wait"])).stderr, "vmlinuz differs between the two nodes");
+  t.equal(await readFile(inPool(n2, "vmlinuz"), "utf8"), "another kernel");
+  await rm(join(n2.place.dataDir, "disks/images"), { recursive: true });
+  for (const node of [n2, n1]) {
+    await cluster.must(["onevm", "migrate", "etch", node.name, "--wait"]);
+    t.equal(cluster.qemu((await cluster.vm("etch")).id).node.name, node.name);
+  }
+  for (const file of ["vmlinuz", "initrd.img"]) t.ok((await readFile(inPool(n2, file))).equals(await readFile(inPool(n1, file))), file);
+
+  t.match(await cluster.must(["vm", "delete", "etch", "--dry-run"]), "overwrite default/images/etch/disk.img");
+  await cluster.must(["onevm", "shutdown", "etch", "--yes", "--wait"]);
+  t.match(await readFile(inPool(n1, "disk.img"), "latin1"), /^down\0/, "the guest's last write is saved, and the file stays raw");
+  t.match(await deploy("in-place", "clone = no"), "root=/dev/vda down");
+});
+
+t.test("what virt-install writes boots after virsh define and vm import", { skip: await labSkipReason() }, async (t) => {
+  const cluster = await clusterForTest(t, "virt-install", 1);
+  await cluster.sampler.stop();
+  const node = cluster.node(1);
+  const [pool, file] = [join(cluster.lab.base, "images"), join(cluster.lab.base, "domain.xml")];
+  const roost = (...words: string[]): Promise<string> => mustRun(node, ["env", `HOME=${cluster.lab.base}`, ...roostCommand(), ...words]);
+  await mkdir(pool);
+  await roost("pool", "create", "images", "--path", pool);
+  const guest = await ensureGuest(() => {});
+  await copyFile(guest.kernelPath, join(pool, "vmlinuz"));
+  const init = gzipSync(cpioArchive([{ path: "init", kind: "file", content: PROBE }]));
+  await writeFile(join(pool, "initrd.img"), Buffer.concat([await readFile(guest.initrdPath), init]));
+  await writeFile(join(pool, "web.img"), Buffer.concat([Buffer.from("disk")], 2 ** 20));
+  const xml = (await readFile(process.env["ROOST_DOMAIN_XML"] ?? DESKTOP_XML_PATH, "utf8")).replace(/<source file="[^"]*"/, `<source file="${pool}/web.img"`).replace('type="qcow2"', 'type="raw"').replace(/<name>\w+/, "<name>web");
+  await writeFile(file, xml.replace("</os>", `<kernel>${pool}/vmlinuz</kernel><initrd>${pool}/initrd.img</initrd></os>`));
+  const uri = (await roost("libvirt-uri")).trim();
+  t.match(await mustRun(node, ["sh", "-c", `virsh -c '${uri}' 'define ${file}; start web' 2>&1 | cat`]), /warning: ignoring metadata[^]*started/);
+  t.match(await waitFor("the guest's report", async () => /PROBE.*END/.exec(await node.serialLog("web").catch(() => ""))?.[0], 4 * SOON_MS), " disk ");
+  t.match((await cluster.vm("web")).machineType, /^pc-q35-/);
+
+  await roost("vm", "stop", "web", "--force", "--wait");
+  await writeFile(join(pool, "domain.xml"), xml);
+  await roost("vm", "import", join(pool, "domain.xml"), "--name", "copy", "--new-identity", "--start", "--wait");
+  t.match(await cluster.vm("copy"), { state: "running", machineType: /^pc-q35-/ });
 });

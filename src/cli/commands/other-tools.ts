@@ -42,7 +42,8 @@ export function addOtherToolCommands(program: RoostCommand, handlers: Handlers):
   program
     .command("libvirt-server", { hidden: true })
     .description("Answer libvirt calls on standard input and output")
-    .sessionAction((session) => handlers.serveLibvirt(session));
+    .option("--warnings <file>", "Append warnings to this file")
+    .sessionAction((session, { warnings }: { warnings?: string }) => handlers.serveLibvirt(session, warnings));
 }
 
 /** roost terraform (docs/how-to/terraform.md). */

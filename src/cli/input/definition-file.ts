@@ -1,6 +1,8 @@
 /** Parses VM definitions and manifests: YAML documents, `vms: [...]`, a JSON array, or an OpenNebula template. Errors carry a line and column. */
 import { type DefinitionInput, readDefinition } from "../../model/vm/definition-format.ts";
 import { invalid, notFound, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
+import { printWarnings } from "../io.ts";
 import type { TemplateKind } from "../../model/opennebula/read.ts";
 import type { Session } from "../client/session.ts";
 
@@ -40,7 +42,7 @@ export function isTemplateText(text: string): boolean {
 
 /** Parses OpenNebula's template text. Unless `kind` is given, it may describe a VM or a network. */
 export async function parseTemplateFile<T>(
-  { call }: Session,
+  { call, io }: Session,
   name: string,
   text: string,
   { kind, read }: { kind?: TemplateKind; read: (fields: object, kind: TemplateKind) => ReturnType<FileKind<T>["read"]> },
@@ -48,13 +50,20 @@ export async function parseTemplateFile<T>(
   if (text.length > MAX_BYTES) throw invalid(name, "the file is larger than 4 MiB");
   const { readTemplate } = await import("../../model/opennebula/read.ts");
   const { fetchCatalog } = await import("../client/opennebula.ts");
-  const document = readTemplate(name, text, { kind, catalog: await fetchCatalog(call) });
+  const document = readTemplate(name, text, { kind, catalog: await fetchCatalog(call), userKeys: await readUserKeys(io) });
+  printWarnings(io, document.warnings.map((warning) => `${name}: ${warning}`));
   const { input, violations } = read(document.fields, document.kind);
   const locate = (_index: number, field: string): FilePosition => {
     const { line, column } = document.locate(field);
     return { text: `${name}:${line}:${column}`, line, column };
   };
   return { definitions: [input], faults: violations.map((violation) => ({ index: 0, ...violation })), locate };
+}
+
+/** The keys that `ssh` offers by default. */
+async function readUserKeys(io: Session["io"]): Promise<string[]> {
+  const read = (type: string): Promise<string> => io.readFile(`${io.homeDir}/.ssh/id_${type}.pub`).catch(ignore(["ENOENT", "EACCES"], ""));
+  return (await Promise.all(["ed25519", "ecdsa", "rsa"].map(read))).flatMap((key) => key.trim() || []);
 }
 
 export interface FilePosition {

@@ -71,8 +71,8 @@ export async function create(session: Session, xml: string): Promise<Vm__Output>
 }
 
 async function saveDomain(session: Session, xml: string, { starts }: { starts: boolean }): Promise<Vm__Output> {
-  const domain = await readDomainXml(xml);
-  const { id: uuid, name } = domain;
+  const domain = readDomainXml(session, xml);
+  const [name, uuid] = [domain.name, domain.uuid ?? ""];
   const existing = await findByName(session, name);
   if (existing === null) {
     const other = uuid === "" ? null : await findVm(session, uuid);

@@ -1,5 +1,7 @@
 /** Serves libvirt's RPC protocol on standard input and output, one call at a time. */
+import { appendFileSync } from "node:fs";
 import { asRoostError, type ErrorInfo, invalid } from "../../base/errors.ts";
+import { ignoring } from "../../base/failures.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import type { Session } from "../../cli/client/session.ts";
 import { LibvirtFailure } from "../../hypervisor/libvirt/rpc/errors.ts";
@@ -21,8 +23,11 @@ const ERROR_CODES: Partial<Record<ErrorInfo["kind"], number>> = {
   timeout: constants.VIR_ERR_OPERATION_TIMEOUT,
 };
 
-export async function serveLibvirt(session: Session): Promise<void> {
-  const { raw } = session.io;
+export async function serveLibvirt(caller: Session, warningsPath?: string): Promise<void> {
+  const { raw } = caller.io;
+  // A socket cannot be opened by its path, and a pipe may have no reader.
+  const warn = (text: string): void => ignoring(["ENXIO", "EACCES", "ENOENT", "EPIPE"], () => appendFileSync(warningsPath!, text));
+  const session = warningsPath === undefined ? caller : { ...caller, io: { ...caller.io, err: warn } };
   const reader = new FrameReader();
   try {
     for await (const chunk of raw.input())

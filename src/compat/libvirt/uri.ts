@@ -13,7 +13,9 @@ export async function createLibvirtUri({ io }: Session, options: GlobalOptions):
   // Otherwise virsh would silently act with the context's own credentials, which may allow more.
   if ((io.env["ROOST_API_TOKEN"] ?? "") !== "" && !flags.includes("--token-file"))
     throw invalid("ROOST_API_TOKEN", "libvirt does not pass environment variables on", "save the token in a file, and use `--token-file`");
-  const script = `#!/bin/sh\nexec ${[...io.ownProgram, "libvirt-server", ...flags].map(shellQuote).join(" ")}\n`;
+  const command = [...io.ownProgram, "libvirt-server", ...flags].map(shellQuote).join(" ");
+  // The protocol has no warnings, and libvirt shows this program's standard error only if it fails. So they go to that of virsh.
+  const script = `#!/bin/sh\nexec ${command} --warnings /proc/$PPID/fd/2\n`;
   const path = resolve(contextsDir(io), "libvirt", createHash("sha256").update(script).digest("hex").slice(0, 12));
   const partial = `${path}.${process.pid}.partial`;
   await mkdir(dirname(path), { recursive: true, mode: 0o700 });

@@ -6,6 +6,7 @@ import { type Call, fetchCatalog, fetchHosts, fetchNetworks, fetchVms, findObjec
 import type { Vm__Output } from "../../gen/roost/v1/vm.ts";
 import { toNumericId, toRoostName, toVmState } from "../../model/opennebula/names.ts";
 import { readTemplate } from "../../model/opennebula/read.ts";
+import { IMAGE_RULES } from "../../model/opennebula/rules.ts";
 import { Section } from "../../model/opennebula/section.ts";
 import { parseTemplate } from "../../model/opennebula/syntax.ts";
 import { readManifest } from "../../model/resource-fields.ts";
@@ -224,7 +225,7 @@ export const METHODS: Readonly<Record<string, Method>> = {
       const template = new Section(parseTemplate("template", text));
       const [name = "", source = "", checksum = "", pool = ""] = ["NAME", "PATH", "SHA256", "POOL"].map((key) => template.text(key));
       template.choice("TYPE", ["os", "cdrom", "datablock"]);
-      template.finish("template");
+      template.finish("template", IMAGE_RULES);
       await call("ImageService", "ImportImage", { name: toRoostName(name), source, checksum, pool, ...once() });
       return toNumericId({ name: toRoostName(name) });
     },

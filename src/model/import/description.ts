@@ -4,6 +4,7 @@ import { ignoring } from "../../base/failures.ts";
 import { decodeLatin1 } from "../../base/text/latin1.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { ForeignVm } from "./foreign-vm.ts";
+import { readDomain, toForeignVm } from "./libvirt.ts";
 import { readOvf } from "./ovf.ts";
 import { readProxmoxConfig } from "./proxmox.ts";
 import { readVmx } from "./vmx.ts";
@@ -15,7 +16,7 @@ const MAX_LINES = 50_000;
 const MAX_DEVICES = 2_000;
 
 export interface Description {
-  format: "ovf" | "vmx" | "proxmox";
+  format: "ovf" | "vmx" | "proxmox" | "libvirt";
   vms: ForeignVm[];
 }
 
@@ -30,6 +31,9 @@ function readAnyFormat(content: Uint8Array | string, options: { configuration?: 
   if (content.length > MAX_DESCRIPTION_BYTES) throw invalid("", `the VM description is larger than ${formatBytes(MAX_DESCRIPTION_BYTES)}`);
   const text = (typeof content === "string" ? content : decodeText(content)).trim();
   if (text.split("\n", MAX_LINES + 1).length > MAX_LINES) throw invalid("", `the VM description has more than ${MAX_LINES} lines`);
+  // An OVF may contain such an element too, but only inside its envelope.
+  if (text.startsWith("<") && /<domain[\s>]/.test(text) && !/<(?:\w+:)?Envelope/.test(text))
+    return { format: "libvirt", vms: [toForeignVm(readDomain(text))] };
   if (text.startsWith("<")) return { format: "ovf", vms: readOvf(text, options) };
   if (/^[ \t]*(?:config\.version|virtualhw\.version|encryption\.data)[ \t]*=/im.test(text)) return { format: "vmx", vms: [readVmx(text)] };
   return { format: "proxmox", vms: [readProxmoxConfig(text)] };

@@ -1,5 +1,5 @@
 /**
- * A VM as another system describes it. Every reader (OVF, VMX, Proxmox VE, vSphere) produces this type, and plan.ts turns it into a definition.
+ * A VM as another system describes it. Every reader (OVF, VMX, Proxmox VE, vSphere, libvirt) produces this type, and plan.ts turns it into a definition.
  * It is untrusted: a reader only copies names, and never opens a file or URL that a description mentions.
  */
 import type { DefinitionInput } from "../vm/definition-format.ts";
@@ -36,10 +36,12 @@ export interface ForeignVm {
   /** Further settings that roost has a field for. */
   settings?: Pick<
     DefinitionInput,
-    "protected" | "labels" | "startOrder" | "startDelay" | "cpu" | "cpuShare" | "maxCpus" | "clock" | "watchdog"
+    "protected" | "labels" | "startOrder" | "startDelay" | "cpu" | "cpuShare" | "maxCpus" | "clock" | "watchdog" | "machineType" | "threads" | "hugePages"
   >;
   /** Everything else that is not harmless (leftovers.ts). */
   unsupported: ImportNote[];
+  /** What the VM cannot do without, and roost does not have. */
+  refused?: ImportNote[];
 }
 
 export interface ForeignDisk {
@@ -50,6 +52,8 @@ export interface ForeignDisk {
   controller: ForeignController;
   /** Its address in the source's own notation, such as `scsi0:1` or `virtio2`. */
   address: string;
+  /** Absent: the file's name decides. */
+  isRaw?: boolean;
   /** OVF: the file is compressed with gzip. */
   gzip?: true;
   /** OVF: the file is split into `FILE.000000000`, … of this size. */

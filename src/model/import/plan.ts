@@ -69,7 +69,8 @@ export function planImport(vm: ForeignVm, options: ImportOptions): ImportPlan {
   if (vm.disks.length > MAX_DISKS) note("blockers", "Disks", `The VM has ${vm.disks.length} disks, and the limit is ${MAX_DISKS}.`);
   if (vm.nics.length > VM_LIMITS.nics) note("blockers", "NICs", `The VM has ${vm.nics.length} NICs, and the limit is ${VM_LIMITS.nics}.`);
   const nics = vm.nics.slice(0, VM_LIMITS.nics).flatMap((nic, i) => planNic(vm, nic, `NIC ${i + 1}`, options, note));
-  const isQ35 = vm.firmware !== "bios" || nics.some(({ slot }) => slot !== undefined);
+  for (const { subject, detail } of vm.refused ?? []) note("blockers", subject, detail);
+  const isQ35 = vm.firmware !== "bios" || vm.settings?.machineType !== undefined || nics.some(({ slot }) => slot !== undefined);
   const disks = vm.disks
     .slice(0, MAX_DISKS)
     .map((disk, i) => ({ ...planDisk(vm, disk, i, isQ35, note), ...(options.pool && { pool: options.pool }) }));

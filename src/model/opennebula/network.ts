@@ -6,14 +6,21 @@ import type { Section } from "./section.ts";
 
 const CLASS_PREFIXES: Readonly<Record<string, number>> = { A: 8, B: 16, C: 24 };
 const USUAL_PREFIX = 24;
+/** Bounds the work. Validation has the real limit. */
+const MAX_LISTED = 4_096;
 
 export function isNetworkTemplate(template: Section): boolean {
   return ["TYPE", "BRIDGE", "AR", "LEASES", "NETWORK_ADDRESS", "VN_MAD"].some((key) => template.has(key)) && !template.has("MEMORY");
 }
 
 export function convertNetwork(template: Section): Record<string, unknown> {
-  template.choice("VN_MAD", ["bridge"]);
-  const hostBridge = template.text("BRIDGE", "host-bridge");
+  const driver = template.choice("VN_MAD", ["bridge", "dummy", "fw", "802.1q", "vxlan"]);
+  // Nothing outside the cluster can know a VLAN that OpenNebula picks, so such a network is private too.
+  const isVirtual = driver === "vxlan" || (driver === "802.1q" && !template.has("VLAN_ID"));
+  const hostBridge = isVirtual ? undefined : template.text("BRIDGE", "host-bridge");
+  if (isVirtual) template.warn("VN_MAD", "this becomes a virtual network, whose VMs reach other networks through NAT");
+  else if (hostBridge === undefined && (driver === "802.1q" || template.has("PHYDEV")))
+    template.refuse("BRIDGE", "required, because roost attaches a LAN through a host bridge; name the one that contains PHYDEV");
   const gateway = readIp(template, "GATEWAY");
   return {
     name: toRoostName(template.text("NAME") ?? ""),
@@ -21,7 +28,7 @@ export function convertNetwork(template: Section): Record<string, unknown> {
     ...convertAddresses(template, hostBridge !== undefined, gateway),
     gateway: gateway === undefined ? undefined : formatIp(gateway),
     dns: template.text("DNS")?.match(/[^\s,]+/g),
-    vlan: template.integer("VLAN_ID", "vlan"),
+    vlan: isVirtual ? undefined : template.integer("VLAN_ID", "vlan"),
     mtu: template.integer("MTU"),
     vdc: template.text("VDC"),
   };
@@ -39,19 +46,29 @@ function convertAddresses(template: Section, isLan: boolean, gateway: number | u
     return `${formatIp(cidrRange(low, prefix).first)}/${prefix}`;
   };
 
-  if (type === "fixed" || (type === undefined && template.has("LEASES"))) {
-    const leases = template.list("LEASES", "fixed").map((lease) => ({ ip: requireIp(lease, "IP"), mac: lease.text("MAC") }));
-    if (leases.length === 0) return { fixed: template.refuse("LEASES", "required for a FIXED network") };
+  const toFixed = (leases: readonly { ip: number; mac?: string | undefined }[]): Record<string, unknown> => {
     const ips = leases.map(({ ip }) => ip);
     const fixed = leases.map(({ ip, mac }) => formatIp(ip) + (mac === undefined ? "" : `=${mac}`));
     return { subnet: findSubnet(Math.min(...ips), Math.max(...ips)), fixed };
+  };
+
+  if (type === "fixed" || (type === undefined && template.has("LEASES"))) {
+    const leases = template.list("LEASES", "fixed").map((lease) => ({ ip: requireIp(lease, "IP"), mac: lease.text("MAC") }));
+    return leases.length === 0 ? { fixed: template.refuse("LEASES", "required for a FIXED network") } : toFixed(leases);
   }
-  const range = template.section("AR", "range");
-  if (range !== undefined) {
-    range.choice("TYPE", ["ip4"]);
-    const [first, size] = [requireIp(range, "IP"), range.integer("SIZE") ?? 1];
+  const ranges = template.list("AR", "range").flatMap((range) => {
+    const size = range.integer("SIZE") || 1;
+    // A range of MAC addresses leaves the IP addresses to the LAN.
+    if (range.choice("TYPE", ["ip4", "ether"]) === "ether") return [];
+    return { first: requireIp(range, "IP"), size, mac: size === 1 ? range.text("MAC") : undefined };
+  });
+  if (ranges.length === 1 && ranges[0]!.mac === undefined) {
+    const { first, size } = ranges[0]!;
     return { subnet: findSubnet(first, first + size - 1), first: formatIp(first), size };
   }
+  if (ranges.reduce((sum, { size }) => sum + size, 0) > MAX_LISTED) return { fixed: template.refuse("AR", "expected one range of this size") };
+  if (ranges.length > 0) return toFixed(ranges.flatMap(({ first, size, mac }) => Array.from({ length: size }, (_, i) => ({ ip: first + i, mac }))));
+  if (template.has("AR")) return {};
   if (address === undefined) {
     const isNeeded = type === "ranged" || mask !== undefined;
     return { subnet: isNeeded && !template.has("NETWORK_ADDRESS") ? template.refuse("NETWORK_ADDRESS", "required") : undefined };

@@ -1,5 +1,6 @@
 /** Converts template text to a document of a manifest. Pure. */
 import { convertNetwork, isNetworkTemplate } from "./network.ts";
+import { NETWORK_RULES, VM_RULES } from "./rules.ts";
 import { Section } from "./section.ts";
 import { parseTemplate, type Position } from "./syntax.ts";
 import { convertVm, type VmOptions } from "./vm.ts";
@@ -9,6 +10,8 @@ export type TemplateKind = "vm" | "network";
 export interface TemplateDocument {
   kind: TemplateKind;
   fields: Record<string, unknown>;
+  /** About the attributes that have no effect. */
+  warnings: string[];
   locate: (field: string) => Position;
 }
 
@@ -17,6 +20,6 @@ export function readTemplate(name: string, text: string, options: VmOptions & { 
   const template = new Section(parseTemplate(name, text));
   const kind = options.kind ?? (isNetworkTemplate(template) ? "network" : "vm");
   const fields = kind === "vm" ? convertVm(template, options) : convertNetwork(template);
-  template.finish(name);
-  return { kind, fields, locate: (field) => template.locate(field) };
+  const warnings = template.finish(name, kind === "vm" ? VM_RULES : NETWORK_RULES);
+  return { kind, fields, warnings, locate: (field) => template.locate(field) };
 }

@@ -1,12 +1,13 @@
-/** Reads the attributes of a template, and refuses those that nothing has read. Pure. */
+/** Reads the attributes of a template, and applies rules.ts to those that nothing has read. Pure. */
 import { RoostError } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
+import { describeIgnored, type Judgment, judge, type Rule } from "../import/verdicts.ts";
 import { quote } from "../vm/validator.ts";
 import { type Attribute, formatPosition, type Position } from "./syntax.ts";
 
 /** Bounds the work for each value that is parsed further. */
 const MAX_VALUE_LENGTH = 4_096;
-const LONG_KEYS: ReadonlySet<string> = new Set(["USER_DATA", "START_SCRIPT", "SSH_PUBLIC_KEY"]);
+const LONG_KEYS: ReadonlySet<string> = new Set(["USER_DATA", "START_SCRIPT", "START_SCRIPT_BASE64", "SSH_PUBLIC_KEY"]);
 
 /** The top level of a template, or the attributes between a pair of brackets. Keys are OpenNebula's, and fields are those of a manifest. */
 export class Section {
@@ -15,6 +16,7 @@ export class Section {
   readonly #supported = new Set<string>();
   readonly #children: Section[] = [];
   readonly #errors: (Position & { message: string })[] = [];
+  readonly #warnings: string[] = [];
   readonly #positions = new Map<string, Position>();
 
   constructor(attributes: readonly Attribute[], parent = { key: "", field: "", line: 1, column: 1 }) {
@@ -73,10 +75,17 @@ export class Section {
     return this.#add(this.#find(keys)[0] ?? { ...this.#parent, key: keys }, message);
   }
 
-  /** Throws all errors together, in file order. */
-  finish(name: string): void {
-    const errors = this.#listErrors().toSorted((a, b) => a.line - b.line || a.column - b.column);
-    if (errors.length === 0) return;
+  /** For a value that is mapped only in part. */
+  warn(key: string, message: string): void {
+    this.#warnings.push(`${this.#toPath(key)}: ${message}`);
+  }
+
+  /** Returns the warnings, or throws all errors together, in file order. */
+  finish(name: string, rules: readonly Rule[]): string[] {
+    const sections = [this, ...this.#children];
+    const judgments = sections.flatMap((section) => section.#judgeUnread(rules));
+    const errors = sections.flatMap((section) => section.#errors).toSorted((a, b) => a.line - b.line || a.column - b.column);
+    if (errors.length === 0) return [...sections.flatMap((section) => section.#warnings), ...describeIgnored(judgments)];
     const violations = errors.map((error) => ({ field: formatPosition(name, error), message: error.message }));
     throw new RoostError({ kind: "invalid", violations }, "see `roost docs opennebula` for the supported attributes");
   }
@@ -103,13 +112,22 @@ export class Section {
   }
 
   #add({ key, line, column }: Position & { key: string }, message: string): undefined {
-    this.#errors.push({ line, column, message: `${this.#parent.key && `${this.#parent.key}/`}${key}: ${message}` });
+    this.#errors.push({ line, column, message: `${this.#toPath(key)}: ${message}` });
   }
 
-  #listErrors(): (Position & { message: string })[] {
-    for (const attribute of this.#attributes)
-      if (!this.#supported.has(attribute.key))
-        this.#add(attribute, `this attribute is not supported${didYouMean(attribute.key, [...this.#supported])}`);
-    return [...this.#errors, ...this.#children.flatMap((child) => child.#listErrors())];
+  #toPath(key: string): string {
+    return this.#parent.key === "" ? key : `${this.#parent.key}/${key}`;
+  }
+
+  #judgeUnread(rules: readonly Rule[]): Judgment[] {
+    const unread = this.#attributes.filter(({ key }) => !this.#supported.has(key));
+    return unread.flatMap(({ key, value, ...position }) => {
+      const parts = typeof value === "string" ? [{ key, value }] : value.map((part) => ({ key: `${key}/${part.key}`, value: part.value as string }));
+      const judgments = parts.map((part) => judge(rules, this.#toPath(part.key), part.value));
+      const suggestion = didYouMean(key, [...this.#supported]);
+      const refusal = judgments.find(({ verdict }) => verdict === "refused");
+      if (refusal !== undefined) this.#add({ key, ...position }, refusal.why + suggestion);
+      return judgments.map((one) => (one.subject === key ? { ...one, why: one.why + suggestion } : one));
+    });
   }
 }

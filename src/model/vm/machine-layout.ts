@@ -6,6 +6,9 @@ import type { MachineLayout } from "./records.ts";
 /** As a definition's machine type: the newest one that every node has, chosen again at every start. */
 export const LATEST_MACHINE_TYPE = "latest";
 
+/** As a definition's machine type: like none, but with the q35 chipset. */
+export const Q35_MACHINE_TYPE = "q35";
+
 const MAX_PCI_DEVICES = 256;
 
 /** True for the versioned PC machine types, which are the ones that nodes report. */
@@ -18,8 +21,8 @@ export function isQ35(machineType: string): boolean {
 }
 
 /** Secure Boot and PCIe slots exist only on the q35 machine. */
-export function needsQ35({ firmware, nics }: { firmware?: unknown; nics: readonly { slot?: number }[] }): boolean {
-  return firmware !== undefined || nics.some(({ slot }) => slot !== undefined);
+export function needsQ35({ firmware, nics, machineType }: { firmware?: unknown; nics: readonly { slot?: number }[]; machineType?: string }): boolean {
+  return machineType === Q35_MACHINE_TYPE || firmware !== undefined || nics.some(({ slot }) => slot !== undefined);
 }
 
 /** One node reports a layout and other nodes start the VM with it, so it may contain only plain names and distinct addresses. */
@@ -35,7 +38,7 @@ export function isValidLayout({ machineType, addresses }: MachineLayout): boolea
 /** The machine type that a node must have to run the VM, or null if any will do. */
 export function requiredMachineType({ definition, layout, hardware, claim, memoryImage }: Vm): string | null {
   const { machineType } = definition;
-  if (machineType !== undefined && machineType !== LATEST_MACHINE_TYPE) return machineType;
+  if (machineType !== undefined && isPcMachineType(machineType)) return machineType;
   const isSameGuest = layout?.generation === (memoryImage ?? claim)?.generation;
   if (layout === undefined || (machineType === LATEST_MACHINE_TYPE && !isSameGuest)) return null;
   // Switching between BIOS and UEFI, or to NIC slots, replaces the chipset. An adopted VM has its own.

@@ -9,7 +9,7 @@ import { toYamlKey } from "../../base/text/input-shape.ts";
 import { formatBytes } from "../../base/units.ts";
 import { checkRank, checkRequirements } from "../expression/check.ts";
 import { applyLimits } from "./hardware.ts";
-import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE } from "./machine-layout.ts";
+import { isPcMachineType, isQ35, LATEST_MACHINE_TYPE, Q35_MACHINE_TYPE } from "./machine-layout.ts";
 import { validateGuestContext, contextOrDefault } from "./cloud-init.ts";
 import { listNvramDisks } from "../volume/nvram.ts";
 import { applyAllowedAddresses, DEFAULT_VDC, VM_CHOICES, VM_LIMITS } from "./vm.ts";
@@ -218,8 +218,8 @@ function validateBoot(boot: ReceivedDefinition["boot"], key: string, errors: Val
 function validateMachine(definition: VmDefinition, errors: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, machineType = LATEST_MACHINE_TYPE } = definition;
   if (machineType !== LATEST_MACHINE_TYPE) {
-    if (!isPcMachineType(machineType) || arch !== "x86_64")
-      errors.add("machine-type", `expected latest or, for x86_64, a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
+    if ((!isPcMachineType(machineType) && machineType !== Q35_MACHINE_TYPE) || arch !== "x86_64")
+      errors.add("machine-type", `expected latest or, for x86_64, q35 or a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
     else if (firmware !== undefined && !isQ35(machineType))
       errors.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
     else if (isQ35(machineType) && disks.some(({ bus }) => bus === "ide"))

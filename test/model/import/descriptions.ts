@@ -111,3 +111,6 @@ export const VIRTUALBOX_OVF = `<Envelope>
     </Hardware></vbox:Machine>
   </VirtualSystem>
 </Envelope>`;
+
+/** Has the elements that virt-install and libvirt put into a domain by default. */
+export const DESKTOP_XML_PATH = new URL("../../fixtures/domains/desktop.xml", import.meta.url);

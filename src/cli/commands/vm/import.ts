@@ -198,7 +198,7 @@ export function addImport(vm: RoostCommand, io: Io, handlers: Handlers): void {
   const command: RoostCommand = vm
     .command("import <file> [vm...]")
     .description(
-      "Import VMs from an OVA, an OVF or VMX file with its disks next to it, or a Proxmox VE backup or configuration file. An OVA or a backup can also be an HTTPS URL. If the file has several VMs, name those to import. With `--source`, all arguments are VMs in vSphere, which are shut down first. See `roost docs import-vms`.",
+      "Import VMs from an OVA, an OVF, VMX or libvirt XML file with its disks next to it, or a Proxmox VE backup or configuration file. An OVA or a backup can also be an HTTPS URL. If the file has several VMs, name those to import. With `--source`, all arguments are VMs in vSphere, which are shut down first. See `roost docs import-vms`.",
     )
     .option("--source <cloud>", "vSphere cloud to import from, instead of a file")
     .option("--name <name>", "Name for the VM (default: derived from its original name)")
@@ -227,6 +227,7 @@ Examples:
   roost vm import web1.ova --dry-run
   roost vm import web1.ova --network 'VM Network=default' --start --wait
   roost vm import /mnt/datastore/db1/db1.vmx --network default
+  roost vm import web1.xml --disk vda=/var/lib/libvirt/images/web1.qcow2
   roost vm import vzdump-qemu-100.vma.zst --network vmbr0=default
   roost vm import /etc/pve/qemu-server/100.conf --in-place --pool thin --network default
   roost vm import --source esx1 web1 db1 --network default --start

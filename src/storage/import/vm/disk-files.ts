@@ -49,14 +49,14 @@ export async function findOvfDisk(description: FileSource, disk: ForeignDisk): P
   return { name, chunks, files: own?.files ?? chunks, sizeBytes: requireSize(name, disk.sizeBytes ?? own?.sizeBytes) };
 }
 
-/** The name decides whether it is raw, as on the original host, because a guest may have written the first bytes of a raw disk. */
+/** The description or the name decides whether it is raw, as on the original host, because a guest may have written the first bytes of a raw disk. */
 export async function findDisk(source: FileSource, disk: ForeignDisk): Promise<DiskData> {
   const { name, file, siblings } = source;
   const base = toPlainName(disk.file ?? "").replace(/-\d{6}\.vmdk$/i, "");
   if (disk.isDelta === true && [`${base}.vmdk`, `${base}-flat.vmdk`].includes(name))
     throw invalid("file", `${name} lacks the changes since the VM's snapshot`, `use ${toPlainName(disk.file ?? "")} instead`);
   if (siblings !== undefined) await rejectStaleBase(name, siblings);
-  if (/\.(?:vmdk|qcow2|vhdx?|vdi|gz|xz|zst)$/i.test(name) && !name.endsWith("-flat.vmdk")) {
+  if (!(disk.isRaw ?? (!/\.(?:vmdk|qcow2|vhdx?|vdi|gz|xz|zst)$/i.test(name) || name.endsWith("-flat.vmdk")))) {
     const own = await inspectImage(source);
     return { name, chunks: [source], files: own?.files ?? [source], sizeBytes: requireSize(name, own?.sizeBytes ?? disk.sizeBytes) };
   }

@@ -18,7 +18,7 @@ import { formatCommand } from "../../format/shell-commands.ts";
 import { listHostNames } from "../../forms/form.ts";
 import { navigate } from "../../router.ts";
 
-const DESCRIPTION_NAME = /\.(?:ova|ovf|vmx|conf|vma(?:\.\w+)?)$/i;
+const DESCRIPTION_NAME = /\.(?:ova|ovf|vmx|xml|conf|vma(?:\.\w+)?)$/i;
 
 export function ImportVm(): JSX.Element {
   /** The description or archive is first. */
@@ -88,7 +88,7 @@ export function ImportVm(): JSX.Element {
       <div>
         <h1>Import VM</h1>
         <p class="soft">
-          Choose an OVA or a Proxmox VE backup. For an OVF, VMX or Proxmox VE configuration file, select it together with its disks, unless
+          Choose an OVA or a Proxmox VE backup. For an OVF, VMX, libvirt XML or Proxmox VE configuration file, select it together with its disks, unless
           they are already on a node's thin LVM or ZFS.
         </p>
       </div>
