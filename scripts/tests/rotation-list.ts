@@ -130,6 +130,7 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
     "e2e/lan",
     "e2e/migrate-memory",
     "e2e/opennebula",
+    "e2e/rolling-reboot",
     "e2e/storage-health",
     "e2e/take-over-disks",
     "e2e/transfer",

@@ -19,6 +19,7 @@ import { nodeName } from "./messages/convert.ts";
 import { describeNodeWait, describeVmWait } from "./messages/wait-reasons.ts";
 import { replicaFindings } from "../model/health/replicas.ts";
 import { dedupeFindings, listResourceFindings } from "./resource-health.ts";
+import { rebootFindings } from "../model/cluster/reboot.ts";
 import { recoveryKeyFindings } from "../model/health/keys.ts";
 import { agentFindings } from "../model/health/component.ts";
 import { findingSubject } from "../model/health/finding.ts";
@@ -43,6 +44,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
     ...certificateFindings(view, nowMs),
     ...secretsFindings(view),
     ...recoveryKeyFindings(view),
+    ...rebootFindings(view),
     ...stateBackupProblems(view, nowMs),
     ...replicaFindings(view),
     ...agentFindings(view),

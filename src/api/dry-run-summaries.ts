@@ -4,6 +4,7 @@ import type { ReadMethod } from "../base/rpc/method-rules.ts";
 import type { RequestOut, Response, ServiceName, UnaryMethod } from "../base/rpc/rpc.ts";
 import { formatCount, formatList } from "../base/text/words.ts";
 import { formatBytes, formatDuration } from "../base/units.ts";
+import { listRebootPlan } from "../model/cluster/reboot-text.ts";
 import { formatText } from "../model/messages/format.ts";
 import { formatField, listFields, type Values } from "../model/resource-fields.ts";
 import { apiNames, kindNoun, listResources, resourceKey, type ResourceKind, type ResourceMessage } from "../model/resource.ts";
@@ -52,6 +53,10 @@ const SUMMARIES: Summaries = {
   ConfirmRecoveryKey: () => "record that you have saved the recovery key",
   UseRecoveryKey: () => "unlock the cluster's secrets with the recovery key",
   ShutdownCluster: () => "shut down all VMs, so that you can power off the nodes",
+  RebootCluster: ({ allowRestart }, response) =>
+    `reboot the hosts one at a time${allowRestart ? ", and restart the VMs that cannot be live-migrated" : ""}: ${listRebootPlan(response?.reboot?.nodes ?? []).join(". ")}`,
+  ResumeReboot: () => "continue the rolling reboot",
+  CancelReboot: () => "cancel the rolling reboot",
   StartCluster: () => "end the cluster shutdown, and start the VMs that it stopped",
   Repair: ({ repairs }) => `attempt ${formatCount(repairs.length, "repair")}`,
   StartSelfTest: ({ disruptiveNode }) => `test each node and pool with a canary VM${clause("and reset node", disruptiveNode)}`,

@@ -1,4 +1,6 @@
 /** Starts the agent's parts (`parts/`) in order, and stops them in reverse. See docs/development/new-daemon-part.md. */
+import { createHostRebootController } from "../agent/node/reboot.ts";
+import { getRebootHost } from "./host/node-info.ts";
 import { mkdir } from "node:fs/promises";
 import { openBootClock } from "../agent/keeper/boot-clock.ts";
 import { systemClock } from "../base/clock.ts";
@@ -144,6 +146,7 @@ export async function startDaemon(config: NodeConfig, identity: Identity, { log,
   startStateBackups(context, replica, ready);
   controllers.start(createNodeKeyController(context, replica, () => agent.agent.requestReport()));
   controllers.start(createIdentityController(replica, identity, (changes) => updateIdentity(config.data, changes)));
+  controllers.start(createHostRebootController(replica, { ...boots, host: getRebootHost(config) }));
   stopOnClusterShutdown(context, replica, agent.run);
   stopOnRemoval(context, consensus.removed, agent).catch(fatal);
 

@@ -45,6 +45,7 @@ import { recordCheck, recordScalingProblem } from "./service/reports.ts";
 import { applyStep } from "./service/members.ts";
 import * as service from "./service/services.ts";
 import { advanceStartQueue } from "./vm/start-order.ts";
+import * as reboot from "./cluster/reboot.ts";
 import * as shutdown from "./cluster/shutdown.ts";
 import * as snapshot from "./snapshot/snapshots.ts";
 import * as subscription from "./cluster/subscriptions.ts";
@@ -93,6 +94,11 @@ type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => 
 /** The applier of each command. The compiler checks that none is missing. */
 const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "cluster.init": cluster.init,
+  "cluster.reboot": reboot.begin,
+  "cluster.reboot-resume": reboot.resume,
+  "cluster.reboot-cancel": reboot.cancel,
+  "cluster.reboot-step": reboot.endStep,
+  "node.reboot-report": reboot.report,
   "cluster.shut-down": shutdown.shutDown,
   "cluster.off": shutdown.markOff,
   "vm.dequeue-starts": advanceStartQueue,

@@ -176,7 +176,11 @@ function listDeletionLosses(tx: Transaction, vm: Vm, after: Vm | null, command: 
   const isTpmNeeded = command.type === "vm.desire" && command.keepVolumes === true;
   const overwritten = getWanted(vm).disks.filter((disk) => disk.save === disk.source && mayHoldData(tx.state, vm, disk));
   return [
-    ...overwritten.map(({ target, save = "" }): Loss => ({ id: save, kind: "requested", action: `overwrite ${save} with ${describeDisk(vm, target)}` })),
+    ...overwritten.map(({ target, save = "" }): Loss => ({
+      id: save,
+      kind: "requested",
+      action: `overwrite ${save} with ${describeDisk(vm, target)}`,
+    })),
     ...listDisks(tx, vm).map((disk) => (isTpmState(disk) && isTpmNeeded ? dropTpm(vm, disk) : dropDisk(tx, vm, disk, isKept))),
   ];
 }

@@ -52,6 +52,7 @@ export type EventKind = `${string}.${"created" | "changed" | "deleted"}` | Speci
 export type SpecificEventKind =
   | "cluster.setting"
   | "cluster.power"
+  | "cluster.reboot"
   | "cluster.level"
   | "cluster.secrets"
   | "cluster.ca"

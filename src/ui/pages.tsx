@@ -74,6 +74,7 @@ const PAGES: readonly Page[] = [
   { path: "/nodes", entry: "Nodes", name: "Nodes", key: "n", keywords: "hosts", isVisible: canViewCluster, docs: "how-to/nodes", view: NodeList, count: () => nodes.value.length },
   { path: "/nodes/:name", entry: "Nodes", isVisible: canViewCluster, docs: "how-to/maintenance", view: lazyView("NodePage") },
   { path: "/self-test", entry: "Nodes", name: "Self-test", keywords: "canary prove check watchdog", isVisible: canViewCluster, docs: "how-to/self-test", view: lazyView("SelfTestPage") },
+  { path: "/reboot", entry: "Nodes", name: "Rolling reboot", keywords: "update patch kernel hosts maintenance", isVisible: canViewCluster, docs: "how-to/rolling-reboot", view: lazyView("RebootPage") },
   { path: "/host-devices", entry: "Nodes", name: "Host devices", keywords: "gpu pci usb passthrough", isVisible: canViewCluster, docs: "how-to/host-devices", kinds: ["host-device"], view: lazyView("KindTables") },
   { path: "/discovery/:name", entry: "Nodes", isVisible: isAdmin, docs: "how-to/discover-hosts", view: lazyView("NodeDiscovery") },
   { path: "/clouds", entry: "Nodes", name: "Clouds", keywords: "ec2 aws burst vmware vsphere esxi vcenter", isVisible: canViewCluster, docs: "how-to/clouds", kinds: ["cloud"], view: lazyView("Clouds") },

@@ -9,6 +9,7 @@ import t, { type Test } from "tap";
 import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { tryRun } from "../../scripts/lab/run.ts";
 import { shellQuote } from "../../src/base/text/shell-quote.ts";
+import { DESKTOP_XML_PATH } from "../model/import/descriptions.ts";
 import { worded } from "../support/messages.ts";
 import { serializeContext } from "../../src/cli/client/context.ts";
 import { cliHost, startFakeAgents } from "../support/api/cli.ts";
@@ -129,18 +130,17 @@ t.test("define, create and undefine never lose a disk", { skip }, async (t) => {
   t.equal(await virsh("undefine efi --nvram; list --all"), "");
 });
 
-t.test("domain XML is used in full or rejected", { skip }, async (t) => {
+t.test("domain XML that would mean another VM is rejected", { skip }, async (t) => {
   const { virsh, findVm } = await setUp(t);
   const cases: [from: string, to: string, error: RegExp][] = [
-    ["<devices>", "<devices><hostdev/>", /devices\/hostdev: this element is not supported/],
-    ["type='qcow2'", "type='qcow2' cache='unsafe'", /driver: cache="unsafe" is not supported/],
-    ["MiB", "MB", /memory: unit="MB" is not supported/],
-    ["<vcpu>", "<vcpu>2</vcpu><vcpu>", /vcpu: more than one/],
+    ["<devices>", "<devices><hostdev/>", /devices\/hostdev: it passes host hardware through/],
+    ["type='qcow2'", "type='vmdk'", /driver\/@type: roost does not support/],
+    ["MiB", "pages", /memory\/@unit: roost does not support/],
     ["/srv/shared/web1.qcow2", "/etc/shadow", /\/etc\/shadow: is not in any pool/],
     ["web1.qcow2", "../../etc/shadow", /source: expected/],
     ["<source file", "<source pool='shared' file", /disk vda: expected a <source> with file/],
-    ["</vcpu>", "</cpu>", /line 4, column \d+/],
-    ["<domain", '<!DOCTYPE d [<!ENTITY e SYSTEM "file:///etc/passwd">]><domain', /DOCTYPE/],
+    ["</vcpu>", "</cpu>", /XML is malformed/],
+    ["<domain", '<!DOCTYPE d [<!ENTITY e SYSTEM "file:///etc/passwd">]><domain', /document type declaration/],
   ];
   for (const [from, to, error] of cases) t.match(await virsh("define FILE", EXAMPLE.replace(from, to)), error);
   t.equal(findVm("web1"), undefined);
@@ -149,6 +149,16 @@ t.test("domain XML is used in full or rejected", { skip }, async (t) => {
     state: "stopped",
     definition: { memoryMib: 512, disks: [{ source: "shared/web1.qcow2", clone: false }], nics: [{ network: "default" }] },
   });
+});
+
+t.test("a UEFI domain gets a disk for its state, and keeps it", { skip }, async (t) => {
+  const { virsh, findVm } = await setUp(t);
+  const xml = (await readFile(DESKTOP_XML_PATH, "utf8")).replace("<os>", "<os firmware='efi'>");
+  t.equal(await virsh("define FILE", xml), "");
+  const before = findVm("desktop")!.definition;
+  t.match(before, { firmware: "uefi", machineType: "q35", disks: [{ clone: false }, { target: "vdy", clone: true }] });
+  for (const again of [xml, await virsh("dumpxml desktop")]) t.equal(await virsh("define FILE", again), "");
+  t.same(findVm("desktop")!.definition, before);
 });
 
 t.test("edit changes only what was edited, and never replaces a disk", { skip }, async (t) => {

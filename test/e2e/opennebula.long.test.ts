@@ -129,7 +129,8 @@ t.test("the classic example, with files in a local pool", { skip: await labSkipR
   await writeFile(inPool(n1, "disk.img"), Buffer.concat([Buffer.from("etch")], 2 ** 20));
   const waitForProbe = (node: LabNode, name: string): Promise<string> =>
     waitFor("the guest's report", async () => /PROBE.*END/.exec(await node.serialLog(name).catch(() => ""))?.[0], 4 * SOON_MS);
-  const toTemplate = (name: string, disk: string): string => `NAME = ${name} CPU = 1 MEMORY = 128
+  const toTemplate = (name: string, disk: string): string =>
+    `NAME = ${name} CPU = 1 MEMORY = 128
     OS = [ kernel = "/images/etch/vmlinuz", initrd = "/images/etch/initrd.img", root = "sda" ]
     DISK = [ source = "/images/etch/disk.img", target = "sda", ${disk} ]
     GRAPHICS = [ TYPE = vnc, LISTEN = 0.0.0.0 ] LOGO = "images/logos/debian.png"`.replaceAll('"/images', '"default/images');
@@ -173,11 +174,20 @@ t.test("what virt-install writes boots after virsh define and vm import", { skip
   const init = gzipSync(cpioArchive([{ path: "init", kind: "file", content: PROBE }]));
   await writeFile(join(pool, "initrd.img"), Buffer.concat([await readFile(guest.initrdPath), init]));
   await writeFile(join(pool, "web.img"), Buffer.concat([Buffer.from("disk")], 2 ** 20));
-  const xml = (await readFile(process.env["ROOST_DOMAIN_XML"] ?? DESKTOP_XML_PATH, "utf8")).replace(/<source file="[^"]*"/, `<source file="${pool}/web.img"`).replace('type="qcow2"', 'type="raw"').replace(/<name>\w+/, "<name>web");
+  const xml = (await readFile(process.env["ROOST_DOMAIN_XML"] ?? DESKTOP_XML_PATH, "utf8"))
+    .replace(/<source file="[^"]*"/, `<source file="${pool}/web.img"`)
+    .replace('type="qcow2"', 'type="raw"')
+    .replace(/<name>\w+/, "<name>web");
   await writeFile(file, xml.replace("</os>", `<kernel>${pool}/vmlinuz</kernel><initrd>${pool}/initrd.img</initrd></os>`));
   const uri = (await roost("libvirt-uri")).trim();
-  t.match(await mustRun(node, ["sh", "-c", `virsh -c '${uri}' 'define ${file}; start web' 2>&1 | cat`]), /warning: ignoring metadata[^]*started/);
-  t.match(await waitFor("the guest's report", async () => /PROBE.*END/.exec(await node.serialLog("web").catch(() => ""))?.[0], 4 * SOON_MS), " disk ");
+  t.match(
+    await mustRun(node, ["sh", "-c", `virsh -c '${uri}' 'define ${file}; start web' 2>&1 | cat`]),
+    /warning: ignoring metadata[^]*started/,
+  );
+  t.match(
+    await waitFor("the guest's report", async () => /PROBE.*END/.exec(await node.serialLog("web").catch(() => ""))?.[0], 4 * SOON_MS),
+    " disk ",
+  );
   t.match((await cluster.vm("web")).machineType, /^pc-q35-/);
 
   await roost("vm", "stop", "web", "--force", "--wait");

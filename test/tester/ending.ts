@@ -100,6 +100,12 @@ async function endFaults(run: Run): Promise<void> {
   await run.step("repair");
   await run.step("interrupt");
   await run.waitUntil(() => run.areNodesUp, SETTLE_LIMIT_MS);
+  // Its last reboot may be under way.
+  for (let round = 0; round < 3 && ["running", "stopped"].includes(run.view.cluster?.reboot?.state ?? ""); round++) {
+    await run.roost("cluster reboot --cancel");
+    await run.step("wait 20000");
+    await run.waitUntil(() => run.areNodesUp, SETTLE_LIMIT_MS);
+  }
   for (const { id, pending } of run.view.scheduleRuns.values()) {
     const open = [...run.view.tasks.values()].filter(
       ({ scheduleRunId, state }) => scheduleRunId === id && !FINISHED_STATES.has(state),

@@ -2,6 +2,8 @@
  * The procedures from the how-to guides that involve several hosts. Each is one line of a script, such as `restore-state n1`, and its commands are in
  * the transcript. It is skipped unless the cluster is healthy, and must then succeed.
  */
+import { EXIT } from "../../src/cli/exit.ts";
+import { getBootIds } from "../../src/model/cluster/shutdown.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 
@@ -46,6 +48,19 @@ const PROCEDURES = {
     await run.require("cluster shutdown --yes", node);
     for (const name of NODES) await run.step(`power-off ${name}`);
     await run.step("repair");
+    await areBack();
+  },
+
+  /** docs/how-to/rolling-reboot.md. It may be refused, or stop at a VM that cannot migrate, but must not get stuck. */
+  async "rolling-reboot"(run, _hosts, node) {
+    const [boots, areBack] = [getBootIds(run.view), expectVmsBack(run)];
+    if ((await run.roost("cluster reboot --time-limit 2m --no-wait --yes", node)).code !== EXIT.ok) return;
+    const hasEnded = (): boolean => run.view.cluster!.reboot?.state !== "running";
+    if (!(await run.waitUntil(hasEnded, 4 * RETURN_LIMIT_MS))) return run.fail("stuck: the rolling reboot does not end");
+    const { state, problem = "" } = run.view.cluster!.reboot!;
+    if (state === "stopped" && !/cannot leave|migrate back|still has/.test(problem)) return run.fail(`stuck: ${problem}`);
+    if (state === "done" && Object.entries(getBootIds(run.view)).some(([id, boot]) => boots[id] === boot))
+      return run.fail("stuck: a host has not rebooted");
     await areBack();
   },
 } satisfies Record<string, Procedure>;

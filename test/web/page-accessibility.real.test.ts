@@ -10,6 +10,7 @@ const PATHS = [
   "/vms",
   "/vms/web1",
   "/self-test",
+  "/reboot",
   "/vms/reports?tab=where",
   "/vms/shop1?tab=hardware",
   "/vms/web1?tab=network",

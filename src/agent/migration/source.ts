@@ -104,7 +104,15 @@ export async function sendMigration(
     const emigration = await session.migrateOut(ref, { disks });
     try {
       const streams = chooseStreams(settings, vm, deps.transport);
-      wire.send({ say: "offer", vmId: vm.id, generation: migration.claim.generation, offer: toBase64(emigration.offer), streams, files, bootFiles });
+      wire.send({
+        say: "offer",
+        vmId: vm.id,
+        generation: migration.claim.generation,
+        offer: toBase64(emigration.offer),
+        streams,
+        files,
+        bootFiles,
+      });
       deps.transport.warmUp(streams);
       // A large VM takes minutes to start. The pings tell whether the target is still there.
       const started = wire.receive("ticket", settings["vm.migrateTimeoutMs"], "vm.migrateTimeoutMs");

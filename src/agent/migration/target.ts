@@ -71,7 +71,11 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
       try {
         deps.transport.warmUp(streams);
         await register();
-        await deps.receiveBootFiles(vm, bootFiles, { transport: deps.transport, peerId: caller, signal: AbortSignal.any([signal, wire.closed]) });
+        await deps.receiveBootFiles(vm, bootFiles, {
+          transport: deps.transport,
+          peerId: caller,
+          signal: AbortSignal.any([signal, wire.closed]),
+        });
         const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal, files);
         const spec = deps.spec(vm, ref, attachments);
         const options = { streams, disks: listMirroredDisks(vm), timeoutMs: settings["vm.migrateTimeoutMs"] };

@@ -49,6 +49,7 @@ import type {
   UpdateSettingRequest__Output,
 } from "../../gen/roost/v1/cluster.ts";
 import type { Command } from "../../state/commands.ts";
+import { rebootMethods } from "./reboot.ts";
 import { powerMethods, toShutdown } from "./shutdown.ts";
 import { listEndpoints } from "../lookup.ts";
 import { actorName } from "../auth/authenticate.ts";
@@ -164,6 +165,7 @@ function toStateBackup(view: View): StateBackup | null {
 
 export const clusterService: ApiHandlers<"ClusterService"> = {
   ...powerMethods,
+  ...rebootMethods,
   ...secretsMethods,
   ...stateMethods,
 

@@ -26,6 +26,7 @@ import { fanOut } from "../query-nodes.ts";
 import { replicaFindings } from "../../model/health/replicas.ts";
 import { findResourceRef, listResourceFindings } from "../resource-health.ts";
 import { storageFindings } from "../../model/health/ceph.ts";
+import { rebootFindings } from "../../model/cluster/reboot.ts";
 import { keyHints, recoveryKeyFindings } from "../../model/health/keys.ts";
 import { agentFindings } from "../../model/health/component.ts";
 import { type Finding, findingKey, findingSubject } from "../../model/health/finding.ts";
@@ -83,7 +84,7 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
     // These come from the state alone and need no confirmation.
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...ignoredLimitFindings(look.view));
     findings.push(...listResourceFindings(look.view, context.nowMs()).filter(({ code }) => !CONFIRMED_CODES.test(code)));
-    findings.push(...recoveryKeyFindings(look.view), ...agentFindings(look.view));
+    findings.push(...recoveryKeyFindings(look.view), ...rebootFindings(look.view), ...agentFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));
     const name = (nodeId: string): string => look.view.nodes.get(nodeId)?.name ?? nodeId;

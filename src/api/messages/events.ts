@@ -30,6 +30,7 @@ const BY_KIND: Readonly<Record<SpecificEventKind, Presentation>> = {
   "cluster.ca": "CA rotation",
   "cluster.diverged": ["The cluster state on % differs from that on the other nodes", "error"],
   "cluster.level": "The feature level was raised",
+  "cluster.reboot": "Rolling reboot",
   "cluster.power": "Cluster power state changed",
   "cluster.recovered": ["The cluster was recovered", "warning"],
   "cluster.secrets": "Encryption keys changed",

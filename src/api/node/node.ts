@@ -1,6 +1,6 @@
 /** Nodes: show, disable, enable and fence them, and stop the agent of this node. */
 import { listClaimedVms } from "../../model/vm/vm.ts";
-import { checkSafeToStop, MAX_PARK_MS, type Node, PARK_MS } from "../../model/node/node.ts";
+import { DEFAULT_DRAIN_PARALLEL, checkSafeToStop, MAX_PARK_MS, type Node, PARK_MS } from "../../model/node/node.ts";
 import { invalid, precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { formatList } from "../../base/text/words.ts";
@@ -30,7 +30,6 @@ import { formatEdge, listNodeEdges } from "../../model/edge/edge.ts";
 import { serveActions } from "../actions.ts";
 import { NODE_ACTIONS } from "../../model/node/actions.ts";
 
-const DEFAULT_DRAIN_PARALLEL = 2;
 /** If another node must become a voter first, Raft needs about a second. */
 const REMOVAL_WAIT_MS = 8_000;
 

@@ -51,7 +51,10 @@ export async function parseTemplateFile<T>(
   const { readTemplate } = await import("../../model/opennebula/read.ts");
   const { fetchCatalog } = await import("../client/opennebula.ts");
   const document = readTemplate(name, text, { kind, catalog: await fetchCatalog(call), userKeys: await readUserKeys(io) });
-  printWarnings(io, document.warnings.map((warning) => `${name}: ${warning}`));
+  printWarnings(
+    io,
+    document.warnings.map((warning) => `${name}: ${warning}`),
+  );
   const { input, violations } = read(document.fields, document.kind);
   const locate = (_index: number, field: string): FilePosition => {
     const { line, column } = document.locate(field);

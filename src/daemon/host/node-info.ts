@@ -1,4 +1,6 @@
 /** The information about this node, collected from host, driver, pools, keeper and probes. */
+import { inspectHooks, type RebootHost } from "../../agent/node/reboot.ts";
+import { isService } from "../systemd/systemd.ts";
 import { readFile } from "node:fs/promises";
 import { deferAsync } from "../../base/defer.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
@@ -128,6 +130,7 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(firmwares.length === 0 ? {} : { firmwares }),
     ...(runsOnHost(driver.kind) && hasSwtpm() ? { tpm: true as const } : {}),
     ...kernel,
+    ...(await inspectHooks(getRebootHost(config))),
     ...(config.blockDevices !== "" && { blockDevices: await listOfferedDevices(config.blockDevices) }),
     ...pick(informants, ["bootId", "certificateEndsMs", "cas", "publicKey"]),
     level: PROGRAM_LEVEL,
@@ -150,6 +153,10 @@ export async function collectNodeInfo(informants: NodeInfoSources): Promise<Node
     ...(informants.failingControllers.length > 0 && { failingControllers: informants.failingControllers }),
     ...(resetFor.length === 0 ? {} : { resetFor: [...resetFor] }),
   };
+}
+
+export function getRebootHost(config: NodeConfig): RebootHost {
+  return { hooksDir: `${process.env["ROOST_ETC"] ?? "/etc/roost"}/hooks`, dataDir: config.data, isService: isService(config) };
 }
 
 /** A kernel without the feature has no such file. */

@@ -23,6 +23,7 @@ import { createPlacementController } from "../../controllers/placement/controlle
 import { type HostBoots, createOutageController } from "../../controllers/cluster/outage.ts";
 import { createServiceController } from "../../controllers/service/controller.ts";
 import { createStartOrderController } from "../../controllers/vm/start-order.ts";
+import { createRebootController } from "../../controllers/cluster/reboot.ts";
 import { createShutdownController } from "../../controllers/cluster/shutdown.ts";
 import { createBackupStoreController } from "../../controllers/backup/stores.ts";
 import { createRestoreController } from "../../controllers/backup/restores.ts";
@@ -81,6 +82,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     createServiceController(replica, { clock }),
     createDrainController(replica, { clock, nodeId }),
     createShutdownController(replica, { clock, log, nodeId }),
+    createRebootController(replica, { clock }),
     createStartOrderController(replica, { clock, nodeId }),
     createReplicaController(replica, { clock, log }),
     createTaskController(replica, { clock }),

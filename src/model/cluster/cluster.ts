@@ -36,6 +36,8 @@ export interface Cluster {
   longestClaimMs: number;
   /** Present from the start of a cluster shutdown until the cluster has fully started again. */
   shutdown?: ClusterShutdown;
+  /** The current or last rolling reboot. */
+  reboot?: RollingReboot;
   /** Present after all hosts lost power, while VMs are waiting for the nodes they last ran on. */
   outage?: Outage;
   /** Present while VMs with a start order are starting after a boot. Sorted by order. */
@@ -64,6 +66,33 @@ export interface ClusterShutdown {
   vms: string[];
   /** From phase `off` on: node id → the agent run that must exit. A different run means that the host is back. */
   runs: Record<string, string>;
+}
+
+export type RebootStep = "check" | "drain" | "update" | "reboot" | "recover" | "return";
+
+export interface RollingReboot {
+  /** `stopped`: it has met a `problem`, and can be resumed. */
+  state: "running" | "stopped" | "done" | "cancelled";
+  problem?: string;
+  actor: string;
+  beganMs: number;
+  /** For each step. */
+  limitMs: number;
+  allowRestart: boolean;
+  /** The cluster's. A state that was restored must not reboot hosts by itself. */
+  generation: number;
+  nodeIds: string[];
+  /** The index of the node whose turn it is. */
+  position: number;
+  step: RebootStep;
+  /** The Raft index at which the step began or was resumed. Reports name it. */
+  revision: number;
+  /** The node's boot, running VMs and available pools before its reboot. */
+  bootId: string;
+  vmIds: string[];
+  poolIds: string[];
+  /** The VMs for which their original node was no longer suitable. */
+  strayVmIds: string[];
 }
 
 export interface Outage {

@@ -69,6 +69,7 @@ const TITLES = {
   node: ({ where, isFenced }) => `Node ${where} ${isFenced ? "was fenced" : "is unreachable"}`,
   "node-down": ({ subject }) => (subject.startsWith("vm ") ? `VM ${subject.slice(3)} is unavailable` : `${subject} are unavailable`),
   "no-recovery-key": () => "The cluster has no recovery key",
+  "reboot-stopped": () => "The rolling reboot has stopped",
   "no-reflink": ({ name }) => `Snapshots in pool ${name} are full copies`,
   "not-protected": ({ subject }) => `Not HA-protected: ${subject}`,
   "not-serving": ({ subject }) => `${capitalize(subject)} is not working`,

@@ -36,7 +36,18 @@ export interface ForeignVm {
   /** Further settings that roost has a field for. */
   settings?: Pick<
     DefinitionInput,
-    "protected" | "labels" | "startOrder" | "startDelay" | "cpu" | "cpuShare" | "maxCpus" | "clock" | "watchdog" | "machineType" | "threads" | "hugePages"
+    | "protected"
+    | "labels"
+    | "startOrder"
+    | "startDelay"
+    | "cpu"
+    | "cpuShare"
+    | "maxCpus"
+    | "clock"
+    | "watchdog"
+    | "machineType"
+    | "threads"
+    | "hugePages"
   >;
   /** Everything else that is not harmless (leftovers.ts). */
   unsupported: ImportNote[];

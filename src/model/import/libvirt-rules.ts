@@ -41,7 +41,10 @@ export const LIBVIRT_RULES: readonly Rule[] = [
   warn(`os/boot/@dev=(?:network|fd) ${NIC}/boot os/(?:bootmenu|bios)`, "the VM boots from its disks and CDs"),
   warn("on_(?:poweroff|reboot|crash|lockfailure)", "a guest that reboots keeps running, and the VM's `restart` policy decides the rest"),
   warn(String.raw`${NIC}/model/@type=[\w-]+`, "the NIC is an e1000, for which most guests have a driver"),
-  warn("devices/graphics/@type=spice devices/graphics devices/(?:video|sound|audio|redirdev|smartcard)", "`roost vm vnc` opens the VM's display, without sound or USB redirection"),
+  warn(
+    "devices/graphics/@type=spice devices/graphics devices/(?:video|sound|audio|redirdev|smartcard)",
+    "`roost vm vnc` opens the VM's display, without sound or USB redirection",
+  ),
   warn("devices/channel/@type=spice(?:vmc|port) devices/channel/(?:source/@channel|target/@name=.*spice.*)", "roost has no SPICE"),
   warn("devices/(?:serial|console|parallel)", "the VM has one serial port, which `roost vm console` opens"),
   warn(

@@ -32,8 +32,10 @@ export interface Domain extends Pick<ForeignVm, "name" | "description" | "cpus" 
 const DEFAULT_BUSES: Readonly<Record<string, string>> = { vd: "virtio", sd: "scsi", hd: "ide", fd: "fdc" };
 
 const list = (node: XmlNode | undefined, name: string): XmlNode[] => node?.children.filter((child) => child.name === name) ?? [];
-const find = (node: XmlNode | undefined, path: string): XmlNode | undefined => path.split("/").reduce((at, name) => list(at, name)[0], node);
-const read = (node: XmlNode | undefined, path: string, attribute: string): string | undefined => find(node, path)?.attributes.get(attribute);
+const find = (node: XmlNode | undefined, path: string): XmlNode | undefined =>
+  path.split("/").reduce((at, name) => list(at, name)[0], node);
+const read = (node: XmlNode | undefined, path: string, attribute: string): string | undefined =>
+  find(node, path)?.attributes.get(attribute);
 
 export function readDomain(text: string): Domain {
   const [root, second] = parseXmlTree(text).filter(({ name }) => !name.startsWith("?"));
@@ -42,7 +44,8 @@ export function readDomain(text: string): Domain {
   const note = (verdict: Verdict, subject: string, why: string): void => void judgments.push({ verdict, subject, why });
   const [os, devices] = [find(root, "os"), find(root, "devices")];
   const memoryMib = readMib(find(root, "memory"));
-  if (readMib(find(root, "currentMemory") ?? find(root, "memory")) !== memoryMib) note("ignored", "currentMemory", "the VM gets all of its memory");
+  if (readMib(find(root, "currentMemory") ?? find(root, "memory")) !== memoryMib)
+    note("ignored", "currentMemory", "the VM gets all of its memory");
   const drives = list(devices, "disk").filter((disk) => {
     const isEmpty = (disk.attributes.get("device") ?? "disk") !== "disk" && !find(disk, "source")?.attributes.size;
     if (isEmpty) note("ignored", `drive ${read(disk, "target", "dev") ?? ""}`, "an empty drive is left out");
@@ -123,7 +126,8 @@ function readDisk(disk: XmlNode, refuse: (subject: string, why: string) => void)
   const target = read(disk, "target", "dev") ?? "";
   const keys = type === "volume" ? ["pool", "volume"] : [type === "block" ? "dev" : "file"];
   const hasOwnKeys = ["file", "dev", "pool", "volume"].every((key) => keys.includes(key) === Boolean(read(disk, "source", key)));
-  if (!hasOwnKeys && type !== "network") refuse(`disk ${target}`, `expected a <source> with ${keys.join(" and ")}, because its type is ${type}`);
+  if (!hasOwnKeys && type !== "network")
+    refuse(`disk ${target}`, `expected a <source> with ${keys.join(" and ")}, because its type is ${type}`);
   const [cache, serial] = [VM_CHOICES.diskCache.find((one) => one === read(disk, "driver", "cache")), getText(disk, "serial")];
   const limit = (name: string): number => parseCount(getText(find(disk, "iotune"), `${name}_sec`)) ?? 0;
   const limits = Object.entries({
@@ -175,7 +179,15 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
       return [];
     }
     const controller = (["virtio", "sata", "ide"] as const).find((one) => one === bus) ?? "virtio-scsi";
-    return { file: path, isRaw: format === "raw", sizeBytes: null, controller, address: target, settings, ...(isBlock && { isHostPath: true }) };
+    return {
+      file: path,
+      isRaw: format === "raw",
+      sizeBytes: null,
+      controller,
+      address: target,
+      settings,
+      ...(isBlock && { isHostPath: true }),
+    };
   });
   const toNotes = (wanted: Verdict): ForeignVm["unsupported"] =>
     [...Map.groupBy(all, ({ verdict, why }) => (verdict === wanted ? why : ""))]
@@ -186,7 +198,10 @@ export function toForeignVm({ uuid, arch = "x86_64", boot, bootOrder, disks: dri
     origin: "other",
     smbiosUuid: uuid,
     disks,
-    bootDisk: Math.max(0, disks.findIndex(({ address }) => address === bootOrder?.find((one) => disks.some((disk) => disk.address === one)))),
+    bootDisk: Math.max(
+      0,
+      disks.findIndex(({ address }) => address === bootOrder?.find((one) => disks.some((disk) => disk.address === one))),
+    ),
     unsupported: toNotes("ignored"),
     refused: toNotes("refused"),
   };

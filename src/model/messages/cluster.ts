@@ -1,6 +1,8 @@
 /** Messages about the cluster, its settings, secrets and alerts. */
 import { formatCount } from "../../base/text/words.ts";
 import { formatDuration } from "../../base/units.ts";
+import type { RebootStep } from "../cluster/cluster.ts";
+import { REBOOT_STEP_LABELS } from "../cluster/reboot-text.ts";
 import { formatTitle, type TitleValues } from "../health/titles.ts";
 
 type SettingValue = string | number | boolean;
@@ -15,6 +17,10 @@ export const CLUSTER_MESSAGES = {
   "ca-rotation-finished": (v: { count: number; nodes: string }) =>
     `CA rotation finished; the old CA is no longer trusted${v.count === 0 ? "" : `; ${v.nodes} ${v.count === 1 ? "needs" : "need"} a join token to rejoin`}`,
   "node-recertified": () => "used a join token to get a certificate from the current CA",
+  "reboot-step": (v: { node: string; step: RebootStep }) => `${v.node}: ${REBOOT_STEP_LABELS[v.step]}`,
+  "reboot-stopped": (v: { why: string }) => `stopped: ${v.why}`,
+  "reboot-cancelled": (v: { actor: string }) => `cancelled by ${v.actor}`,
+  "reboot-finished": () => "all hosts have rebooted",
   "cluster-created": (v: { node: string }) => `created by node ${v.node}`,
   "setting-changed": (v: { key: string; from: SettingValue | null; to: SettingValue | null }) =>
     `${v.key}: ${v.from ?? "inherited"} → ${v.to ?? "inherited"}`,

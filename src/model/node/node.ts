@@ -76,6 +76,8 @@ export interface Node {
   revision: number;
 }
 
+export const DEFAULT_DRAIN_PARALLEL = 2;
+
 /** The progress and options of a drain. Stored in the node's row, so that a new leader can resume it. */
 export interface Drain {
   actor: string;
@@ -336,6 +338,9 @@ export const nodeInfoSchema = object({
   hugePagesMib: optional(wholeNumber),
   /** Bridged traffic also passes the host's IP rules. */
   bridgeNetfilter: optional(oneOf(true)),
+  hasUpdateHook: optional(oneOf(true)),
+  /** Why a rolling reboot cannot update or reboot the host. */
+  rebootProblem: optional(text),
   /** VMs can have a TPM here. Absent: no. */
   tpm: optional(oneOf(true)),
   /** The PCI and USB devices that the node's configuration allows VMs to use. Absent: none. */

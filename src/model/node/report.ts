@@ -20,6 +20,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   values: "drop",
   probeProblems: "drop",
   cpuShareProblem: "drop",
+  rebootProblem: "drop",
   unhandledError: "drop",
   failingControllers: "drop",
   // They still count against the node's capacity.
@@ -46,6 +47,7 @@ const AGING: { [Field in keyof Required<NodeInfo>]: AgingRule<NodeInfo[Field]> }
   firmwares: "keep",
   guardian: "keep",
   hardwareAccelerated: "keep",
+  hasUpdateHook: "keep",
   hugePagesMib: "keep",
   hypervisor: "keep",
   keeperCannotKill: "keep",

@@ -66,8 +66,10 @@ function convertAddresses(template: Section, isLan: boolean, gateway: number | u
     const { first, size } = ranges[0]!;
     return { subnet: findSubnet(first, first + size - 1), first: formatIp(first), size };
   }
-  if (ranges.reduce((sum, { size }) => sum + size, 0) > MAX_LISTED) return { fixed: template.refuse("AR", "expected one range of this size") };
-  if (ranges.length > 0) return toFixed(ranges.flatMap(({ first, size, mac }) => Array.from({ length: size }, (_, i) => ({ ip: first + i, mac }))));
+  if (ranges.reduce((sum, { size }) => sum + size, 0) > MAX_LISTED)
+    return { fixed: template.refuse("AR", "expected one range of this size") };
+  if (ranges.length > 0)
+    return toFixed(ranges.flatMap(({ first, size, mac }) => Array.from({ length: size }, (_, i) => ({ ip: first + i, mac }))));
   if (template.has("AR")) return {};
   if (address === undefined) {
     const isNeeded = type === "ranged" || mask !== undefined;

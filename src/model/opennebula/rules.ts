@@ -6,8 +6,14 @@ const PEAK = "(?:IN|OUT)BOUND_PEAK_(?:BW|KB)";
 const COMMON: readonly Rule[] = [
   // An empty value means the default, and security group 0 allows everything.
   accept(String.raw`[\w/]+= (?:NIC/)?SECURITY_GROUPS=0`),
-  refuse(String.raw`(?:NIC/|AR/)?(?:SECURITY_GROUPS|(?:WHITE|BLACK)_PORTS_\w+|ICMP)`, "the VM would lose its packet filter; use a firewall instead"),
-  warn(String.raw`(?:NIC/|NIC_DEFAULT/)?(?:FILTER=clean-traffic|FILTER_\w+_SPOOFING=\w+)`, "networks prevent spoofing, but host bridges do not"),
+  refuse(
+    String.raw`(?:NIC/|AR/)?(?:SECURITY_GROUPS|(?:WHITE|BLACK)_PORTS_\w+|ICMP)`,
+    "the VM would lose its packet filter; use a firewall instead",
+  ),
+  warn(
+    String.raw`(?:NIC/|NIC_DEFAULT/)?(?:FILTER=clean-traffic|FILTER_\w+_SPOOFING=\w+)`,
+    "networks prevent spoofing, but host bridges do not",
+  ),
   warn(String.raw`LOGO LABELS SUNSTONE\w* USER_INPUTS INPUTS_ORDER \w+_UNIT_COST \w+_COST HOT_RESIZE`, "only OpenNebula's web UI uses it"),
 ];
 
@@ -28,7 +34,10 @@ export const VM_RULES: readonly Rule[] = [
   warn(String.raw`CONTEXT/\w+`, "the guest is configured by cloud-init, and gets no context.sh"),
   warn(String.raw`GRAPHICS/\w+ VIDEO INPUT`, "`roost vm vnc` opens the VM's display"),
   warn(String.raw`(?:DISK/IMAGE|NIC/NETWORK)_(?:UNAME|UID)`, "names are unique in the cluster"),
-  warn(String.raw`(?:SCHED_)?DS_(?:REQUIREMENTS|RANK) DISK/(?:DATASTORE\w*|TM_MAD\w*) TM_MAD_SYSTEM`, "a disk's POOL decides where it is stored"),
+  warn(
+    String.raw`(?:SCHED_)?DS_(?:REQUIREMENTS|RANK) DISK/(?:DATASTORE\w*|TM_MAD\w*) TM_MAD_SYSTEM`,
+    "a disk's POOL decides where it is stored",
+  ),
   warn("BACKUP_CONFIG", "see `roost docs backups`"),
   warn(
     String.raw`FEATURES/\w+ OS/SD_DISK_BUS CPU_MODEL/FEATURES TOPOLOGY/\w+ NUMA_NODE MEMORY_(?:SLOTS|RESIZE_MODE) NIC/(?:${PEAK}|VIRTIO_QUEUES)

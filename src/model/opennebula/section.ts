@@ -122,7 +122,8 @@ export class Section {
   #judgeUnread(rules: readonly Rule[]): Judgment[] {
     const unread = this.#attributes.filter(({ key }) => !this.#supported.has(key));
     return unread.flatMap(({ key, value, ...position }) => {
-      const parts = typeof value === "string" ? [{ key, value }] : value.map((part) => ({ key: `${key}/${part.key}`, value: part.value as string }));
+      const parts =
+        typeof value === "string" ? [{ key, value }] : value.map((part) => ({ key: `${key}/${part.key}`, value: part.value as string }));
       const judgments = parts.map((part) => judge(rules, this.#toPath(part.key), part.value));
       const suggestion = didYouMean(key, [...this.#supported]);
       const refusal = judgments.find(({ verdict }) => verdict === "refused");

@@ -82,13 +82,17 @@ function convertOs(os: Section, disks: readonly Manifest[], { pools }: Catalog):
     const targets = text.split(",").flatMap((device) => findTarget(device.trim()));
     return targets.includes(undefined) ? undefined : targets;
   };
-  const firmware = os.parse("FIRMWARE", "BIOS, UEFI or the path of OVMF", (text) => (/^uefi$|OVMF/i.test(text) ? "uefi" : /^bios$/i.test(text) ? "bios" : undefined));
+  const firmware = os.parse("FIRMWARE", "BIOS, UEFI or the path of OVMF", (text) =>
+    /^uefi$|OVMF/i.test(text) ? "uefi" : /^bios$/i.test(text) ? "bios" : undefined,
+  );
   return {
     boot: unlessEmpty({ kernel, initrd, root: os.text("ROOT"), cmdline: os.text("KERNEL_CMD", "cmdline") }),
     "boot-order": os.parse("BOOT", "hd, cdrom, fd, or diskN of a disk that has a TARGET", parseOrder),
     arch: os.text("ARCH")?.replace("i686", "x86_64"),
     firmware: os.flag("FIRMWARE_SECURE") && firmware === "uefi" ? "uefi-secure" : firmware,
-    "machine-type": os.parse("MACHINE", "a pc or q35 machine", (text) => (isQ35(text) ? Q35_MACHINE_TYPE : text.startsWith("pc") ? "" : undefined)) || undefined,
+    "machine-type":
+      os.parse("MACHINE", "a pc or q35 machine", (text) => (isQ35(text) ? Q35_MACHINE_TYPE : text.startsWith("pc") ? "" : undefined)) ||
+      undefined,
     "smbios-uuid": os.text("UUID", "smbios-uuid"),
   };
 }

@@ -21,7 +21,15 @@ export function isQ35(machineType: string): boolean {
 }
 
 /** Secure Boot and PCIe slots exist only on the q35 machine. */
-export function needsQ35({ firmware, nics, machineType }: { firmware?: unknown; nics: readonly { slot?: number }[]; machineType?: string }): boolean {
+export function needsQ35({
+  firmware,
+  nics,
+  machineType,
+}: {
+  firmware?: unknown;
+  nics: readonly { slot?: number }[];
+  machineType?: string;
+}): boolean {
   return machineType === Q35_MACHINE_TYPE || firmware !== undefined || nics.some(({ slot }) => slot !== undefined);
 }
 

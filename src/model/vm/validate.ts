@@ -219,7 +219,10 @@ function validateMachine(definition: VmDefinition, errors: Validator): void {
   const { arch, boot, bootOrder, disks, firmware, machineType = LATEST_MACHINE_TYPE } = definition;
   if (machineType !== LATEST_MACHINE_TYPE) {
     if ((!isPcMachineType(machineType) && machineType !== Q35_MACHINE_TYPE) || arch !== "x86_64")
-      errors.add("machine-type", `expected latest or, for x86_64, q35 or a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`);
+      errors.add(
+        "machine-type",
+        `expected latest or, for x86_64, q35 or a versioned type such as pc-i440fx-7.2, not ${quote(machineType)}`,
+      );
     else if (firmware !== undefined && !isQ35(machineType))
       errors.add("machine-type", `expected a q35 type such as pc-q35-7.2, because the firmware is ${firmware}`);
     else if (isQ35(machineType) && disks.some(({ bus }) => bus === "ide"))

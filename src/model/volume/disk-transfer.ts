@@ -62,7 +62,11 @@ export function findCopyBlocker(view: View, vm: Vm): string | null {
   );
   if (bootFile !== undefined)
     return `VM ${name} boots ${bootFile}, which is local to its node; only a live migration copies such a file, unless it is a volume`;
-  const inPlace = findLocalPool(view, { ...vm.definition, boot: null, disks: disks.filter((disk) => !isOwnDisk(disk) && !isHostDisk(disk)) });
+  const inPlace = findLocalPool(view, {
+    ...vm.definition,
+    boot: null,
+    disks: disks.filter((disk) => !isOwnDisk(disk) && !isHostDisk(disk)),
+  });
   if (inPlace !== null) return `VM ${name} uses a file directly from pool ${inPlace}, which is local to its node`;
   const [lent] = listSharedDisks(view, vm).filter(({ volume }) => isLocalPool(view, volume.pool));
   if (lent !== undefined) return `${volumeReference(lent.volume)}, a local disk of VM ${name}, is in use by another VM`;

@@ -2,6 +2,7 @@
 import {
   bytes,
   either,
+  flag,
   list,
   nullable,
   number,
@@ -95,6 +96,13 @@ export const CLUSTER_COMMANDS = {
     /** How long each priority group may take to shut down before it is forced off. */
     limitMs: number,
   }),
+  "cluster.reboot": command({ nodeIds: list(text), limitMs: number, allowRestart: flag }),
+  "cluster.reboot-resume": command({}),
+  "cluster.reboot-cancel": command({}),
+  /** The step that began at `revision` has ended, successfully if `problem` is empty. */
+  "cluster.reboot-step": command({ revision: wholeNumber, problem: text }, { byLeader: true }),
+  /** The same from the host, for its update hook or its reboot command. */
+  "node.reboot-report": command({ nodeId: text, revision: wholeNumber, problem: text }),
   /** All VMs have stopped, so the running agents should exit. */
   "cluster.off": command({}, { byLeader: true }),
   /** All hosts lost power without a shutdown. VMs wait for the nodes they last ran on, until `cluster.start`. */

@@ -63,7 +63,8 @@ export function bindDisks(tx: Transaction, before: Vm, wanted: VmDefinition, isN
 
 /** The save would later overwrite the only copy of what this VM has written. */
 function rejectWritesToSaveTargets(tx: Transaction, vmId: string, wanted: VmDefinition, present: readonly VmDefinition[]): void {
-  const listWritten = ({ disks }: VmDefinition): string[] => disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly ? [] : disk.source!));
+  const listWritten = ({ disks }: VmDefinition): string[] =>
+    disks.flatMap((disk) => (isOwnDisk(disk) || disk.readonly ? [] : disk.source!));
   for (const file of listWritten(wanted).filter((one) => !present.flatMap(listWritten).includes(one))) {
     const saves = (vm: Vm): boolean => vm.id !== vmId && listDefinitions(vm).some(({ disks }) => disks.some(({ save }) => save === file));
     if ([...tx.find("vms", "bySourceFile", file), ...tx.writtenRows("vms")].some(saves))

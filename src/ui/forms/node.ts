@@ -10,7 +10,7 @@ import { describeDrain, isNodeDown } from "../view-models/node-state.ts";
 import { listNodeLabels } from "../view-models/labels.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import type { Node } from "../client/store.ts";
-import { diffPairs, form, type Form, listPairs, post } from "./form.ts";
+import { confirmForm, diffPairs, form, type Form, listPairs, post } from "./form.ts";
 
 export function addNode(): Form {
   return form({
@@ -146,4 +146,25 @@ export function adoptVm(node: Node, domain: string): Form {
     },
     redirectTo: ({ name }) => `/vms?q=${encodeURIComponent(name)}`,
   });
+}
+
+export function rebootCluster(): Form {
+  const options = { stop: "Do not start the rolling reboot", restart: "Shut them down and restart them on other nodes" };
+  return form({
+    title: "Reboot all hosts",
+    about: "Drains each node, runs its update hook, reboots it, and migrates its VMs back. It stops at the first problem.",
+    isFinal: true,
+    fields: { stuck: { label: "VMs that cannot be live-migrated", options, isWide: true } },
+    call: ({ stuck }) => post("/cluster/reboot", { allowRestart: stuck === "restart" }),
+    command: ({ stuck }) => formatCommand(["cluster", "reboot"], { allowRestart: stuck === "restart" }),
+  });
+}
+
+export function resumeReboot(): Form {
+  return confirmForm("Resume reboot", "Repeats the step that failed.", post("/cluster/reboot/resume"), ["cluster", "reboot", "--resume"]);
+}
+
+export function cancelReboot(): Form {
+  const about = "No further hosts are rebooted. One that is updating or rebooting stays in maintenance.";
+  return confirmForm("Cancel reboot", about, post("/cluster/reboot/cancel"), ["cluster", "reboot", "--cancel"]);
 }

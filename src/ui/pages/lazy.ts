@@ -18,6 +18,7 @@ export { Policies } from "./policies.tsx";
 export { Pools } from "./pools.tsx";
 export { ProofPage } from "./ha/proof.tsx";
 export { Protection } from "./protection/protection.tsx";
+export { RebootPage } from "./node/reboot.tsx";
 export { SelfTestPage } from "./node/self-test.tsx";
 export { Settings } from "./settings.tsx";
 export { Snapshots } from "./snapshots.tsx";

@@ -64,6 +64,39 @@ t.test("every kind of VM attribute", async (t) => {
   t.ok(checkRequirements(fields["requirements"] as string).ok && checkRank(fields["rank"] as string).ok);
 });
 
+t.test("what a web UI adds to a template is mapped, or causes a warning", async (t) => {
+  const text = `MEMORY = 512 MEMROY = 1 CPU = 1 HYPERVISOR = "kvm" LOGO = "a.png" SCHED_DS_REQUIREMENTS = "ID=1" API_TOKEN = secret
+    CONTEXT = [ NETWORK = YES, TOKEN = YES, SSH_PUBLIC_KEY = "$USER[SSH_PUBLIC_KEY]", START_SCRIPT_BASE64 = "ZWNobyDDpA==" ]
+    DISK = [ IMAGE = debian, IMAGE_UNAME = admin, SIZE = 20480 ] DISK = [ SOURCE = /nas/a.img, CLONE = no ]
+    GRAPHICS = [ LISTEN = 0.0.0.0, TYPE = VNC, PASSWD = secret ] NIC = [ NETWORK = lan, SECURITY_GROUPS = 0 ] NIC_DEFAULT = [ MODEL = e1000 ]
+    OS = [ BOOT = "", MACHINE = q35 ] TOPOLOGY = [ SOCKETS = 2, CORES = 2 ] CPU_MODEL = [ MODEL = host-passthrough ]`;
+  const { fields, warnings } = readTemplate("f", text, { catalog, userKeys: ["ssh-rsa A", "ssh-rsa B"] });
+  t.hasStrict(fields, {
+    cpus: 4,
+    sockets: 2,
+    cpu: { model: "host" },
+    "machine-type": "q35",
+    disks: [{ size: "20480MiB" }, { clone: false, format: "raw" }],
+    nics: [{ model: "e1000" }],
+    context: { "ssh-keys": ["ssh-rsa A", "ssh-rsa B"], "user-data": "#!/bin/sh\necho ä\n" },
+  });
+  t.same(readDefinition(JSON.parse(JSON.stringify(fields))).violations, []);
+  for (const part of [/MEMROY.*MEMORY/, "LOGO", "API_TOKEN", "GRAPHICS/LISTEN", "CONTEXT/TOKEN", "DISK/IMAGE_UNAME", "DISK/SIZE"])
+    t.match(warnings.join("\n"), part);
+  t.notMatch(warnings.join(), /secret|HYPERVISOR|SECURITY_GROUPS/);
+  t.match(readTemplate("f", text, { catalog }).warnings[0], /SIZE|adds no key/);
+});
+
+t.test("network drivers", async (t) => {
+  t.hasStrict(read('VN_MAD = fw BRIDGE = br0 DESCRIPTION = "a"'), { "host-bridge": "br0" });
+  t.hasStrict(read("VN_MAD = 802.1Q BRIDGE = br0 PHYDEV = eth0 VLAN_ID = 5"), { "host-bridge": "br0", vlan: 5 });
+  for (const driver of ["802.1Q", "vxlan VLAN_ID = 5"])
+    t.strictSame(read(`VN_MAD = ${driver} BRIDGE = onebr5 PHYDEV = eth0`), { name: "" });
+  t.hasStrict(read("BRIDGE = b AR = [ IP = 10.0.0.9, SIZE = 2 ] AR = [ IP = 10.0.0.20, SIZE = 1, MAC = 02:00:00:00:00:01 ]"), {
+    fixed: ["10.0.0.9", "10.0.0.10", "10.0.0.20=02:00:00:00:00:01"],
+  });
+});
+
 t.test("absolute paths stay inside the pools", async (t) => {
   const paths = ["/var/pool/a", "/var/pool/nas/a", "/ceph/a", "/etc/shadow", "/var/poolside/a", "nas/a"];
   t.same(
@@ -90,15 +123,18 @@ t.test("errors have a line and a column, and name the attribute", async (t) => {
     ['DESCRIPTION = "a\nb"\nDISK = [ size = 1\n  target = sda ]', 'f:4:3: expected "," or "]" in DISK'],
     ["DISK = [ size = 1,", "f:1:19: expected the name of an attribute"],
     ["DISK = [ a = [", "f:1:14: brackets cannot be nested"],
-    [
-      "MEMROY = 1\nNIC = [ filter = x ]",
-      /^f:1:1: MEMROY: this attribute is not supported.*MEMORY.*; f:2:9: NIC\/FILTER: this attribute is not/,
-    ],
+    ["NIC = [ MODLE = x ]", /^f:1:9: NIC\/MODLE: roost does not support.*MODEL/],
+    ["RAW = [ TYPE = kvm, DATA = x ]", "f:1:1: RAW: roost passes no raw data"],
+    ['NIC = [ SECURITY_GROUPS = "0,100" ]', "would lose its packet filter"],
+    ["CONTEXT = [ FILES = /a ]", "CONTEXT/FILES: the guest would not get"],
+    ['CONTEXT = [ START_SCRIPT_BASE64 = "%" ]', "expected base64"],
+    ["HYPERVISOR = lxc", "another hypervisor"],
+    ["VN_MAD = 802.1Q PHYDEV = eth0 VLAN_ID = 5", "BRIDGE: required"],
+    ["VN_MAD = ovswitch BRIDGE = b", "VN_MAD: expected"],
     ["CPU = 1\ncpu = 2", "f:2:1: CPU: CPU is already set on line 1"],
     ["CPU = half", 'f:1:1: CPU: expected a number such as 2 or 0.5, not "half"'],
     ["DISK = x", "f:1:1: DISK: expected attributes in brackets"],
     ["DISK = [ SOURCE = /dev/sda ]", "DISK/SOURCE: a host block device needs"],
-    ["DISK = [ SIZE = 20480 ]", "DISK/SIZE: the unit is ambiguous"],
     ["NIC = [ NETWORK_ID = 7 ]", "network 7 not found"],
     ['REQUIREMENTS = "NAME = \\"n*\\""', "wildcards are not supported"],
     ["\n<TEMPLATE/>", "f:2:1: templates in XML are not supported"],

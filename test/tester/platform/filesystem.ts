@@ -46,6 +46,7 @@ export class Filesystem {
 }
 
 export class Inode {
+  isExecutable = false;
   readonly filesystem: Filesystem;
   readonly kind: "file" | "directory" | "socket" | "device";
   readonly number: number;

@@ -154,6 +154,9 @@ export class Machine {
     for (const disk of this.databases.values()) disk.crash(true);
   }
 
+  /** Set by the cluster, which knows how to start the agent afterward. */
+  reboot = (): void => {};
+
   powerOn(): void {
     this.isOn = true;
     this.boots++;

@@ -16,6 +16,7 @@ replaceGlobals();
 useSimulatedDatabases();
 
 const AGENT_FLAGS = ["--foreground", "--driver=simulated", "--guardian=file", "--memory=8G", "--raft-tick-ms=400"];
+const HOOKS = "/etc/roost/hooks";
 const RESTART_DELAY_MS = 2_000;
 
 export class SimulatedCluster {
@@ -36,7 +37,20 @@ export class SimulatedCluster {
         machine.mounts.create(path, "file").write(0, Buffer.from("firmware".padEnd(4_096, "\0")));
       }
       this.replaceLocalDisk(machine);
+      machine.mounts.createDirectories(HOOKS);
+      for (const hook of ["update", "reboot"]) machine.mounts.create(`${HOOKS}/${hook}`, "file").isExecutable = true;
+      machine.reboot = () => this.#reboot(machine);
       return machine;
+    });
+  }
+
+  #reboot(machine: Machine): void {
+    const { boots } = machine;
+    machine.powerOff();
+    this.simulation.queue.after(this.simulation.random.below(2) === 0 ? 500 : 15_000, () => {
+      if (machine.boots !== boots) return;
+      machine.powerOn();
+      this.startAgent(machine);
     });
   }
 

@@ -13,6 +13,7 @@ import { addStateCommands } from "./state.ts";
 import { findAll, forEachRow, type Session } from "../../client/session.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { addBenchCommand } from "./bench.ts";
+import { addRebootCommand } from "./reboot.ts";
 import { addSelfTestCommand } from "./self-test.ts";
 import { addPowerCommands, formatShutdown } from "./shutdown.ts";
 import { addRecoveryKeyCommands } from "./recovery-key.ts";
@@ -25,6 +26,7 @@ import { findRow, type RowLookup, showRows } from "../../show-rows.ts";
 export function addClusterCommands(program: RoostCommand, io: Io, handlers: Handlers): void {
   const cluster = program.command("cluster").description("Inspect, test, shut down and recover the cluster");
   addBenchCommand(cluster, io);
+  addRebootCommand(cluster);
   addSelfTestCommand(cluster, io);
   addStateCommands(program, cluster, io, handlers);
   addRebalance(cluster, io);

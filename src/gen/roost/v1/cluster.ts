@@ -8,6 +8,14 @@ export interface ClusterService {
   ShutdownCluster: Rpc<ShutdownClusterRequest__Output, ShutdownClusterResponse__Output>;
   /** Starts the VMs of a cluster shutdown without waiting for missing nodes, or cancels a shutdown in progress. */
   StartCluster: Rpc<StartClusterRequest__Output, StartClusterResponse__Output>;
+  /** Drains, updates and reboots the hosts one at a time. It returns at once, and the cluster continues by itself. */
+  RebootCluster: Rpc<RebootClusterRequest__Output, RebootClusterResponse__Output>;
+  /** Returns the current or last rolling reboot. */
+  GetReboot: Rpc<GetRebootRequest__Output, GetRebootResponse__Output>;
+  /** Continues a rolling reboot that has stopped at a problem, with the step that failed. */
+  ResumeReboot: Rpc<ResumeRebootRequest__Output, ResumeRebootResponse__Output>;
+  /** Ends a rolling reboot. A host that may be updating or rebooting stays in maintenance. */
+  CancelReboot: Rpc<CancelRebootRequest__Output, CancelRebootResponse__Output>;
   /** Hashes the tables of every replica at one revision, and compares the hashes. */
   VerifyCluster: Rpc<VerifyClusterRequest__Output, VerifyClusterResponse__Output>;
   /** Streams a backup of the cluster state at one revision. Admins only, because it contains the CA's key. */
@@ -114,6 +122,78 @@ export interface ShutdownClusterResponse__Output {
   shutdown: ClusterShutdown__Output | null;
 }
 export type ShutdownClusterResponse = Sent<ShutdownClusterResponse__Output>;
+
+export interface ClusterReboot__Output {
+  /** One of: running, stopped, done, cancelled. `stopped`: it has met a problem, and can be resumed. */
+  state: "running" | "stopped" | "done" | "cancelled";
+  actor: string;
+  startedAtMs: number;
+  /** In the order of their reboots. */
+  nodes: RebootNode__Output[];
+  /** What it is waiting for, or why it has stopped. */
+  reason: string;
+  /** VMs that stayed on another node, because their original one was no longer suitable. */
+  strayVms: string[];
+}
+export type ClusterReboot = Sent<ClusterReboot__Output>;
+
+export interface RebootNode__Output {
+  name: string;
+  /** One of: pending, check, drain, update, reboot, recover, return, done. */
+  step: "pending" | "check" | "drain" | "update" | "reboot" | "recover" | "return" | "done";
+  /** The VMs that leave the node and return to it. */
+  vms: string[];
+  hasUpdateHook: boolean;
+  isDrained: boolean;
+}
+export type RebootNode = Sent<RebootNode__Output>;
+
+export interface RebootClusterRequest__Output {
+  /** The nodes to reboot, in order. Defaults to all, with the serving node last. */
+  nodes: string[];
+  /** The rolling reboot stops if one step takes longer. Defaults to an hour. */
+  limitMs: number;
+  /** Shuts down VMs that cannot be live-migrated, and starts them on other nodes. */
+  allowRestart: boolean;
+  requestId: string;
+}
+export type RebootClusterRequest = Sent<RebootClusterRequest__Output>;
+
+export interface RebootClusterResponse__Output {
+  reboot: ClusterReboot__Output | null;
+}
+export type RebootClusterResponse = Sent<RebootClusterResponse__Output>;
+
+export interface GetRebootRequest__Output {
+  consistency: Consistency;
+}
+export type GetRebootRequest = Sent<GetRebootRequest__Output>;
+
+export interface GetRebootResponse__Output {
+  /** Absent if there has never been one. */
+  reboot: ClusterReboot__Output | null;
+}
+export type GetRebootResponse = Sent<GetRebootResponse__Output>;
+
+export interface ResumeRebootRequest__Output {
+  requestId: string;
+}
+export type ResumeRebootRequest = Sent<ResumeRebootRequest__Output>;
+
+export interface ResumeRebootResponse__Output {
+  reboot: ClusterReboot__Output | null;
+}
+export type ResumeRebootResponse = Sent<ResumeRebootResponse__Output>;
+
+export interface CancelRebootRequest__Output {
+  requestId: string;
+}
+export type CancelRebootRequest = Sent<CancelRebootRequest__Output>;
+
+export interface CancelRebootResponse__Output {
+  reboot: ClusterReboot__Output | null;
+}
+export type CancelRebootResponse = Sent<CancelRebootResponse__Output>;
 
 export interface StartClusterRequest__Output {
   requestId: string;

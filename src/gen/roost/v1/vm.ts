@@ -121,7 +121,7 @@ export interface VmDefinition__Output {
   clock: string;
   /** One of: bios, uefi, uefi-secure, or empty. The default is bios. `uefi-secure` enables Secure Boot with Microsoft's keys. */
   firmware: string;
-  /** A versioned machine type such as pc-q35-7.2, or latest for the newest that all nodes have at each start. Empty: the VM keeps the one it last ran with. */
+  /** A versioned machine type such as pc-q35-7.2, or latest for the newest that all nodes have at each start. Empty: the VM keeps the one it last ran with. q35 is like empty, but with the q35 chipset. */
   machineType: string;
   /** Adds a TPM 2.0, which Windows 11 requires. */
   tpm: boolean;

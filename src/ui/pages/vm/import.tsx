@@ -88,8 +88,8 @@ export function ImportVm(): JSX.Element {
       <div>
         <h1>Import VM</h1>
         <p class="soft">
-          Choose an OVA or a Proxmox VE backup. For an OVF, VMX, libvirt XML or Proxmox VE configuration file, select it together with its disks, unless
-          they are already on a node's thin LVM or ZFS.
+          Choose an OVA or a Proxmox VE backup. For an OVF, VMX, libvirt XML or Proxmox VE configuration file, select it together with its
+          disks, unless they are already on a node's thin LVM or ZFS.
         </p>
       </div>
       <div class="two">

@@ -186,6 +186,14 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
     if (readOption("action") === "status" && !machine.isOn) throw new Exit(2, "Status: OFF");
   },
 
+  /** Runs a host's update hook. */
+  flock: () => takeCopyTime(),
+  /** A host's reboot hook. */
+  async reboot() {
+    const { machine, simulation } = currentProcess();
+    simulation.queue.after(100, () => machine.reboot());
+  },
+
   sync: async (args) => void (await open(args.at(-1)!)),
   setpriv: ([, name = "", ...args], input) => PROGRAMS[name]!(args, input),
   blkdiscard,

@@ -1,0 +1,110 @@
+/** This host's part of a rolling reboot. What it runs is decided by root on this host alone: the cluster only says when. */
+import { stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { asRoostError, nullIfMissing, precondition } from "../../base/errors.ts";
+import { checkTrustedFile, cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import type { Controller } from "../../cluster/controller.ts";
+import type { Replica } from "../../cluster/replica.ts";
+import type { RebootStep } from "../../model/cluster/cluster.ts";
+import { findRebootObstacle, findRunningReboot } from "../../model/cluster/reboot.ts";
+import type { NodeInfo } from "../../model/node/node.ts";
+
+export interface RebootHost {
+  hooksDir: string;
+  dataDir: string;
+  /** Only the host's own service may call systemd. Any other agent may share its machine, as those of a lab do. */
+  isService: boolean;
+}
+
+/** A hook is never interrupted in practice, because a package manager that is killed leaves the host broken. */
+const HOOK_TIMEOUT_MS = 7 * 86_400_000;
+const REBOOT_TIMEOUT_MS = 5 * 60_000;
+const READ_TIMEOUT_MS = 5_000;
+const RETRY = { afterMs: 1_000 };
+const MAX_HANDOVERS = 3;
+/** The hook may restart the agent, so it writes to a file and not to a pipe. The next agent runs it again, after the lock is free. */
+const RUN_HOOK = '"$0" >"$1" 2>&1 </dev/null || { code=$?; tail -n 1 "$1" >&2; exit $code; }';
+
+/** Returns null if there is no such hook. Throws if there is one that must not be run. */
+async function findHook({ hooksDir }: RebootHost, name: "update" | "reboot"): Promise<string | null> {
+  const path = join(hooksDir, name);
+  const file = await nullIfMissing(stat(path));
+  if (file === null) return null;
+  const untrusted = checkTrustedFile(file) ?? checkTrustedFile(await stat(dirname(path)))?.replace("it is", "its directory is");
+  const why = untrusted ?? (file.isFile() && (file.mode & 0o111) !== 0 ? null : "not an executable file");
+  if (why !== null) throw precondition("hook-refused", `${path}: ${why}`);
+  return path;
+}
+
+async function findRebootCommand(host: RebootHost): Promise<[program: string, args: string[]]> {
+  const hook = await findHook(host, "reboot");
+  if (hook !== null) return [hook, []];
+  if (host.isService) return ["systemctl", ["reboot"]];
+  throw precondition(
+    "hook-refused",
+    `roost is not a systemd service there, so it needs ${join(host.hooksDir, "reboot")} to reboot the host`,
+  );
+}
+
+export async function inspectHooks(host: RebootHost): Promise<Pick<NodeInfo, "hasUpdateHook" | "rebootProblem">> {
+  try {
+    await findRebootCommand(host);
+    return (await findHook(host, "update")) === null ? {} : { hasUpdateHook: true };
+  } catch (thrown) {
+    return { rebootProblem: asRoostError(thrown).message };
+  }
+}
+
+async function runUpdateHook(host: RebootHost, nodeName: string): Promise<void> {
+  const hook = await findHook(host, "update");
+  if (hook === null) return;
+  const log = join(host.dataDir, "update-hook.log");
+  const options = {
+    what: `running ${hook} (see ${log})`,
+    env: { ...cleanEnvironment(), ROOST_NODE: nodeName },
+    timeoutMs: HOOK_TIMEOUT_MS,
+  };
+  await runProgram("flock", ["--close", log, "sh", "-c", RUN_HOOK, hook, log], options);
+}
+
+export function createHostRebootController(
+  replica: Pick<Replica, "view" | "read" | "propose" | "leadership" | "transferLeadership">,
+  { nodeId, bootId, host }: { nodeId: string; bootId: string; host: RebootHost },
+): Controller<{ revision: number; step: RebootStep }> {
+  let handovers = 0;
+  /** The boot ID keeps a host that starts with an old state from rebooting again. */
+  const findTurn = (): ReturnType<typeof findRunningReboot> => {
+    const running = findRunningReboot(replica.view());
+    const isTurn = running?.node.id === nodeId && running.reboot.bootId === bootId && ["update", "reboot"].includes(running.reboot.step);
+    return isTurn ? running : null;
+  };
+  return {
+    name: "host-reboot",
+    isActive: () => findRunningReboot(replica.view())?.node.id === nodeId,
+    watches: ["cluster"],
+    deadlineMs: HOOK_TIMEOUT_MS,
+    select() {
+      const { revision, step } = findTurn()?.reboot ?? {};
+      return revision === undefined || step === undefined ? [] : [["host", { revision, step }]];
+    },
+    async reconcile(_run, { revision, step }) {
+      await replica.read({ timeoutMs: READ_TIMEOUT_MS });
+      const { reboot, node } = findTurn() ?? {};
+      if (reboot?.revision !== revision || node === undefined || findRebootObstacle(replica.view(), reboot, node) !== null) return RETRY;
+      if (step === "reboot" && replica.leadership().leading && handovers++ < MAX_HANDOVERS) {
+        replica.transferLeadership();
+        return RETRY;
+      }
+      const work = async (): Promise<void> => {
+        if (step === "update") await runUpdateHook(host, node.name);
+        else await runProgram(...(await findRebootCommand(host)), { what: "rebooting the host", timeoutMs: REBOOT_TIMEOUT_MS });
+      };
+      const problem = await work().then(
+        () => "",
+        (thrown: unknown) => `${node.name}: ${asRoostError(thrown).message}`,
+      );
+      await replica.propose({ type: "node.reboot-report", nodeId, revision, problem }, { actor: `node:${nodeId}` });
+      return { afterMs: Infinity };
+    },
+  };
+}

@@ -1,0 +1,84 @@
+/** roost cluster reboot. */
+import { Option } from "commander";
+import { sleep } from "../../../base/async/timeout.ts";
+import { invalid, precondition } from "../../../base/errors.ts";
+import { ignore } from "../../../base/failures.ts";
+import { parseDurationOption } from "../../../base/text/option-values.ts";
+import type { ClusterReboot__Output } from "../../../gen/roost/v1/cluster.ts";
+import { describeReboot } from "../../../model/cluster/reboot-text.ts";
+import type { Session } from "../../client/session.ts";
+import type { RoostCommand } from "../../command.ts";
+import { confirm, YES } from "../../input/confirm.ts";
+import { printChanges } from "../../io.ts";
+
+const POLL_MS = 1_000;
+const MODES = ["status", "follow", "resume", "cancel"] as const;
+
+type RebootOptions = Partial<Record<(typeof MODES)[number] | "allowRestart" | "yes", boolean>> & { timeLimit?: string; wait: boolean };
+
+export function addRebootCommand(cluster: RoostCommand): void {
+  const mode = (name: string, help: string): Option =>
+    new Option(`--${name}`, help).conflicts([...MODES.filter((other) => other !== name), "allowRestart", "timeLimit"]);
+  cluster
+    .command("reboot")
+    .summary("Update and reboot all hosts, one at a time")
+    .description(
+      "Drain each node, run its update hook, reboot it, wait for it and the storage, and migrate its VMs back. Stops at the first problem. See `roost docs rolling-reboot`.",
+    )
+    .argument("[nodes...]", "Nodes to reboot, in this order (default: all)")
+    .option("--allow-restart", "Shut down VMs that cannot be live-migrated, and start them on other nodes")
+    .option("--time-limit <duration>", "Stop if one step takes longer (default: 1h)")
+    .addOption(mode("status", "Show the current or last rolling reboot"))
+    .addOption(mode("follow", "Show its progress until it ends"))
+    .addOption(mode("resume", "Continue after a problem, with the step that failed"))
+    .addOption(mode("cancel", "Reboot no further hosts"))
+    .option(...YES)
+    .option("--no-wait", "Return immediately while the hosts are rebooted")
+    .addHelpText(
+      "after",
+      "\nExamples:\n  roost cluster reboot --dry-run\n  roost cluster reboot n2 n3 --yes\n  roost cluster reboot --resume\n",
+    )
+    .sessionAction(async (session, nodes: string[], options: RebootOptions) => {
+      const given = MODES.find((one) => options[one] === true);
+      if (given !== undefined && nodes.length > 0) throw invalid(`--${given}`, "cannot be combined with nodes");
+      const { reboot: first } = await send(session, nodes, options);
+      const follows = options.wait && given !== "status" && given !== "cancel";
+      const reboot = follows ? await follow(session, first) : first;
+      if (session.isStructured) session.print(session.json("GetRebootResponse")({ reboot }));
+      if (follows && reboot?.state === "stopped")
+        throw precondition(
+          "reboot-stopped",
+          `${describeReboot(reboot).replace(/^T/, "t")}: ${reboot.reason}`,
+          "fix the cause, then run `roost cluster reboot --resume`; or run `roost cluster reboot --cancel`",
+        );
+      if (!session.isStructured) session.io.out(`${reboot === null ? "There has been no rolling reboot" : formatReboot(reboot)}.\n`);
+    });
+}
+
+function formatReboot(reboot: ClusterReboot__Output): string {
+  return `${describeReboot(reboot)}${reboot.reason && `; ${reboot.reason}`}`;
+}
+
+async function send({ call, io }: Session, nodes: string[], options: RebootOptions): Promise<{ reboot: ClusterReboot__Output | null }> {
+  if (options.status === true || options.follow === true) return await call("ClusterService", "GetReboot", {});
+  if (options.resume === true) return await call("ClusterService", "ResumeReboot", {});
+  if (options.cancel === true) return await call("ClusterService", "CancelReboot", {});
+  const request = { nodes, limitMs: parseDurationOption("--time-limit", options.timeLimit), allowRestart: options.allowRestart === true };
+  const what = `This updates and reboots ${nodes.length === 0 ? "all hosts" : nodes.join(", ")}, one at a time.`;
+  await confirm(io, [what], "Start the rolling reboot?", options.yes === true);
+  return await call("ClusterService", "RebootCluster", request);
+}
+
+/** The serving node reboots too, so this outlasts a lost connection. */
+async function follow({ io, call }: Session, first: ClusterReboot__Output | null): Promise<ClusterReboot__Output | null> {
+  const report = printChanges(io);
+  let reboot = first;
+  if (reboot?.state === "running")
+    report("The cluster continues without this command. Run `roost cluster reboot --follow` on any node to watch it again.");
+  while (reboot?.state === "running" && !io.signal.aborted) {
+    report(formatReboot(reboot));
+    await sleep(POLL_MS, io.signal);
+    ({ reboot } = await call("ClusterService", "GetReboot", {}).catch(ignore(["unavailable", "timeout"], { reboot })));
+  }
+  return reboot;
+}

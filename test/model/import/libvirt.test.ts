@@ -1,0 +1,95 @@
+/** libvirt's domain XML, as `virsh define` and `roost vm import` read it. */
+import { readFile } from "node:fs/promises";
+import t from "tap";
+import { RoostError } from "../../../src/base/errors.ts";
+import { seededRandom } from "../../../src/base/random.ts";
+import { readDescription } from "../../../src/model/import/description.ts";
+import { readDomain } from "../../../src/model/import/libvirt.ts";
+import { planImport } from "../../../src/model/import/plan.ts";
+import { mutateText } from "../../support/fuzz/text.ts";
+import { DESKTOP_XML_PATH } from "./descriptions.ts";
+
+const XML = await readFile(DESKTOP_XML_PATH, "utf8");
+const plan = (xml: string) => planImport(readDescription(xml).vms[0]!, { available: { networks: ["default"], bridges: ["br0"] } });
+const listSubjects = (xml: string, wanted: string): string[] =>
+  readDomain(xml).judgments.flatMap(({ verdict, subject }) => (verdict === wanted ? subject : []));
+const addTo = (element: string, content: string): string => XML.replace(`</${element}>`, `${content}</${element}>`);
+
+t.test("the defaults of virt-install are accepted", async (t) => {
+  const { definition, blockers, lost } = plan(XML);
+  t.same(blockers, []);
+  t.hasStrict(definition, {
+    memoryMib: 256,
+    machineType: "q35",
+    cpu: { model: "host" },
+    disks: [{ target: "vda", bus: "virtio" }],
+    nics: [{ bridge: "br0", mac: "52:54:00:12:34:56", model: "virtio" }],
+  });
+  for (const subject of ["metadata", "devices/emulator", "devices/controller", "devices/sound", "drive sda"])
+    t.match(JSON.stringify(lost), subject);
+  t.notMatch(JSON.stringify(lost), "hunter2");
+  t.equal(readDescription(XML).vms[0]!.disks[0]!.isRaw, false, "the XML knows the format better than the name desktop.img");
+});
+
+t.test("what roost has is mapped", async (t) => {
+  for (const [xml, expected] of [
+    [XML.replace(/<memory>\d+/, "<memory unit='GB'>1"), { memoryMib: 954 }], // 10^9 / 2^20 = 953.7
+    [XML.replace('placement="static">1', 'current="2">4'), { cpus: 2, settings: { maxCpus: 4 } }],
+    [
+      XML.replace(/<cpu .*/, "<cpu><model>EPYC</model><topology sockets='2' threads='2'/></cpu>"),
+      { sockets: 2, settings: { threads: 2, cpu: { model: "EPYC" } } },
+    ],
+    [addTo("os", "<loader type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader>"), { firmware: "uefi" }],
+    [
+      addTo("os", "<firmware><feature enabled='yes' name='enrolled-keys'/></firmware>").replace("<os>", "<os firmware='efi'>"),
+      { firmware: "uefi-secure" },
+    ],
+    [addTo("features", "<hyperv><relaxed state='on'/></hyperv>"), { os: "windows" }],
+    [addTo("devices", "<tpm><backend type='emulator'/></tpm><watchdog model='i6300esb'/>"), { tpm: true, settings: { watchdog: true } }],
+    [
+      addTo("disk", "<boot order='1'/><serial>a</serial><iotune><read_iops_sec>5</read_iops_sec></iotune>"),
+      { bootOrder: ["vda"], disks: [{ settings: { serial: "a", limits: { readIops: 5 } } }] },
+    ],
+    [addTo("interface", "<bandwidth><inbound average='1000'/></bandwidth>"), { nics: [{ limits: { inboundMbps: 9 } }] }], // 1000 KiB/s = 8.2 Mbit/s
+    [XML.replace(/<interface[^]*<\/interface>/, "<interface type='user'/>"), { nics: [{ network: "default", isBridge: false }] }],
+  ] as const) {
+    t.hasStrict(readDomain(xml), expected);
+    t.same(listSubjects(xml, "refused"), []);
+  }
+});
+
+t.test("what would change the VM is refused, and so is anything unknown", async (t) => {
+  for (const [xml, subject] of [
+    [addTo("devices", "<hostdev type='pci'><address bus='1'/></hostdev>"), "devices/hostdev"],
+    [addTo("devices", "<filesystem><source dir='/'/></filesystem>"), "devices/filesystem"],
+    [addTo("devices", "<tpm><backend type='passthrough'/></tpm>"), "devices/tpm/backend/@type"],
+    [addTo("devices", "<channel type='unix'><target name='other'/></channel>"), "devices/channel/target/@name"],
+    [addTo("domain", "<qemu:commandline><qemu:arg value='-S'/></qemu:commandline>"), "commandline"],
+    [addTo("domain", "<launchSecurity type='sev'/>"), "launchSecurity/@type"],
+    [addTo("disk", "<backingStore type='file'/>"), "devices/disk/backingStore"],
+    [addTo("disk", "<encryption format='luks'/>"), "devices/disk/encryption/@format"],
+    [addTo("disk", "<transient/>"), "devices/disk/transient"],
+    [addTo("interface", "<vlan><tag id='5'/></vlan>"), "devices/interface/vlan"],
+    [addTo("interface", "<filterref filter='web-only'/>"), "devices/interface/filterref"],
+    [addTo("interface", "<link state='down'/>"), "devices/interface/link/@state"],
+    [XML.replace('type="kvm"', 'type="xen"'), "@type"],
+  ] as const) {
+    t.same([...new Set(listSubjects(xml, "refused"))], [subject]);
+    t.match(plan(xml).blockers[0]?.detail, subject);
+  }
+  t.match(plan(addTo("os", "<kernel>/vmlinuz</kernel>")).blockers[0]?.detail, "use `virsh define`");
+});
+
+t.test("damaged XML is read or refused", async (t) => {
+  const seed = Number(process.env["ROOST_SEED"] ?? 1);
+  t.comment(`seed ${seed}`);
+  const random = seededRandom(seed);
+  const bugs = Array.from({ length: 300 }, () => mutateText([XML], random)).filter((xml) => {
+    try {
+      return plan(xml) === undefined;
+    } catch (error) {
+      return !(error instanceof RoostError);
+    }
+  });
+  t.same(bugs, []);
+});
