@@ -27,10 +27,15 @@ export interface BootFile {
 }
 
 /** The other node of the migration. */
-export interface Peer {
+interface Peer {
   transport: Tunnels;
   peerId: string;
   signal: AbortSignal;
+}
+
+export interface BootFileCarrier {
+  offerBootFiles(vm: Vm, peer: Peer): Promise<BootFile[]>;
+  receiveBootFiles(vm: Vm, offered: readonly BootFile[], peer: Peer): Promise<void>;
 }
 
 export async function offerBootFiles(view: View, vm: Vm, pools: Pools, { transport, ...peer }: Peer): Promise<BootFile[]> {

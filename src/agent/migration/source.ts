@@ -22,19 +22,18 @@ import { requireSafeToClose } from "../vm/disks/only-copy.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import type { Command } from "../../state/commands.ts";
 import { isCopiedByMigration } from "../../model/volume/disk-transfer.ts";
-import type { BootFile, Peer } from "./boot-files.ts";
+import type { BootFileCarrier } from "./boot-files.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 import type { FlowCarrier } from "../network/networks.ts";
 import type { Flows } from "../../network/fabric.ts";
 
-export interface SourceDeps {
+export interface SourceDeps extends Pick<BootFileCarrier, "offerBootFiles"> {
   nodeId: string;
   view(): View;
   identity(): TlsIdentity;
   transport: Tunnels;
   driver: Pick<Driver, "watch">;
   describeLocalFiles(vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]>;
-  offerBootFiles(vm: Vm, peer: Peer): Promise<BootFile[]>;
   detachedDisks(ref: DomainRef): Promise<DetachedDisk[]>;
   serialLogPath(vm: Vm): string | null;
   flows?: FlowCarrier | undefined;

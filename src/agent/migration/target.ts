@@ -13,11 +13,11 @@ import type { Tunnels } from "../transfer/transport.ts";
 import { appendMigratedOutput } from "../vm/console/serial-output.ts";
 import type { PlanContext } from "../vm/executor.ts";
 import { chooseStreams, MigrationWire } from "./protocol.ts";
-import type { BootFile, Peer } from "./boot-files.ts";
+import type { BootFileCarrier } from "./boot-files.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 import type { FlowCarrier } from "../network/networks.ts";
 
-export interface TargetDeps {
+export interface TargetDeps extends Pick<BootFileCarrier, "receiveBootFiles"> {
   nodeId: string;
   /** Reads linearizably, because the call may arrive before the log entry. */
   read(): Promise<View>;
@@ -26,7 +26,6 @@ export interface TargetDeps {
   /** Runs `run` exclusively for the VM, or returns false if it is busy. Call `register` (with the keeper) before creating anything. */
   runExclusive(ref: DomainRef, run: (tools: PlanContext) => Promise<void>): boolean;
   prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
-  receiveBootFiles(vm: Vm, offered: readonly BootFile[], peer: Peer): Promise<void>;
   spec(vm: Vm, ref: DomainRef, attachments: Attachments): DomainSpec;
   /** The source paused the guest this long ago. */
   onPaused(ref: DomainRef, pausedMs: number): void;

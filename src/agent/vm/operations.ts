@@ -24,7 +24,7 @@ import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 import { formatDiscardHint, mayHaveImage, requireCurrentImage } from "../../model/vm/memory-image.ts";
 import { type LocateCopy, switchDisks } from "./disks/switch-disks.ts";
-import type { BootFile, Peer } from "../migration/boot-files.ts";
+import type { BootFileCarrier } from "../migration/boot-files.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 import { applyCaps } from "./device-watcher.ts";
 import { capDisks, findIoCaps } from "../../model/access/io-caps.ts";
@@ -34,7 +34,7 @@ import { chooseCpu } from "../../model/placement/cpu-baseline.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
-export interface VmVolumes {
+export interface VmVolumes extends Partial<BootFileCarrier> {
   prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
   /** Deletes what the VM's current generation created. */
   rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;
@@ -64,8 +64,6 @@ export interface VmVolumes {
   prepareIncoming(vm: Vm, signal: AbortSignal, files: readonly LocalFile[]): Promise<Attachments>;
   /** The files that the target of the VM's migration must create. Absent: the node has no local pools. */
   describeLocalFiles?(vm: Vm, session: Session, ref: DomainRef): Promise<LocalFile[]>;
-  offerBootFiles?(vm: Vm, peer: Peer): Promise<BootFile[]>;
-  receiveBootFiles?(vm: Vm, offered: readonly BootFile[], peer: Peer): Promise<void>;
 }
 
 /** Moves a running domain to the node of `migration`. Resolves when the domain is paused here and complete there. `over` ends the connection. */

@@ -28,7 +28,7 @@ export function convertVm(template: Section, options: VmOptions): Manifest {
   );
   const topology = template.section("TOPOLOGY", "topology");
   const [sockets, cores, threads] = ["SOCKETS", "CORES", "THREADS"].map((key) => topology?.integer(key));
-  const cpus = template.integer("VCPU", "cpus") ?? (cores ? (sockets ?? 1) * cores * (threads ?? 1) : Math.ceil(share ?? 1));
+  const cpus = template.integer("VCPU", "cpus") ?? (cores ? (sockets ?? 1) * cores * (threads ?? 1) : share && Math.ceil(share));
   const os = template.section("OS", "boot");
   const disks = template.list("DISK", "disks").map((disk) => convertDisk(disk, options));
   const context = template.section("CONTEXT", "context");
@@ -36,7 +36,7 @@ export function convertVm(template: Section, options: VmOptions): Manifest {
   return {
     name,
     cpus,
-    "cpu-share": share !== undefined && share < cpus ? share : undefined,
+    "cpu-share": share !== undefined && share < (cpus ?? 0) ? share : undefined,
     memory: template.integer("MEMORY"),
     description: template.text("DESCRIPTION"),
     vdc: template.text("VDC"),

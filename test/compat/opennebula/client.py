@@ -76,7 +76,7 @@ wait_for(vm, ("6", "0"))
 
 assert '"one.vm.chmod" is not supported' in refused("vm.chmod", vm)[1]
 assert '"resched" is not supported' in refused("vm.action", "resched", copies[0])[1]
-assert "template:2:1: RAW: this attribute is not supported" in refused("vm.allocate", "CPU = 1\nRAW = x")[1]
+assert "template:2:1: RAW: roost passes no raw data" in refused("vm.allocate", "CPU = 1\nRAW = x")[1]
 assert refused("vm.info", "1")[0] == 0x1000
 assert refused("vm.info", 999)[0] == 0x400
 print("done")
