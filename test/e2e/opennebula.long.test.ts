@@ -167,6 +167,7 @@ t.test("what virt-install writes boots after virsh define and vm import", { skip
   const node = cluster.node(1);
   const [pool, file] = [join(cluster.lab.base, "images"), join(cluster.lab.base, "domain.xml")];
   const roost = (...words: string[]): Promise<string> => mustRun(node, ["env", `HOME=${cluster.lab.base}`, ...roostCommand(), ...words]);
+  await mustRun(node, ["ip", "link", "add", "br0", "up", "type", "bridge"]);
   await mkdir(pool);
   await roost("pool", "create", "images", "--path", pool);
   const guest = await ensureGuest(() => {});

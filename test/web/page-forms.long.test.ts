@@ -27,6 +27,7 @@ import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
 import { listHostDeviceCases } from "./host-device-form-cases.ts";
 import { POLICY_CASES } from "./policy-form-cases.ts";
 import { SCHEDULE_CASES } from "./schedule-form-cases.ts";
+import { listRebootCases } from "./reboot-form-cases.ts";
 import { listSelfTestCases } from "./self-test-form-cases.ts";
 import { SERVICE_CASES } from "./service-form-cases.ts";
 import { listCloudCases } from "./cloud-form-cases.ts";
@@ -107,6 +108,7 @@ const ADD = "Add hardware";
 
 /** By the name of the form's function, in the order in which they are used. */
 const CASES: Record<string, Case> = {
+  ...listRebootCases(state, lead),
   changeVm: {
     at: "/vms/shop1",
     press: ["Edit details"],

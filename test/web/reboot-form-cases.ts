@@ -1,0 +1,17 @@
+/** The cases of page-forms.long.test.ts for a rolling reboot. The cluster in memory drives none, so it stays at its first step. */
+import type { View } from "../../src/model/view.ts";
+import type { Command } from "../../src/state/commands.ts";
+import type { Case } from "../support/web/form-case.ts";
+
+export function listRebootCases(view: View, lead: (command: Command) => Promise<unknown>): Record<string, Case> {
+  return {
+    rebootCluster: { at: "/reboot", press: ["Reboot all hosts"], would: /reboot the hosts one at a time/, shows: "checking the cluster" },
+    resumeReboot: {
+      before: () => lead({ type: "cluster.reboot-step", revision: view.cluster!.reboot!.revision, problem: "n2 is unreachable" }),
+      at: "/reboot",
+      press: ["Resume reboot"],
+      would: /continue the rolling reboot/,
+    },
+    cancelReboot: { at: "/reboot", press: ["Cancel reboot"], would: /cancel the rolling reboot/, shows: "was cancelled" },
+  };
+}
