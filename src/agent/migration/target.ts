@@ -45,7 +45,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
   const wire = new MigrationWire(stream);
   let name = "the target";
   try {
-    const { vmId, generation, offer, streams: wantedStreams, files, bootFiles = [] } = await wire.receive("offer", OFFER_TIMEOUT_MS);
+    const { vmId, generation, offer, streams: wantedStreams, files, bootFiles } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     name = nodeName(view, deps.nodeId);
     const vm = view.vms.get(vmId);

@@ -44,7 +44,7 @@ export function addRebootCommand(cluster: RoostCommand): void {
       const { reboot: first } = await send(session, nodes, options);
       const follows = options.wait && given !== "status" && given !== "cancel";
       const reboot = follows ? await follow(session, first) : first;
-      if (session.isStructured) session.print(session.json("GetRebootResponse")({ reboot }));
+      if (session.isStructured) await session.print(session.json("GetRebootResponse")({ reboot }));
       if (follows && reboot?.state === "stopped")
         throw precondition(
           "reboot-stopped",
