@@ -230,6 +230,7 @@ export class Run {
       this.#background.length === 0 &&
       this.#nowMs - this.#lastTaskChangeMs >= IDLE_MS &&
       this.areNodesUp &&
+      this.view.cluster?.reboot?.state !== "running" &&
       this.listOpenTasks().length === 0
     );
   }

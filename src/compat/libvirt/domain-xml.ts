@@ -12,6 +12,7 @@ import { type Domain, readDomain } from "../../model/import/libvirt.ts";
 import { toRoostName } from "../../model/opennebula/names.ts";
 import { describeIgnored } from "../../model/import/verdicts.ts";
 import { findKind } from "../../model/resources.ts";
+import { isQ35 } from "../../model/vm/machine-layout.ts";
 import { isOwnDiskMessage } from "../../model/volume/own-disk.ts";
 
 const MAX_XML_LENGTH = 256 * 1024;
@@ -63,6 +64,7 @@ export async function toDefinition(session: Session, domain: Domain, present: Vm
   return {
     ...present,
     ...domain.settings,
+    ...(present !== null && isQ35(present.machineType) && { machineType: present.machineType }),
     name,
     cpus,
     memoryMib,
@@ -125,7 +127,7 @@ export async function formatDomainXml(session: Session, uuid: string, definition
     vcpu: cpus,
     os: {
       $firmware: firmware.startsWith("uefi") ? "efi" : undefined,
-      type: { $arch: arch, "#text": "hvm" },
+      type: { $arch: arch, $machine: isQ35(definition.machineType) ? definition.machineType : undefined, "#text": "hvm" },
       kernel: boot?.kernel || undefined,
       initrd: boot?.initrd || undefined,
       cmdline: boot?.cmdline || undefined,
