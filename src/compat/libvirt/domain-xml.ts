@@ -74,7 +74,7 @@ export async function toDefinition(session: Session, domain: Domain, present: Vm
     disks,
     nics,
     noNics: nics.length === 0,
-    boot: Object.values(boot).every((value) => value === "") ? null : { ...present?.boot, ...boot },
+    boot: boot.kernel === "" ? null : { ...present?.boot, ...boot },
     firmware: domain.firmware === "bios" ? "" : uefi,
     ...(domain.tpm && { tpm: true }),
     ...(domain.os === "windows" && { os: "windows" }),

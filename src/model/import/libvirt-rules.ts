@@ -53,7 +53,7 @@ export const LIBVIRT_RULES: readonly Rule[] = [
     "roost chooses this part of the virtual hardware",
   ),
   warn(
-    String.raw`cpu/(?:@mode|feature|cache|numa|maxphysaddr) vcpu/@(?:cpuset|placement) cputune numatune memtune blkiotune iothreads iothreadids
+    String.raw`cpu/(?:@mode|feature|cache|numa|maxphysaddr) vcpu/@(?:cpuset|placement) vcpus cputune numatune memtune blkiotune iothreads iothreadids
     memoryBacking/(?:hugepages|nosharepages|locked|source|access|allocation|discard) memory/@dumpCore maxMemory
     ${DISK}/driver/@(?:cache|io|discard|detect_zeroes|queues|iothread|error_policy) ${NIC}/(?:driver|mtu|bandwidth)`,
     "roost does its own tuning; see `roost help vm-file` for what you can set",
