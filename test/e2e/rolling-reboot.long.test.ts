@@ -51,11 +51,8 @@ t.test("all hosts reboot, and the guest does not", { skip: await labSkipReason()
   await rm(inLab("broken-n3"));
   await cluster.roostOn(n1, ["cluster", "reboot", "--resume", "--no-wait"]);
   await reboot(n3);
-  const context = inLab("context.yaml");
-  await cluster.must(["user", "create", "admin", "--role", "admin"]);
-  await cluster.must(["context", "create", "--user", "admin", "--out", context]);
   const [followed] = await Promise.all([
-    cluster.roostOn(n2, ["cluster", "reboot", "--follow", "--context", context], 4 * SOON_MS),
+    cluster.roostOn(n2, ["cluster", "reboot", "--follow", "--context", cluster.lab.contextPath], 4 * SOON_MS),
     reboot(n1),
   ]);
   t.comment(followed.stderr + followed.stdout);

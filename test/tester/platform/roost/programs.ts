@@ -191,7 +191,8 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   /** A host's reboot hook. */
   async reboot() {
     const { machine, simulation } = currentProcess();
-    if (machine.find("qemu") !== undefined) simulation.observer.onLog(currentProcess(), "error", "fatal", { error: "rebooting under a guest" });
+    if (machine.find("qemu") !== undefined)
+      simulation.observer.onLog(currentProcess(), "error", "fatal", { error: "rebooting under a guest" });
     simulation.queue.after(100, () => machine.reboot());
   },
 
