@@ -32,6 +32,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "node": ["Nodes", "/nodes", "drain undrain fence discover", "/nodes/%"],
   "token create": ["Nodes", "/nodes"],
   "cluster show": ["Nodes", "/nodes"],
+  "cluster reboot": ["Rolling reboot", "/reboot"],
   "cluster test": ["Self-test", "/self-test"],
   "task": ["Activity", "/activity?type=task", "cancel", "/tasks/%"],
   "pool": ["Pools", "/storage", "take-over"],
