@@ -11,6 +11,7 @@ const PATHS = [
   "/vms/web1",
   "/rebalancing",
   "/self-test",
+  "/reboot",
   "/vms/reports?tab=where",
   "/vms/shop1?tab=hardware",
   "/vms/web1?tab=network",

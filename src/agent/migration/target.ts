@@ -13,10 +13,11 @@ import type { Tunnels } from "../transfer/transport.ts";
 import { appendMigratedOutput } from "../vm/console/serial-output.ts";
 import type { PlanContext } from "../vm/executor.ts";
 import { chooseStreams, MigrationWire } from "./protocol.ts";
+import type { BootFileCarrier } from "./boot-files.ts";
 import { getMigrationTimeout, listMirroredDisks, type LocalFile } from "./local-disks.ts";
 import type { FlowCarrier } from "../network/networks.ts";
 
-export interface TargetDeps {
+export interface TargetDeps extends Pick<BootFileCarrier, "receiveBootFiles"> {
   nodeId: string;
   /** Reads linearizably, because the call may arrive before the log entry. */
   read(): Promise<View>;
@@ -44,7 +45,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
   const wire = new MigrationWire(stream);
   let name = "the target";
   try {
-    const { vmId, generation, offer, streams: wantedStreams, files } = await wire.receive("offer", OFFER_TIMEOUT_MS);
+    const { vmId, generation, offer, streams: wantedStreams, files, bootFiles } = await wire.receive("offer", OFFER_TIMEOUT_MS);
     const view = await deps.read();
     name = nodeName(view, deps.nodeId);
     const vm = view.vms.get(vmId);
@@ -69,6 +70,11 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
       try {
         deps.transport.warmUp(streams);
         await register();
+        await deps.receiveBootFiles(vm, bootFiles, {
+          transport: deps.transport,
+          peerId: caller,
+          signal: AbortSignal.any([signal, wire.closed]),
+        });
         const attachments = await deps.prepareIncoming({ ...vm, claim: migration.claim }, signal, files);
         const spec = deps.spec(vm, ref, attachments);
         const options = { streams, disks: listMirroredDisks(vm), timeoutMs: settings["vm.migrateTimeoutMs"] };

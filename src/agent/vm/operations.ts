@@ -24,6 +24,7 @@ import type { StatusReporter } from "./status-reporter.ts";
 import type { Action, Plan } from "./plan.ts";
 import { formatDiscardHint, mayHaveImage, requireCurrentImage } from "../../model/vm/memory-image.ts";
 import { type LocateCopy, switchDisks } from "./disks/switch-disks.ts";
+import type { BootFileCarrier } from "../migration/boot-files.ts";
 import type { LocalFile } from "../migration/local-disks.ts";
 import { applyCaps } from "./device-watcher.ts";
 import { capDisks, findIoCaps } from "../../model/access/io-caps.ts";
@@ -33,7 +34,7 @@ import { chooseCpu } from "../../model/placement/cpu-baseline.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 
 /** Prepares and deletes a VM's disks in their pools. All methods are idempotent. */
-export interface VmVolumes {
+export interface VmVolumes extends Partial<BootFileCarrier> {
   prepare(vm: Vm, call: VolumeCall & { only?: string }): Promise<Attachments>;
   /** Deletes what the VM's current generation created. */
   rollbackPrepare(vm: Vm, call: VolumeCall): Promise<void>;

@@ -33,6 +33,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "token create": ["Nodes", "/nodes"],
   "cluster show": ["Nodes", "/nodes"],
   "cluster rebalance": ["Rebalancing", "/rebalancing"],
+  "cluster reboot": ["Rolling reboot", "/reboot"],
   "cluster test": ["Self-test", "/self-test"],
   "task": ["Activity", "/activity?type=task", "cancel", "/tasks/%"],
   "pool": ["Pools", "/storage", "take-over"],
