@@ -11,6 +11,7 @@ time, so all that matters is stored in Xen, and in one directory for each domain
 """
 import json
 import os
+import re
 import select
 import shutil
 import socket
@@ -28,11 +29,13 @@ from pathlib import Path
 GRUB = {"pvh": "/usr/lib/grub-xen/grub-i386-xen_pvh.bin", "pv": "/usr/lib/grub-xen/grub-x86_64-xen.bin"}
 # What Xen allocates for itself, and for each domain's page tables and grants.
 RESERVE_MIB, RESERVE_SHARE = 128, 0.02
-DISK_TIMEOUT_SECONDS = 20
+TIMEOUT_SECONDS = 20
 # By Xen's shutdown code. Any other code is a crash.
 POWER_OFF, REBOOT = "0", "1"
 
 Domain = namedtuple("Domain", "name id memory_mib cpus flags seconds uuid shutdown_code")
+# A name may contain spaces.
+DOMAIN_LINE = re.compile(r"(.+?) +(\d+) +(\d+) +(\d+) +(\S+) +([\d.]+) +([\da-f-]{36}) +(\S+)")
 
 state_dir = guest_type = None
 # Whoever changes a domain holds its lock. `list` never waits for one, and repeats the domain's last state instead.
@@ -45,6 +48,9 @@ def hello(stateDir=None, **_):
     info = {key.strip(): value.strip() for key, _, value in (line.partition(":") for line in xl("info").splitlines())}
     if "dom0_mem=" not in info["xen_commandline"]:
         raise RuntimeError("dom0 has all of the memory; boot Xen with `dom0_mem=4G,max:4G` (see `roost docs xen`)")
+    # It would save guests at shutdown, and resume them at boot although they run elsewhere by then.
+    if subprocess.run("systemctl is-enabled xendomains", shell=True, capture_output=True).returncode == 0:
+        raise RuntimeError("xendomains would start guests without roost; run `systemctl mask xendomains`")
     guest_type = "pvh" if "hap" in info["virt_caps"].split() else "pv"
     others_mib = sum(domain.memory_mib for domain in read_domains().values() if not domain.name.startswith("roost-"))
     compute = {
@@ -189,10 +195,16 @@ def wait_for_disks(home):
     """`xl create` succeeds even if QEMU cannot open a disk. That disk's backend stays in state 1."""
     if "backendtype=qdisk" not in (home / "xl.cfg").read_text(encoding="utf-8"):
         return
-    domain, deadline = read_domains()[home.name], time.monotonic() + DISK_TIMEOUT_SECONDS
-    while '/state = "1"' in run("xenstore-ls", "-f", f"/local/domain/0/backend/qdisk/{domain.id}"):
+    domain = read_domains()[home.name]
+    problem = f"QEMU has not opened a disk; see /var/log/xen/qemu-dm-{domain.name}.log"
+    wait_while(lambda: '/state = "1"' in run("xenstore-ls", "-f", f"/local/domain/0/backend/qdisk/{domain.id}"), problem)
+
+
+def wait_while(condition, problem):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while condition():
         if time.monotonic() > deadline:
-            raise RuntimeError(f"QEMU has not opened a disk; see /var/log/xen/qemu-dm-{domain.name}.log")
+            raise RuntimeError(problem)
         time.sleep(0.2)
 
 
@@ -209,8 +221,7 @@ def kill(home, ended=None):
         write_json(home / "ended.json", ended)
     if domain := read_domains().get(home.name):
         xl("destroy", domain.id)
-        if home.name in read_domains():
-            raise RuntimeError(f"Xen has not released domain {domain.id} yet")
+        wait_while(lambda: home.name in read_domains(), f"Xen has not released domain {domain.id} yet")
 
 
 def destroy(home):
@@ -260,7 +271,7 @@ def attempt(call, *arguments):
 
 def read_domains():
     """All of Xen's domains by UUID. A line that cannot be parsed fails the call, because a partial list would be a lie."""
-    rows = [line.split()[:8] for line in xl("list", "-v").splitlines()[1:]]
+    rows = [DOMAIN_LINE.match(line).groups() for line in xl("list", "-v").splitlines()[1:]]
     return {row[6]: Domain(row[0], row[1], int(row[2]), int(row[3]), row[4], float(row[5]), *row[6:]) for row in rows}
 
 

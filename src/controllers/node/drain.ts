@@ -11,7 +11,8 @@ import type { Store } from "../../cluster/store.ts";
 import { findEdgeBlocker } from "../../model/edge/info.ts";
 import { formatEdge, listNodeEdges } from "../../model/edge/edge.ts";
 import { type Drain, type DrainBlock, isResponsive, type Node } from "../../model/node/node.ts";
-import { findLocalPool } from "../../model/placement/constraints.ts";
+import { listNodes } from "../../model/node/choose.ts";
+import { checkPlacement, findLocalPool } from "../../model/placement/constraints.ts";
 import { checkStorageDrained } from "../../model/ceph/safety.ts";
 import { localPoolHint } from "../../model/volume/disk-move.ts";
 import { isLiveMigratable } from "../../model/placement/migration-blockers.ts";
@@ -75,11 +76,18 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean;
       `it is ${formatVmState(vm.state)}`;
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [busy] };
     const local = findLocalPool(view, vm.definition);
-    if (wish.allowRestart && local === null && vm.state === "running") return { vm, action: "restart", move: null, reasons };
+    if (wish.allowRestart && local === null && vm.state === "running" && fitsElsewhere(view, vm)) return { vm, action: "restart", move: null, reasons };
     const hints = findCopyBlocker(view, vm) === null ? [] : [localPoolHint(view, vm.definition, true)];
     return { vm, action: "blocked", move: null, reasons: [...reasons, ...hints] };
   });
   return steps.toSorted((a, b) => (a.vm.definition.name < b.vm.definition.name ? -1 : 1));
+}
+
+/** A VM that is shut down for a drain would otherwise stay down. */
+function fitsElsewhere(view: View, vm: Vm): boolean {
+  const stopped = { ...vm, claim: null, desired: { ...vm.desired, nodeId: null } };
+  const others = listNodes(view.nodes.values(), { state: "ready", where: ({ id }) => id !== vm.claim?.nodeId });
+  return others.some((node) => checkPlacement(view, stopped, node) === null);
 }
 
 export function createDrainController(store: Store, effects: { clock: Clock; nodeId: string }): Controller {

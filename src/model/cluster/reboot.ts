@@ -42,7 +42,7 @@ export function findStepObstacle(view: View, reboot: RollingReboot, node: Node):
       delay(`the update hook of ${node.name} has not finished`),
     reboot: () => (hasRebooted ? null : (findRebootObstacle(view, reboot, node) ?? delay(`${node.name} has not rebooted`))),
     recover: () => delay(checkRecovered(view, reboot, node) ?? checkStorage(view)),
-    return: () => problem(checkUp(node)) ?? delay(checkReplicas(view)),
+    return: () => problem(checkUp(node)) ?? findDownVm(view, reboot) ?? delay(checkReplicas(view)),
   };
   return problem(checkCluster(view, reboot, node)) ?? steps[reboot.step]();
 }
@@ -52,7 +52,7 @@ export function findRebootObstacle(view: View, reboot: RollingReboot, node: Node
   // A host that is on its way down is past these checks.
   if (isAway(node)) return delay(`${node.name} is not back`);
   return (
-    problem(checkCluster(view, reboot, node) ?? checkQuorum(view, node)) ??
+    problem(checkCluster(view, reboot, node) ?? checkQuorum(view, node) ?? checkUnmanagedVms(node)) ??
     findDrainObstacle(view, node) ??
     delay(checkStorageDrained(view, node.id))
   );
@@ -76,7 +76,18 @@ export function checkNode(view: View, node: Node): string | null {
   const { name, drain, removing, info } = node;
   if (drain !== undefined) return `${name} is drained already; return it to service with \`roost node undrain ${name}\``;
   if (removing !== undefined) return `${name} is being removed`;
-  return checkUp(node) ?? checkQuorum(view, node) ?? (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`);
+  return checkUp(node) ?? checkQuorum(view, node) ?? checkUnmanagedVms(node) ?? (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`);
+}
+
+function checkUnmanagedVms({ name, info }: Node): string | null {
+  const running = (info?.foreign ?? []).flatMap((vm) => (vm.isRunning ? vm.name : []));
+  return running.length === 0 ? null : `${name} runs ${formatList(running)}, which roost does not manage and cannot move`;
+}
+
+/** A VM that was restarted for the drain must be up before the next host goes down. */
+function findDownVm({ vms }: View, { vmIds }: RollingReboot): Obstacle | null {
+  const down = vmIds.map((id) => vms.get(id)).find((vm) => vm?.desired.power === "on" && (vm.claim === null || vm.state === "starting"));
+  return down === undefined ? null : { reason: `${down.definition.name} is not running`, isProblem: down.state === "failed" };
 }
 
 function checkQuorum({ nodes }: View, node: Node): string | null {

@@ -110,7 +110,8 @@ function readFirmware(os: XmlNode | undefined): Domain["firmware"] {
   const hasKeys = list(find(os, "firmware"), "feature").some(
     ({ attributes }) => attributes.get("name") === "enrolled-keys" && attributes.get("enabled") === "yes",
   );
-  return hasKeys || /VARS.*\.(?:ms|secboot)\./.test(read(os, "nvram", "template") ?? "") ? "uefi-secure" : "uefi";
+  const files = `${getText(os, "loader") ?? ""} ${read(os, "nvram", "template") ?? ""}`;
+  return hasKeys || /\.ms\.|VARS.*\.secboot\./.test(files) ? "uefi-secure" : "uefi";
 }
 
 function readBootOrder(os: XmlNode | undefined, drives: readonly XmlNode[]): string[] | undefined {

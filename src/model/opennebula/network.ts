@@ -16,7 +16,7 @@ export function isNetworkTemplate(template: Section): boolean {
 export function convertNetwork(template: Section): Record<string, unknown> {
   const driver = template.choice("VN_MAD", ["bridge", "dummy", "fw", "802.1q", "vxlan"]);
   // Nothing outside the cluster can know a VLAN that OpenNebula picks, so such a network is private too.
-  const isVirtual = driver === "vxlan" || (driver === "802.1q" && !template.has("VLAN_ID"));
+  const isVirtual = driver === "vxlan" || ((driver === "802.1q" || template.has("VLAN")) && !template.has("VLAN_ID"));
   const hostBridge = isVirtual ? undefined : template.text("BRIDGE", "host-bridge");
   if (isVirtual) template.warn("VN_MAD", "this becomes a virtual network, whose VMs reach other networks through NAT");
   else if (hostBridge === undefined && (driver === "802.1q" || template.has("PHYDEV")))

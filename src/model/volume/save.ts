@@ -55,6 +55,9 @@ function findObstacle(view: View, vm: Vm, { save: reference = "", source }: Disk
   if (users.length > 0)
     return `it is used in place, or saved to, by ${formatList(users.map(({ definition }) => definition.name).toSorted())}`;
   if (nodeId === null) return null;
+  // A file that was put there by hand has no row. One with the same name on another node is a different file.
+  if (reference === source && rows.length === 0 && !pool.shared && (vm.firstHomeNodeId ?? nodeId) !== nodeId)
+    return `it is stored on node ${view.nodes.get(vm.firstHomeNodeId!)?.name ?? vm.firstHomeNodeId}, which the VM has left`;
   const here = rows.filter((row) => (row.nodeId ?? nodeId) === nodeId);
   if (here.some(({ state }) => state !== "ready")) return "it is being copied or deleted";
   return here.length === 0 && rows.length > 0 && rows.every(({ image }) => image === undefined) ? "it is stored on another node" : null;

@@ -22,6 +22,7 @@ case $1 in
   list)
     echo "Name ID Mem VCPUs State Time(s) UUID Reason-Code Security Label"
     echo "Domain-0 0 2048 1 r----- 103.4 00000000-0000-0000-0000-000000000000 - -"
+    echo "Old 2 server 7 0 1 -b---- 1.0 11111111-1111-1111-1111-111111111111 - -"
     for file in domains/*; do
       if read -r name uuid flags code <"$file"; then echo "$name \${file#*/} 64 1 $flags $(cut -d' ' -f1 /proc/uptime) $uuid $code -"; fi
     done 2>/dev/null ;;
@@ -43,6 +44,7 @@ async function setUp(t: Test) {
   await copyFile(join(import.meta.dirname, "../../../examples/plugins/xen.py"), program);
   await mkdir(join(dir, "domains"));
   await writeFile(join(dir, "xl"), XL, { mode: 0o755 });
+  await writeFile(join(dir, "systemctl"), `#!/bin/sh\ntest -e ${dir}/xendomains\n`, { mode: 0o755 });
   await writeFile(join(dir, "xenstore-read"), "#!/bin/sh\necho /dev/null\n", { mode: 0o755 });
   await writeFile(join(dir, "xenstore-ls"), `#!/bin/sh\necho '/qdisk/1/51712/state = "2"'\n`, { mode: 0o755 });
   process.env["PATH"] = `${dir}:${PATH}`;
@@ -127,4 +129,10 @@ await t.test("the configuration", async (t) => {
     vif: ["mac=02:00:00:00:00:01,bridge=br0,vifname=port1,mtu=1450"],
   });
   await t.rejects(start({ ignitionPath: "/config.ign" }), /an Ignition config cannot be passed/);
+});
+
+await t.test("a host that would restore saved guests by itself is refused", async (t) => {
+  const { dir, open } = await setUp(t);
+  await writeFile(join(dir, "xendomains"), "");
+  await t.rejects(async () => await (await open()).capabilities(), /systemctl mask xendomains/);
 });

@@ -50,6 +50,7 @@ export async function buildXenFiles(work: string, progress: Progress): Promise<X
       "libvirt-guests",
       "apparmor",
       "serial-getty@hvc0",
+      "xendomains",
     ]);
   });
   const cpu = "qemu64,+svm,+npt,+ssse3,+sse4.1,+sse4.2,+popcnt";

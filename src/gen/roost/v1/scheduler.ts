@@ -334,7 +334,7 @@ export interface ApplyRebalanceRequest__Output {
   _minGain?: "minGain" | undefined;
   /** Even out the allocated memory and vCPUs, whatever the measured load and `rebalance.mode` are. */
   even: boolean;
-  /** Apply only these steps of the plan: the name of the target node, by the name of the VM. Empty for all. */
+  /** Apply the plan only as far as it has these steps: the name of the target node, by the name of the VM. Empty for all. */
   targets: { [key: string]: string };
   requestId: string;
 }
