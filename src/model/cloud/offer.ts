@@ -78,6 +78,7 @@ export function listCloudBlockers(view: View, definition: VmDefinition): Violati
     [(cpuPinning ?? null) !== null, "cpu-pinning", "cannot have dedicated CPUs"],
     [!isCloudInitText(definition.context?.userData ?? "#"), "context.user-data", "needs user data in a text format of cloud-init"],
     [disks.some(({ save }) => save !== undefined), "disks", "cannot use `save`"],
+    [definition.hypervisor !== undefined, "hypervisor", "cannot name a hypervisor"],
     [tpm === true, "tpm", "cannot have a TPM"],
     [definition.hostDevices !== undefined, "host-devices", "cannot have host devices"],
     [disks.some(({ limits }) => limits !== undefined), "disks", "cannot have I/O limits"],
