@@ -217,7 +217,9 @@ class Rebalancer {
     const { minGain = DEFAULTS.minGain } = this.#options;
     const movables = this.#listMovable(source).filter(({ copyMib }) => copyMib <= this.#getMibLeft());
     // Targets that stay below the thresholds gain the same, so their order decides.
-    const all = (this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure()).filter((one) => one !== source && !this.#resting.has(one.node.id));
+    const all = (this.#isPacking ? this.#sortByAllocation().toReversed() : this.#sortByPressure()).filter(
+      (one) => one !== source && !this.#resting.has(one.node.id),
+    );
     for (let at = 0; at < all.length && this.#canContinue(); at += TARGETS_AT_ONCE) {
       const targets = all.slice(at, at + TARGETS_AT_ONCE);
       this.#work += movables.length * targets.length;
@@ -245,7 +247,10 @@ class Rebalancer {
   /** Plans steps for all VMs of the node, or none. They only go to fuller nodes, so emptying cannot form a cycle either. */
   #empty(source: NodeLoad): boolean {
     const nodes = this.#sortByAllocation();
-    const targets = nodes.slice(nodes.indexOf(source) + 1).filter(({ node }) => !this.#resting.has(node.id)).toReversed();
+    const targets = nodes
+      .slice(nodes.indexOf(source) + 1)
+      .filter(({ node }) => !this.#resting.has(node.id))
+      .toReversed();
     const all = this.#listMovable(source).toSorted((a, b) => b.vm.definition.memoryMib - a.vm.definition.memoryMib);
     const isWorthIt = all.reduce((sum, { cost }) => sum + cost, 0) < EMPTY_GAIN;
     if (all.length === 0 || all.length < nodeUsage(this.#draft.view.usage, source.node.id).vms || !isWorthIt) return false;

@@ -80,7 +80,10 @@ t.test("users see and drive what their own account there allows, whatever the cl
   addCloud({ name: "trap", endpoint: `/tmp/trap.sock,127.0.0.1:${api.port}` });
   t.match(await roost(`datacenter login trap --user ann --fingerprint ${caFingerprint}`), { code: 2, err: /expected HOST:PORT/ });
   home.cluster.store.state.write({ table: "clouds", key: "trap", row: null });
-  t.match(await roost(`datacenter login west --user ann --fingerprint ${caFingerprint}`), { code: 0, out: /Logged in as ann .*--context west/ });
+  t.match(await roost(`datacenter login west --user ann --fingerprint ${caFingerprint}`), {
+    code: 0,
+    out: /Logged in as ann .*--context west/,
+  });
   const { code, out } = await home.run(["vm", "list", "--all-datacenters"], { env: { ...home.io.env, ROOST_API_TOKEN: adminToken } });
   t.match({ code, out }, { code: 0, out: /Datacenter west: .*\nNAME .*\ndb1 +running/ });
   t.notMatch(out, /payroll/, "nor is a token from the environment sent there");

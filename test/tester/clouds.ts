@@ -14,8 +14,15 @@ const pickCloudVm = (pick: Picker): string => pick.vmRow(({ instance }) => insta
 const pickOriginal = (pick: Picker): string => `old${pick.below(6)}`;
 
 export const CLOUD_OPERATIONS: Operations = {
-  CreateVm: [4, (pick) => `vm create ${pick.newVmName()} --memory 128M --cpus 1 --target vc --target-image base --network none ${pick.maybe("--stopped", 15)}`],
-  AdoptInstances: [4, (pick) => `cloud adopt vc ${pickOriginal(pick)} --name ${pick.newVmName()} ${pick.maybe(`--vdc ${pick.oneOf(...TENANTS)}`, 30)}`],
+  CreateVm: [
+    4,
+    (pick) =>
+      `vm create ${pick.newVmName()} --memory 128M --cpus 1 --target vc --target-image base --network none ${pick.maybe("--stopped", 15)}`,
+  ],
+  AdoptInstances: [
+    4,
+    (pick) => `cloud adopt vc ${pickOriginal(pick)} --name ${pick.newVmName()} ${pick.maybe(`--vdc ${pick.oneOf(...TENANTS)}`, 30)}`,
+  ],
   ImportVm: [
     6,
     (pick) => {

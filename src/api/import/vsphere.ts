@@ -29,7 +29,8 @@ export async function listVsphereCandidates(
     const power = { subject: "Power", detail: "The original is shut down before the copy, and stays off." };
     const bar = {
       subject: "Original",
-      detail: "It keeps its disks and snapshots, which roost then no longer lists, and is barred from starting. Delete it in vSphere later.",
+      detail:
+        "It keeps its disks and snapshots, which roost then no longer lists, and is barred from starting. Delete it in vSphere later.",
     };
     return {
       vm,

@@ -129,7 +129,11 @@ export class VsphereDriver implements CloudDriver {
     const fitsSockets = cpus === undefined || cpus % (config.number("hardware", "numCoresPerSocket") || 1) === 0;
     const [disk] = listDisks(config);
     const changes = [
-      formatArguments({ numCPUs: cpus, numCoresPerSocket: fitsSockets ? undefined : cpus, memoryMB: memoryMib && Math.ceil(memoryMib / MEMORY_STEP_MIB) * MEMORY_STEP_MIB }),
+      formatArguments({
+        numCPUs: cpus,
+        numCoresPerSocket: fitsSockets ? undefined : cpus,
+        memoryMB: memoryMib && Math.ceil(memoryMib / MEMORY_STEP_MIB) * MEMORY_STEP_MIB,
+      }),
       disk !== undefined && (diskBytes ?? 0) > disk.sizeBytes ? formatGrowth(disk.device, diskBytes!) : "",
     ];
     if (changes.join("") !== "") await this.#session.runTask("ReconfigVM_Task", vm, formatElement("spec", changes));
@@ -215,7 +219,10 @@ function toInstanceState(properties: Element): InstanceState {
 
 /** The guest's primary address may be that of a bridge, or of the tunnel itself. Only its virtual NICs have a device key. */
 function findAddress(properties: Element): string | undefined {
-  const nics = properties.get("guest.net").list("GuestNicInfo").filter((nic) => nic.number("deviceConfigId") > 0);
+  const nics = properties
+    .get("guest.net")
+    .list("GuestNicInfo")
+    .filter((nic) => nic.number("deviceConfigId") > 0);
   return nics.flatMap((nic) => nic.list("ipAddress").map((ip) => ip.text())).find((ip) => isIPv4(ip) && !ip.startsWith("169.254."));
 }
 

@@ -118,8 +118,17 @@ export async function describeVm(session: SoapSession, ref: Ref): Promise<FoundV
   const blockers = rules.flatMap(([isBlocked, subject, detail]) => (isBlocked ? { subject, detail } : []));
   const host = session.isVcenter ? null : await session.read(properties.get("runtime.host").ref, ["summary.managementServerIp"]);
   const vcenter = host?.text("summary.managementServerIp") ?? "";
-  const managed = { subject: "Host", detail: `Only its vCenter at ${vcenter} may change reservations on it. Adopt the VM through that server.` };
-  return { instanceId: formatInstanceId(ref, config.text("uuid")), vm, isRunning: state === "running", blockers, moveBlockers: vcenter === "" ? [] : [managed] };
+  const managed = {
+    subject: "Host",
+    detail: `Only its vCenter at ${vcenter} may change reservations on it. Adopt the VM through that server.`,
+  };
+  return {
+    instanceId: formatInstanceId(ref, config.text("uuid")),
+    vm,
+    isRunning: state === "running",
+    blockers,
+    moveBlockers: vcenter === "" ? [] : [managed],
+  };
 }
 
 async function describeNic(session: SoapSession, nic: Element): Promise<ForeignNic> {

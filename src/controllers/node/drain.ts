@@ -76,7 +76,8 @@ export function planDrain(view: View, node: Node, wish: { allowRestart: boolean;
       `it is ${formatVmState(vm.state)}`;
     if (reasons === undefined) return { vm, action: "wait", move: null, reasons: [busy] };
     const local = findLocalPool(view, vm.definition);
-    if (wish.allowRestart && local === null && vm.state === "running" && fitsElsewhere(view, vm)) return { vm, action: "restart", move: null, reasons };
+    if (wish.allowRestart && local === null && vm.state === "running" && fitsElsewhere(view, vm))
+      return { vm, action: "restart", move: null, reasons };
     const hints = findCopyBlocker(view, vm) === null ? [] : [localPoolHint(view, vm.definition, true)];
     return { vm, action: "blocked", move: null, reasons: [...reasons, ...hints] };
   });

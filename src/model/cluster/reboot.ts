@@ -9,6 +9,7 @@ import type { Finding } from "../health/finding.ts";
 import { formatNodeState, isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
 import type { View } from "../view.ts";
+import type { VmState } from "../vm/vm.ts";
 import type { RebootStep, RollingReboot } from "./cluster.ts";
 
 export const REBOOT_STEPS: readonly RebootStep[] = ["check", "drain", "update", "reboot", "recover", "return"];
@@ -18,6 +19,8 @@ export interface Obstacle {
   /** It stops the rolling reboot. Any other is waited for, up to the time limit. */
   isProblem: boolean;
 }
+
+const DOWN_STATES: ReadonlySet<VmState> = new Set(["pending", "prolog", "boot", "recovering", "failed"]);
 
 const problem = (reason: string | null): Obstacle | null => (reason === null ? null : { reason, isProblem: true });
 const delay = (reason: string | null): Obstacle | null => (reason === null ? null : { reason, isProblem: false });
@@ -76,7 +79,12 @@ export function checkNode(view: View, node: Node): string | null {
   const { name, drain, removing, info } = node;
   if (drain !== undefined) return `${name} is drained already; return it to service with \`roost node undrain ${name}\``;
   if (removing !== undefined) return `${name} is being removed`;
-  return checkUp(node) ?? checkQuorum(view, node) ?? checkUnmanagedVms(node) ?? (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`);
+  return (
+    checkUp(node) ??
+    checkQuorum(view, node) ??
+    checkUnmanagedVms(node) ??
+    (info?.rebootProblem === undefined ? null : `${name}: ${info.rebootProblem}`)
+  );
 }
 
 function checkUnmanagedVms({ name, info }: Node): string | null {
@@ -86,7 +94,7 @@ function checkUnmanagedVms({ name, info }: Node): string | null {
 
 /** A VM that was restarted for the drain must be up before the next host goes down. */
 function findDownVm({ vms }: View, { vmIds }: RollingReboot): Obstacle | null {
-  const down = vmIds.map((id) => vms.get(id)).find((vm) => vm?.desired.power === "on" && (vm.claim === null || vm.state === "starting"));
+  const down = vmIds.map((id) => vms.get(id)).find((vm) => vm?.desired.power === "on" && DOWN_STATES.has(vm.state));
   return down === undefined ? null : { reason: `${down.definition.name} is not running`, isProblem: down.state === "failed" };
 }
 

@@ -57,7 +57,9 @@ function applyInstanceObservation(tx: Transaction, vm: Vm, instance: VmInstance,
     case "started": {
       const isIdle = (vm.state === "stopped" || vm.state === "failed") && !isMovingHome(vm) && tx.listOpenTasks(vm.id).length === 0;
       // A cluster shutdown waits for every claim to end, but stops only the VMs that were running at its start.
-      return isIdle && tx.requireCluster().shutdown === undefined && vm.generation === observed.vmGeneration ? claimRunningInstance(tx, vm, instance) : vm;
+      return isIdle && tx.requireCluster().shutdown === undefined && vm.generation === observed.vmGeneration
+        ? claimRunningInstance(tx, vm, instance)
+        : vm;
     }
     case "resized":
       return { ...vm, instance: { ...instance, size: observed.size } };

@@ -59,10 +59,12 @@ export function onMoveHomeFailed(tx: Transaction, vm: Vm, task: Task): void {
 
 /** For a cluster shutdown, which could not stop a VM that is moving. Returns the ids of the VMs that were running before their moves. */
 export function cancelMoves(tx: Transaction, by: Message): string[] {
-  return tx.rows("tasks", (task) => task.endedAtMs === null && findMove(task) !== undefined).flatMap((task) => {
-    abandonTask(tx, task, by, msg("nothing-changed"));
-    return findMove(task)?.shutsDown === true ? task.object.id : [];
-  });
+  return tx
+    .rows("tasks", (task) => task.endedAtMs === null && findMove(task) !== undefined)
+    .flatMap((task) => {
+      abandonTask(tx, task, by, msg("nothing-changed"));
+      return findMove(task)?.shutsDown === true ? task.object.id : [];
+    });
 }
 
 function findMove({ copy }: Task): { shutsDown: boolean } | undefined {

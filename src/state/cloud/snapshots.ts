@@ -35,7 +35,11 @@ export function rollBackInstance(tx: Transaction, snapshot: Snapshot, { start, f
   const name = trashSnapshotName(taskId(tx.requireCluster().nextTaskNumber));
   const description = msg("replaced-by-task", { action, cause });
   const { id } = addSnapshot(tx, vm, { id: newVolumeId(tx, `${vm.id}/${name}`), name, description, inTrash: true });
-  const params: SnapshotParams = { snapshotId: id, name, rollback: { snapshotId: snapshot.id, inCloud: snapshot.inCloud!, start: start || vm.claim !== null } };
+  const params: SnapshotParams = {
+    snapshotId: id,
+    name,
+    rollback: { snapshotId: snapshot.id, inCloud: snapshot.inCloud!, start: start || vm.claim !== null },
+  };
   return enqueue(tx, { action, vm, cause, params });
 }
 
@@ -110,5 +114,6 @@ export function onInstanceSnapshotEnded(tx: Transaction, task: Task): void {
 export function dropInstanceSnapshots(tx: Transaction, { key, before, after }: Change<Vm>): void {
   if (before?.instance === undefined || after?.instance !== undefined) return;
   for (const task of tx.listOpenTasks(key)) if (task.action in CLOUD_TASKS) abandonTask(tx, task, msg("instance-left-cloud"));
-  for (const { id } of tx.rows("snapshots", ({ source, inCloud }) => inCloud !== undefined && source.id === key)) tx.put("snapshots", id, null);
+  for (const { id } of tx.rows("snapshots", ({ source, inCloud }) => inCloud !== undefined && source.id === key))
+    tx.put("snapshots", id, null);
 }

@@ -168,7 +168,10 @@ await t.test("a snapshot stays listed if its deletion fails, and a rollback keep
   vc.fault = () => "denied";
   await roost("snapshot delete erp clean --yes");
   await pass(4);
-  t.match([...store.state.snapshots.values()].find(({ name }) => name === "clean"), { state: "ready" });
+  t.match(
+    [...store.state.snapshots.values()].find(({ name }) => name === "clean"),
+    { state: "ready" },
+  );
 });
 
 await t.test("a cluster shutdown ends a move, and waits for no VM that starts meanwhile", async (t) => {

@@ -22,7 +22,15 @@ export const LEASE_TIMEOUT_MS = 6_000;
 const SHUTDOWN_MS = 300;
 
 /** A bridge in the guest, and a virtual NIC. */
-const GUEST_NICS = [["172.17.0.1", -1], ["192.0.2.7", 4_000]].map(([ip, key]) => `<GuestNicInfo><ipAddress>fe80::1</ipAddress><ipAddress>${ip}</ipAddress><deviceConfigId>${key}</deviceConfigId></GuestNicInfo>`).join("");
+const GUEST_NICS = [
+  ["172.17.0.1", -1],
+  ["192.0.2.7", 4_000],
+]
+  .map(
+    ([ip, key]) =>
+      `<GuestNicInfo><ipAddress>fe80::1</ipAddress><ipAddress>${ip}</ipAddress><deviceConfigId>${key}</deviceConfigId></GuestNicInfo>`,
+  )
+  .join("");
 /** More than any host has. */
 const MAX_RESERVATION_MHZ = 1_000_000;
 

@@ -58,7 +58,9 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
     repair: () => repair(target),
     listGuests: () => [
       ...listVsphereGuests(simulation, judge),
-      ...guests.listAll().map(({ domain, bootedMs }) => ({ vmId: domain.vmId, bootId: `${bootedMs}`, isRunning: domain.state === "running" })),
+      ...guests
+        .listAll()
+        .map(({ domain, bootedMs }) => ({ vmId: domain.vmId, bootId: `${bootedMs}`, isRunning: domain.state === "running" })),
     ],
     checkIdleVolumes() {
       guests.checkIdleVolumes();

@@ -64,7 +64,8 @@ function openDriver({ listVms }: CloudContext): CloudDriver {
       }),
     prepareStart: (id, claim) =>
       change(id, (vm) => {
-        if (vm.bar && (vm.bar.vmId !== claim.vmId || vm.bar.generation >= claim.generation)) throw precondition("original-barred", "it has moved");
+        if (vm.bar && (vm.bar.vmId !== claim.vmId || vm.bar.generation >= claim.generation))
+          throw precondition("original-barred", "it has moved");
         delete vm.bar;
       }),
     start: (id) =>
@@ -116,7 +117,8 @@ export const openVsphereVm: typeof importing.openVsphereVm = async (context, { i
     },
     verify: () =>
       use((vm) => {
-        if (vm.isRunning || vm.boots !== boots || (movesHome && !vm.bar)) throw precondition("original-powered-on", "the original was powered on");
+        if (vm.isRunning || vm.boots !== boots || (movesHome && !vm.bar))
+          throw precondition("original-powered-on", "the original was powered on");
       }),
     close: async () => {},
   };
