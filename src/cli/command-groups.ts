@@ -198,6 +198,7 @@ const VM: Overview = {
         password: "Set a user's password in a VM",
       },
       rare: {
+        "move-home": "Move a VM from vSphere to the hosts",
         keys: "Add or remove SSH keys in a VM",
         apply: "Create or update VMs from a file",
         export: "Print VM definitions",

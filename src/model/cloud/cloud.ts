@@ -159,3 +159,8 @@ export function listTransferTasks(view: Pick<View, "tasks">, cloudId: string): T
     .filter((task) => task.endedAtMs === null && findCloudId(task) === cloudId)
     .toSorted((a, b) => a.number - b.number);
 }
+
+export function findMoveHome({ copy }: Task): { shutsDown: boolean } | undefined {
+  const source = copy?.origin.kind === "import" ? copy.origin.source : undefined;
+  return source?.kind === "vsphere" && source.movesHome ? source : undefined;
+}

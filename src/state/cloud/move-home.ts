@@ -3,14 +3,13 @@
  * and nothing can start it. The job succeeds only if the original is off and barred from starting, which is the proof that ends its claim.
  */
 import { precondition } from "../../base/errors.ts";
-import { findCloud } from "../../model/cloud/cloud.ts";
+import { findCloud, findMoveHome } from "../../model/cloud/cloud.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { toVmConfig, type VmConfig } from "../../model/snapshot/snapshot.ts";
 import { STEPS } from "../../model/task/definitions.ts";
 import type { Task } from "../../model/task/task.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
 import { type Vm, VM_LIMITS, type VmDefinition } from "../../model/vm/vm.ts";
-import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { releaseVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
@@ -50,24 +49,9 @@ export function leaveCloud(tx: Transaction, vm: Vm): Vm {
 /** A VM that the move has shut down starts again in its cloud. Nothing has run on the copy, so that is safe whatever the job's node is doing. */
 export function onMoveHomeFailed(tx: Transaction, vm: Vm, task: Task): void {
   const [job] = task.jobs;
-  if (findMove(task)?.shutsDown !== true || job!.attempt === 0) return;
+  if (findMoveHome(task)?.shutsDown !== true || job!.attempt === 0) return;
   // The leader may not have seen yet that it is off.
   if (vm.claim !== null && !job!.steps.some(({ name }) => name === STEPS.originalOff)) return;
   if (vm.claim !== null) tx.putVm(releaseMovingVm(tx, vm, msg("moving-home")));
   tryStart(tx, vm);
-}
-
-/** For a cluster shutdown, which could not stop a VM that is moving. Returns the ids of the VMs that were running before their moves. */
-export function cancelMoves(tx: Transaction, by: Message): string[] {
-  return tx
-    .rows("tasks", (task) => task.endedAtMs === null && findMove(task) !== undefined)
-    .flatMap((task) => {
-      abandonTask(tx, task, by, msg("nothing-changed"));
-      return findMove(task)?.shutsDown === true ? task.object.id : [];
-    });
-}
-
-function findMove({ copy }: Task): { shutsDown: boolean } | undefined {
-  const source = copy?.origin.kind === "import" ? copy.origin.source : undefined;
-  return source?.kind === "vsphere" && source.movesHome ? source : undefined;
 }

@@ -1,11 +1,12 @@
 /** Cluster shutdown and startup. The request and progress are stored in the cluster row; controllers/cluster/shutdown.ts carries them out. */
 import { invalid, precondition } from "../../base/errors.ts";
 import { formatDuration } from "../../base/units.ts";
+import { findMoveHome } from "../../model/cloud/cloud.ts";
 import type { Cluster, ClusterShutdown } from "../../model/cluster/cluster.ts";
 import { isVmInactive, listMissingNodes, sortByPriority } from "../../model/cluster/shutdown.ts";
 import type { CommandResult } from "../outcome.ts";
 import { startRestartTask } from "../ceph/tasks.ts";
-import { cancelMoves } from "../cloud/move-home.ts";
+import { abandonTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import type { Command } from "../commands.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -106,4 +107,14 @@ export function requireNoShutdown(tx: Transaction): void {
     const hint = "start the cluster with `roost cluster start`";
     throw precondition("cluster-shut-down", "cannot start VMs while the cluster is shut down", hint);
   }
+}
+
+/** A VM that is moving home could not be stopped. Returns the ids of the VMs that were running before their moves. */
+function cancelMoves(tx: Transaction, by: Message): string[] {
+  return tx
+    .rows("tasks", (task) => task.endedAtMs === null && findMoveHome(task) !== undefined)
+    .flatMap((task) => {
+      abandonTask(tx, task, by, msg("nothing-changed"));
+      return findMoveHome(task)?.shutsDown === true ? task.object.id : [];
+    });
 }

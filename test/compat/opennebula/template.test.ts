@@ -89,6 +89,7 @@ t.test("what a web UI adds to a template is mapped, or causes a warning", async 
 
 t.test("network drivers", async (t) => {
   t.hasStrict(read('VN_MAD = fw BRIDGE = br0 DESCRIPTION = "a"'), { "host-bridge": "br0" });
+  t.strictSame(read("VLAN = YES BRIDGE = br0"), { name: "" }, "it stays apart from the untagged LAN");
   t.hasStrict(read("VN_MAD = 802.1Q BRIDGE = br0 PHYDEV = eth0 VLAN_ID = 5"), { "host-bridge": "br0", vlan: 5 });
   for (const driver of ["802.1Q", "vxlan VLAN_ID = 5"])
     t.strictSame(read(`VN_MAD = ${driver} BRIDGE = onebr5 PHYDEV = eth0`), { name: "" });

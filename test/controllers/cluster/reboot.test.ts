@@ -157,6 +157,18 @@ t.test("a crash during the hook, a restored state and a failed migration back ea
   t.match(await returning.run(SETTLE_MS), "stopped: web could not migrate back to n2");
 });
 
+t.test("no host reboots with a VM that roost does not manage, or while one of the last host's is down", async (t) => {
+  const [unmanaged, down] = [await begin(), await begin()];
+  for (const { reachUpdate } of [unmanaged, down]) await reachUpdate();
+  await unmanaged.hello("n2", { foreign: [{ id: "x", name: "legacy", isRunning: true, memoryMib: 1, cpus: 1 }] });
+  t.match(await unmanaged.run(SETTLE_MS), "stopped: n2 runs legacy, which roost does not manage");
+  await down.report("n2");
+  await down.hello("n2", { bootId: "new" });
+  down.log.state.write({ table: "vms", key: "web", row: { ...down.log.vm("web"), state: "failed", claim: null } });
+  await down.run(SETTLE_MS);
+  t.match(await down.run(SETTLE_MS), "stopped: web is not running");
+});
+
 t.test("cancelling a drain returns the node to service", async (t) => {
   const { run, say, getNode } = await begin();
   t.equal(await run(), "n2 drain");

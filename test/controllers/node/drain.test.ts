@@ -146,6 +146,14 @@ t.test("blockers are named, and a VM that may restart elsewhere is recorded befo
   t.equal(node().restarting, undefined);
 });
 
+t.test("a VM that no other node can run is not shut down for a restart", async (t) => {
+  const { log, leader, drain, node, vm } = cluster(1);
+  for (const nodeId of ["n2", "n3"]) log.hello(nodeId, { memoryMib: 32 });
+  await drain({ allowRestart: true });
+  await reconcileAll(leader(), 1);
+  t.match([node().drain?.blocked, vm("v0").desired.power], [[{ name: "v0" }], "on"]);
+});
+
 t.test("a drain that times out restores the node's state, and names the remaining VMs", async (t) => {
   const { log, leader, drain, node, time, store } = cluster(0);
   log.running("stuck", "n1", { disks: [{ ...diskIn("local"), readonly: true }] });

@@ -105,11 +105,13 @@ t.test("failover needs a free device", async (t) => {
   t.match(planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: false }), [
     { action: "blocked", reasons: [/cannot be live-migrated because it uses host device gpu/] },
   ]);
-  t.match(planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: true }), [{ action: "restart" }]);
+  const planRestart = () => planDrain(store.state, store.state.nodes.get(nodeId)!, { allowRestart: true }).map(({ action }) => action);
+  t.same(planRestart(), ["blocked"]);
 
   const spare = held("b");
   await propose({ type: "vm.desire", vmId: "b", action: "force-shutdown", nodeId: null });
   await settle();
+  t.same(planRestart(), ["restart"]);
   await failNode(nodeId);
   t.same([vm("a").state, held("a")], ["running", spare]);
   t.not(vm("a").claim?.nodeId, nodeIds[0]);

@@ -40,6 +40,7 @@ t.test("what roost has is mapped", async (t) => {
       { sockets: 2, settings: { threads: 2, cpu: { model: "EPYC" } } },
     ],
     [addTo("os", "<loader type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader>"), { firmware: "uefi" }],
+    [addTo("os", "<loader secure='yes'>/usr/share/OVMF/OVMF_CODE_4M.ms.fd</loader>"), { firmware: "uefi-secure" }],
     [
       addTo("os", "<firmware><feature enabled='yes' name='enrolled-keys'/></firmware>").replace("<os>", "<os firmware='efi'>"),
       { firmware: "uefi-secure" },

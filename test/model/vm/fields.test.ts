@@ -37,6 +37,6 @@ t.test("a flag sets its field, and `none` or an empty text unsets it", async (t)
   const changed = store(applySetOptions(bare, examples));
   for (const { name, key, option } of fields) {
     t.equal(changed[name], full[name], `--${key}`);
-    for (const word of ["none", ""]) t.notOk(name in store(applySetOptions(full, { [option]: word })), `--${key} "${word}"`);
+    for (const word of ["none", ""]) t.notOk(name in store(applySetOptions(changed, { [option]: word })), `--${key} "${word}"`);
   }
 });

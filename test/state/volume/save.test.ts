@@ -119,6 +119,20 @@ t.test("a file that the node may have published before it failed is private, and
   t.equal(checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[0]!, "n1"), null);
 });
 
+t.test("a source that was put into a local pool by hand is replaced only on its own node", async (t) => {
+  const log = withImage();
+  for (const nodeId of ["n1", "n2"]) log.hello(nodeId, { actions: ["migrate"] });
+  const file = "local/etch/disk.img";
+  log.running("v", "n1", { disks: [{ ...diskIn("shared"), source: file, sizeBytes: null, save: file }] });
+  const check = (nodeId: string) => checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[0]!, nodeId)?.message;
+  const { generation } = log.vm("v");
+  log.ok({ type: "vm.migrate", vmId: "v", nodeId: "n2", generation, why: "" });
+  const observed = { kind: "handed-over", generation: log.vm("v").migration!.claim.generation } as const;
+  log.ok({ type: "vm.report", vmId: "v", nodeId: "n1", generation, observed }, { origin: "n1" });
+  t.match(check("n2"), /stored on node n1, which the VM has left/);
+  t.equal(check("n1"), undefined);
+});
+
 t.test("a new file becomes a private volume", async (t) => {
   const log = withImage();
   log.running("v", "n3", { disks: [{ ...diskIn("local"), save: "local/kept.raw" }] });
