@@ -314,6 +314,13 @@ def run(*command):
     return done.stdout
 
 
+def shutdown(home):
+    """roost repeats the request, which the guest may have obeyed just now."""
+    domain = read_domains().get(home.name)
+    if domain and domain.shutdown_code == "-":
+        xl("shutdown", domain.id)
+
+
 def with_lock(action):
     def method(**ref):
         with lock(find_home(**ref)):
@@ -333,7 +340,7 @@ METHODS = {
     "resume": with_xl("unpause"),
     "destroy": with_lock(destroy),
     "pause": with_xl("pause"),
-    "shutdown": with_xl("shutdown"),
+    "shutdown": with_lock(shutdown),
     "reboot": with_xl("reboot"),
     "reset": with_lock(restart),
     "stats": stats,
@@ -345,7 +352,8 @@ def serve(request):
     try:
         response = {"result": METHODS[request["method"]](**request["params"]) or {}}
     except Exception as error:
-        response = {"error": {"message": str(error)}}
+        # Any other request may have raced with the guest, so roost should look again.
+        response = {"error": {"code": "failed" if request["method"] == "start" else "unavailable", "message": str(error)}}
     with output_lock:
         print(json.dumps({"id": request["id"], **response}), flush=True)
 

@@ -339,6 +339,8 @@ function isTransient(action: Action, error: unknown, acted: boolean): boolean {
     case "undefine": {
       if (error instanceof ClaimLostError) return true;
       const { fault } = asRoostError(error);
+      // The guest may have just obeyed an earlier request. The next pass sees that.
+      if (action.op === "shutdown" && fault.kind === "not-found") return true;
       return fault.kind === "unavailable" || fault.kind === "timeout";
     }
   }

@@ -227,7 +227,7 @@ function findAddress(properties: Element): string | undefined {
 }
 
 function describeSnapshot(key: string): string {
-  return `roost snapshot ${key}`;
+  return `roost-snapshot-${key}`;
 }
 
 /** An edit replaces the whole device, so everything else must be sent back as it is. */

@@ -44,7 +44,7 @@ const WITHOUT_CONSISTENCY: ReadonlySet<string> = new Set([
   "/services/*/explain",
   "/nodes/*/discovery",
   "/pool-sources",
-  "/sources/*/inventory",
+  "/clouds/*/inventory",
   "/images/*/download",
   "/caller",
   "/doctor",

@@ -17,7 +17,7 @@ const VERB_LABELS: Readonly<Record<string, string>> = {
   init: "set up",
 };
 
-const VM_VERBS = "start stop restart pause unpause suspend resume migrate move-disks edit failover replace-disk unprotect";
+const VM_VERBS = "start stop restart pause unpause suspend resume migrate move-disks move-home edit failover replace-disk unprotect";
 
 /** By the words after `roost`. */
 // oxfmt-ignore
@@ -44,7 +44,7 @@ const PLACES: Readonly<Record<string, Place>> = {
   "template": ["Templates", "/templates"],
   "snapshot": ["Snapshots", "/snapshots", "copy"],
   "trash": ["Trash", "/trash", "empty"],
-  "backup": ["Backups", "/backups", "verify test detach copy"],
+  "backup": ["Backups", "/backups", "verify test detach copy get"],
   "backup store": ["Backup stores", "/backup-stores", "scan gc show-key confirm-key"],
   "backup schedule": ["Backup schedules", "/backup-schedules", "run", "/resources/backup-schedule/%"],
   "schedule": ["Schedules", "/schedules", "run", "/resources/schedule/%"],

@@ -105,6 +105,13 @@ await t.test("a failure of `xl` proves nothing, and leaves nothing behind", asyn
   t.match(await driver.check("ask"), { blind: true });
 });
 
+await t.test("a request to shut down that fails may be repeated", async (t) => {
+  const { dir, session, start } = await setUp(t);
+  const spec = await start();
+  await writeFile(join(dir, "fail-shutdown"), "");
+  await t.rejects(session.shutdown(spec), { fault: { kind: "unavailable" } });
+});
+
 await t.test("the configuration", async (t) => {
   const { dir, start } = await setUp(t);
   const disk = { bus: "virtio", device: "disk", readonly: false, cache: "none" } as const;

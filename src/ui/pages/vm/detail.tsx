@@ -175,7 +175,7 @@ function Summary({ vm }: { vm: Vm }): JSX.Element {
             <DetailRow name="Memory" value={formatMib(memoryMib)} />
             <DetailRow name="Disks" value={diskSizes.join(", ") || "–"} />
             <DetailRow name="IP addresses" value={vmAddresses(vm).join(", ") || "–"} />
-            {vm.instance !== null && <DetailRow name="Cloud" value={formatInstance(vm.instance)} />}
+            {vm.instance !== null && <DetailRow name="Instance" value={formatInstance(vm.instance)} />}
             <DetailRow name="HA" value={vm.haEnabled ? `Enabled, restart priority ${ha?.priority ?? 0}` : "Off"} />
             {vm.replica !== null && <ReplicaRow vm={vm} />}
             <DetailRow name="Last backup" value={vm.lastBackupAtMs === 0 ? "None" : formatTime(vm.lastBackupAtMs)} />
