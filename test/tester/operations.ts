@@ -335,6 +335,7 @@ const NETWORK_OPERATIONS: Operations = {
 const pickUser = (pick: Picker): string => pick.name(new Map([...pick.view.users].filter(([, { name }]) => name.startsWith("user"))));
 
 const pickFencedNode = (pick: Picker): string => pick.view.nodes.get(pick.oneOf(...pick.view.fencing.keys()))!.name;
+const SET_PROVIDER = "user provider set --issuer https://login.example.org --client-id roost --grant groups=ops:viewer";
 const RECOVERY_KEY = `${HOME}/recovery-key`;
 
 const CLUSTER_OPERATIONS: Operations = {
@@ -374,8 +375,8 @@ const CLUSTER_OPERATIONS: Operations = {
   RevokeToken: [1, (pick) => `token delete ${pick.row(pick.view.tokens).id}`],
   CreateRecoveryKey: [1, () => `cluster recovery-key create > ${RECOVERY_KEY}`],
   ConfirmRecoveryKey: [1, () => [`cluster recovery-key create > ${RECOVERY_KEY}`, `cluster recovery-key confirm --file ${RECOVERY_KEY}`]],
-  SetProvider: [1, () => "user provider set --issuer https://login.example.org --client-id roost --grant groups=ops:viewer"],
-  UnsetProvider: [1, () => "user provider delete"],
+  SetProvider: [1, () => SET_PROVIDER],
+  UnsetProvider: [1, () => [SET_PROVIDER, "user provider delete"]],
   SetPassword: [1, (pick) => `user password ${pickUser(pick)} <<< ${pick.newName("a-long-password-")}`],
   EndSessions: [
     1,

@@ -88,7 +88,8 @@ export function startCopy(
     throw invalid("node", `${formatText(source.label)} can only be copied on its own node`, "omit the node");
   const pools = new Set(disks.flatMap(({ volumeId }) => tx.get("volumes", volumeId)?.pool ?? []));
   // A restore has checked its node already, or was told to put the VM there so that it can be changed.
-  const created = destination.kind === "vm" && destination.isNew && action !== "restore" ? tx.get("vms", destination.vmId) : undefined;
+  const arrives = destination.kind === "vm" && (destination.isNew || origin.kind === "import") && action !== "restore";
+  const created = arrives ? tx.get("vms", destination.vmId) : undefined;
   const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required }, created);
   const use = (kind: ResourceUse["kind"], access: ResourceUse["access"]) => (id: string) => ({ kind, id, access });
   const uses: ResourceUse[] = [
@@ -119,7 +120,7 @@ function listBackupsRead(tx: Transaction, origin: CopySource["origin"], disks: r
   return origin.kind === "vm" ? [] : [...new Set(disks.flatMap(({ from }) => tx.get("volumes", from)?.backing?.backupId ?? []))];
 }
 
-/** @param created the new VM, which disks in a local pool tie to the node */
+/** @param created the VM that is new to the hosts, which disks in a local pool tie to the node */
 function chooseNode(
   tx: Transaction,
   pools: ReadonlySet<string>,
