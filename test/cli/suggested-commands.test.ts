@@ -52,7 +52,9 @@ t.test("the commands of the tests that do not run by default exist", (t) => {
       /(?:\b(?:roost|must|json)\w*(?:<.*?>)?\(\s*(?:\w+, )?\[?\s*["`](?!roost )|(?<![\w/.-])roost )((?:(?!roost )[^\n`"';|&\\])+)/g,
     )) {
       // Tests also run iproute2 and Terraform.
-      const word = /^ip (?!create|set|attach|detach|delete)|-refresh-only|-auto-approve|^state rm/.test(line) ? undefined : findUnknownWord(line);
+      const word = /^ip (?!create|set|attach|detach|delete)|-refresh-only|-auto-approve|^state rm/.test(line)
+        ? undefined
+        : findUnknownWord(line);
       if (word !== undefined) unknown.push(`${file}: ${word} in "${line}"`);
     }
   }

@@ -170,7 +170,7 @@ for (const kind of ["esx", "vcenter"] as const)
 
     await session.logOut();
     t.equal(host.sessions.size, 0);
-    const allowed = /^(?:GET|Log(?:in|out)|Retrieve\w+|CreateContainerView|ShutdownGuest|Power\w+|ExportVm|HttpNfcLease\w+)$/;
+    const allowed = /^(?:GET|Log(?:in|out)|Retrieve\w+|CreateContainerView|DestroyView|ShutdownGuest|Power\w+|ExportVm|HttpNfcLease\w+)$/;
     t.same(
       host.calls.filter((call) => !allowed.test(call)),
       [],
