@@ -109,7 +109,7 @@ await t.test("a request to shut down that fails may be repeated", async (t) => {
   const { dir, session, start } = await setUp(t);
   const spec = await start();
   await writeFile(join(dir, "fail-shutdown"), "");
-  await t.rejects(session.shutdown(spec), { fault: { kind: "unavailable" } });
+  t.match(await session.shutdown(spec).catch((error: unknown) => error), { fault: { kind: "unavailable" } });
 });
 
 await t.test("the configuration", async (t) => {
