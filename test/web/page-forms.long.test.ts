@@ -110,6 +110,15 @@ const ADD = "Add hardware";
 /** By the name of the form's function, in the order in which they are used. */
 const CASES: Record<string, Case> = {
   ...listRebootCases(state, lead),
+  // Before the cases that leave a VM migrating, which makes the load of its nodes unknown.
+  applyRebalance: {
+    before: () => overloadNode(cluster),
+    at: "/rebalancing",
+    press: ["Apply recommendations"],
+    would: /with 1 live migration/,
+    shows: "The cluster is rebalancing",
+    after: () => lead({ type: "rebalance.skip", why: "tested" }).then(() => must("roost vm delete busy1 busy2 --yes")),
+  },
   changeVm: {
     at: "/vms/shop1",
     press: ["Edit details"],
@@ -351,14 +360,6 @@ const CASES: Record<string, Case> = {
   "deleteResource firewall": { at: "/firewalls", press: ["Delete firewall web"], would: /guest would accept all inbound connections/ },
   ...listFloatingIpCases(must),
 
-  applyRebalance: {
-    before: () => overloadNode(cluster),
-    at: "/rebalancing",
-    press: ["Apply recommendations"],
-    would: /with 1 live migration/,
-    shows: "The cluster is rebalancing",
-    after: () => lead({ type: "rebalance.skip", why: "tested" }).then(() => must("roost vm delete busy1 busy2 --yes")),
-  },
   ...POLICY_CASES,
   ...listSelfTestCases(state, lead),
 
