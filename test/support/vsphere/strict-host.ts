@@ -238,9 +238,9 @@ export class StrictHost {
     const streams = this.guest(vmId).disks.map((disk) => {
       writeFileSync(raw, disk);
       execFileSync("qemu-img", ["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized", raw, vmdk]);
-      // A host does not invent a new content ID for each export.
+      // A host does not invent a new content ID for each export. A short one also leaves some bytes behind the descriptor.
       return Buffer.from(
-        readFileSync(vmdk, "latin1").replace(/\nCID=\w+\n([^\0]*)\0{8}/, (all, rest) => `\nCID=1\n${rest}`.padEnd(all.length, "\0")),
+        readFileSync(vmdk, "latin1").replace(/\nCID=\w+\n([^\0]*)\0[^]{16}/, (all, rest) => `\nCID=1\n${rest}`.padEnd(all.length, "\0")),
         "latin1",
       );
     });
