@@ -4,6 +4,7 @@
  *   node scripts/docs.ts
  */
 import { writeFileSync } from "node:fs";
+import { deletionsPage } from "./docs/deletions.ts";
 import { errorCodesPage } from "./docs/error-codes.ts";
 import { lifecyclePage } from "./docs/lifecycle.ts";
 import { storagePage } from "./docs/pool-drivers.ts";
@@ -13,6 +14,7 @@ import { cliPage, metricsPage, settingsPage, vmDefinitionPage } from "./docs/ref
 export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
   "explanation/lifecycle.md": lifecyclePage,
   "explanation/storage.md": storagePage,
+  "reference/automatic-deletions.md": deletionsPage,
   "reference/cli.md": cliPage,
   "reference/error-codes.md": errorCodesPage,
   "reference/metrics.md": metricsPage,

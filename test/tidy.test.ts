@@ -13,6 +13,7 @@ import {
   linkFindings,
   listImports,
   purityFindings,
+  readmeFindings,
   sizeFindings,
   stripLiterals,
   wordFindings,
@@ -294,5 +295,13 @@ t.test("the lock has the native parts of every platform", (t) => {
   });
   t.same(lockGaps(completeLock(gap)), []);
   t.same(lockGaps(JSON.parse(FILES.get("package-lock.json") ?? "") as Lock), [], "run `node scripts/tidy/lock.ts`");
+  t.end();
+});
+
+t.test("the README shows the two commands", (t) => {
+  const readme = FILES.get("README.md")!;
+  t.same(readmeFindings(readme), []);
+  for (const gone of [/^\.\/scripts\/quickstart /m, /^\.\/scripts\/verify /m, /about \d+ minutes/])
+    t.equal(readmeFindings(readme.replace(gone, "")).length, 1);
   t.end();
 });

@@ -20,6 +20,8 @@ import { actorName } from "./auth/authenticate.ts";
 import { requireInVdcs, unfiltered } from "./auth/vdc-scope.ts";
 import type { CallContext } from "./context.ts";
 import { asState } from "./lookup.ts";
+import { createCalendar } from "../controllers/schedule/cron.ts";
+import { listBackupRuleLosses } from "../model/retention/losses.ts";
 
 /** Added to the node's own limit, so that its reason arrives. */
 const MARGIN_MS = 1_000;
@@ -36,11 +38,12 @@ export async function checkDataLoss(context: CallContext, command: Command): Pro
   const { store, identity, nodeId, acceptLoss = [] } = context;
   const proposal = { command, origin: nodeId, actor: actorName(identity), atMs: context.nowMs(), requestId: "", term: 0 };
   const destruction = previewDestruction(asState(unfiltered(store.view())), proposal);
-  if (destruction.losses.length + destruction.closings.length === 0) return [];
+  if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length === 0) return [];
   // Only callers who may make the change learn what it would destroy.
   requireInVdcs(identity, store.view(), { command, what: command.type });
   const held = await Promise.all(destruction.closings.map((closing) => askNode(context, closing)));
-  const losses = [...held.flat(), ...destruction.losses];
+  const expiring = destruction.ruleChanges.flatMap((change) => listBackupRuleLosses(unfiltered(store.view()), change, createCalendar));
+  const losses = [...held.flat(), ...expiring, ...destruction.losses];
   const accepted = acceptLoss.includes(computeConsentCode(losses)) ? losses.filter(needsConsent).map(({ id }) => id) : [];
   requireConsent(losses, accepted);
   context.onLosses?.(losses);

@@ -12,6 +12,7 @@ import { RESOURCE_KINDS } from "../model/resources.ts";
 import type { View } from "../model/view.ts";
 import { volumeName } from "../model/volume/volume.ts";
 import { describeRun } from "./schedule/preview.ts";
+import { findAnyBackup } from "../model/backup/backup.ts";
 
 type Service = Exclude<ServiceName, "ResourceService">;
 
@@ -172,6 +173,9 @@ const SUMMARIES: Summaries = {
   RunSchedule: ({ name }, run, { after }) => `run schedule ${name} now, and ${describeRun(after, run?.id ?? "")}`,
   CopyBackups: ({ backups, store }) => `copy ${named("backup", backups)} to store ${store}`,
   DeleteBackups: ({ backups }) => `delete ${named("backup", backups)}`,
+  UndeleteBackups: ({ backups }) => `bring ${named("backup", backups)} back from the trash`,
+  UndeleteSnapshot: (_request, response) => `bring snapshot ${response?.snapshot?.name} back from the trash`,
+  ResumeRetention: () => "resume automatic deletion",
   VerifyBackups: ({ backups, store }) => `verify ${backups.length > 0 ? named("backup", backups) : `all backups${clause("in", store)}`}`,
   RevealBackupStoreKey: ({ store }) => `show the key of backup store ${store}`,
   ScanBackupStore: ({ store }) => `scan store ${store} for backups`,
@@ -251,7 +255,7 @@ export function summarizeDryRun(method: string, ...[request, response, views]: P
 }
 
 function findName(view: View, id: string): string | undefined {
-  const [vm, volume, backup] = [view.vms.get(id) ?? view.trash.get(id)?.vm, view.volumes.get(id), view.vmBackups.get(id)];
+  const [vm, volume, backup] = [view.vms.get(id) ?? view.trash.get(id)?.vm, view.volumes.get(id), findAnyBackup(view, id)];
   if (volume !== undefined) return volumeName(volume);
   if (backup !== undefined) return `${id} of ${findName(view, backup.vmId) ?? backup.vmName}`;
   const snapshot = view.snapshots.get(id);

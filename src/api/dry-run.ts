@@ -97,7 +97,8 @@ export async function dryRun<Request, T>(
     const response = await method(request, {
       ...context,
       isDryRun: true,
-      onLosses: (losses) => void result.losses.push(...losses.map(({ action, kind }) => ({ action, permanent: kind !== "recoverable" }))),
+      onLosses: (losses) =>
+        void result.losses.push(...losses.map(({ action, kind }) => ({ action, permanent: kind !== "recoverable" && kind !== "expiry" }))),
       store,
       hooks: guard(hooks, skip),
       vault: guard(context.vault, skip),

@@ -234,6 +234,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     CreateBackup: inVdc(operate("backup", "POST /vms/{vm}/backups")),
     CopyBackups: operate("backup", "POST /backups/copy"),
     DeleteBackups: inVdc(operate("backup", "POST /backups/delete")),
+    UndeleteBackups: inVdc(operate("backup", "POST /backups/undelete")),
     VerifyBackups: inVdc(operate("backup", "POST /backups/verify")),
     RevealBackupStoreKey: needsRecentLogin(admin("backup-store", "POST /backup-stores/{store}/reveal-key")),
     ScanBackupStore: operate("backup-store", "POST /backup-stores/{store}/scan"),
@@ -274,6 +275,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     CreateSnapshot: inVdc(operate("snapshot", "POST /snapshots")),
     RollbackSnapshot: inVdc(operate("snapshot", "POST /snapshots/{snapshot}/rollback")),
     CopySnapshot: inVdc(operate("snapshot", "POST /snapshots/{snapshot}/copy")),
+    UndeleteSnapshot: inVdc(operate("snapshot", "POST /snapshots/{snapshot}/undelete")),
     DeleteSnapshot: inVdc(operate("snapshot", "DELETE /snapshots/{snapshot}")),
   },
   TemplateService: {
@@ -327,6 +329,10 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
     ListComponents: allowNodes(view("cluster", "GET /status/components")),
   },
   DoctorService: { Diagnose: view("cluster", "GET /doctor"), Repair: admin("cluster", "POST /doctor/repair") },
+  RetentionService: {
+    GetRetention: view("cluster", "GET /retention"),
+    ResumeRetention: admin("cluster", "POST /retention/resume"),
+  },
   ProtectionService: {
     ListProtection: inVdc(view("vm", "GET /protection")),
     ListRecoveryPoints: inVdc(view("vm", "GET /vms/{vm}/recovery-points")),

@@ -22,6 +22,7 @@ import type { UsageSource } from "../agent/usage/meter.ts";
 import { latencyRegistry } from "./latency.ts";
 import { getMaxLossMs } from "../model/vm/max-loss.ts";
 import { listResourceHealth } from "./resource-health.ts";
+import { isIntact } from "../model/backup/backup.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -329,7 +330,7 @@ function backupMetrics(view: View): Metric[] {
     vms.flatMap(({ labels, [field]: atMs }) => (atMs === null ? [] : [{ labels, value: atMs / 1_000 }]));
   const stores = [...view.backupStores.values()].map(({ id, name, usedBytes = 0 }) => {
     const ids = [...(view.vmBackupsByStore.get(id) ?? [])];
-    const damaged = ids.filter((one) => view.vmBackups.get(one)?.damaged !== undefined).length;
+    const damaged = ids.filter((one) => !isIntact(view.vmBackups.get(one) ?? {})).length;
     return { labels: { store: name }, count: ids.length, damaged, usedBytes };
   });
   return [

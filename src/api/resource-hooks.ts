@@ -23,6 +23,7 @@ import { checkPoolSource } from "./pool/sources.ts";
 import { waitForNodes } from "./query-nodes.ts";
 import { generateAccount, parseCertificate } from "../network/edge/certificates.ts";
 import { requireRole } from "./auth/authorize.ts";
+import { describeOwnerChanges } from "../model/backup/retention.ts";
 
 interface Hooks<Row> {
   /** `spec` has no status fields, and its new secrets are not encrypted yet. */
@@ -49,6 +50,7 @@ const MAX_VIOLATIONS = 200;
 const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
   backupSchedules: {
     validate: validateCrons,
+    admit: async (schedule, before, view) => describeOwnerChanges(view, before, schedule),
     extend: (schedule, _view, nowMs) => ({ nextRunAtMs: findDueTime(schedule, "backup", nowMs) ?? 0 }),
   },
   backupStores: { complete: openNewStore, settle: waitForStore, reveal: revealKey },

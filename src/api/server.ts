@@ -60,6 +60,7 @@ import { templateService } from "./snapshot/template.ts";
 import { cloudService } from "./cloud/cloud.ts";
 import { discoveryService } from "./node/discovery.ts";
 import { activityService } from "./cluster/activity.ts";
+import { retentionService } from "./retention/retention.ts";
 
 export interface ApiOptions {
   /** Path of the local socket (mode 0600), or null. Anyone who can open it is an admin. */
@@ -123,6 +124,7 @@ const SERVICES: { readonly [Service in ServiceName]: ServiceMethods<Service, Cal
   ResourceService: resourceService,
   SchedulerService: schedulerService,
   ProtectionService: protectionService,
+  RetentionService: retentionService,
   ScheduleService: scheduleService,
   SelfTestService: selfTestService,
   StatusService: statusService,

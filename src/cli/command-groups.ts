@@ -31,7 +31,8 @@ const ROOT: Overview = {
         service: "Deploy and scale groups of VMs",
         schedule: "Start, stop, snapshot or scale at set times",
         template: "Manage templates for new VMs",
-        trash: "List and purge deleted VMs",
+        trash: "List and purge deleted VMs and backups",
+        retention: "Show or end a hold on automatic deletion",
       },
     },
     {

@@ -26,6 +26,7 @@ import type { PoolService } from "./roost/v1/pool.ts";
 import type { PricingService } from "./roost/v1/pricing.ts";
 import type { ProtectionService } from "./roost/v1/protection.ts";
 import type { ResourceService } from "./roost/v1/resource.ts";
+import type { RetentionService } from "./roost/v1/retention.ts";
 import type { ScheduleService } from "./roost/v1/schedule.ts";
 import type { SchedulerService } from "./roost/v1/scheduler.ts";
 import type { SelfTestService } from "./roost/v1/self_test.ts";
@@ -70,6 +71,7 @@ export interface Services {
   PricingService: PricingService;
   ProtectionService: ProtectionService;
   ResourceService: ResourceService;
+  RetentionService: RetentionService;
   ScheduleService: ScheduleService;
   SchedulerService: SchedulerService;
   SelfTestService: SelfTestService;

@@ -240,7 +240,7 @@ const RULES = {
   },
   "trash.keepMs": {
     ...duration("1d", { min: "0s", max: "1 year" }),
-    about: "How long the disks of deleted VMs stay in the trash, where `roost vm undelete` can restore them. 0 deletes them immediately.",
+    about: "How long deleted VMs, volumes and backups, and expired backups and snapshots, stay in the trash. 0 deletes them immediately.",
   },
   "host.onShutdown": {
     ...choice("migrate", ["migrate", "shutdown", "leave"]),

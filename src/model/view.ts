@@ -6,7 +6,7 @@ import type { AuditRow } from "./access/audit.ts";
 import type { RevokedSession, User } from "./access/user.ts";
 import type { Alert } from "./health/alert.ts";
 import type { StateBackupStatus } from "./cluster/state-backup.ts";
-import type { VmBackup, VmBackupStatus } from "./backup/backup.ts";
+import type { TrashedBackup, VmBackup, VmBackupStatus } from "./backup/backup.ts";
 import type { BenchRow } from "./cluster/bench.ts";
 import type { Usage } from "./placement/capacity.ts";
 import type { Cluster, JoinToken } from "./cluster/cluster.ts";
@@ -29,6 +29,7 @@ import type { DiskReplica } from "./replica/replica.ts";
 import type { Meter, MeteringClock, UsageRecord } from "./pricing/metering.ts";
 import type { StoredUserData } from "./vm/stored-user-data.ts";
 import type { ScheduleRun } from "./schedule/run.ts";
+import type { TrashClock, TrashTimer } from "./retention/trash.ts";
 
 /** The tables of the declared resource kinds, by `resourceKey`. */
 type ResourceTables = { readonly [Table in ResourceTable]: ReadonlyMap<string, ResourceRows[Table]> };
@@ -56,6 +57,10 @@ export interface View extends ResourceTables {
   readonly userData: ReadonlyMap<string, StoredUserData>;
   /** Deleted VMs whose disks are kept, by their ids. */
   readonly trash: ReadonlyMap<string, TrashedVm>;
+  /** One row, `self`, from the first tick on. */
+  readonly trashClock: ReadonlyMap<string, TrashClock>;
+  /** By `toTimerKey`. */
+  readonly trashTimers: ReadonlyMap<string, TrashTimer>;
   readonly networkIdByName: ReadonlyMap<string, string>;
   /** By IP address. */
   readonly leases: ReadonlyMap<string, Lease>;
@@ -83,8 +88,11 @@ export interface View extends ResourceTables {
   /** Indexes: backup ids by VM id and by store id. */
   readonly vmBackupsByVm: ReadonlyMap<string, ReadonlySet<string>>;
   readonly vmBackupsByStore: ReadonlyMap<string, ReadonlySet<string>>;
-  /** Index: ids of the backups that are being deleted, by store id. */
-  readonly vmBackupsDeleting: ReadonlyMap<string, ReadonlySet<string>>;
+  /** Deleted and expired backups whose manifests are still in their stores, by id. They are not in `vmBackups`. */
+  readonly backupTrash: ReadonlyMap<string, TrashedBackup>;
+  /** Indexes, by store id: the ids of all backups in the trash, and of those that are being purged. */
+  readonly backupTrashByStore: ReadonlyMap<string, ReadonlySet<string>>;
+  readonly backupsPurging: ReadonlyMap<string, ReadonlySet<string>>;
   /** By VM id. */
   readonly vmBackupStatus: ReadonlyMap<string, VmBackupStatus>;
   /** The audit log, by revision. */

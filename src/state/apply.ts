@@ -89,6 +89,10 @@ import * as metering from "./pricing/metering.ts";
 import * as schedule from "./schedule/runs.ts";
 import { requireUserDataSpace, storeUserData } from "./vm/user-data.ts";
 import { type Destruction, enforceConsent, findDestruction } from "./destruction.ts";
+import * as backupTrash from "./backup/trash.ts";
+import * as hold from "./retention/hold.ts";
+import * as trashExpiry from "./retention/trash.ts";
+import * as snapshotRetention from "./snapshot/retention.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -184,6 +188,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "snapshot.rollback": snapshot.rollBack,
   "snapshot.copy": snapshot.copyToVolume,
   "snapshot.delete": snapshot.remove,
+  "snapshot.undelete": snapshotRetention.undelete,
   "template.import": snapshot.importTemplate,
   "template.collect": snapshot.collectTemplate,
   "vm.clone": snapshot.clone,
@@ -193,6 +198,9 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm.suspend": suspension.suspend,
   "vm.undelete": trash.undelete,
   "trash.purge": trash.purge,
+  "trash.tick": trashExpiry.tick,
+  "trash.expire": trashExpiry.expire,
+  "retention.resume": hold.resume,
   "vm.change": changes.change,
   "vm.devices": deviceReports.recordDevices,
   "vm.unplugs": deviceReports.recordUnplugs,
@@ -247,7 +255,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "self-test.advance": selfTest.advance,
   "vm-backup.copy": vmBackup.copy,
   "vm-backup.create": vmBackup.create,
-  "vm-backup.delete": vmBackup.remove,
+  "vm-backup.delete": backupTrash.remove,
+  "vm-backup.undelete": backupTrash.undelete,
   "vm-backup.verify": backupStore.verify,
   "vm-backup.index": backupStore.updateIndex,
   "vm-backup.report-damage": backupStore.reportDamage,
@@ -330,7 +339,7 @@ export function apply(state: State, envelope: Envelope, position: { index: numbe
 
 /** What the command would destroy if it were applied now. Nothing if it would be rejected for another reason. */
 export function previewDestruction(state: State, envelope: Envelope): Destruction {
-  let found: Destruction = { losses: [], closings: [] };
+  let found: Destruction = { losses: [], closings: [], ruleChanges: [] };
   const tx = new Transaction(state, envelope, { index: state.index + 1, term: state.term });
   evaluateCommand(tx, envelope.command, (_tx, destruction) => void (found = destruction));
   return found;

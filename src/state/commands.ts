@@ -26,6 +26,7 @@ import { METERING_COMMANDS } from "./pricing/commands.ts";
 import { SCHEDULE_COMMANDS } from "./schedule/commands.ts";
 import { REBALANCE_COMMANDS } from "./placement/commands.ts";
 import { SELF_TEST_COMMANDS } from "./self-test/commands.ts";
+import { RETENTION_COMMANDS } from "./retention/commands.ts";
 
 export const COMMANDS = {
   ...CLUSTER_COMMANDS,
@@ -43,6 +44,7 @@ export const COMMANDS = {
   ...SELF_TEST_COMMANDS,
   ...VM_BACKUP_COMMANDS,
   ...RESTORE_COMMANDS,
+  ...RETENTION_COMMANDS,
   ...IMPORT_COMMANDS,
   ...POLICY_COMMANDS,
   ...VM_COMMANDS,

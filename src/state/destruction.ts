@@ -30,11 +30,19 @@ import { findEndedTask } from "./task/queue.ts";
 import { describeVolume, listOnlyCopies } from "./volume/volumes.ts";
 import type { Rows, TableName } from "./tables.ts";
 import type { Transaction } from "./transaction.ts";
+import type { VmBackup } from "../model/backup/backup.ts";
+import type { Cluster } from "../model/cluster/cluster.ts";
+import { listHeldLosses, listShorterTrashLosses, listSnapshotRuleLosses, type RuleChange } from "../model/retention/losses.ts";
+import type { Schedule } from "../model/schedule/schedule.ts";
+import { resolveSettings } from "../model/settings.ts";
+import { recordConsent } from "./retention/hold.ts";
 
 export interface Destruction {
   losses: Loss[];
   /** Whether these lose anything is known only to their nodes. */
   closings: Closing[];
+  /** What these make expire depends on time zone rules, which can differ between replicas. So only the API works it out. */
+  ruleChanges: RuleChange[];
 }
 
 /** @param after null if the row is deleted */
@@ -47,7 +55,10 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
     after === null && tx.get("vms", vm.id)?.desired.deleted !== false ? listDisks(tx, vm).map((disk) => dropDisk(tx, vm, disk, false)) : [],
   volumes: listVolumeLosses,
   snapshots: (_tx, row, after) => (after === null && row.state === "ready" ? [deleted(row.id, describeSnapshot(row))] : []),
-  vmBackups: (_tx, row, after) => (row.deleting !== true && after?.deleting === true ? [deleted(row.id, `backup ${row.id}`)] : []),
+  vmBackups: listBackupLosses,
+  backupTrash: (_tx, { backup, isPurging }, after) =>
+    isPurging !== true && after?.isPurging === true ? [deleted(backup.id, describeBackup(backup))] : [],
+  cluster: listClusterLosses,
   diskReplicas: listReplicaLosses,
   nodes: listNodeLosses,
   ceph: listLayoutLosses,
@@ -61,7 +72,6 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   backups: null,
   bench: null,
   callers: null,
-  cluster: null,
   digests: null,
   edges: null,
   endedSessions: null,
@@ -75,6 +85,8 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   requests: null,
   selfTests: null,
   tokens: null,
+  trashClock: null,
+  trashTimers: null,
   usageRecords: null,
   userData: null,
   users: null,
@@ -116,17 +128,53 @@ export function findDestruction(tx: Transaction, command: Command, { taskIds = [
     const before = listLosses ? tx.state.table(table).get(key) : undefined;
     return before === undefined ? [] : (listLosses?.(tx, before, row, command) ?? []);
   });
-  const all = [...tasks.flatMap((task) => listCopyLosses(tx, task)), ...changed];
+  const expiring = listChangedSnapshotRules(tx).flatMap((after) =>
+    listSnapshotRuleLosses(tx.state, tx.state.schedules.get(after.id), after),
+  );
+  const all = [...tasks.flatMap((task) => listCopyLosses(tx, task)), ...changed, ...expiring];
   return {
     losses: [...Map.groupBy(all, ({ id }) => id).values()].map(([first]) => first!),
     closings: tasks.flatMap((task) => findClosing(tx, task) ?? []),
+    ruleChanges: listBackupRuleChanges(tx),
   };
 }
 
+/** A run writes its schedule's row too, but keeps its revision. */
+function listChangedSnapshotRules(tx: Transaction): Schedule[] {
+  return tx.writtenRows("schedules").filter(({ revision, action }) => revision === tx.index && action === "snapshot");
+}
+
+/** The end of a hold puts every rule into force again. */
+function listBackupRuleChanges(tx: Transaction): RuleChange[] {
+  if (endsHold(tx)) return tx.rows("backupSchedules").map((after) => ({ after }));
+  const changed = tx.writtenRows("backupSchedules").filter(({ revision }) => revision === tx.index);
+  return changed.map((after) => ({ before: tx.state.backupSchedules.get(after.id), after }));
+}
+
+function endsHold(tx: Transaction): boolean {
+  return tx.state.cluster?.deletionHold !== undefined && tx.cluster()?.deletionHold === undefined;
+}
+
+function listClusterLosses(tx: Transaction, _before: Cluster, after: Cluster | null): Loss[] {
+  return endsHold(tx) ? listHeldLosses(tx.state) : listShorterTrashLosses(tx.state, resolveSettings(after)["trash.keepMs"]);
+}
+
+/** Its row also goes when its store is deleted, which leaves the data where it is. */
+function listBackupLosses(tx: Transaction, backup: VmBackup, after: VmBackup | null): Loss[] {
+  const row = after === null ? tx.get("backupTrash", backup.id) : undefined;
+  if (row === undefined) return [];
+  return [row.isPurging === true ? deleted(backup.id, describeBackup(backup)) : trashed(tx, backup.id, describeBackup(backup))];
+}
+
+function describeBackup({ id, vmName }: VmBackup): string {
+  return `backup ${id} of VM ${vmName}`;
+}
+
 /** Refuses the command unless its losses were accepted, and leaves that consent where the VMs' nodes will look for it. */
-export function enforceConsent(tx: Transaction, { losses, closings }: Destruction): void {
+export function enforceConsent(tx: Transaction, { losses, closings, ruleChanges }: Destruction): void {
   const { acceptedLosses = [] } = tx.envelope;
   requireConsent(losses, acceptedLosses);
+  if (ruleChanges.length > 0 && acceptedLosses.length > 0) recordConsent(tx);
   for (const { vm } of closings) {
     const accepted = acceptedLosses.filter((id) => id.startsWith(`${vm.id}/`));
     if (accepted.length > 0) tx.putVm({ ...tx.requireVm(vm.id), acceptedLosses: accepted });

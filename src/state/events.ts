@@ -20,7 +20,7 @@ export function eventKey(revision: number): string {
 }
 
 /** A finished task says the same. */
-const ROUTINE_KINDS = /^(job|task)\.|^(backup\.created|vm\.placed|edge\.placed|failover\.(planned|started))$/;
+const ROUTINE_KINDS = /^(job|task)\.|^(backup\.(created|purged)|vm\.placed|edge\.placed|failover\.(planned|started))$/;
 const TRANSIENT_VM_STATES: ReadonlySet<string> = new Set(["pending", "prolog", "boot", "shutdown", "epilog", "migrating"]);
 
 /** One night of backups can push everything else out of `events`, so the table `activity` keeps these again, for people. */

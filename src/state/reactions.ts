@@ -9,9 +9,9 @@ import { updateCloudGateways } from "./edge/cloud-gateways.ts";
 import { meterRow, meterVm, updateRates } from "./pricing/metering.ts";
 import { restartRetention, updateNodeReplicas, updateReplica } from "./replica/replicas.ts";
 import { forgetRuns, recordScheduledTask } from "./schedule/history.ts";
-import { deleteOldSnapshots } from "./schedule/runs.ts";
 import type { Reactions } from "./settle.ts";
 import { checkCaptures } from "./snapshot/captures.ts";
+import { expireOldSnapshots } from "./snapshot/retention.ts";
 import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snapshot/snapshots.ts";
 import { moveBackgroundJobs } from "./task/background.ts";
 import { abandonNodeTasks, endTask, followTask } from "./task/hooks.ts";
@@ -51,7 +51,7 @@ export const REACTIONS: Reactions = {
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },
-  snapshots: { deleteOldSnapshots, releaseUserData: releaseUserData("snapshots") },
+  snapshots: { expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
   services: { releaseUserData: releaseUserData("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
   diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },

@@ -51,7 +51,8 @@ export class State extends AllTables implements View {
   readonly userIdByName = this.users.idByName;
   readonly vmBackupsByVm = this.vmBackups.indexes.byVm;
   readonly vmBackupsByStore = this.vmBackups.indexes.byStore;
-  readonly vmBackupsDeleting = this.vmBackups.indexes.deletingByStore;
+  readonly backupTrashByStore = this.backupTrash.indexes.byStore;
+  readonly backupsPurging = this.backupTrash.indexes.purgingByStore;
   /** A vdc's current usage. */
   readonly vdcUsage = (vdc: string): VdcUsage =>
     sumUsage(...Object.values(this.tables).flatMap((rows) => ("used" in rows ? rows.used.get(vdc) : [])));

@@ -8,7 +8,7 @@ import type { Provider } from "../model/access/identity-provider.ts";
 import type { RevokedSession, User } from "../model/access/user.ts";
 import type { Alert } from "../model/health/alert.ts";
 import type { StateBackupStatus } from "../model/cluster/state-backup.ts";
-import { isCopy, type VmBackup, type VmBackupStatus } from "../model/backup/backup.ts";
+import { isCopy, type TrashedBackup, type VmBackup, type VmBackupStatus } from "../model/backup/backup.ts";
 import type { Cluster, JoinToken } from "../model/cluster/cluster.ts";
 import type { DigestRow } from "../model/cluster/digest.ts";
 import type { Fencing } from "../model/ha/fencing.ts";
@@ -35,6 +35,8 @@ import { indexReferences, TrashRows, VmRows } from "./vm/rows.ts";
 import type { Edge } from "../model/edge/edge.ts";
 import type { DiskReplica } from "../model/replica/replica.ts";
 import type { Meter, MeteringClock, UsageRecord } from "../model/pricing/metering.ts";
+import type { TrashClock, TrashTimer } from "../model/retention/trash.ts";
+import type { UsageByVdc } from "../model/access/vdc.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -75,6 +77,12 @@ function resourceTable(kind: ResourceKind): TableSpec<Table<ResourceRow>> {
       }),
     scheduler: readByScheduler === true ? "all" : "nothing",
   };
+}
+
+/** Tenants do not decide on copies, so those do not count against their quota. */
+function countBackup(usage: UsageByVdc, before: VmBackup | null, after: VmBackup | null): void {
+  const backup = before ?? after;
+  if (backup !== null && !isCopy(backup)) usage.replaceBackup(before, after);
 }
 
 const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, resourceTable(kind)])) as unknown as {
@@ -174,6 +182,10 @@ export const TABLES = {
   }),
   /** By the VM's id. */
   trash: table({ prefix: "22", rows: () => new TrashRows(), scheduler: "nothing" }),
+  /** One row, `self`. */
+  trashClock: table({ prefix: "26", rows: () => new Table<TrashClock>(), bookkeeping: true, scheduler: "nothing" }),
+  /** By `toTimerKey`. */
+  trashTimers: table({ prefix: "29", rows: () => new Table<TrashTimer>(), bookkeeping: true, scheduler: "nothing" }),
   /** By the leased address. */
   leases: table({ prefix: "35", rows: () => new LeaseRows(), scheduler: "nothing" }),
   edges: table({ prefix: "69", rows: () => new Table<Edge>(), scheduler: "nothing" }),
@@ -205,10 +217,20 @@ export const TABLES = {
         indexes: {
           byVm: ({ vmId }: VmBackup) => [vmId],
           byStore: ({ storeId }) => [storeId],
-          deletingByStore: ({ storeId, deleting }) => (deleting === true ? [storeId] : []),
         },
-        // Tenants do not decide on copies, so those do not count against their quota.
-        count: (usage, before, after) => (isCopy((before ?? after)!) ? undefined : usage.replaceBackup(before, after)),
+        count: countBackup,
+      }),
+    scheduler: "nothing",
+  }),
+  backupTrash: table({
+    prefix: "25",
+    rows: () =>
+      new Table({
+        indexes: {
+          byStore: ({ backup }: TrashedBackup) => [backup.storeId],
+          purgingByStore: ({ backup, isPurging }) => (isPurging === true ? [backup.storeId] : []),
+        },
+        count: (usage, before, after) => countBackup(usage, before?.backup ?? null, after?.backup ?? null),
       }),
     scheduler: "nothing",
   }),

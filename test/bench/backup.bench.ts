@@ -170,7 +170,7 @@ try {
 
     await measure("roost: verify", () => store.verify(null, {}));
     await store.delete("full-next");
-    await measure("roost: garbage collection", () => store.collectGarbage({}));
+    await measure("roost: garbage collection", () => store.collectGarbage([], {}));
     print(`=> memory: idle + ${peakMib.toFixed(0)} MiB (goal: 150)`);
   } finally {
     await store.close();

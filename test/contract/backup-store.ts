@@ -116,7 +116,7 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     for (const id of ["b1", "b0"]) {
       await store.delete(id);
       versions.delete(id);
-      await store.collectGarbage({});
+      await store.collectGarbage([], {});
       for (const [left, expected] of versions) t.ok((await restore(store, dir, left)).equals(expected), `${left} without ${id}`);
     }
     t.ok((await restore(store, dir, "b2", "vdb")).equals(Buffer.alloc(MIB)));
@@ -152,7 +152,7 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     await served.close();
     t.match(await served.lastError(), { message: /^chunk \w+ in backup store .* is damaged$/ });
 
-    await store.collectGarbage({});
+    await store.collectGarbage([], {});
     t.match(await backUp(store, "b3", asUnchangedSince(disk, "b2")), { readBytes: 2 * MIB });
     t.same(await listKeys("damaged/"), []);
     t.match(await store.verify(null, {}), { damagedChunks: 0, damaged: { length: 0 } });
@@ -172,7 +172,7 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     t.match(await backUp(store, "b2", { ...asUnchangedSince(disk, "b1"), volumeId: "another" }), { readBytes: MIB });
     for (const [position, key] of (await listKeys("chunks/")).filter((name) => name !== toKey(data)).entries()) {
       await backend.put(key, [Buffer.from("garbage")]);
-      await t.rejects(store.collectGarbage({}), withKind("damaged"));
+      await t.rejects(store.collectGarbage([], {}), withKind("damaged"));
       t.match(await backUp(store, `next-${position}`, asUnchangedSince(disk, "b1")), { readBytes: MIB });
       t.ok((await restore(store, dir, "b1")).equals(data), "which heals the index");
     }
@@ -185,10 +185,24 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     await backend.put("backups/bad", [Buffer.from(String(await backend.get("backups/bad", MIB)).replace("payroll", "payrolx"))]);
     t.match(await store.list(), { backups: [{ id: "good" }], unreadable: ["bad"] });
     t.same((await store.verify(null, {})).damaged, [{ backupId: "bad", targets: [] }]);
-    await t.rejects(store.collectGarbage({}), { name: "RoostError", fault: { kind: "damaged" }, hint: /backup bad/ });
+    await t.rejects(store.collectGarbage([], {}), { name: "RoostError", fault: { kind: "damaged" }, hint: /backup bad/ });
     t.equal((await listKeys("chunks/")).length, 6);
     await store.delete("bad");
-    t.match(await store.collectGarbage({}), { deletedChunks: 3 });
+    t.match(await store.collectGarbage([], {}), { deletedChunks: 3 });
+  });
+
+  await t.test("garbage collection needs a manifest or a tombstone of each backup that it is told about", async (t) => {
+    const { dir, backend, store, listKeys } = await setUp(t);
+    await backUp(store, "hidden", await serveBuffer(t, dir, createPattern("hidden")));
+    await backUp(store, "deleted", await serveBuffer(t, dir, createPattern("deleted")));
+    await store.delete("deleted");
+    await backend.remove("backups/hidden");
+    await backend.put("tombstones/hidden", [Buffer.from("forged")]);
+    await t.rejects(store.collectGarbage(["deleted", "hidden"], {}), { name: "RoostError", fault: { code: "backups-missing" } });
+    t.equal((await listKeys("chunks/")).length, 6);
+    t.match(await store.collectGarbage(["deleted"], {}), { deletedChunks: 6 });
+    await backUp(store, "deleted", await serveBuffer(t, dir, createPattern("again")));
+    t.same(await store.listDeleted(["deleted"]), [], "an id that is used again loses its tombstone");
   });
 
   await t.test("pending backups and exports keep their chunks, and leave nothing behind", async (t) => {
@@ -196,14 +210,14 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     const data = createPattern("a");
     const disk = await serveBuffer(t, dir, data);
     const pending = await store.write([disk], {});
-    t.match(await store.collectGarbage({}), { deletedChunks: 0 });
+    t.match(await store.collectGarbage([], {}), { deletedChunks: 0 });
     t.same((await store.list()).backups, []);
     await pending.commit(describeBackup("b1"));
     await pending.abort();
 
     const served = await store.serve("b1", "vda", `${dir}/live`);
     await store.delete("b1");
-    t.match(await store.collectGarbage({}), { deletedChunks: 0 });
+    t.match(await store.collectGarbage([], {}), { deletedChunks: 0 });
     t.ok((await readExport(served.location as NbdAddress)).equals(data));
     await served.close();
 
@@ -211,7 +225,7 @@ export async function testBackupStore(t: Test, createLocation: CreateLocation): 
     const cancel = new AbortController();
     const large = await serveBuffer(t, dir, createPattern("large", 64 * MIB));
     await t.rejects(store.write([large], { signal: cancel.signal, progress: () => cancel.abort(new Error("canceled")) }), /canceled/);
-    t.match(await store.collectGarbage({}), { usedBytes: 0 });
+    t.match(await store.collectGarbage([], {}), { usedBytes: 0 });
     for (const prefix of ["chunks/", "leases/", "deleting/", "tmp/"]) t.same(await listKeys(prefix), [], prefix);
   });
 }

@@ -34,8 +34,7 @@ export function takeInventory(view: View, testbed: Testbed): Inventory {
     if (volume.role.kind === "standalone" && !isInternalVolume(volume) && volume.state === "ready")
       add(`${volume.id} ${volume.removed === undefined}`, `volume ${volume.name} was removed`, volume.name ?? volume.file, volume.image);
   for (const { id, name } of view.snapshots.values()) add(id, `snapshot ${name} was deleted`, name);
-  for (const { id, deleting } of view.vmBackups.values())
-    if (deleting !== true) add(id, `backup ${id} was deleted`, id.replaceAll("-", "").slice(0, 8));
+  for (const id of view.vmBackups.keys()) add(id, `backup ${id} was deleted`, id.replaceAll("-", "").slice(0, 8));
   // Only an import in place takes a device away. A file that is taken over becomes a volume.
   for (const file of NODES.flatMap((node) => testbed.listPoolFiles(node, "local")))
     if (FOREIGN_DISK.test(file) && !file.endsWith(".raw")) add(file, `the foreign disk ${file} was taken`, file);

@@ -16,6 +16,7 @@ import { Picker } from "./picker.ts";
 import type { Run } from "./run.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
+import { isIntact } from "../../src/model/backup/backup.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -165,7 +166,7 @@ async function restoreBackups(run: Run): Promise<void> {
   for (const name of TENANTS) await run.roost(`vdc set ${name} --max-vms 99 --max-cpus 99 --max-disk 1T`);
   // Only a verification or a restore can know of damage, so runs differ in which comes first.
   const isVerified = run.seed % 2 === 0 && (await run.roost("backup verify --all --store store --wait")).code !== EXIT.timeout;
-  const isOk = (id: string): boolean => vmBackups.get(id)?.damaged === undefined && vmBackups.get(id)?.deleting !== true;
+  const isOk = (id: string): boolean => vmBackups.has(id) && isIntact(vmBackups.get(id)!);
   for (const [i, { id, vmId, vmName }] of [...vmBackups.values()].slice(-MAX_RESTORES).entries()) {
     if (!isOk(id)) continue;
     const { code, err } = await run.roost(

@@ -149,7 +149,7 @@ function watchRetention(view: View, fail: Fail): Watcher {
   return ({ actor, command, atMs }) => {
     if (actor.startsWith("user:") || command.type === "node.removed") return;
     const isYoung = (sinceMs: number): boolean => atMs - sinceMs < getSettings(view)["trash.keepMs"];
-    const [backups, snapshots] = [[...view.vmBackups.values()].filter(({ deleting }) => !deleting), [...view.snapshots.values()]];
+    const [backups, snapshots] = [[...view.vmBackups.values()], [...view.snapshots.values()]];
     const isNewest = ({ source, createdAtMs }: Snapshot): boolean =>
       !snapshots.some((other) => other.source.id === source.id && other.createdAtMs > createdAtMs);
     // It goes with the instance, or stays with the original.
@@ -164,7 +164,7 @@ function watchRetention(view: View, fail: Fail): Watcher {
       if (row.state === "ready" && (row.inTrash ? isYoung(row.createdAtMs) : isNewest(row)))
         kept.push([`snapshot ${row.name}`, () => view.snapshots.has(row.id) || hasLeftCloud(row)]);
     for (const { vmId } of backups)
-      kept.push([`every backup of VM ${vmId}`, () => [...view.vmBackups.values()].some((row) => row.vmId === vmId && !row.deleting)]);
+      kept.push([`every backup of VM ${vmId}`, () => [...view.vmBackups.values()].some((row) => row.vmId === vmId)]);
     return () => {
       for (const [what, isThere] of kept) if (!isThere()) fail(`data loss: ${command.type} deleted ${what}`);
     };

@@ -122,11 +122,7 @@ export class Picker {
   }
 
   backup(): { id: string; vmName: string; target: string } {
-    const { id, vmId, vmName } = this.ofVm(
-      this.view.vmBackups,
-      ({ vmId }) => vmId,
-      ({ deleting }) => deleting !== true,
-    );
+    const { id, vmId, vmName } = this.ofVm(this.view.vmBackups, ({ vmId }) => vmId);
     return {
       id,
       vmName: this.view.vms.get(vmId)?.definition.name ?? vmName,

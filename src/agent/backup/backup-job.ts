@@ -2,7 +2,7 @@
 import { asRoostError, precondition } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import { formatBytes } from "../../base/units.ts";
-import { type BackupSummary, isCopy, listVmBackups } from "../../model/backup/backup.ts";
+import { type BackupSummary, isCopy, isIntact, listVmBackups } from "../../model/backup/backup.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { diskVolumeId } from "../../model/volume/volume.ts";
@@ -12,6 +12,7 @@ import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
+import { predatesRecovery } from "../../model/volume/newer-data.ts";
 
 export const performBackupJob: JobHandler<"perform-backup"> = {
   run: (context, params) =>
@@ -25,7 +26,9 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
     }),
 
   /** Never fails, or an unreachable store would block the VM's other backups. A manifest that stays is a complete backup, which a scan imports. */
-  async undo({ backupStores, task, log }, { storeId, backupId }) {
+  async undo({ backupStores, task, view, log }, { storeId, backupId }) {
+    // A restored state does not know that the task went on to succeed.
+    if (predatesRecovery(view().cluster, task.createdAtMs)) return;
     try {
       await backupStores.use(storeId, async (store) => {
         if ((await store.read(backupId))?.vmId === task.object.id) await store.delete(backupId);
@@ -96,7 +99,7 @@ function getCheckpointName({ id, atMs, startedAtMs = atMs }: Pick<BackupManifest
 async function findBase({ view, task, log }: JobContext, store: BackupStore, storeId: string): Promise<BackupManifest | null> {
   const backups = listVmBackups(view(), task.object.id).filter((backup) => backup.storeId === storeId && backup.foreign !== true);
   const previous = backups.find((backup) => !isCopy(backup));
-  if (previous === undefined || previous.damaged !== undefined) return null;
+  if (previous === undefined || !isIntact(previous)) return null;
   return (await store.read(previous.id).catch(logFailure(log, "failed to read the previous backup; reading the whole disks"))) ?? null;
 }
 

@@ -1,5 +1,6 @@
 /** Copies backups into another store. A copy is written like any backup, with the original as its disks, so the stores need not share a key. */
-import { asRoostError, notFound, precondition } from "../../base/errors.ts";
+import { asRoostError, damaged, notFound, precondition } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import { findInStore, isIntact, listVmBackups, toCopyId, type VmBackup } from "../../model/backup/backup.ts";
@@ -18,13 +19,11 @@ export const copyBackupsJob: JobHandler<"copy-backups"> = {
       let failure: Error | undefined;
       for (const original of originals)
         try {
-          const id = toCopyId(original.id, { markerId: target.id });
-          const write = (source: BackupStore) => writeCopy(context, original, { source, target, id, schedule });
-          const {
-            vmId,
-            addedBytes,
-            lockedUntilMs = 0,
-          } = (await target.read(id)) ?? (await context.backupStores.use(original.storeId, write));
+          const existing = findInStore(view(), original, { id: task.object.id, markerId: target.id });
+          const id = existing?.id ?? toCopyId(original.id, { markerId: target.id });
+          const copy = { original, target, id, schedule: existing === undefined ? schedule : (existing.schedule ?? null) };
+          const send = existing === undefined || isIntact(existing) ? ensureCopy : repairCopy;
+          const { vmId, addedBytes, lockedUntilMs = 0 } = await send(context, copy);
           if (vmId !== original.vmId) throw precondition("backup-id-taken", `the store already has a backup ${id} of another VM`);
           const copied = { id: original.id, addedBytes, lockedUntilMs };
           await report({ type: "vm-backup.index", taskId: task.id, attempt: job.attempt, nodeId: job.nodeId ?? "", copied });
@@ -41,15 +40,50 @@ export const copyBackupsJob: JobHandler<"copy-backups"> = {
   undo: null,
 };
 
+interface Copy extends Pick<BackupManifest, "id" | "schedule"> {
+  original: VmBackup;
+  target: BackupStore;
+}
+
+/** A repeated job finds the copy that it has already committed. */
+async function ensureCopy(context: JobContext, copy: Copy): Promise<BackupManifest> {
+  return (await copy.target.read(copy.id)) ?? (await sendCopy(context, copy, { base: findBase(context, copy) }));
+}
+
+/** Sends a damaged or missing copy again. It counts as repaired only once it has been read in full. */
+async function repairCopy(context: JobContext, copy: Copy): Promise<BackupManifest> {
+  const { target, id } = copy;
+  const isDamaged = async (): Promise<boolean> =>
+    (await target.verify([id], toStoreCall(context, "verifying"))).damaged.some(({ backupId }) => backupId === id);
+  // This also marks the damaged chunks, and a writer rewrites those in place.
+  const needsData = await isDamaged();
+  const current = await target.read(id).catch(ignore("damaged", null));
+  if (current !== null && !needsData) return { ...current, addedBytes: 0 };
+  if (current === null) await target.delete(id);
+  const manifest = await sendCopy(context, copy, { current });
+  if (await isDamaged()) throw damaged(`backup ${id}, which was sent again,`, "check the storage of its backup store");
+  return manifest;
+}
+
+/** With `current`, the copy's manifest is in the store already, and only chunks are sent. */
+function sendCopy(context: JobContext, copy: Copy, options: SendOptions): Promise<BackupManifest> {
+  return context.backupStores.use(copy.original.storeId, (source) => writeCopy(context, source, copy, options));
+}
+
+interface SendOptions {
+  base?: { sourceId: string; copyId: string } | undefined;
+  current?: BackupManifest | null;
+}
+
 async function writeCopy(
   context: JobContext,
-  original: VmBackup,
-  { source, target, ...changes }: { source: BackupStore; target: BackupStore } & Pick<BackupManifest, "id" | "schedule">,
+  source: BackupStore,
+  { original, target, id, schedule }: Copy,
+  { base, current = null }: SendOptions,
 ): Promise<BackupManifest> {
   const manifest = await source.read(original.id);
   if (manifest === null) throw notFound("backup", original.id, "it is no longer in its store; scan that store");
   const { disks, lockedUntilMs: _, ...description } = manifest;
-  const base = findBase(context, original, target);
   await using stack = new AsyncDisposableStack();
   const exports: BackupDiskExport[] = [];
   const inputs: DiskToStore[] = [];
@@ -66,12 +100,13 @@ async function writeCopy(
       throw (await Promise.all(exports.map((one) => one.lastError()))).find((cause) => cause !== null) ?? error;
     });
   stack.defer(() => pending.abort());
+  if (current !== null) return { ...current, addedBytes: 0 };
   await context.confirmAttempt();
-  return await pending.commit({ ...description, ...changes });
+  return await pending.commit({ ...description, id, schedule });
 }
 
 /** The closest backup that both stores have. Without one, all of the original is read, but still only the missing chunks are sent. */
-function findBase({ view, task }: JobContext, original: VmBackup, target: BackupStore): { sourceId: string; copyId: string } | undefined {
+function findBase({ view, task }: JobContext, { original, target }: Copy): SendOptions["base"] {
   const pairs = listVmBackups(view(), original.vmId).flatMap((backup) => {
     const copy = findInStore(view(), backup, { id: task.object.id, markerId: target.id });
     if (backup.storeId !== original.storeId || copy === undefined || !isIntact(backup) || !isIntact(copy)) return [];

@@ -1,91 +1,138 @@
 /** The jobs of a backup store's own tasks. They update the index in batches as they go. */
 import { RoostError } from "../../base/errors.ts";
+import { isExpected } from "../../base/failures.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { formatBytes } from "../../base/units.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { type IndexEntry, isValidIndexEntry, MAX_BATCH, MAX_DESCRIPTION_LENGTH, type VmBackup } from "../../model/backup/backup.ts";
+import {
+  type IndexEntry,
+  isValidIndexEntry,
+  listStoredBackups,
+  MAX_BATCH,
+  MAX_DESCRIPTION_LENGTH,
+  type VmBackup,
+} from "../../model/backup/backup.ts";
 import { getBackupParams } from "../../model/task/worker-jobs.ts";
 import type { View } from "../../model/view.ts";
 import type { Command } from "../../state/commands.ts";
-import type { BackupManifest, StoreCall } from "../../storage/backup/contract.ts";
+import type { BackupManifest, BackupStore, StoreCall } from "../../storage/backup/contract.ts";
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { summarizeManifest } from "./backup-job.ts";
 
-type IndexChange = Pick<Command<"vm-backup.index">, "added" | "removed" | "verified">;
+type IndexChange = Pick<Command<"vm-backup.index">, "added" | "removed" | "locked" | "missing" | "found" | "verified">;
 
 export const scanBackupsJob: JobHandler<"scan-backups"> = {
-  async run(context) {
-    const { task, view, signal, step } = context;
-    // Only a row that is older than the listing can be missing from it.
-    const { index: startIndex } = view();
-    const known = listStoreBackups(context).map(({ id }) => id);
-    const { backups, unreadable } = await context.backupStores.use(task.object.id, (store) => store.list({ signal }));
-    const inStore = new Set([...backups.map(({ id }) => id), ...unreadable]);
-    const inProgress = listBackupsInProgress(view(), startIndex);
-    const entries = backups
-      .filter(({ id }) => !view().vmBackups.has(id) && !inProgress.has(id))
-      .map((manifest) => toIndexEntry(manifest, view().cluster?.id));
-    const added = entries.filter(isValidIndexEntry);
-    const removed = known.filter((id) => !inStore.has(id));
-    await updateIndex(context, added, (batch) => ({ added: batch }));
-    await updateIndex(context, removed, (batch) => ({ removed: batch }));
-    step("store scanned", `${formatCount(backups.length, "backup")}, ${added.length} imported, ${removed.length} missing`);
-    return { added: added.length, removed: removed.length, unreadable: unreadable.length + entries.length - added.length };
-  },
+  run: (context) =>
+    context.backupStores.use(context.task.object.id, async (store) => {
+      const { view, step } = context;
+      const { index: startIndex } = view();
+      const { backups, unreadable, removed, missing } = await compareWithIndex(context, store);
+      const inProgress = listBackupsInProgress(view(), startIndex);
+      const unknown = backups.filter(({ id }) => !view().vmBackups.has(id) && !view().backupTrash.has(id) && !inProgress.has(id));
+      const deleted = new Set(await store.listDeleted(unknown.map(({ id }) => id)));
+      const entries = unknown.map((manifest) => toIndexEntry(manifest, view().cluster?.id, deleted.has(manifest.id)));
+      const added = entries.filter(isValidIndexEntry);
+      await updateIndex(context, added, (batch) => ({ added: batch }));
+      step("store scanned", `${formatCount(backups.length, "backup")}, ${added.length} imported, ${missing.length} missing`);
+      return { added: added.length, removed: removed.length, unreadable: unreadable.length + entries.length - added.length };
+    }),
   undo: null,
 };
 
+/** Lists the store, and reports which of the known backups are gone from it, or back. */
+async function compareWithIndex(context: JobContext, store: BackupStore) {
+  // Only a row that is older than the listing can be missing from it.
+  const known = listStoredBackups(context.view(), context.task.object.id);
+  const { backups, unreadable } = await store.list({ signal: context.signal });
+  const listed = new Set([...backups.map(({ id }) => id), ...unreadable]);
+  const found = known.flatMap(({ id, missing }) => (missing === true && listed.has(id) ? id : []));
+  await updateIndex(context, found, (batch) => ({ found: batch }));
+  const absent = known.flatMap(({ id }) => (listed.has(id) ? [] : id));
+  return { backups, unreadable, ...(await reportAbsent(context, store, absent)) };
+}
+
+/** Only a tombstone proves that a backup was deleted. Without one, it is missing. */
+async function reportAbsent(context: JobContext, store: BackupStore, ids: string[]): Promise<{ removed: string[]; missing: string[] }> {
+  const deleted = new Set(await store.listDeleted(ids));
+  const removed = ids.filter((id) => deleted.has(id));
+  const missing = ids.filter((id) => !deleted.has(id));
+  await updateIndex(context, removed, (batch) => ({ removed: batch }));
+  await updateIndex(context, missing, (batch) => ({ missing: batch }));
+  return { removed, missing };
+}
+
 export const verifyBackupsJob: JobHandler<"verify-backups"> = {
-  async run(context, { backupIds, schedule, damaged: isOnlyDamaged }) {
-    const isWanted = (backup: VmBackup): boolean =>
-      backup.deleting !== true &&
-      (backupIds?.includes(backup.id) ?? true) &&
-      (schedule === undefined || (backup.schedule === schedule && backup.foreign !== true)) &&
-      (isOnlyDamaged !== true || backup.damaged !== undefined);
-    const wanted = listStoreBackups(context).flatMap((backup) => (isWanted(backup) ? [backup.id] : []));
-    const { checkedBytes, damaged } = await context.backupStores.use(context.task.object.id, (store) =>
-      store.verify(wanted, toStoreCall(context, "verifying")),
-    );
-    // Another cluster's retention may have deleted its backups since the last scan.
-    const isPruned = ({ backupId, isMissing }: (typeof damaged)[number]): boolean =>
-      isMissing === true && backupIds === undefined && context.view().vmBackups.get(backupId)?.foreign === true;
-    const pruned = new Set(damaged.filter(isPruned).map(({ backupId }) => backupId));
-    const ids = wanted.filter((id) => !pruned.has(id));
-    const targets = new Map(damaged.filter((one) => !isPruned(one)).map((one) => [one.backupId, one.targets]));
-    const verified = [...new Set([...ids, ...targets.keys()])].map((id) => ({ id, damaged: targets.get(id) ?? null }));
-    await updateIndex(context, verified, (batch) => ({ verified: batch }));
-    context.step("backups verified", `${formatCount(ids.length, "backup")}, ${formatBytes(checkedBytes)}`);
-    // The other affected backups may belong to other tenants.
-    const affected = ids.filter((id) => targets.has(id));
-    if (affected.length === 0) return { checkedBytes };
-    throw new RoostError(
-      { kind: "damaged", what: `the data of ${affected.length === 1 ? "backup" : "backups"} ${formatList(affected)}` },
-      "list all affected backups with `roost backup list --damaged`; back up their VMs again to repair the data that they still have",
-    );
-  },
+  run: (context, { backupIds, schedule, damaged: isOnlyDamaged }) =>
+    context.backupStores.use(context.task.object.id, async (store) => {
+      const isWanted = (backup: VmBackup): boolean =>
+        (backupIds?.includes(backup.id) ?? true) &&
+        (schedule === undefined || (backup.schedule === schedule && backup.foreign !== true)) &&
+        (isOnlyDamaged !== true || backup.damaged !== undefined);
+      const wanted = listStoreBackups(context).filter(isWanted);
+      const wantedIds = wanted.map(({ id }) => id);
+      const { checkedBytes, damaged } = await store.verify(wantedIds, toStoreCall(context, "verifying"));
+
+      const absent = new Set(damaged.flatMap(({ backupId, isMissing }) => (isMissing === true ? backupId : [])));
+      const { missing } = await reportAbsent(context, store, [...absent]);
+      const present = wanted.filter(({ id }) => !absent.has(id));
+      const found = present.flatMap((backup) => (backup.missing === true ? backup.id : []));
+      await updateIndex(context, found, (batch) => ({ found: batch }));
+      const targets = new Map(damaged.filter(({ backupId }) => !absent.has(backupId)).map((one) => [one.backupId, one.targets]));
+      const judged = new Set([...present.map(({ id }) => id), ...targets.keys()]);
+      const verified = [...judged].map((id) => ({ id, damaged: targets.get(id) ?? null }));
+      await updateIndex(context, verified, (batch) => ({ verified: batch }));
+      context.step("backups verified", `${formatCount(present.length, "backup")}, ${formatBytes(checkedBytes)}`);
+
+      // The other affected backups may belong to other tenants.
+      const affected = [...missing, ...wantedIds.filter((id) => targets.has(id))];
+      if (affected.length === 0) return { checkedBytes };
+      throw new RoostError(
+        { kind: "damaged", what: `the data of ${affected.length === 1 ? "backup" : "backups"} ${formatList(affected)}` },
+        "list all affected backups with `roost backup list --damaged`; back up their VMs again to repair the data that they still have",
+      );
+    }),
   undo: null,
 };
 
 export const collectGarbageJob: JobHandler<"collect-garbage"> = {
   run: (context) =>
     context.backupStores.use(context.task.object.id, async (store) => {
+      const { task, view } = context;
       // After a restart, this node's state may be from before the cluster gave the task to another.
       await context.confirmAttempt();
-      const ids = [...(context.view().vmBackupsDeleting.get(context.task.object.id) ?? [])];
-      await updateIndex(context, ids, async (removed) => {
-        for (const id of removed) {
-          context.signal.throwIfAborted();
-          await store.delete(id);
-        }
-        return { removed };
-      });
-      const { freedBytes, usedBytes } = await store.collectGarbage(toStoreCall(context, "collecting garbage"));
-      context.step("garbage collected", `deleted ${formatCount(ids.length, "backup")}, freed ${formatBytes(freedBytes)}`);
-      return { freedBytes, usedBytes };
+      const purged = await deletePurgedBackups(context, store);
+      const known = listStoredBackups(view(), task.object.id);
+      if (known.some(({ missing }) => missing === true)) await compareWithIndex(context, store);
+      try {
+        const knownIds = known.map(({ id }) => id);
+        const { freedBytes, usedBytes } = await store.collectGarbage(knownIds, toStoreCall(context, "collecting garbage"));
+        context.step("garbage collected", `deleted ${formatCount(purged, "backup")}, freed ${formatBytes(freedBytes)}`);
+        return { freedBytes, usedBytes };
+      } catch (error) {
+        if (isExpected(error, "backups-missing")) await compareWithIndex(context, store);
+        throw error;
+      }
     }),
   undo: null,
 };
+
+/** Deletes their manifests, and then their rows. Returns how many it has deleted. */
+async function deletePurgedBackups(context: JobContext, store: BackupStore): Promise<number> {
+  let count = 0;
+  await updateIndex(context, [...(context.view().backupsPurging.get(context.task.object.id) ?? [])], async (ids) => {
+    const removed: string[] = [];
+    const locked: string[] = [];
+    for (const id of ids) {
+      context.signal.throwIfAborted();
+      if (await store.delete(id)) removed.push(id);
+      else locked.push(id);
+    }
+    count += removed.length;
+    return { removed, locked };
+  });
+  return count;
+}
 
 function listStoreBackups({ task, view }: JobContext): VmBackup[] {
   const { vmBackups, vmBackupsByStore } = view();
@@ -98,7 +145,7 @@ function listBackupsInProgress({ tasks }: View, sinceIndex: number): Set<string>
   return new Set(recent.flatMap((task) => getBackupParams(task)?.backupId ?? []));
 }
 
-function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined): IndexEntry {
+function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined, wasDeleted: boolean): IndexEntry {
   const { id, vmId, clusterId, schedule, config } = manifest;
   const description = sanitize(manifest.description).slice(0, MAX_DESCRIPTION_LENGTH).toWellFormed();
   return {
@@ -110,6 +157,7 @@ function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined
     ...(schedule !== null && { schedule }),
     ...(description !== "" && { description }),
     ...(clusterId !== ownClusterId && { foreign: true }),
+    ...(wasDeleted && { wasDeleted }),
   };
 }
 

@@ -35,7 +35,7 @@ function isNeeded(view: View, { vmId }: Volume, name: string): boolean {
   if (name.startsWith(REPLICA_SERIES)) return view.diskReplicas.has(vmId);
   const backupId = name.slice(0, name.lastIndexOf("-"));
   const backup = view.vmBackups.get(backupId);
-  if (backup !== undefined) return backup.vmId === vmId && backup.deleting !== true;
+  if (backup !== undefined) return backup.vmId === vmId;
   const tasks = (view.tasksByObject.get(backgroundQueue(vmId)) ?? []).flatMap((id) => view.tasks.get(id) ?? []);
   return tasks.some((task) => getBackupParams(task)?.backupId === backupId);
 }

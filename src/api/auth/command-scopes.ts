@@ -14,6 +14,7 @@ import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command, CommandType } from "../../state/commands.ts";
 import { findVolumes, indexWriters, isPublicImage } from "./file-owners.ts";
+import { findAnyBackup } from "../../model/backup/backup.ts";
 
 interface CommandScope<Fields> {
   /** Where the caller must be an operator. Null is the whole cluster, which also stands for an object that does not exist. */
@@ -76,6 +77,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   ]),
   "snapshot.rollback": { ...ONE_SNAPSHOT, definitions: listRolledBack },
   "snapshot.copy": ONE_SNAPSHOT,
+  "snapshot.undelete": inVdcs(({ snapshotId }, view) => [getSnapshotScope(view, snapshotId)]),
   "snapshot.delete": ONE_SNAPSHOT,
   // Only an admin may upload disks.
   "template.import": { vdcs: ({ uploads, vdc }) => [uploads.length === 0 ? vdc : null], definitions: ({ definition }) => [definition] },
@@ -91,6 +93,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
 
   "vm-backup.create": inVdcs(({ storeId, vmId }, view) => [toStoreScope(view, storeId, getVmScope(view, vmId))]),
   "vm-backup.delete": inVdcs(listBackupScopes),
+  "vm-backup.undelete": inVdcs(listBackupScopes),
   "vm-backup.verify": inVdcs(listBackupScopes),
   "restore.start": {
     vdcs: ({ backupId, into, config }, view) => [
@@ -247,6 +250,9 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "self-test.start": CLUSTER,
   "service.scaling-problem": CLUSTER,
   "service.step": CLUSTER,
+  "retention.resume": CLUSTER,
+  "trash.expire": CLUSTER,
+  "trash.tick": CLUSTER,
   "setting.reset": CLUSTER,
   "setting.update": CLUSTER,
   "settings.profile": CLUSTER,
@@ -290,13 +296,13 @@ function getSnapshotScope(view: View, id: string): Scope {
 }
 
 function getBackupScope(view: View, id: string): Scope {
-  const backup = view.vmBackups.get(id);
+  const backup = findAnyBackup(view, id);
   return backup === undefined || backup.foreign === true ? null : backup.vdc;
 }
 
 /** Without ids, the command concerns a whole store. */
-function listBackupScopes({ backupIds }: Command<"vm-backup.delete" | "vm-backup.verify">, view: View): Scope[] {
-  return (backupIds ?? [""]).map((id) => toStoreScope(view, view.vmBackups.get(id)?.storeId ?? "", getBackupScope(view, id)));
+function listBackupScopes({ backupIds }: Command<`vm-backup.${"delete" | "undelete" | "verify"}`>, view: View): Scope[] {
+  return (backupIds ?? [""]).map((id) => toStoreScope(view, findAnyBackup(view, id)?.storeId ?? "", getBackupScope(view, id)));
 }
 
 function listCaptureScopes({ volume: { source, vdc } }: Command<"volume.import">, view: View): Scope[] {

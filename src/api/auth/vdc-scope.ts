@@ -95,6 +95,9 @@ const SHARED = [
   "vmBackupsByVm",
   "vmBackupsByStore",
   "vmBackupStatus",
+  // When the trash expires. A timer is read only by the id of a visible item.
+  "trashClock",
+  "trashTimers",
   // Needed to authenticate the caller again and to manage a vdc's users, to answer repeated requests, and to read events by `isEventVisible`.
   "users",
   "userIdByName",
@@ -127,6 +130,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     scheduleRuns: () => filterRows(view.scheduleRuns, ({ scheduleId }) => scoped.schedules.has(scheduleId)),
     tasks: () => filterRows(view.tasks, isOwn),
     vmBackups: () => filterRows(view.vmBackups, (backup) => backup.foreign !== true && isOwn(backup)),
+    backupTrash: () => filterRows(view.backupTrash, ({ backup }) => backup.foreign !== true && isOwn(backup)),
   };
   for (const [part, filter] of Object.entries(filters)) {
     let rows: ReadonlyMap<string, unknown> | undefined;

@@ -1,8 +1,17 @@
 /** Backups of VMs. */
 import { denied, invalid, notFound } from "../../base/errors.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
-import type { Backup } from "../../gen/roost/v1/backup.ts";
-import { getOriginalId, indexBackupUses, isCopy, MAX_BATCH, toBackupId, type VmBackup } from "../../model/backup/backup.ts";
+import type { Backup, Backup__Output } from "../../gen/roost/v1/backup.ts";
+import {
+  getOriginalId,
+  indexBackupUses,
+  isCopy,
+  isIntact,
+  MAX_BATCH,
+  toBackupId,
+  type TrashedBackup,
+  type VmBackup,
+} from "../../model/backup/backup.ts";
 import { needsStore } from "../../model/backup/store.ts";
 import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
@@ -16,10 +25,13 @@ import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { revealKeyAgain } from "./stores.ts";
 import { fileMethods } from "./files.ts";
+import { findTrashedBackup, listBackupsInTrash, requireTrashedBackup } from "./trash.ts";
+import { estimateExpiryMs } from "../../model/retention/trash.ts";
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
   const { id, vmId, vdc, consistency, sizeBytes, addedBytes, damaged, schedule = "", description = "", verifiedAtMs = 0 } = backup;
   const vm = view.vms.get(vmId);
+  const trashed = view.backupTrash.get(id);
   return {
     id,
     vm: vm?.definition.name ?? backup.vmName,
@@ -28,7 +40,7 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     vdc,
     store: unfiltered(view).backupStores.get(backup.storeId)?.name ?? "",
     createdAtMs: backup.atMs,
-    state: backup.deleting === true ? "deleting" : damaged === undefined ? "ok" : "damaged",
+    state: getState(backup, trashed),
     consistency,
     schedule,
     description,
@@ -41,7 +53,16 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     usedBy: uses.get(id) ?? [],
     copyOf: isCopy(backup) ? getOriginalId(id) : "",
     lockedUntilMs: backup.lockedUntilMs ?? 0,
+    deletedAtMs: trashed?.atMs ?? 0,
+    expiresAtMs: estimateExpiryMs(view, { kind: "backup", id }),
   };
+}
+
+function getState({ missing, damaged }: VmBackup, trashed: TrashedBackup | undefined): Backup__Output["state"] {
+  if (trashed?.isPurging === true) return "deleting";
+  if (missing === true) return "missing";
+  if (trashed !== undefined) return "trash";
+  return damaged === undefined ? "ok" : "damaged";
 }
 
 /** Later than any backup, so that a key made from the difference sorts the newest first. */
@@ -57,9 +78,18 @@ function paginateBackups(backups: readonly VmBackup[], request: { pageSize: numb
   return paginateByKey(candidates, ({ atMs, id }) => `${END_OF_TIME_MS - atMs} ${id}`, request);
 }
 
-function findBackups(view: View, texts: readonly string[], purpose: Purpose): VmBackup[] {
+function findBackups(texts: readonly string[], find: (text: string) => VmBackup): VmBackup[] {
   if (texts.length === 0 || texts.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
-  return [...new Set(texts.map((text) => findBackup(view, text, purpose)))];
+  return [...new Set(texts.map(find))];
+}
+
+function findEvenInTrash(view: View, text: string, purpose: Purpose): VmBackup {
+  return findTrashedBackup(view, text, purpose)?.backup ?? findBackup(view, text, purpose);
+}
+
+function listRequested(view: View, { vm, trash }: { vm: string; trash: boolean }): VmBackup[] {
+  if (trash) return listBackupsInTrash(view, vm);
+  return vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, vm);
 }
 
 function maintainStore(
@@ -73,15 +103,15 @@ function maintainStore(
 export const backupService: ApiHandlers<"BackupService"> = {
   ListBackups: serveRead((view, request) => {
     const storeId = request.store === "" ? null : chooseStore(view, request.store).id;
-    const backups = (request.vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, request.vm)).filter(
-      (backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || backup.damaged !== undefined),
+    const backups = listRequested(view, request).filter(
+      (backup) => (storeId === null || backup.storeId === storeId) && (!request.damaged || !isIntact(backup)),
     );
     const { rows, nextPageToken } = paginateBackups(backups, request);
     const uses = indexBackupUses(view);
     return { backups: rows.map((backup) => toBackup(view, backup, uses)), nextPageToken };
   }),
 
-  GetBackup: serveRead((view, request) => ({ backup: toBackup(view, findBackup(view, request.backup)) })),
+  GetBackup: serveRead((view, request) => ({ backup: toBackup(view, findEvenInTrash(view, request.backup, "use")) })),
 
   async CreateBackup({ vm, store, description, requestId }, context) {
     const { id: backupId, taskId } = await proposeOnce(context, requestId, (view) => ({
@@ -99,22 +129,34 @@ export const backupService: ApiHandlers<"BackupService"> = {
   CopyBackups: ({ backups, store, requestId }, context) =>
     proposeOnce(context, requestId, (view) => ({
       type: "vm-backup.copy",
-      backupIds: findBackups(view, backups, "use").map(({ id }) => id),
+      backupIds: findBackups(backups, (text) => findBackup(view, text)).map(({ id }) => id),
       storeId: chooseStore(view, store).id,
     })),
 
-  async DeleteBackups({ backups, requestId }, context) {
-    const { taskIds } = await proposeOnce(context, requestId, (view) => ({
+  async DeleteBackups({ backups, now, ifInTrash, requestId }, context) {
+    const { ids, taskIds } = await proposeOnce(context, requestId, (view) => ({
       type: "vm-backup.delete",
-      backupIds: findBackups(view, backups, "destroy").map(({ id }) => id),
+      backupIds: findBackups(backups, (text) => findEvenInTrash(view, text, "destroy")).map(({ id }) => id),
+      now,
+      ifInTrash,
     }));
-    return { taskIds: visibleVdcs(context.identity) === null ? taskIds : [] };
+    return { taskIds: visibleVdcs(context.identity) === null ? taskIds : [], trashed: ids };
+  },
+
+  async UndeleteBackups({ backups, requestId }, context) {
+    const { ids } = await proposeOnce(context, requestId, (view) => ({
+      type: "vm-backup.undelete",
+      backupIds: findBackups(backups, (text) => requireTrashedBackup(view, text).backup).map(({ id }) => id),
+    }));
+    const view = context.store.view();
+    const uses = indexBackupUses(view);
+    return { backups: ids.flatMap((id) => view.vmBackups.get(id) ?? []).map((backup) => toBackup(view, backup, uses)) };
   },
 
   VerifyBackups: ({ backups, store, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
       if (backups.length === 0) return { type: "vm-backup.verify", storeId: chooseStore(view, store).id };
-      const found = findBackups(view, backups, "use");
+      const found = findBackups(backups, (text) => findBackup(view, text));
       const { storeId } = found[0]!;
       if (found.some((backup) => backup.storeId !== storeId)) throw invalid("backups", "expected backups from a single store");
       return { type: "vm-backup.verify", storeId, backupIds: found.map(({ id }) => id) };

@@ -1,5 +1,5 @@
 /** Finds backups, and reads their manifests. */
-import { invalid, notFound, unavailable } from "../../base/errors.ts";
+import { invalid, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { findRow, rejectShortPrefix } from "../../base/ids.ts";
 import { compareBackups, isCopy, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
@@ -35,6 +35,8 @@ export function findBackup(view: View, text: string, purpose: Purpose = "use"): 
   }
   const exact = view.vmBackups.get(text);
   if (exact !== undefined) return exact;
+  if (view.backupTrash.has(text))
+    throw precondition("backup-in-trash", `backup ${text} is in the trash`, `bring it back with \`roost backup undelete ${text}\``);
   // The id of a backup is a prefix of those of its copies, which a repeated deletion must not find.
   const found = findRow(new Map([...view.vmBackups].filter(([, backup]) => !isCopy(backup))), new Map(), text);
   if (found.kind === "none") throw notFound("backup", text, LIST_HINT);

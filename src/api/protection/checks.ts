@@ -130,7 +130,7 @@ function checkBackup(subject: Subject): Check {
   const newestMs = backups[0]?.atMs ?? 0;
   const failure = Object.values(view.vmBackupStatus.get(vm.id)?.failures ?? {}).find(({ atMs }) => atMs >= newestMs);
   if (failure !== undefined) return { ...error("failed", "its last backup failed", ...remedies), detail: formatText(failure.message) };
-  if (listVmBackups(view, vm.id).some(({ damaged, deleting, atMs }) => damaged !== undefined && deleting !== true && atMs > newestMs))
+  if (listVmBackups(view, vm.id).some(({ damaged, atMs }) => damaged !== undefined && atMs > newestMs))
     return error("damaged", "its newest backup is damaged", ...remedies);
   if (backups.length === 0) return error("none", "it has no backup", ...remedies);
   if (subject.readable[0]?.atMs !== newestMs) return error("unreachable", "the store of its newest backup cannot be read");

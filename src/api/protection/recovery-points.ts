@@ -11,6 +11,8 @@ import { paginateByKey } from "../lookup.ts";
 import { listSourceSnapshots, toSnapshot } from "../snapshot/snapshot.ts";
 import { toTrashed } from "../vm/trash.ts";
 import { toVolume } from "../volume/volume.ts";
+import { listBackupsInTrash } from "../backup/trash.ts";
+import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
 
 type Point = RecoveryPoint & { id: string; atMs: number };
 
@@ -37,13 +39,21 @@ export function listRecoveryPoints(
     };
   });
   const uses = indexBackupUses(view);
-  const backups = listBackupsOfName(view, request.vm).map((row): Point => {
+  const backups = [...listBackupsOfName(view, request.vm), ...listBackupsInTrash(view, request.vm)].map((row): Point => {
     const { id, atMs, sizeBytes, schedule, test } = row;
     const backup = toBackup(view, row, uses);
     const origin = row.foreign === true ? "from another cluster" : schedule && `by schedule ${schedule}`;
     const tested = test && `restore test ${test.passed ? "passed" : "failed"}`;
     const description = describe(row.vmId, `${isCopy(row) ? "copied to" : "in"} ${backup.store}`, origin, row.description, tested);
-    return { id, atMs, kind: "backup", description, state: backup.state === "ok" ? "ready" : backup.state!, sizeBytes, backup };
+    return {
+      id,
+      atMs,
+      kind: backup.deletedAtMs === 0 ? "backup" : "trash",
+      description,
+      state: toPointState(backup.state!),
+      sizeBytes,
+      backup,
+    };
   });
   const deleted = [...view.trash.values()]
     .filter(({ vm }) => [vm.id, vm.definition.name].includes(request.vm))
@@ -64,4 +74,8 @@ export function listRecoveryPoints(
   const inRange = all.filter(({ atMs }) => isInRange(atMs, request));
   const { rows, nextPageToken } = paginateByKey(inRange, ({ atMs, id }) => `${END_OF_TIME_MS - atMs} ${id}`, request);
   return { points: rows, nextPageToken };
+}
+
+function toPointState(state: Backup__Output["state"]): NonNullable<Point["state"]> {
+  return state === "ok" || state === "trash" ? "ready" : state;
 }

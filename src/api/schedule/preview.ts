@@ -11,9 +11,10 @@ import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
 import type { ScheduleRun } from "../../model/schedule/run.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 
 const formatVms = (vms: readonly Vm[]): string => formatList(vms.map(({ definition }) => definition.name).toSorted(), 20) || "no VM";
-const expire = (id: string, what: string): Loss => ({ id, kind: "requested", action: `let retention permanently delete ${what}` });
+const expire = (id: string, what: string): Loss => ({ id, kind: "recoverable", action: `let retention move ${what} to the trash` });
 
 /** A repeated request can name a run that is gone. */
 function requireRun(view: View, id: string): ScheduleRun {
@@ -36,11 +37,11 @@ export function describeRun(view: View, runId: string): string {
 export function listRunLosses(view: View, runId: string): Loss[] {
   const { scheduleId, atMs } = requireRun(view, runId);
   const schedule = view.schedules.get(scheduleId);
+  if (!mayDelete(view.cluster, schedule ? "expired snapshots" : "expired backups")) return [];
   return schedule ? listSnapshotLosses(view, schedule) : listBackupLosses(view, view.backupSchedules.get(scheduleId)!, atMs);
 }
 
 function listSnapshotLosses(view: View, schedule: Schedule): Loss[] {
-  if (schedule.action !== "snapshot") return [];
   const bySource = Map.groupBy(view.snapshots.values(), ({ source }) => source.id);
   return listDueVms(view, schedule)
     .flatMap(({ id }) => listDisplacedSnapshots(schedule, bySource.get(id) ?? []))
@@ -52,7 +53,7 @@ function listBackupLosses(view: View, schedule: BackupSchedule, atMs: number): L
   return listScheduledVms(view, schedule).flatMap(({ id, definition }) =>
     listTiers(schedule).flatMap((tier) => {
       const backups = listVmBackups(view, id).filter((backup) => isScheduledBy(backup, tier));
-      return listExpired<RetainedBackup>([{ id: "", atMs }, ...backups], tier.keep, toDay)
+      return listExpired<RetainedBackup>([{ id: "", atMs, orderMs: Infinity }, ...backups], tier.keep, toDay)
         .filter((backup) => backup.id !== "" && !isLocked(backup, atMs))
         .map((backup) =>
           expire(backup.id, `backup ${backup.id} of ${definition.name} (${new Date(backup.atMs).toISOString().slice(0, 10)})`),

@@ -3,14 +3,13 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { formatBytes, formatDuration } from "../../base/units.ts";
 import type { Snapshot as SnapshotMessage, SnapshotDisk as DiskMessage } from "../../gen/roost/v1/snapshot.ts";
 import { hasRole } from "../../model/access/rbac.ts";
-import { getSettings } from "../../model/placement/constraints.ts";
 import { describeOmittedDisks, findSourceName, type Snapshot } from "../../model/snapshot/snapshot.ts";
 import { type Volume, volumeNodeId } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../context.ts";
 import { findVm, findVolume, paginateByKey, tryFindVolume } from "../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../messages/convert.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
 
 /** The snapshots of the VM or volume with this id or name. A name also matches deleted ones. */
@@ -28,8 +27,10 @@ export function findSnapshot(view: View, text: string, volume = ""): Snapshot {
   const named = listSourceSnapshots(view, volume === "" ? "vm" : "volume", volume || text.slice(0, Math.max(slash, 0))).filter(
     ({ name }) => name === text.slice(slash + 1),
   );
-  // The current owner of a name takes precedence over deleted ones.
-  const [found = named.length === 1 ? named[0] : undefined] = named.filter((row) => findSourceName(view, row) !== null);
+  // The current owner of a name takes precedence over deleted ones, and any snapshot over one in the trash.
+  const current = named.filter((row) => findSourceName(view, row) !== null);
+  const candidates = current.length > 0 ? current : named;
+  const found = candidates.length === 1 ? candidates[0] : current.find(({ inTrash }) => inTrash !== true);
   if (found !== undefined) return found;
   if (named.length === 0) throw notFound("snapshot", text, "list snapshots with `roost snapshot list`");
   const which = named.map(({ id, createdAtMs }) => `${id} (created ${new Date(createdAtMs).toISOString()})`);
@@ -83,8 +84,8 @@ export function toSnapshot(context: CallContext, view: View, row: Snapshot): Sna
     sourceDeleted: source === null,
     state: row.inTrash === true ? "trash" : row.state,
     consistency: row.consistency ?? "",
-    expiresAtMs:
-      row.inTrash === true && !predatesRecovery(view.cluster, row.createdAtMs) ? row.createdAtMs + getSettings(view)["trash.keepMs"] : 0,
+    expiresAtMs: estimateExpiryMs(view, { kind: "snapshot", id: row.id }),
+    expired: row.expiredAtMs !== undefined,
   };
 }
 
@@ -158,6 +159,16 @@ export const snapshotService: ApiHandlers<"SnapshotService"> = {
       return { type: "snapshot.copy", snapshotId: findSnapshot(view, snapshot, volume).id, name, ...(disk !== "" && { target: disk }) };
     });
     return { volumeId, taskId };
+  },
+
+  async UndeleteSnapshot({ snapshot, requestId }, context) {
+    const { id } = await proposeOnce(context, requestId, (view) => ({
+      type: "snapshot.undelete",
+      snapshotId: findSnapshot(view, snapshot).id,
+    }));
+    const view = context.store.view();
+    const row = view.snapshots.get(id);
+    return { snapshot: row === undefined ? null : toSnapshot(context, view, row) };
   },
 
   DeleteSnapshot: ({ snapshot, volume, requestId }, context) =>

@@ -3,7 +3,7 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { MIN_DESTRUCTIVE_PREFIX } from "../../base/ids.ts";
 import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
-import { getSettings } from "../../model/placement/constraints.ts";
+import { estimateExpiryMs, findTrashItem } from "../../model/retention/trash.ts";
 import type { TrashedVm } from "../../model/vm/trash.ts";
 import { volumeReference } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -34,7 +34,7 @@ export function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMes
     vdc: getVdcName(vm.definition),
     deletedAtMs: atMs,
     deletedBy: resolveNodeNames(view, by),
-    expiresAtMs: predatesRecovery(view.cluster, atMs) ? 0 : atMs + getSettings(view)["trash.keepMs"],
+    expiresAtMs: estimateExpiryMs(view, { kind: "vm", id: vm.id }),
     volumes: volumes.map(volumeReference),
     sizeBytes: volumes.reduce((sum, { sizeBytes }) => sum + (sizeBytes ?? 0), 0),
   };
@@ -76,17 +76,13 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     if (first !== null) return { tasks: first.taskIds ?? [] };
     const isAll = vms.length + snapshots.length === 0;
     const replaced = isAll
-      ? [...view.snapshots.values()].filter(({ inTrash, createdAtMs }) => inTrash === true && !predatesRecovery(view.cluster, createdAtMs))
+      ? [...view.snapshots.values()].filter(({ id }) => findTrashItem(view, { kind: "snapshot", id }) !== undefined)
       : snapshots.map((text) => findSnapshot(view, text));
     const expiring = [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs));
     const vmIds = isAll ? expiring.map(({ vm }) => vm.id) : vms.map((text) => findTrashed(view, text).vm.id);
     if (vmIds.length + replaced.length === 0) return { tasks: [] };
     const ofSnapshots = replaced.length === 0 ? {} : { snapshotIds: replaced.map(({ id }) => id) };
-    const { taskIds } = await propose(
-      context,
-      { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots, expired: false },
-      requestId,
-    );
+    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots }, requestId);
     return { tasks: taskIds ?? [] };
   },
 };

@@ -4,7 +4,6 @@ import { DEFAULT_REPLICAS, hasPolicies, toStoragePolicy } from "../../model/pool
 import { invalid } from "../../base/errors.ts";
 import type { Volume as VolumeMessage } from "../../gen/roost/v1/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { getSettings } from "../../model/placement/constraints.ts";
 import { preferredPool } from "../../model/pool/pool.ts";
 import { VOLUME_ACTIONS } from "../../model/volume/actions.ts";
 import { isGeneratedFileName, isLunFileName } from "../../model/volume/names.ts";
@@ -26,8 +25,7 @@ import { type ApiHandlers, type CallContext, proposeOnce, serveRead } from "../c
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume, listVolumes, paginateByKey, type Purpose } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "./source.ts";
-import { getTrashTime } from "../../model/vm/trash.ts";
-import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
 
 export function toVolume(view: View, volume: Volume): VolumeMessage {
@@ -54,12 +52,7 @@ export function toVolume(view: View, volume: Volume): VolumeMessage {
     copyOf: findOwnerId(volume, "copy") ?? "",
     ...(hasPolicies(view, pool) && { policy: { replicas: DEFAULT_REPLICAS, ...volume.policy } }),
     ...describeAttachment(view, volume),
-    expiresAtMs:
-      deletedAtMs === undefined ||
-      predatesRecovery(view.cluster, deletedAtMs) ||
-      (removed !== undefined && getTrashTime(view, volume) === null)
-        ? 0
-        : deletedAtMs + getSettings(view)["trash.keepMs"],
+    expiresAtMs: estimateExpiryMs(view, removed === undefined ? { kind: "vm", id: vmId ?? "" } : { kind: "volume", id }),
   };
 }
 

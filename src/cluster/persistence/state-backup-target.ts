@@ -24,8 +24,8 @@ const COMMAND_TIMEOUT_MS = 15 * 60_000;
 export interface StateBackupTarget {
   /** The display name. A command is not shown, because it may contain a password. */
   name: string;
-  /** Resolves with the backup's size in bytes when it is there. */
-  put: (head: StateBackupHeader, tables: readonly TableSnapshot[]) => Promise<number>;
+  /** Resolves with the backup's size in bytes when it is there. With `mayExpire`, it then deletes the ones that are no longer kept. */
+  put: (head: StateBackupHeader, tables: readonly TableSnapshot[], options: { mayExpire: boolean }) => Promise<number>;
 }
 
 /** Where a backup is staged for a command. If the agent dies, the next one deletes it (`deleteStagedBackup`). */
@@ -41,7 +41,7 @@ export async function deleteStagedBackup(data: string): Promise<void> {
  * @param data the node's data directory
  */
 export function openStateBackupTarget(to: string, data: string): StateBackupTarget {
-  if (!to.startsWith("|")) return { name: to, put: (head, tables) => writeToDir(to, data, head, tables) };
+  if (!to.startsWith("|")) return { name: to, put: (head, tables, { mayExpire }) => writeToDir(to, data, head, tables, mayExpire) };
   return {
     name: "a command",
     async put(head, tables) {
@@ -60,15 +60,22 @@ export function openStateBackupTarget(to: string, data: string): StateBackupTarg
   };
 }
 
-async function writeToDir(dir: string, data: string, head: StateBackupHeader, tables: readonly TableSnapshot[]): Promise<number> {
+async function writeToDir(
+  dir: string,
+  data: string,
+  head: StateBackupHeader,
+  tables: readonly TableSnapshot[],
+  mayExpire: boolean,
+): Promise<number> {
   await requireMount(dir, data);
   const name = backupFileName(head);
   const bytes = await writeBackupFile(join(dir, `${name}.partial`), head, tables);
   await rename(join(dir, `${name}.partial`), join(dir, name));
   await syncPath(dir);
   const own = (await readdir(dir)).filter((file) => file.startsWith(backupFilePrefix(head)));
-  const times = own.filter((file) => file.endsWith(".backup")).map((file) => file.slice(backupFilePrefix(head).length));
-  for (const old of listExpiredBackups(times)) await rm(join(dir, backupFilePrefix(head) + old), { force: true });
+  // A file with a later date than this one comes from a wrong clock. It displaces nothing, and is left alone.
+  const times = own.filter((file) => file.endsWith(".backup") && file <= name).map((file) => file.slice(backupFilePrefix(head).length));
+  for (const old of mayExpire ? listExpiredBackups(times) : []) await rm(join(dir, backupFilePrefix(head) + old), { force: true });
   for (const part of own.filter((file) => file.endsWith(".partial"))) {
     const path = join(dir, part);
     const { mtimeMs } = await stat(path).catch(ignore(ANY_ERRNO, { mtimeMs: Infinity }));

@@ -1,25 +1,26 @@
 /** Runs the backup schedules and applies their retention, for the leader (../schedule/controller.ts). */
 import type { Clock } from "../../base/clock.ts";
 import type { Store } from "../../cluster/store.ts";
-import { indexBackupUses, listVmBackups, MAX_BATCH, toBackupId } from "../../model/backup/backup.ts";
-import { listExpired, listUncopied } from "../../model/backup/retention.ts";
+import { indexBackupUses, isLocked, MAX_BATCH, toBackupId } from "../../model/backup/backup.ts";
+import { listUnwanted } from "../../model/backup/retention.ts";
 import { type BackupSchedule, isScheduledBy, listScheduledVms, listTiers, RUN_KINDS, type RunKind } from "../../model/backup/schedule.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
+import { MAX_CLOCK_ERROR_MS } from "../../model/retention/hold.ts";
 import type { View } from "../../model/view.ts";
 import { createCalendar, findDueTime } from "../schedule/cron.ts";
 
 const ACTOR = "backup-schedule";
-/** Each deletion is followed by a garbage collection, which reads the whole store's indexes. So deletions wait for a busy store, but not longer. */
-const MAX_RETENTION_DELAY_MS = 3_600_000;
-/** Limits the time that one run takes on the main thread. */
+/** These limit the time that one run takes on the main thread. */
 const MAX_VMS_PER_RUN = 200;
+const MAX_EXPIRED_PER_RUN = 1_000;
 
 type Runner = (term: number, schedule: BackupSchedule) => Promise<void>;
 
 export function createBackupRunner(store: Store, { clock, newId }: { clock: Clock; newId: () => string }): Runner {
   const retention = new RetentionQueue();
   store.subscribe(({ changedIds, view }) => {
-    if (store.leadership().leading) retention.noteChanges(view, changedIds, clock.monotonicMs());
+    if (store.leadership().leading) retention.noteChanges(view, changedIds);
   });
 
   /** The applier refuses a run unless `lastRunMs` is current, so a tick runs once even if two leaders see it. */
@@ -43,19 +44,16 @@ export function createBackupRunner(store: Store, { clock, newId }: { clock: Cloc
     }
     const current = store.view().backupSchedules.get(schedule.id);
     if (current?.cursor !== undefined) await queueBatch(term, current, current.cursor);
-    const backupIds = retention.takeExpired(store.view(), schedule, { term, nowMs: clock.monotonicMs() });
-    for (let at = 0; at < backupIds.length; at += MAX_BATCH) {
-      const expire = { scheduleId: schedule.id, revision: schedule.revision, backupIds: backupIds.slice(at, at + MAX_BATCH) };
-      await store.propose({ type: "backup-schedule.expire", ...expire }, { actor: ACTOR, term });
-    }
+    const backupIds = retention.takeExpired(store.view(), schedule, { term, nowMs });
+    const expire = { type: "backup-schedule.expire", scheduleId: schedule.id, revision: schedule.revision, backupIds } as const;
+    if (backupIds.length > 0) await store.propose(expire, { actor: ACTOR, term });
   };
 }
 
 interface PendingVms {
   term: number;
   revision: number;
-  /** VM id → since when it has been waiting, monotonic ms. */
-  since: Map<string, number>;
+  vmIds: Set<string>;
 }
 
 /**
@@ -65,41 +63,46 @@ interface PendingVms {
 class RetentionQueue {
   readonly #bySchedule = new Map<string, PendingVms>();
 
-  noteChanges(view: View, changedIds: Iterable<string>, nowMs: number): void {
+  noteChanges(view: View, changedIds: Iterable<string>): void {
     for (const id of changedIds) {
       if (!view.backupSchedules.has(id)) this.#bySchedule.delete(id);
       const backup = view.vmBackups.get(id);
-      if (backup?.schedule === undefined || backup.deleting === true) continue;
+      if (backup?.schedule === undefined) continue;
       const schedule = [...view.backupSchedules.values()].flatMap(listTiers).find((one) => isScheduledBy(backup, one));
-      const since = this.#bySchedule.get(schedule?.id ?? "")?.since;
-      if (since?.has(backup.vmId) === false) since.set(backup.vmId, nowMs);
+      this.#bySchedule.get(schedule?.id ?? "")?.vmIds.add(backup.vmId);
     }
   }
 
+  /** @param nowMs wall clock */
   takeExpired(view: View, schedule: BackupSchedule, { term, nowMs }: { term: number; nowMs: number }): string[] {
     const { id, revision, timeZone } = schedule;
+    if (!mayDelete(view.cluster, "expired backups")) {
+      // All VMs are looked at again when the hold has ended.
+      this.#bySchedule.delete(id);
+      return [];
+    }
     let pending = this.#bySchedule.get(id);
     if (pending?.term !== term || pending.revision !== revision) {
-      pending = { term, revision, since: new Map([...view.vmBackupsByVm.keys()].map((vmId) => [vmId, nowMs])) };
+      pending = { term, revision, vmIds: new Set(view.vmBackupsByVm.keys()) };
       this.#bySchedule.set(id, pending);
     }
-    const store = view.backupStores.get(schedule.storeId);
-    const [oldestMs] = pending.since.values();
-    if (oldestMs === undefined || schedule.paused === true || store === undefined || listStoreNodes(view, store).length === 0) return [];
-    const isBusy = [...view.slots.keys()].some((key) => `${key}/`.startsWith(`backup/${store.name}/`));
-    if (isBusy && nowMs - oldestMs < MAX_RETENTION_DELAY_MS) return [];
+    if (pending.vmIds.size === 0 || schedule.paused === true || !canJudge(view, schedule, nowMs)) return [];
     const toDay = createCalendar(timeZone);
     const uses = indexBackupUses(view);
-    // After a long wait everything goes at once, so that it shares one garbage collection.
-    if (isBusy) for (const vmId of pending.since.keys()) pending.since.set(vmId, oldestMs);
-    return [...pending.since.keys()].slice(0, MAX_VMS_PER_RUN).flatMap((vmId) => {
-      pending.since.delete(vmId);
-      // Otherwise an outage of the second store would leave a hole in its longer history.
-      const uncopied = new Set(listUncopied(view, schedule, toDay, [vmId]));
-      return listTiers(schedule).flatMap((tier) => {
-        const backups = listVmBackups(view, vmId).filter((backup) => isScheduledBy(backup, tier));
-        return listExpired(backups, tier.keep, toDay).flatMap((backup) => (uses.has(backup.id) || uncopied.has(backup) ? [] : [backup.id]));
-      });
-    });
+    const backupIds: string[] = [];
+    for (const vmId of [...pending.vmIds].slice(0, MAX_VMS_PER_RUN)) {
+      if (backupIds.length >= MAX_EXPIRED_PER_RUN) break;
+      pending.vmIds.delete(vmId);
+      const expired = listUnwanted(view, schedule, toDay, vmId).filter((backup) => !uses.has(backup.id) && !isLocked(backup, nowMs));
+      backupIds.push(...expired.map((backup) => backup.id));
+    }
+    return backupIds;
   }
+}
+
+/** False while the store cannot be seen, and after a jump of the clock that the next tick of the trash clock will turn into a hold. */
+function canJudge(view: View, { storeId }: BackupSchedule, nowMs: number): boolean {
+  const store = view.backupStores.get(storeId);
+  const tickedAtMs = view.trashClock.get("self")?.wallMs ?? nowMs;
+  return store !== undefined && listStoreNodes(view, store).length > 0 && Math.abs(nowMs - tickedAtMs) <= MAX_CLOCK_ERROR_MS;
 }

@@ -4,16 +4,19 @@ import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { type BackupStoreRow, hasSeenStore, listTaskNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
-import { MAX_BATCH } from "../../model/backup/backup.ts";
+import { findInStoreTrash, MAX_BATCH } from "../../model/backup/backup.ts";
 import { listUncopied } from "../../model/backup/retention.ts";
 import type { Command } from "../../state/commands.ts";
 import { createCalendar } from "../schedule/cron.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 
 const ACTOR = "backup-store";
 /** Finds what other clusters wrote, and backups whose result was lost together with their VM. */
 const SCAN_INTERVAL_MS = 86_400_000;
 /** Frees the chunks of failed backups, and those that earlier collections had to spare, even if nothing is deleted. */
 const COLLECT_INTERVAL_MS = 7 * 86_400_000;
+/** A collection reads the whole store's indexes. So while backups are running, those that expire in the trash share one. */
+const BUSY_COLLECT_INTERVAL_MS = 3_600_000;
 /** After a task that failed or was cancelled. */
 const RETRY_MS = 900_000;
 /** Looking for backups to copy reads the whole index. */
@@ -52,15 +55,22 @@ export function createBackupStoreController(store: Store, { clock }: { clock: Cl
 
 function findDueAction(view: View, row: BackupStoreRow, nowMs: number): Command<"backup-store.maintain">["action"] | null {
   const { scannedAtMs, collectedAtMs = row.createdAtMs } = row;
-  if (scannedAtMs === undefined || nowMs - scannedAtMs >= SCAN_INTERVAL_MS) return "scan-backups";
-  return view.vmBackupsDeleting.has(row.id) || nowMs - collectedAtMs >= COLLECT_INTERVAL_MS ? "collect-garbage" : null;
+  if (scannedAtMs === undefined || Math.abs(nowMs - scannedAtMs) >= SCAN_INTERVAL_MS) return "scan-backups";
+  const sinceCollectionMs = Math.abs(nowMs - collectedAtMs);
+  if (view.backupsPurging.has(row.id)) {
+    const isBusy = [...view.slots.keys()].some((key) => `${key}/`.startsWith(`backup/${row.name}/`));
+    return isBusy && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? null : "collect-garbage";
+  }
+  return sinceCollectionMs >= COLLECT_INTERVAL_MS && mayDelete(view.cluster, "unreferenced chunks") ? "collect-garbage" : null;
 }
 
 /** Serves the schedule that has waited longest. */
 function findDueCopy(view: View, row: BackupStoreRow): Command | null {
   const [backups] = [...view.backupSchedules.values()]
     .filter(({ copy, paused }) => copy?.storeId === row.id && paused !== true)
-    .map((schedule) => listUncopied(view, schedule, createCalendar(schedule.timeZone)).slice(0, MAX_BATCH))
+    .map((schedule) => listUncopied(view, schedule, createCalendar(schedule.timeZone)))
+    // A copy that a user has deleted is sent again only once it has left the trash.
+    .map((uncopied) => uncopied.filter((backup) => findInStoreTrash(view, backup, row) === undefined).slice(0, MAX_BATCH))
     .filter((batch) => batch.length > 0 && listTaskNodes(view, row, batch).length > 0)
     .toSorted((a, b) => a.at(-1)!.atMs - b.at(-1)!.atMs);
   if (backups === undefined) return null;

@@ -22,7 +22,7 @@ const DELETERS: Record<Leftover["kind"], (run: TestRun, ids: string[]) => Promis
   VM: (run, ids) => Promise.all(ids.map((vm) => run.call("VmService", "DeleteVm", { vm, now: true }))),
   snapshot: (run, ids) => Promise.all(ids.map((snapshot) => run.call("SnapshotService", "DeleteSnapshot", { snapshot }))),
   // At once, because each request makes the store collect its garbage.
-  backup: (run, ids) => run.call("BackupService", "DeleteBackups", { backups: ids.slice(0, 200) }),
+  backup: (run, ids) => run.call("BackupService", "DeleteBackups", { backups: ids.slice(0, 200), now: true }),
   image: (run, ids) => Promise.all(ids.map((image) => run.call("ImageService", "DeleteImage", { image }))),
 };
 

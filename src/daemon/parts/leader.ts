@@ -31,7 +31,7 @@ import { createBackupStoreController } from "../../controllers/backup/stores.ts"
 import { createRestoreController } from "../../controllers/backup/restores.ts";
 import { createImageController } from "../../controllers/image/distribution.ts";
 import { createTaskController } from "../../controllers/task/controller.ts";
-import { createTrashController } from "../../controllers/vm/trash-purge.ts";
+import { createTrashController } from "../../controllers/retention/trash.ts";
 import type { AutoscalingPart } from "./autoscale.ts";
 import { type PartContext, publicDir } from "./context.ts";
 import { createReplicaController } from "../../controllers/replica/controller.ts";
@@ -91,7 +91,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     createTaskController(replica, { clock }),
     clouds,
     autoscaling.createAutoscaler(clouds),
-    createTrashController(replica, { clock, log }),
+    createTrashController(replica, { clock }),
     createBackupStoreController(replica, { clock }),
     createImageController(replica, { clock, newId }),
     createFencingController({ nodeId, store: replica, source: replica, clock, log }),

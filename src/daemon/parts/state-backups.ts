@@ -9,6 +9,7 @@ import type { Requeue } from "../../cluster/controller.ts";
 import { isStateBackupDue } from "../../model/cluster/state-backup.ts";
 import { clusterLevel } from "../../state/feature-levels.ts";
 import type { PartContext } from "./context.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 
 const CHECK_INTERVAL_MS = 60_000;
 /** After a failure. */
@@ -30,7 +31,7 @@ export function startStateBackups(
     if (cluster === null) return;
     const { id: clusterId, name, generation } = cluster;
     const head = { clusterId, name, generation, level: clusterLevel(view), index, term, createdAtMs: clock.wallMs(), version: VERSION };
-    const bytes = await place.put(head, tables);
+    const bytes = await place.put(head, tables, { mayExpire: mayDelete(cluster, "expired state backups") });
     log.info("backed up the cluster state", { to: place.name, bytes, revision: index });
     await replica.propose(
       { type: "backup.report", nodeId, place: place.name, made: { bytes, index }, problem: null },

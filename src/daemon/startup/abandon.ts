@@ -82,6 +82,7 @@ const INTERNAL_TABLES: ReadonlySet<TableName> = new Set([
   "alerts",
   "backups",
   "vmBackups",
+  "backupTrash",
   "vmBackupStatus",
 ]);
 /** For tables whose name would not be clear to a user. */

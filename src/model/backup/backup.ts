@@ -32,18 +32,36 @@ export interface IndexEntry extends BackupSummary {
   description?: string;
   /** Another cluster created it. Its vdc and schedule have nothing to do with those of the same name here. */
   foreign?: true;
+  /** The store has a record of its deletion, and yet has its manifest. */
+  wasDeleted?: true;
 }
 
 /** A cluster can have a few hundred thousand of these rows, so keep them small. */
-export interface VmBackup extends IndexEntry {
+export interface VmBackup extends Omit<IndexEntry, "wasDeleted"> {
   storeId: string;
   verifiedAtMs?: number;
   /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */
   damaged?: string[];
   /** The latest restore test. */
   test?: BackupTest;
-  /** It can no longer be used. The row goes once the manifest is gone from the store. */
-  deleting?: true;
+  /** Its store no longer lists it, although nobody has deleted it. It blocks garbage collection until it is back or deleted. */
+  missing?: true;
+  /**
+   * Its place among the VM's backups, if `atMs` would give the wrong one. Later than `atMs`: it was created after a backup with a later date.
+   * Earlier: its date was in the future when a scan found it.
+   */
+  orderMs?: number;
+}
+
+/** A backup that was deleted or has expired. Its manifest stays in the store, so no cluster collects its chunks. */
+export interface TrashedBackup {
+  backup: VmBackup;
+  atMs: number;
+  by: string;
+  /** Retention put it here, and not a user. */
+  isExpired?: true;
+  /** It can no longer be brought back. The row goes once the manifest is gone from the store. */
+  isPurging?: true;
 }
 
 export interface BackupTest {
@@ -72,11 +90,15 @@ export const indexEntryFields = {
   schedule: optional(text),
   description: optional(text),
   foreign: optional(oneOf(true)),
+  wasDeleted: optional(oneOf(true)),
 } satisfies FieldSchemas<IndexEntry>;
 
 export const MAX_DESCRIPTION_LENGTH = 200;
 /** The most backups in one command. */
 export const MAX_BATCH = 200;
+
+/** A backup's date is in the future if it is further ahead than this. */
+export const MAX_CLOCK_SKEW_MS = 60_000;
 
 /** Every node holds the index in memory, so a scan imports no more than this, whatever a store or a node claims. */
 export const MAX_INDEXED_BACKUPS = 500_000;
@@ -125,6 +147,11 @@ export function isCopy({ id }: { id: string }): boolean {
   return getOriginalId(id) !== id;
 }
 
+/** The backup itself or a copy of it, if that is in the trash of this store. */
+export function findInStoreTrash(view: View, { id }: VmBackup, store: { id: string; markerId: string }): TrashedBackup | undefined {
+  return [getOriginalId(id), toCopyId(id, store)].map((one) => view.backupTrash.get(one)).find((row) => row?.backup.storeId === store.id);
+}
+
 /** The backup itself or a copy of it, whichever is in this store. */
 export function findInStore(view: View, { id }: VmBackup, store: { id: string; markerId: string }): VmBackup | undefined {
   return [getOriginalId(id), toCopyId(id, store)].map((one) => view.vmBackups.get(one)).find((row) => row?.storeId === store.id);
@@ -135,13 +162,35 @@ export function isLocked({ lockedUntilMs = 0 }: Pick<VmBackup, "lockedUntilMs">,
 }
 
 /** True if it can be restored, as far as the cluster knows. */
-export function isIntact({ damaged, deleting }: Pick<VmBackup, "damaged" | "deleting">): boolean {
-  return damaged === undefined && deleting === undefined;
+export function isIntact({ damaged, missing }: Pick<VmBackup, "damaged" | "missing">): boolean {
+  return damaged === undefined && missing === undefined;
+}
+
+/** True if a scan found it with a date in the future. It may be older than any other backup that the scan found. */
+export function isDateInDoubt({ atMs, orderMs = atMs }: Pick<VmBackup, "atMs" | "orderMs">): boolean {
+  return orderMs < atMs;
 }
 
 /** Sorts the newest first, in the same order on every replica. */
-export function compareBackups(a: Pick<VmBackup, "id" | "atMs">, b: Pick<VmBackup, "id" | "atMs">): number {
-  return b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+export function compareBackups(a: Pick<VmBackup, "id" | "atMs" | "orderMs">, b: Pick<VmBackup, "id" | "atMs" | "orderMs">): number {
+  return (b.orderMs ?? b.atMs) - (a.orderMs ?? a.atMs) || b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+}
+
+/** Also finds one in the trash. */
+export function findAnyBackup({ vmBackups, backupTrash }: Pick<View, "vmBackups" | "backupTrash">, id: string): VmBackup | undefined {
+  return vmBackups.get(id) ?? backupTrash.get(id)?.backup;
+}
+
+/** The backups in the trash that can still be brought back, in no particular order. */
+export function listTrashedBackups({ backupTrash }: Pick<View, "backupTrash">): TrashedBackup[] {
+  return [...backupTrash.values()].filter(({ isPurging }) => isPurging !== true);
+}
+
+/** Every backup whose manifest should be in the store, including those in the trash. */
+export function listStoredBackups(view: View, storeId: string): VmBackup[] {
+  const live = [...(view.vmBackupsByStore.get(storeId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []);
+  const trashed = [...(view.backupTrashByStore.get(storeId) ?? [])].flatMap((id) => view.backupTrash.get(id) ?? []);
+  return [...live, ...trashed.flatMap(({ backup, isPurging }) => (isPurging === true ? [] : backup))];
 }
 
 /** Returns a VM's backups in all stores, newest first. */

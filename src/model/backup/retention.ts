@@ -1,7 +1,8 @@
 /** Decides which of a VM's scheduled backups to delete, and which to copy. No applier calls it, because time zone rules can differ between nodes. Pure. */
-import { compareBackups, findInStore, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import { compareBackups, findInStore, getOriginalId, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
 import { type BackupScheduleSpec, isScheduledBy, listTiers, type Retention } from "./schedule.ts";
 import type { View } from "../view.ts";
+import { formatCount } from "../../base/text/words.ts";
 
 /** A calendar day. `number` counts days from 1970-01-01, and `month` counts months from the year 0. */
 export interface LocalDay {
@@ -9,25 +10,27 @@ export interface LocalDay {
   month: number;
 }
 
-export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "damaged" | "deleting" | "lockedUntilMs">;
+export type RetainedBackup = Pick<VmBackup, "id" | "atMs" | "orderMs" | "damaged" | "missing" | "test" | "lockedUntilMs">;
 
 /** 1970-01-01 was a Thursday, and weeks start on Monday. */
 const DAYS_SINCE_MONDAY = 3;
 
 /**
  * Returns the backups that no rule keeps. Each rule keeps the newest backup of its last N periods that have one, so nothing expires while a VM
- * is not being backed up. The rules are applied to the intact backups, and again to all: a damaged backup never displaces an intact one, and
- * stays for its normal time, since the next backup may heal it.
+ * is not being backed up. The rules are applied to all backups, to the intact ones, and to the trustworthy ones. So a doubtful backup never
+ * displaces a better one, and still stays for its normal time, since the next backup may heal it.
  */
 export function listExpired<T extends RetainedBackup>(backups: readonly T[], keep: Retention, toDay: (atMs: number) => LocalDay): T[] {
   if (Object.values(keep).every((count) => count === 0)) return [];
-  const all = backups.filter(({ deleting }) => deleting !== true).toSorted(compareBackups);
+  const all = backups.toSorted(compareBackups);
   const dated = all.map((backup, position) => {
     const { number, month } = toDay(backup.atMs);
     return { backup, last: position, daily: number, weekly: Math.floor((number + DAYS_SINCE_MONDAY) / 7), monthly: month };
   });
   const kept = new Set<T>();
-  for (const candidates of [dated, dated.filter(({ backup }) => isIntact(backup))]) {
+  const intact = dated.filter(({ backup }) => isIntact(backup));
+  const trustworthy = intact.filter(({ backup }) => !isDateInDoubt(backup) && backup.test?.passed !== false);
+  for (const candidates of [dated, intact, trustworthy]) {
     for (const rule of ["last", "daily", "weekly", "monthly"] as const) {
       const periods = [...Map.groupBy(candidates, (one) => one[rule]).values()];
       for (const [newest] of periods.slice(0, keep[rule])) kept.add(newest!.backup);
@@ -36,7 +39,26 @@ export function listExpired<T extends RetainedBackup>(backups: readonly T[], kee
   return all.filter((backup) => !kept.has(backup));
 }
 
-/** The schedule's backups that its second store lacks, newest first. Those that the retention there would delete at once are left out. */
+/**
+ * The VM's backups that the schedule no longer keeps, in both of its stores. Some of them may be locked or in use.
+ *
+ * An original stays until the second store has an intact copy, or an outage there would leave a hole in its longer history. Likewise, a copy
+ * stays while its original is kept but damaged. A missing backup stays too, because only a user may give it up.
+ */
+export function listUnwanted(view: View, schedule: BackupScheduleSpec, toDay: (atMs: number) => LocalDay, vmId: string): VmBackup[] {
+  const backups = listVmBackups(view, vmId);
+  const expired = listTiers(schedule).flatMap((tier) => {
+    const own = backups.filter((backup) => isScheduledBy(backup, tier));
+    return listExpired(own, tier.keep, toDay);
+  });
+  if (expired.length === 0) return [];
+  const uncopied = listUncopied(view, schedule, toDay, [vmId]);
+  const keptButBroken = backups.filter((backup) => !isIntact(backup) && !expired.includes(backup));
+  const needed = new Set([...uncopied, ...keptButBroken].map(({ id }) => getOriginalId(id)));
+  return expired.filter((backup) => backup.missing !== true && !needed.has(getOriginalId(backup.id)));
+}
+
+/** The schedule's backups of which its second store has no intact copy, newest first. Those that would expire there at once are left out. */
 export function listUncopied(
   view: View,
   schedule: BackupScheduleSpec,
@@ -48,10 +70,29 @@ export function listUncopied(
   if (second === undefined || store === undefined) return [];
   const uncopied = vmIds.flatMap((vmId) => {
     const backups = listVmBackups(view, vmId).filter(isIntact);
-    const missing = backups.filter((backup) => isScheduledBy(backup, schedule) && findInStore(view, backup, store) === undefined);
+    const missing = backups.filter((backup) => isScheduledBy(backup, schedule) && !hasIntactCopy(view, backup, store));
     if (missing.length === 0) return [];
     const expired = new Set(listExpired([...missing, ...backups.filter((backup) => isScheduledBy(backup, second))], second.keep, toDay));
     return missing.filter((backup) => !expired.has(backup));
   });
   return uncopied.toSorted(compareBackups);
+}
+
+export function hasIntactCopy(view: View, backup: VmBackup, store: { id: string; markerId: string }): boolean {
+  const copy = findInStore(view, backup, store);
+  return copy !== undefined && isIntact(copy);
+}
+
+/** Warnings about the existing backups that a new or changed schedule takes over, or leaves behind. */
+export function describeOwnerChanges(view: View, before: BackupScheduleSpec | undefined, after: BackupScheduleSpec): string[] {
+  const describe = (tiers: BackupScheduleSpec[], others: BackupScheduleSpec[], verb: string): string[] =>
+    tiers.flatMap((tier) => {
+      if (others.some(({ storeId }) => storeId === tier.storeId)) return [];
+      const ids = [...(view.vmBackupsByStore.get(tier.storeId) ?? [])].filter((id) => isScheduledBy(view.vmBackups.get(id)!, tier));
+      const store = view.backupStores.get(tier.storeId)?.name ?? "";
+      return ids.length === 0 ? [] : `its retention ${verb} to ${formatCount(ids.length, "existing backup")} in store ${store}`;
+    });
+  const tiersBefore = before === undefined ? [] : listTiers(before);
+  const tiersAfter = listTiers(after);
+  return [...describe(tiersAfter, tiersBefore, "now applies"), ...describe(tiersBefore, tiersAfter, "no longer applies")];
 }

@@ -2,6 +2,7 @@
 import { hash32 } from "../placement/hash.ts";
 import type { Keyring } from "./keyring.ts";
 import type { Settings, VdcSettings } from "../settings.ts";
+import type { DeletionHold } from "../retention/hold.ts";
 
 export interface Cluster {
   /** Immutable. */
@@ -44,6 +45,8 @@ export interface Cluster {
   startQueue?: StartGroup[];
   /** The time of the last recovery or restore, or a later time if the state had one (src/model/volume/newer-data.ts). */
   recoveredAtMs?: number;
+  /** While it is present, roost deletes no recovery point and no trash by itself. */
+  deletionHold?: DeletionHold;
   nextPeerId: number;
   nextVmNumber: number;
   nextTaskNumber: number;

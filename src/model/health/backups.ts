@@ -1,7 +1,7 @@
 /** Findings about VM backups. Each covers all affected VMs, so that a failed store raises one alert and not thousands. */
 import { formatCount, formatList } from "../../base/text/words.ts";
-import { DAY_MS, HOUR_MS } from "../../base/units.ts";
-import { compareBackups, isIntact, listVmBackups } from "../backup/backup.ts";
+import { DAY_MS, formatDuration, HOUR_MS } from "../../base/units.ts";
+import { compareBackups, isIntact, listStoredBackups, listVmBackups, MAX_CLOCK_SKEW_MS, type VmBackup } from "../backup/backup.ts";
 import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../backup/schedule.ts";
 import { type BackupStoreRow, forecastFull } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
@@ -33,6 +33,8 @@ export function backupFindings(view: View, nowMs: number, listPastTicks: ListPas
   );
   return [
     ...stores.flatMap((store) => damageFindings(view, store)),
+    ...stores.flatMap((store) => missingFindings(view, store)),
+    ...stores.flatMap((store) => futureFindings(view, store, nowMs)),
     ...storeFindings(view),
     ...stores.flatMap((store) => spaceFindings(store, nowMs)),
     ...restoreFindings(view),
@@ -114,7 +116,7 @@ export function listOverdueVms(view: View, schedule: BackupSchedule, nowMs: numb
   const isCurrent = (atMs: number): boolean => atMs >= dueMs && atMs <= nowMs + HOUR_MS;
   const isOverdue = (vm: Vm): boolean =>
     Math.max(createdAtMs, vm.createdAtMs) < dueMs &&
-    !listVmBackups(view, vm.id).some((backup) => backup.storeId === storeId && isCurrent(backup.atMs) && backup.deleting !== true);
+    !listVmBackups(view, vm.id).some((backup) => backup.storeId === storeId && isCurrent(backup.atMs));
   return listScheduledVms(view, schedule).filter(isOverdue);
 }
 
@@ -144,20 +146,42 @@ function spaceFindings(store: BackupStoreRow, nowMs: number): Finding[] {
   const leftMs = (forecastFull(store) ?? Infinity) - nowMs;
   if (leftMs > FULL_WARNING_MS) return [];
   const what = `at its recent rate, it will be full in ${formatDaysLeft(leftMs)}`;
-  const todo = `add space or keep fewer backups, then run \`roost backup store scan ${store.name}\``;
+  const todo = `add space, keep fewer backups, or purge those that \`roost backup list --trash\` shows; then run \`roost backup store scan ${store.name}\``;
   return [{ code: "backup-store-filling", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+}
+
+/** Such as `2 backups of db, web`. */
+function formatBackups(view: View, backups: readonly VmBackup[]): string {
+  const names = new Set(backups.map(({ vmId, vmName }) => view.vms.get(vmId)?.definition.name ?? vmName));
+  return `${formatCount(backups.length, "backup")} of ${formatList([...names].toSorted())}`;
 }
 
 function damageFindings(view: View, store: BackupStoreRow): Finding[] {
   const damaged = [...view.vmBackups.values()].filter(
-    ({ storeId, damaged: disks, deleting }) => storeId === store.id && disks !== undefined && deleting !== true,
+    (backup) => backup.storeId === store.id && backup.damaged !== undefined && backup.missing !== true,
   );
   if (damaged.length === 0) return [];
-  const names = [...new Set(damaged.map(({ vmId, vmName }) => view.vms.get(vmId)?.definition.name ?? vmName))].toSorted();
-  const what = `${formatCount(damaged.length, "backup")} of ${formatList(names)} cannot be restored in full`;
+  const what = `${formatBackups(view, damaged)} cannot be restored in full`;
   const todo =
-    "list them with `roost backup list --damaged`; back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
+    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself; otherwise back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
   return [{ code: "backup-damaged", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+}
+
+function missingFindings(view: View, { id, name }: BackupStoreRow): Finding[] {
+  const missing = listStoredBackups(view, id).filter((backup) => backup.missing === true);
+  if (missing.length === 0) return [];
+  const what = `it lacks ${formatBackups(view, missing)} that nobody has deleted, so garbage collection frees no space there`;
+  const todo = `check the store's storage, and run \`roost backup store scan ${name}\`; if they are lost, give them up with \`roost backup delete --missing --store ${name}\``;
+  return [{ code: "backup-missing", severity: "error", where: "cluster", subject: `backup store ${name}`, what, do: todo }];
+}
+
+function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
+  const future = [...view.vmBackups.values()].filter(({ storeId, atMs }) => storeId === store.id && atMs > nowMs + MAX_CLOCK_SKEW_MS);
+  const [latest] = future.toSorted((a, b) => b.atMs - a.atMs || compareBackups(a, b));
+  if (latest === undefined) return [];
+  const what = `a clock is or was wrong, because the dates of ${formatBackups(view, future)} are up to ${formatDuration(latest.atMs - nowMs)} ahead; no other backup expires because of that`;
+  const todo = `check the clocks of all nodes; if they are right, back up the VMs again, then run \`roost backup delete ${latest.id}\``;
+  return [{ code: "backup-future", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
 }
 
 /** A store's failure stands until the same kind of task succeeds. A scan clears that of a copy, which its schedule then repeats. */

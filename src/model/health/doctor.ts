@@ -24,6 +24,7 @@ import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
 import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
 import { emulationFindings } from "./guest-performance.ts";
+import { holdFindings } from "./retention.ts";
 
 /** What was found on one node. */
 export interface Inspection {
@@ -78,6 +79,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...macFindings(view),
     ...volumeFindings(view, inspections),
     ...heldTrashFindings(view),
+    ...holdFindings(view),
     ...taskFindings(view),
   ];
 }

@@ -5,6 +5,8 @@ import { describeSwitch, findContinuedDisk, predatesRecovery, recoveredVolumeNam
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import { volumeName } from "../volume/volume.ts";
 import type { View } from "../view.ts";
+import { listTrashedBackups } from "../backup/backup.ts";
+import { findSnapshotEntryTime } from "../retention/trash.ts";
 
 /** What replaces the finding about an orphaned file, in a cluster that has been recovered. */
 export function describeNewerFile(view: View, file: string, where: string): Pick<Finding, "code" | "severity" | "what" | "do"> {
@@ -23,16 +25,23 @@ export function describeNewerFile(view: View, file: string, where: string): Pick
   };
 }
 
-export function heldTrashFindings({ cluster, trash, volumes, snapshots }: View): Finding[] {
+export function heldTrashFindings(view: View): Finding[] {
+  const { cluster, trash, volumes, snapshots } = view;
   if (cluster?.recoveredAtMs === undefined) return [];
   const isHeld = (atMs = Infinity): boolean => predatesRecovery(cluster, atMs);
   const vms = [...trash.values()].filter(({ atMs }) => isHeld(atMs)).map(({ vm }) => `VM ${vm.definition.name}`);
   const disks = [...volumes.values()].filter(({ removed, state }) => state === "ready" && isHeld(removed?.atMs));
-  const replaced = [...snapshots.values()].filter(({ inTrash, createdAtMs }) => inTrash === true && isHeld(createdAtMs));
-  const names = [...vms, ...disks.map((volume) => `volume ${volumeName(volume)}`), ...replaced.map(describeSnapshot)].toSorted();
+  const replaced = [...snapshots.values()].filter((snapshot) => isHeld(findSnapshotEntryTime(snapshot)));
+  const backups = listTrashedBackups(view).flatMap(({ atMs, backup }) => (isHeld(atMs) ? `backup ${backup.id}` : []));
+  const names = [
+    ...vms,
+    ...disks.map((volume) => `volume ${volumeName(volume)}`),
+    ...replaced.map(describeSnapshot),
+    ...backups,
+  ].toSorted();
   if (names.length === 0) return [];
   const what = `these were in the trash in the restored state, and do not expire, because they may have been used since: ${formatList(names, 10)}`;
   const todo =
-    "take back what you need with `roost vm undelete NAME` or `roost volume undelete NAME`; delete the rest with `roost trash empty --include-held`";
+    "bring back what you need with `roost vm undelete NAME`, `roost volume undelete NAME` or `roost backup undelete ID`; delete the rest with `roost trash empty --include-held`";
   return [{ code: "held-trash", severity: "warning", where: "cluster", subject: "trash", what, do: todo }];
 }

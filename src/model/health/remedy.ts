@@ -23,6 +23,7 @@ export type RemedyCommand =
   | `backup schedule ${"create" | "set" | "enable"}`
   | `backup store ${"create" | "show-key" | "confirm-key"}`
   | "cluster recovery-key confirm"
+  | "retention resume"
   | "task cancel"
   | "trash empty"
   | "policy disable"
@@ -87,6 +88,9 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
       return [remedy("storage disk add", []), ...trashRemedies(view, name, undefined)];
     case "not-protected":
       return unprotectedRemedies(view);
+    case "deletion-held":
+    case "hold-filling-store":
+      return view.cluster?.deletionHold === undefined ? [] : [remedy("retention resume", [])];
     case "key-unconfirmed":
       return keyRemedies(view, subject);
     case "room":

@@ -7,6 +7,7 @@ import { COMMON_MESSAGES } from "./common.ts";
 import type { Text } from "./message.ts";
 import { NETWORK_MESSAGES } from "./network.ts";
 import { NODE_MESSAGES } from "./node.ts";
+import { RETENTION_MESSAGES } from "./retention.ts";
 import { SERVICE_MESSAGES } from "./service.ts";
 import { STORAGE_MESSAGES } from "./storage.ts";
 import { TASK_MESSAGES } from "./task.ts";
@@ -21,6 +22,7 @@ export const MESSAGES = {
   ...COMMON_MESSAGES,
   ...NETWORK_MESSAGES,
   ...NODE_MESSAGES,
+  ...RETENTION_MESSAGES,
   ...SERVICE_MESSAGES,
   ...STORAGE_MESSAGES,
   ...TASK_MESSAGES,

@@ -20,7 +20,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
   name: "backup-schedule",
   plural: "backup-schedules",
   command: "backup schedule",
-  description: "Backup schedules back up VMs periodically, and delete the backups that their retention no longer keeps.",
+  description: "Backup schedules back up VMs periodically, and move the backups that their retention no longer keeps to the trash.",
   table: { prefix: "63" },
   limit: 200,
   scope: "cluster",
@@ -42,7 +42,7 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
       default: "UTC",
       example: "Europe/Berlin",
     },
-    store: { type: "text", picks: "backup-stores", label: "Store", help: "backup store, if there are several", immutable: true },
+    store: { type: "text", picks: "backup-stores", label: "Store", help: "backup store, if there are several" },
     all: { type: "boolean", label: "All VMs", help: "back up all VMs" },
     vms: { type: "list", picks: "vms", label: "VMs", help: "names of the VMs to back up", example: "web1, web2", refersToVms: true },
     labels: {
@@ -114,7 +114,8 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
     ["Restore test", testCron || "never"],
   ],
   example: 'nightly --cron "0 2 * * *" --all --keep-daily 7 --keep-weekly 4 --keep-monthly 6',
-  deleteWarning: "Its VMs will no longer be backed up. Its existing backups will be kept until you delete them.",
+  deleteWarning:
+    "Its VMs will no longer be backed up. Its existing backups will be kept until you delete them, unless a new schedule of the same name takes them over.",
 
   schema: objectSchema<BackupScheduleSpec>({
     id: text,
@@ -136,16 +137,20 @@ export const BACKUP_SCHEDULE: ResourceKind<BackupSchedule, BackupSchedule__Outpu
       throw invalid("vms", "expected VM names, labels, a vdc, or all VMs");
     if (input.copyTo === "" && before?.copy === undefined && formatRetention(input, "copyKeep") !== "all")
       throw invalid("copyTo", "is required to keep copies");
+    const storeId = input.store === "" && before !== undefined ? before.storeId : chooseStore(view, input.store).id;
+    const copyStoreId = input.copyTo === "" ? undefined : chooseStore(view, input.copyTo).id;
+    // When the first store is lost, the second one takes its place.
+    const isPromoted = storeId === copyStoreId && copyStoreId === before?.copy?.storeId;
     return {
       id: before?.id ?? newId(),
       name,
-      storeId: before?.storeId ?? chooseStore(view, input.store).id,
+      storeId,
       crons: { backup: cron, ...(verifyCron !== "" && { verify: verifyCron }), ...(testCron !== "" && { test: testCron }) },
       timeZone: input.timeZone || "UTC",
       vmIds: [...new Set(vms.map((vm) => findVm(vm).id))].toSorted(),
       ...((all || isMatching) && { match: { labels, ...(vdc !== "" && { vdc }) } }),
       keep: readRetention(input, "keep"),
-      ...(input.copyTo !== "" && { copy: { storeId: chooseStore(view, input.copyTo).id, keep: readRetention(input, "copyKeep") } }),
+      ...(copyStoreId !== undefined && !isPromoted && { copy: { storeId: copyStoreId, keep: readRetention(input, "copyKeep") } }),
       ...(input.enabled === false && { paused: true }),
     };
   },

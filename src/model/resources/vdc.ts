@@ -192,7 +192,7 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
   checkConflicts(vdc, view, before) {
     if (before !== undefined) requireGrantsKept(vdc, before, view);
   },
-  usedBy({ name }, { vmBackups, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots, services }) {
+  usedBy({ name }, { vmBackups, backupTrash, backupStores, backupSchedules, clouds, vms, trash, volumes, snapshots, services }) {
     const live = sortedRows(vms).filter(({ definition }) => getVdcName(definition) === name);
     const trashed = sortedRows(trash).filter(({ vm }) => getVdcName(vm.definition) === name);
     const loose = sortedRows(volumes).filter(({ vdc, vmId, role }) => vdc === name && vmId === null && role.kind !== "in-place");
@@ -207,6 +207,9 @@ export const VDC: ResourceKind<Vdc, Vdc__Output, Spec> = {
       ...[...vmBackups.values()]
         .filter(({ vdc, foreign }) => vdc === name && foreign !== true)
         .map(({ vmName }) => `backups of VM ${vmName}`),
+      ...sortedRows(backupTrash)
+        .filter(({ backup }) => backup.vdc === name && backup.foreign !== true)
+        .map(({ backup }) => `backups of VM ${backup.vmName} in the trash`),
       ...[...backupStores.values()].filter(({ vdcs }) => vdcs.includes(name)).map((store) => `backup store ${store.name}`),
       ...[...clouds.values()].filter(({ vdcs }) => vdcs.includes(name)).map((cloud) => `cloud ${cloud.name}`),
       ...[...backupSchedules.values()].filter(({ match }) => match?.vdc === name).map((schedule) => `backup schedule ${schedule.name}`),

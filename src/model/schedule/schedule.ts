@@ -115,10 +115,17 @@ export function listDueVms(view: View, schedule: ScheduleSpec): Vm[] {
   return vms.toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
-/** Those of one VM's snapshots that retention deletes once the schedule has created another. */
+/** Those of one VM's snapshots that the schedule's retention applies to, newest first. */
+export function listRetainedSnapshots(schedule: ScheduleSpec, snapshots: readonly Snapshot[]): Snapshot[] {
+  if (schedule.action !== "snapshot") return [];
+  const isOwn = ({ createdBy, vdc, sequence }: Snapshot): boolean =>
+    createdBy === scheduleActor(schedule) && vdc === schedule.vdc && sequence !== undefined;
+  return snapshots.filter((row) => isOwn(row) && row.state === "ready").toSorted((a, b) => b.sequence! - a.sequence!);
+}
+
+/** Those of one VM's snapshots that expire once the schedule has created another. */
 export function listDisplacedSnapshots(schedule: ScheduleSpec, snapshots: readonly Snapshot[]): Snapshot[] {
-  const own = snapshots.filter(({ createdBy, state }) => createdBy === scheduleActor(schedule) && state === "ready");
-  return own.toSorted((a, b) => b.createdAtMs - a.createdAtMs).slice(schedule.keep - 1);
+  return listRetainedSnapshots(schedule, snapshots).slice(schedule.keep - 1);
 }
 
 /** The highest count at which a schedule holds this role now. */

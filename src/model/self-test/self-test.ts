@@ -115,7 +115,7 @@ export function listLeftovers(view: View, { id, uncleanIds }: SelfTest): Leftove
   const vms = [...view.vms.values()].filter(({ isCanary }) => isCanary === true);
   const snapshots = [...view.snapshots.values()].filter(({ source }) => isOwn(source.name));
   // The store frees their space whenever it can.
-  const backups = [...view.vmBackups.values()].filter(({ vmName, deleting }) => isOwn(vmName) && deleting !== true);
+  const backups = [...view.vmBackups.values()].filter(({ vmName }) => isOwn(vmName));
   const images = [...groupImageCopies(view)].filter(([name]) => isOwn(name));
   return [
     ...vms.map(({ id, definition: { name }, desired }): Leftover => ({ kind: "VM", id, name, isBeingDeleted: desired.deleted })),

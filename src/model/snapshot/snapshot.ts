@@ -51,8 +51,12 @@ export interface Snapshot {
   consistency: CopyConsistency | null;
   /** The instant that its disks show. Absent until it is ready, and for a template that was not copied from a VM. */
   capturedAtMs?: number;
-  /** It holds what a rollback or restore replaced, and is deleted `trash.keepMs` after `createdAtMs`. */
+  /** It is deleted after `trash.keepMs`. Unless it has expired, it holds what a rollback or restore replaced. */
   inTrash?: true;
+  /** When its schedule's retention moved it to the trash. */
+  expiredAtMs?: number;
+  /** For a scheduled snapshot, while retention applies to it: the index of the command that created it. Unlike a date, that is never wrong. */
+  sequence?: number;
   /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. `size` is the instance's. */
   inCloud?: Pick<VmInstance, "size">;
   /** A template without disks of its own. New VMs get its definition as it is. */
@@ -82,8 +86,13 @@ export function toMachine({ hardware, singleSocket, tuned, layout }: Machine): M
   };
 }
 
-/** Every node holds all rows in memory. The snapshots of one source that are in the trash have a limit of their own. */
-export const SNAPSHOT_LIMITS = { perSource: 64, total: 10_000 } as const;
+/** Every node holds all rows in memory. What rollbacks have replaced counts toward `perSource` separately, and what has expired only toward its own limit. */
+export const SNAPSHOT_LIMITS = { perSource: 64, expiredPerSource: 24, total: 10_000 } as const;
+
+/** True if it holds what a rollback or restore replaced. */
+export function isUndoSnapshot({ inTrash, expiredAtMs }: Snapshot): boolean {
+  return inTrash === true && expiredAtMs === undefined;
+}
 
 /** The name of the snapshot that holds what this task replaced. */
 export function trashSnapshotName(taskId: string): string {
@@ -120,7 +129,7 @@ export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "sn
   }
   const refusal = checkComplete(snapshot) ?? checkMacsFree(view, snapshot);
   if (refusal !== null) return refusal;
-  const replaced = [...view.snapshots.values()].filter((row) => row.inTrash === true && row.source.id === source.id);
+  const replaced = [...view.snapshots.values()].filter((row) => isUndoSnapshot(row) && row.source.id === source.id);
   if (replaced.length < SNAPSHOT_LIMITS.perSource) return null;
   return exhausted(
     "trash-full",
@@ -129,10 +138,11 @@ export function checkRollback(view: Pick<View, "vms" | "volumes" | "trash" | "sn
   );
 }
 
-/** Otherwise the VM would mix disks from two points in time. A snapshot in the trash holds only the disks that were replaced. */
-function checkComplete({ id, name, config, disks, inTrash }: Snapshot): RoostError | null {
+/** Otherwise the VM would mix disks from two points in time. One that undoes a rollback holds only the disks that were replaced. */
+function checkComplete(snapshot: Snapshot): RoostError | null {
+  const { id, name, config, disks } = snapshot;
   const lost = config?.definition.disks.find((disk) => isOwnDisk(disk) && !disks.some(({ target }) => target === disk.target));
-  if (lost === undefined || inTrash === true) return null;
+  if (lost === undefined || isUndoSnapshot(snapshot)) return null;
   return precondition(
     "snapshot-disk-lost",
     `disk ${lost.target} of snapshot ${name} was lost with its node`,

@@ -24,10 +24,11 @@ export interface Loss {
    * - `recoverable`: the data can be brought back for a while.
    * - `requested`: it is gone, and destroying it is the purpose of the request.
    * - `only-copy`: it is gone, although the request is about something else.
+   * - `expiry`: a changed rule gives up recovery points that exist today. They go to the trash.
    * - `unknown`: a check has failed, so it may be an only copy.
    * - `redundancy`: nothing is gone, but the data survives fewer failures.
    */
-  kind: "recoverable" | "requested" | "only-copy" | "unknown" | "redundancy";
+  kind: "recoverable" | "requested" | "only-copy" | "expiry" | "unknown" | "redundancy";
   /** The name of the VM whose deletion protection covers it. */
   protectedBy?: string;
   /** How to keep the data. */
@@ -43,7 +44,7 @@ const STOP_RETRY_MS = 60_000;
 const MAX_LISTED = 8;
 
 export function needsConsent({ kind }: Loss): boolean {
-  return kind === "only-copy" || kind === "unknown" || kind === "redundancy";
+  return kind !== "recoverable" && kind !== "requested";
 }
 
 /** Stands for exactly these losses. It guards against mistakes, not attackers: anyone who may send the request is shown the code. */

@@ -13,6 +13,8 @@ import type { Task } from "../../model/task/task.ts";
 import { getFairShare, hasFairShare, requireFairShares } from "./fair-share.ts";
 import { hasDiskCaps } from "../../model/access/io-caps.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
+import { isUndoSnapshot } from "../../model/snapshot/snapshot.ts";
 
 /** @throws RoostError `exhausted` with the amounts; `invalid` for an unknown vdc or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
@@ -52,16 +54,24 @@ function requireKnownSize(tx: Transaction, { id, vmId, sizeBytes, vdc, source }:
  * leaves space to undo it. For any other request, they all count.
  */
 function getUsage(tx: Transaction, vdc: string): VdcUsage {
-  const used = tx.state.vdcUsage(vdc);
+  const used = getUsageAfterPurges(tx, vdc);
   const isReplacing = (task: Task): boolean =>
     task.vdc === vdc && task.endedAtMs === null && task.copy?.disks.some(({ replaces }) => replaces !== undefined) === true;
   const created = tx.writtenRows("tasks").filter((task) => isReplacing(task) && !tx.state.tasks.has(task.id));
   if (created.length === 0) return used;
   const replaced = tx.rows("tasks", isReplacing).flatMap(({ copy }) => copy!.disks.flatMap(({ replaces }) => replaces ?? []));
-  const trashed = tx.rows("snapshots", (row) => row.vdc === vdc && row.inTrash === true).toSorted((a, b) => a.createdAtMs - b.createdAtMs);
+  const trashed = tx.rows("snapshots", (row) => row.vdc === vdc && isUndoSnapshot(row)).toSorted((a, b) => a.createdAtMs - b.createdAtMs);
   const latest = [...new Map(trashed.map((row) => [row.source.id, row])).values()];
   const ids = [...replaced, ...latest.flatMap(({ disks }) => disks.map(({ volumeId }) => volumeId))];
   return { ...used, diskBytes: ids.reduce((bytes, id) => bytes - (tx.get("volumes", id)?.sizeBytes ?? 0), used.diskBytes) };
+}
+
+/** A schedule purges expired snapshots to make space for its next one, and cannot wait until their files are gone. */
+function getUsageAfterPurges(tx: Transaction, vdc: string): VdcUsage {
+  const used = tx.state.vdcUsage(vdc);
+  if (!tx.envelope.actor.startsWith("schedule:")) return used;
+  const purged = tx.writtenRows("volumes").filter((volume) => volume.vdc === vdc && volume.state === "deleting");
+  return { ...used, diskBytes: purged.reduce((bytes, { sizeBytes }) => bytes - (sizeBytes ?? 0), used.diskBytes) };
 }
 
 function countNvmeDisks(vm: Vm | null): number {
@@ -73,8 +83,10 @@ function countNvmeDisks(vm: Vm | null): number {
 export function requireBackupQuota(tx: Transaction, vm: Vm, isScheduled: boolean): void {
   const vdc = tx.get("vdcs", getVdcName(vm.definition));
   if (vdc?.quota.backupBytes === undefined) return;
-  // Retention deletes a backup only once there is a newer one, so a schedule that has reached the quota must get one more run.
-  if (isScheduled && tx.state.vdcUsage(vdc.name).backupBytes <= vdc.quota.backupBytes) return;
+  // Retention deletes a backup only once there is a newer one, so a schedule that has reached the quota must get one more run. What it has given
+  // up, or would give up but for a hold, must not stop it either.
+  const isWithinQuota = tx.state.vmBackups.used.get(vdc.name).backupBytes <= vdc.quota.backupBytes;
+  if (isScheduled && (isWithinQuota || !mayDelete(tx.cluster(), "expired backups"))) return;
   const open = tx.rows("tasks", (task) => task.action === "backup" && task.vdc === vdc.name && task.endedAtMs === null);
   const disks = [vm.id, ...open.map(({ object }) => object.id)].flatMap((id) => tx.get("vms", id)?.definition.disks ?? []);
   const sizes = disks.map(({ device, volumeId = "" }) => (device === "disk" ? (tx.get("volumes", volumeId)?.sizeBytes ?? 0) : 0));
@@ -94,7 +106,7 @@ function requireQuota(vdc: Vdc | undefined, more: VdcUsage, used: VdcUsage): voi
   throw exhausted(
     "quota-exceeded",
     `quota exceeded in vdc ${vdc.name} (${over.join("; ")})`,
-    `delete what you no longer need (snapshots count, and so do disks in the trash until you run \`roost trash empty\`), or ask an admin to raise the quota with \`roost vdc set ${vdc.name}\``,
+    `delete what you no longer need (snapshots count, and so do disks and backups in the trash until you run \`roost trash empty\`), or ask an admin to raise the quota with \`roost vdc set ${vdc.name}\``,
   );
 }
 

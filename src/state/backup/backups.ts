@@ -1,15 +1,15 @@
 /** Appliers for VM backups. */
 import { alreadyExists, invalid, notFound, precondition } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
 import {
   type BackupTest,
-  findInStore,
-  indexBackupUses,
-  isLocked,
+  findInStoreTrash,
+  isIntact,
+  listVmBackups,
   MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
   type VmBackup,
 } from "../../model/backup/backup.ts";
+import { hasIntactCopy } from "../../model/backup/retention.ts";
 import type { BackupStoreRow } from "../../model/backup/store.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -22,15 +22,13 @@ import type { Change } from "../settle.ts";
 import { getVmSource } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { emitBackupEvent, limitLock, queueStoreTask, recordBackup, requireStore } from "./store-tasks.ts";
+import { emitBackupEvent, isKnownBackup, limitLock, queueStoreTask, recordBackup, requireStore } from "./store-tasks.ts";
 import { requireBackupQuota } from "../access/quotas.ts";
-import { formatDuration } from "../../base/units.ts";
 
 /** Returns a backup that a task or VM may start to use. It may be damaged, since its other disks can still be restored. */
 export function requireBackup(tx: Transaction, id: string): VmBackup {
   const backup = tx.get("vmBackups", id);
   if (backup === undefined) throw notFound("backup", id);
-  if (backup.deleting === true) throw precondition("backup-being-deleted", `backup ${id} is being deleted`);
   return backup;
 }
 
@@ -54,7 +52,7 @@ export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, para
   getVmSource(tx, vm.id);
   const incomplete = checkRestored(tx.state, vm);
   if (incomplete !== null) throw incomplete;
-  if (tx.get("vmBackups", params.backupId) !== undefined) throw alreadyExists("backup", params.backupId);
+  if (isKnownBackup(tx, params.backupId)) throw alreadyExists("backup", params.backupId);
   requireBackupQuota(tx, vm, params.schedule !== undefined);
   const cause = params.schedule === undefined ? msg("asked") : msg("by-schedule", { schedule: params.schedule });
   return enqueue(tx, { action: "backup", vm, cause, connection: store.name, params: { ...params, storeId: store.id } });
@@ -65,39 +63,18 @@ export function copy(tx: Transaction, { storeId, backupIds, schedule }: Command<
   const store = requireStore(tx, storeId);
   const uses = backupIds.map((id) => {
     const backup = requireBackup(tx, id);
-    if (backup.damaged !== undefined) throw precondition("backup-damaged", `backup ${id} is damaged`, "copy an intact backup");
-    if (findInStore(tx.state, backup, store) !== undefined)
+    if (!isIntact(backup)) throw precondition("backup-damaged", `backup ${id} is damaged or missing`, "copy an intact backup");
+    if (hasIntactCopy(tx.state, backup, store))
       throw precondition("backup-already-copied", `store ${store.name} already has backup ${id}`, "choose another store");
+    const trashedId = findInStoreTrash(tx.state, backup, store)?.backup.id;
+    if (trashedId !== undefined) {
+      const hint = `bring it back with \`roost backup undelete ${trashedId}\`, or first run \`roost backup delete ${trashedId} --now --wait\``;
+      throw precondition("backup-already-copied", `store ${store.name} has backup ${id} in the trash`, hint);
+    }
     return { kind: "backup", id, access: "shared" } as const;
   });
   const origin = schedule === undefined ? { cause: msg("asked") } : { cause: msg("by-schedule", { schedule }), params: { schedule } };
   return { taskIds: [queueStoreTask(tx, store, { action: "copy-backups", uses, ...origin }).id] };
-}
-
-/** The rows stay until a garbage collection has deleted the manifests, so that no crash leaves a backup in the store that was meant to go. */
-export function remove(tx: Transaction, { backupIds }: Command<"vm-backup.delete">): CommandResult {
-  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
-  const uses = indexBackupUses(tx.state);
-  const storeIds = new Set<string>();
-  for (const id of backupIds) {
-    const backup = tx.get("vmBackups", id);
-    if (backup === undefined) throw notFound("backup", id);
-    const users = uses.get(id);
-    if (users !== undefined)
-      throw precondition("backup-in-use", `backup ${id} is in use by ${formatList(users)}`, "delete it when it is no longer in use");
-    if (isLocked(backup, tx.atMs)) {
-      const left = formatDuration(backup.lockedUntilMs! - tx.atMs);
-      throw precondition("backup-locked", `backup ${id} is locked for another ${left}`, "delete it when its lock has ended");
-    }
-    storeIds.add(backup.storeId);
-    if (backup.deleting === true) continue;
-    tx.put("vmBackups", id, { ...backup, deleting: true });
-    emitBackupEvent(tx, "backup.deleted", backup, msg("deleted"));
-  }
-  const tasks = [...storeIds].map((id) =>
-    queueStoreTask(tx, requireStore(tx, id), { action: "collect-garbage", cause: msg("after-deleted-backups") }),
-  );
-  return { taskIds: tasks.map(({ id }) => id) };
 }
 
 export function forgetBackupStatus(tx: Transaction, { key, after }: Change<Vm>): void {
@@ -125,9 +102,12 @@ function addBackup(
   { backupId: id, ...options }: JobParams<"perform-backup">,
   { atMs: capturedAtMs, consistency, sizeBytes, addedBytes, lockedUntilMs }: JobResult<"perform-backup">,
 ): void {
-  // By a clock that is behind, the newest backup would look like the oldest, and expire at once.
   const atMs = Math.round(Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs)));
   const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
+  // It is the VM's newest backup, whatever any clock has said. Otherwise one with a date in the future would make it expire at once.
+  const [previous] = listVmBackups(tx.state, object.id);
+  const previousMs = previous?.orderMs ?? previous?.atMs ?? -Infinity;
+  if (previousMs >= atMs) backup.orderMs = previousMs + 1;
   emitBackupEvent(tx, "backup.created", backup, msg("backup-added", { addedBytes, store: store.name }));
   recordBackup(tx, store, { ...backup, ...limitLock(tx, store, lockedUntilMs) });
 }

@@ -11,7 +11,9 @@ const newBackup = { vmId: text, backupId: text };
 export const VM_BACKUP_COMMANDS = {
   "vm-backup.create": command({ ...newBackup, storeId: text, description: text }),
   "vm-backup.copy": command({ storeId: text, backupIds: list(text), schedule: optional(text) }),
-  "vm-backup.delete": command({ backupIds: list(text) }),
+  /** Moves backups to the trash. `now`: deletes them permanently, also from the trash. */
+  "vm-backup.delete": command({ backupIds: list(text), now: optional(flag), ifInTrash: optional(flag) }),
+  "vm-backup.undelete": command({ backupIds: list(text) }),
   /** Without `backupIds`: all backups in the store. */
   "vm-backup.verify": command({ storeId: text, backupIds: optional(list(text)) }),
   /** What a store's task has found or done so far, from the node that runs it. There may be too much for the job's result. */
@@ -22,7 +24,13 @@ export const VM_BACKUP_COMMANDS = {
     added: optional(list(object(indexEntryFields))),
     /** `id`: of the backup that was read. */
     copied: optional(object({ id: text, addedBytes: wholeNumber, lockedUntilMs: optional(wholeNumber) })),
+    /** They were deleted on purpose, by this task or by another cluster. */
     removed: optional(list(text)),
+    /** They could not be purged, because by the store's clock they are still locked. */
+    locked: optional(list(text)),
+    /** The store does not list them, and has no record of their deletion. `found` reverses that. */
+    missing: optional(list(text)),
+    found: optional(list(text)),
     /** `damaged`: the targets of the affected disks; null if the backup is intact. */
     verified: optional(list(object({ id: text, damaged: nullable(list(text)) }))),
   }),
@@ -37,7 +45,7 @@ export const VM_BACKUP_COMMANDS = {
   "backup-schedule.trigger": command({ scheduleId: text }),
   /** Queues the next backups of a run. Refused unless `cursor` is the schedule's. */
   "backup-schedule.queue": command({ scheduleId: text, cursor: text, backups: list(object(newBackup)), isLast: flag }, BY_LEADER),
-  /** Deletes backups that the retention of the schedule at this revision no longer keeps. */
+  /** Moves backups to the trash that the schedule at this revision no longer keeps. It has all such backups of each VM. */
   "backup-schedule.expire": command({ scheduleId: text, revision: wholeNumber, backupIds: list(text) }, BY_LEADER),
 };
 

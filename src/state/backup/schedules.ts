@@ -1,6 +1,14 @@
 /** Appliers for the runs and the retention of backup schedules. The leader decides, and these check that its decision still holds. */
 import { conflict, notFound } from "../../base/errors.ts";
-import { compareBackups, indexBackupUses, isIntact, isLocked, listVmBackups } from "../../model/backup/backup.ts";
+import {
+  compareBackups,
+  getOriginalId,
+  indexBackupUses,
+  isIntact,
+  isLocked,
+  listVmBackups,
+  type VmBackup,
+} from "../../model/backup/backup.ts";
 import { type BackupSchedule, type BackupScheduleSpec, isScheduledBy, listTiers, type RunKind } from "../../model/backup/schedule.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import type { Task } from "../../model/task/task.ts";
@@ -12,7 +20,11 @@ import type { CommandResult } from "../outcome.ts";
 import { beginRun, endQueuing, recordFailure, recordSkippedVm, requireTriggerable, trackTask } from "../schedule/history.ts";
 import type { Transaction } from "../transaction.ts";
 import { queueBackup } from "./backups.ts";
-import { queueStoreTask, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
+import { queueStoreTask, requireStore } from "./store-tasks.ts";
+import { trashBackup } from "./trash.ts";
+import { hasRecentConsent, holdDeletion } from "../retention/hold.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
+import { isSurge } from "../../model/retention/hold.ts";
 
 function requireSchedule(tx: Transaction, id: string, isCurrent: (schedule: BackupSchedule) => boolean): BackupSchedule {
   const schedule = tx.get("backupSchedules", id);
@@ -84,27 +96,38 @@ export function queue(tx: Transaction, { scheduleId, cursor, backups, isLast }: 
 
 export function expire(tx: Transaction, { scheduleId, revision, backupIds }: Command<"backup-schedule.expire">): CommandResult {
   const schedule = requireSchedule(tx, scheduleId, (row) => row.revision === revision);
-  for (const tier of listTiers(schedule)) expireInStore(tx, tier, backupIds);
+  if (!mayDelete(tx.cluster(), "expired backups")) return {};
+  const uses = indexBackupUses(tx.state);
+  const candidates = [...new Set(backupIds)].flatMap((id) => tx.get("vmBackups", id) ?? []);
+  const expired = candidates.filter((backup) => !uses.has(backup.id) && !isLocked(backup, tx.atMs) && isSuperseded(tx, schedule, backup));
+  if (expired.length === 0) return {};
+  if (isSurge(countLosses(tx, schedule, expired)) && !hasRecentConsent(tx)) {
+    holdDeletion(tx, { kind: "surge", schedule: schedule.name, count: expired.length });
+    return {};
+  }
+  for (const backup of expired) trashBackup(tx, backup, { isExpired: true });
+  const message = msg("backups-expired", { count: expired.length, backups: listNames(expired.map(({ id }) => id)) });
+  tx.emit("backup-schedule.pruned", schedule.id, schedule.name, message);
   return {};
 }
 
-function expireInStore(tx: Transaction, schedule: BackupScheduleSpec, backupIds: readonly string[]): void {
-  const uses = indexBackupUses(tx.state);
-  const expired = backupIds
-    .flatMap((id) => tx.get("vmBackups", id) ?? [])
-    .filter((backup) => isScheduledBy(backup, schedule) && backup.deleting !== true && !uses.has(backup.id) && !isLocked(backup, tx.atMs))
-    // Newer backups may have been deleted or found damaged since the leader decided.
-    .filter((backup) =>
-      listVmBackups(tx.state, backup.vmId).some(
-        (other) => isScheduledBy(other, schedule) && isIntact(other) && (!isIntact(backup) || compareBackups(other, backup) < 0),
-      ),
-    );
-  if (expired.length === 0) return;
-  for (const backup of expired) tx.put("vmBackups", backup.id, { ...backup, deleting: true });
-  const message = msg("backups-expired", { count: expired.length, backups: listNames(expired.map(({ id }) => id)) });
-  tx.emit("backup-schedule.pruned", schedule.id, schedule.name, message);
-  tryQueueStoreTask(tx, requireStore(tx, schedule.storeId), {
-    action: "collect-garbage",
-    cause: msg("by-retention", { schedule: schedule.name }),
+/** Newer backups may have been deleted or found damaged since the leader decided. */
+function isSuperseded(tx: Transaction, schedule: BackupScheduleSpec, backup: VmBackup): boolean {
+  const tier = listTiers(schedule).find((one) => isScheduledBy(backup, one));
+  if (tier === undefined || backup.missing === true) return false;
+  return listVmBackups(tx.state, backup.vmId).some(
+    (other) => isScheduledBy(other, tier) && isIntact(other) && (!isIntact(backup) || compareBackups(other, backup) < 0),
+  );
+}
+
+/** By VM and store. A backup whose copy stays is no loss, so the backlog after an outage of the second store is not a surge. */
+function countLosses(tx: Transaction, { name }: BackupScheduleSpec, expired: readonly VmBackup[]): { expiring: number; total: number }[] {
+  const expiredIds = new Set(expired.map(({ id }) => id));
+  return [...Map.groupBy(expired, ({ vmId, storeId }) => `${vmId}/${storeId}`).values()].flatMap((group) => {
+    const { vmId, storeId } = group[0]!;
+    const all = listVmBackups(tx.state, vmId);
+    const remaining = new Set(all.flatMap((backup) => (isIntact(backup) && !expiredIds.has(backup.id) ? getOriginalId(backup.id) : [])));
+    const expiring = group.filter(({ id }) => !remaining.has(getOriginalId(id))).length;
+    return expiring === 0 ? [] : { expiring, total: all.filter((backup) => backup.storeId === storeId && backup.schedule === name).length };
   });
 }

@@ -1,10 +1,15 @@
 /** A store's own tasks: scans, verifications, copies into it and garbage collections. They run one at a time, on any node that can reach the store. */
 import { exhausted, invalid, notFound, precondition } from "../../base/errors.ts";
 import {
+  findInStore,
   indexBackupUses,
+  type IndexEntry,
+  isIntact,
   isValidIndexEntry,
+  listStoredBackups,
   listVmBackups,
   MAX_BATCH,
+  MAX_CLOCK_SKEW_MS,
   MAX_INDEXED_BACKUPS,
   toCopyId,
   type VmBackup,
@@ -114,54 +119,86 @@ export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reas
 
 /** Each kind of task can make only its own kind of change, and only in its own store. */
 export function updateIndex(tx: Transaction, command: Command<"vm-backup.index">): CommandResult {
-  const { taskId, attempt, nodeId, added = [], removed = [], verified = [], copied } = command;
+  const { taskId, attempt, nodeId, added = [], removed = [], locked = [], missing = [], found = [], verified = [], copied } = command;
   const node = requireOwnNode(tx, nodeId);
   const { action, object, jobs, uses = [] } = requireTask(tx, taskId);
   const store = requireStore(tx, object.id);
   if (!jobs.some((job) => job.state === "sent" && job.nodeId === nodeId && job.attempt === attempt))
     throw precondition("job-not-running", `attempt ${attempt} of task ${taskId} is not running on node ${node.name}`);
-  if (added.length + removed.length + verified.length > MAX_BATCH) throw invalid("", `expected at most ${MAX_BATCH} backups`);
+  if ([added, removed, locked, missing, found, verified].flat().length > MAX_BATCH)
+    throw invalid("", `expected at most ${MAX_BATCH} backups`);
   const findOwn = (id: string): VmBackup[] => [tx.get("vmBackups", id) ?? []].flat().filter(({ storeId }) => storeId === store.id);
-  if (action === "scan-backups") {
-    if (added.length > 0 && tx.state.vmBackups.size + added.length > MAX_INDEXED_BACKUPS) {
-      const hint = "delete backups, or a backup store that you no longer need";
-      throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
-    }
-    for (const entry of added.filter(isValidIndexEntry)) {
-      const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
-      const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
-      const row = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
-      if (tx.get("vmBackups", id) === undefined) tx.put("vmBackups", id, { ...row, ...limitLock(tx, store, entry.lockedUntilMs) });
-    }
-    forgetMissing(tx, store, removed.flatMap(findOwn));
+  if (action === "scan-backups") importBackups(tx, store, added);
+  if (action === "scan-backups" || action === "collect-garbage" || action === "verify-backups") {
+    forgetRemoved(tx, store, removed);
+    recordPresence(tx, store, { missing, found });
   }
   if (action === "copy-backups" && copied !== undefined && uses.some(({ id }) => id === copied.id))
     recordCopy(tx, store, copied, jobs[0]!.params as JobParams<"copy-backups">);
-  if (action === "collect-garbage")
-    for (const { id, deleting } of removed.flatMap(findOwn)) if (deleting === true) tx.put("vmBackups", id, null);
+  if (action === "collect-garbage") for (const id of locked) cancelPurge(tx, store, id);
   if (action === "verify-backups")
     for (const { id, damaged } of verified)
       for (const backup of findOwn(id)) recordDamage(tx, { ...backup, verifiedAtMs: tx.atMs }, damaged);
   return {};
 }
 
+/** Also those in the trash, which a scan must not revive. */
+export function isKnownBackup(tx: Transaction, id: string): boolean {
+  return tx.get("vmBackups", id) !== undefined || tx.get("backupTrash", id) !== undefined;
+}
+
+function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly IndexEntry[]): void {
+  if (entries.length > 0 && tx.state.vmBackups.size + tx.state.backupTrash.size + entries.length > MAX_INDEXED_BACKUPS) {
+    const hint = "delete backups, or a backup store that you no longer need";
+    throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
+  }
+  for (const entry of entries.filter(isValidIndexEntry)) {
+    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
+    if (isKnownBackup(tx, id)) continue;
+    const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
+    const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
+    if (atMs > tx.atMs + MAX_CLOCK_SKEW_MS) row.orderMs = Math.round(tx.atMs);
+    // It was deleted once, so its chunks may have been collected.
+    if (entry.wasDeleted === true) row.damaged = [];
+    tx.put("vmBackups", id, { ...row, ...limitLock(tx, store, entry.lockedUntilMs) });
+  }
+}
+
 /** What identifies the copy comes from the row of its original, and not from the node. */
 function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Command<"vm-backup.index">>["copied"], params: object): void {
-  const [original, id] = [tx.get("vmBackups", copied.id), toCopyId(copied.id, store)];
-  if (original === undefined || tx.get("vmBackups", id) !== undefined) return;
-  const { vmId, vmName, vdc, atMs, consistency, sizeBytes, description, foreign } = original;
+  const original = tx.get("vmBackups", copied.id);
+  if (original === undefined) return;
+  const existing = findInStore(tx.state, original, store);
+  if (existing !== undefined) return recordRepair(tx, store, existing, copied.addedBytes);
+  const id = toCopyId(copied.id, store);
+  if (isKnownBackup(tx, id)) return;
+  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description, foreign } = original;
   const addedBytes = Math.max(0, copied.addedBytes);
-  const options = { ...params, ...(description && { description }), ...(foreign && { foreign }) };
+  const options = {
+    ...params,
+    ...(orderMs !== undefined && { orderMs }),
+    ...(description && { description }),
+    ...(foreign && { foreign }),
+  };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
   recordBackup(tx, store, { ...copy, ...limitLock(tx, store, copied.lockedUntilMs) });
 }
 
+/** For a backup that was sent again, and then verified. */
+function recordRepair(tx: Transaction, store: BackupStoreRow, before: VmBackup, addedBytes: number): void {
+  if (isIntact(before)) return;
+  const { damaged: _damaged, missing: _missing, ...backup } = before;
+  emitBackupEvent(tx, "backup.repaired", backup, msg("backup-repaired"));
+  recordBackup(tx, store, { ...backup, verifiedAtMs: tx.atMs }, Math.max(0, addedBytes));
+}
+
 /** For one that has just been written. */
-export function recordBackup(tx: Transaction, store: BackupStoreRow, backup: VmBackup): void {
+export function recordBackup(tx: Transaction, store: BackupStoreRow, backup: VmBackup, addedBytes = backup.addedBytes): void {
   tx.put("vmBackups", backup.id, backup);
-  tx.put("backupStores", store.id, { ...store, usedBytes: (store.usedBytes ?? 0) + backup.addedBytes });
-  if (listVmBackups(tx.state, backup.vmId).some(({ storeId, damaged }) => storeId === store.id && damaged !== undefined))
+  tx.put("backupStores", store.id, { ...store, usedBytes: (store.usedBytes ?? 0) + addedBytes });
+  const others = listVmBackups(tx.state, backup.vmId).filter(({ id }) => id !== backup.id);
+  if (others.some(({ storeId, damaged }) => storeId === store.id && damaged !== undefined))
     tryQueueStoreTask(tx, store, { action: "verify-backups", cause: msg("after-possible-repair"), params: { damaged: true } });
 }
 
@@ -180,19 +217,48 @@ export function reportDamage(tx: Transaction, { nodeId, storeId, damaged }: Comm
   if (damaged.length > MAX_BATCH) throw invalid("", `expected at most ${MAX_BATCH} backups`);
   for (const { id, targets } of damaged) {
     const backup = tx.get("vmBackups", id);
-    if (backup?.storeId === storeId && backup.deleting !== true)
-      recordDamage(tx, backup, [...new Set([...(backup.damaged ?? []), ...targets])]);
+    if (backup?.storeId === storeId) recordDamage(tx, backup, [...new Set([...(backup.damaged ?? []), ...targets])]);
   }
   return {};
 }
 
-function forgetMissing(tx: Transaction, store: BackupStoreRow, backups: readonly VmBackup[]): void {
-  if (backups.length === 0) return;
+function forgetRemoved(tx: Transaction, store: BackupStoreRow, ids: readonly string[]): void {
+  if (ids.length === 0) return;
   const uses = indexBackupUses(tx.state);
-  // A VM that still reads from the backup needs the row to find its store.
-  for (const backup of backups) tx.put("vmBackups", backup.id, uses.has(backup.id) ? { ...backup, damaged: [] } : null);
-  const message = msg("backups-missing", { count: backups.length, backups: listNames(backups.map(({ id }) => id)) });
-  tx.emit("backup.missing", store.id, store.name, message);
+  for (const id of ids) {
+    const backup = tx.get("vmBackups", id);
+    // A VM that still reads from the backup needs the row to find its store.
+    if (backup?.storeId === store.id) tx.put("vmBackups", id, uses.has(id) ? { ...backup, missing: true } : null);
+    if (tx.get("backupTrash", id)?.backup.storeId === store.id) tx.put("backupTrash", id, null);
+  }
+}
+
+/** A listing can be wrong for a moment, so a missing backup keeps its row. */
+function recordPresence(tx: Transaction, store: BackupStoreRow, { missing, found }: Record<"missing" | "found", readonly string[]>): void {
+  const update = (id: string, isMissing: boolean): boolean => {
+    const trashed = tx.get("backupTrash", id);
+    const before = tx.get("vmBackups", id) ?? trashed?.backup;
+    if (before?.storeId !== store.id || (before.missing === true) === isMissing) return false;
+    const { missing: _, ...present } = before;
+    const backup: VmBackup = isMissing ? { ...present, missing: true } : present;
+    if (trashed === undefined) tx.put("vmBackups", id, backup);
+    else tx.put("backupTrash", id, { ...trashed, backup });
+    return true;
+  };
+  const back = found.filter((id) => update(id, false));
+  const gone = missing.filter((id) => update(id, true));
+  if (back.length > 0)
+    tx.emit("backup.found", store.id, store.name, msg("backups-found", { count: back.length, backups: listNames(back) }));
+  if (gone.length > 0)
+    tx.emit("backup.missing", store.id, store.name, msg("backups-missing", { count: gone.length, backups: listNames(gone) }));
+}
+
+/** The backup returns to the trash, and gets its full time there again. */
+function cancelPurge(tx: Transaction, store: BackupStoreRow, id: string): void {
+  const before = tx.get("backupTrash", id);
+  if (before?.backup.storeId !== store.id) return;
+  const { isPurging: _, ...row } = before;
+  tx.put("backupTrash", id, { ...row, atMs: tx.atMs });
 }
 
 function recordDamage(tx: Transaction, { damaged: before, ...backup }: VmBackup, found: readonly string[] | null): void {
@@ -210,7 +276,7 @@ function recordDamage(tx: Transaction, { damaged: before, ...backup }: VmBackup,
 
 export function emitBackupEvent(
   tx: Transaction,
-  kind: `backup.${"created" | "copied" | "deleted" | "damaged" | "repaired"}`,
+  kind: `backup.${"created" | "changed" | "copied" | "deleted" | "purged" | "damaged" | "repaired"}`,
   { id, vmName, vdc, foreign }: VmBackup,
   what: Message,
 ): void {
@@ -243,7 +309,7 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
 
 /** Deletes no data. Adding the store again brings its backups back. */
 export function forgetStore(tx: Transaction, { id, name, keyUnconfirmed }: BackupStoreRow): void {
-  if (keyUnconfirmed === true && (tx.state.vmBackupsByStore.get(id)?.size ?? 0) > 0)
+  if (keyUnconfirmed === true && listStoredBackups(tx.state, id).length > 0)
     throw precondition(
       "key-unconfirmed",
       `the cluster may have the only copy of the key of backup store ${name}, without which its backups cannot be restored`,
@@ -252,4 +318,5 @@ export function forgetStore(tx: Transaction, { id, name, keyUnconfirmed }: Backu
   const error = { code: "lost", message: msg("backup-store-deleted"), hint: "" };
   for (const task of tx.listOpenTasks(id)) updateTask(tx, task, { kind: "abandoned", error });
   for (const backupId of [...(tx.state.vmBackupsByStore.get(id) ?? [])].toSorted()) tx.put("vmBackups", backupId, null);
+  for (const backupId of [...(tx.state.backupTrashByStore.get(id) ?? [])].toSorted()) tx.put("backupTrash", backupId, null);
 }

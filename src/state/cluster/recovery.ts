@@ -12,6 +12,7 @@ import { markVmUnknown } from "../vm/transitions.ts";
 import type { Command } from "../commands.ts";
 import { GENERATIONS_PER_CLUSTER_GENERATION } from "../../model/cluster/cluster.ts";
 import { msg } from "../../model/messages/message.ts";
+import { holdDeletion } from "../retention/hold.ts";
 
 /** Revisions begin at 2^36 times the generation. With this limit neither they nor the generations of VMs become too large for a safe integer. */
 const MAX_GENERATION = 2 ** 17 - 1;
@@ -71,6 +72,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   // The attempt belongs to the old generation, and no node is working on it.
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, msg("interrupted-by-recovery", { why }));
   forgetReports(tx, why);
+  holdDeletion(tx, { kind: "recovery" });
   raiseVolumeGenerations(tx, generation * GENERATIONS_PER_CLUSTER_GENERATION);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
   tx.emit(
@@ -97,7 +99,9 @@ function findLatestTime(tx: Transaction): number {
   const times = [
     ...tx.rows("trash").map(({ atMs }) => atMs),
     ...tx.rows("volumes").map(({ createdAtMs, removed }) => removed?.atMs ?? createdAtMs),
-    ...tx.rows("snapshots").map(({ createdAtMs }) => createdAtMs),
+    ...tx.rows("snapshots").map(({ createdAtMs, expiredAtMs = 0 }) => Math.max(createdAtMs, expiredAtMs)),
+    ...tx.rows("backupTrash").map(({ atMs }) => atMs),
+    ...tx.rows("tasks", ({ endedAtMs }) => endedAtMs === null).map(({ createdAtMs }) => createdAtMs),
     ...tx.rows("vms").map(({ stateSinceMs }) => stateSinceMs),
   ];
   return times.reduce((latest, atMs) => Math.max(latest, atMs), tx.atMs);

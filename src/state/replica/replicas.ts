@@ -22,7 +22,8 @@ import { getMaxLossMs } from "../../model/vm/max-loss.ts";
 import { isStopRefused } from "../../model/volume/data-loss.ts";
 import { cancelVmTasks } from "../task/effects.ts";
 import { enqueue } from "../task/queue.ts";
-import { getTrashTime } from "../../model/vm/trash.ts";
+import { isAwaitingNode } from "../../model/retention/trash.ts";
+import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { msg } from "../../model/messages/message.ts";
 
 const MAX_MESSAGE_LENGTH = 500;
@@ -55,6 +56,7 @@ export function report(tx: Transaction, command: Command<"replica.report">): Com
   if (failure !== undefined) row.failure = { message: failure.slice(0, MAX_MESSAGE_LENGTH).toWellFormed() };
   if (isLost === true) {
     tx.emit("vm.replica", vmId, vm.definition.name, msg("replica-file-missing"), origin);
+    trashRemainingCopies(tx, vm, replica);
     Object.assign(row, { point: null, disks: [] });
   }
   tx.put("diskReplicas", vmId, synced === undefined ? row : recordSync(tx, vm, row, synced));
@@ -164,6 +166,15 @@ function trashCopy(tx: Transaction, { id, definition }: Vm, { target, sourceId }
   tx.emit("vm.replica", id, definition.name, msg("replica-trashed", { target, volume: name }));
 }
 
+/** One missing file makes the replica useless for a failover. The others are still the only second copy of their disks until the next sync. */
+function trashRemainingCopies(tx: Transaction, vm: Vm, { point }: DiskReplica): void {
+  if (point === null || point.disks.length === 1) return;
+  for (const disk of point.disks) {
+    const copy = tx.get("volumes", disk.volumeId);
+    if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, disk, copy);
+  }
+}
+
 /** A recovered or restored state may be older than a failover, which would have made this file the VM's disk. */
 function mayHaveFailedOver(tx: Transaction, copy: Volume): boolean {
   return isRecoveredSince(copy.revision, tx.index);
@@ -250,6 +261,6 @@ export function restartRetention(tx: Transaction, { key: nodeId, before, after }
     isResponsive(node) ? 1 + (node.info?.pools.filter(({ available }) => available).length ?? 0) : 0;
   if (before === undefined || after === undefined || countUsable(after) <= countUsable(before)) return;
   for (const volume of tx.rows("volumes", (one) => one.nodeId === nodeId && one.removed?.byFailover === true))
-    if (getTrashTime(tx.state, volume) === null)
+    if (isAwaitingNode(tx.state, volume) && !predatesRecovery(tx.cluster(), volume.removed!.atMs))
       tx.put("volumes", volume.id, { ...volume, removed: { ...volume.removed!, atMs: tx.atMs }, revision: tx.index });
 }

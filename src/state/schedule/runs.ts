@@ -4,19 +4,17 @@ import {
   actsOnService,
   checkAuthor,
   findScheduledService,
-  listDisplacedSnapshots,
   type Schedule,
   scheduleActor,
   type RunPosition,
   selectScheduledVms,
 } from "../../model/schedule/schedule.ts";
-import type { Snapshot } from "../../model/snapshot/snapshot.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import { scale, setPower } from "../service/services.ts";
-import type { Change } from "../settle.ts";
-import { create as createSnapshot, deleteSnapshot } from "../snapshot/snapshots.ts";
+import { retainSnapshot } from "../snapshot/retention.ts";
+import { create as createSnapshot } from "../snapshot/snapshots.ts";
 import type { Transaction } from "../transaction.ts";
 import { setDesired } from "../vm/vm.ts";
 import { beginRun, endQueuing, recordFailure, requireTriggerable, trackTask } from "./history.ts";
@@ -82,14 +80,13 @@ function act(tx: Transaction, schedule: Schedule, { targetId, snapshot }: Comman
       return actsOnService(schedule)
         ? setPower(tx, { type: "service.power", serviceId: targetId, power: action === "start" ? "on" : "off" })
         : setDesired(tx, { type: "vm.desire", vmId: targetId, action: action === "start" ? "start" : "shutdown", nodeId: null });
-    case "snapshot":
+    case "snapshot": {
       assert(snapshot !== undefined, "expected the snapshot's id and name");
-      return createSnapshot(tx, {
-        ...snapshot,
-        kind: "vm",
-        sourceId: targetId,
-        description: msg("scheduled-snapshot", { schedule: name }),
-      });
+      const description = msg("scheduled-snapshot", { schedule: name });
+      const result = createSnapshot(tx, { ...snapshot, kind: "vm", sourceId: targetId, description });
+      retainSnapshot(tx, snapshot.id);
+      return result;
+    }
     case "scale": {
       // A hold is a minimum, and the load may need more.
       const least = holdMs > 0 ? (tx.get("services", targetId)?.counts[role] ?? 0) : 0;
@@ -122,19 +119,4 @@ export function end(tx: Transaction, command: Command<"schedule.end">): CommandR
   );
   tx.events.at(-1)!.vdc = vdc;
   return {};
-}
-
-function findSchedule(tx: Transaction, actor: string, vdc: string): Schedule | undefined {
-  return actor.startsWith("schedule:") ? tx.rows("schedules", (row) => scheduleActor(row) === actor && row.vdc === vdc)[0] : undefined;
-}
-
-/** Only once the new snapshot is complete, so that failing runs never use up the good ones. */
-export function deleteOldSnapshots(tx: Transaction, { before, after }: Change<Snapshot>): void {
-  if (before?.state !== "making" || after?.state !== "ready") return;
-  const { id, source, createdBy, vdc } = after;
-  const schedule = findSchedule(tx, createdBy, vdc);
-  if (schedule?.action !== "snapshot") return;
-  const older = tx.rows("snapshots", (row) => row.source.id === source.id && row.id !== id);
-  for (const row of listDisplacedSnapshots(schedule, older))
-    tx.attempt(() => deleteSnapshot(tx, row, msg("deleted-by-retention", { schedule: schedule.name })));
 }

@@ -15,6 +15,7 @@ import { deleteResource } from "../resources.ts";
 import type { Transaction } from "../transaction.ts";
 import { create, setDesired } from "../vm/vm.ts";
 import { endJob, findOpenTask, finishTask } from "./tasks.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 
 export function applyStep(tx: Transaction, { serviceId, revision, step }: Command<"service.step">): CommandResult {
   const service = tx.get("services", serviceId);
@@ -48,9 +49,11 @@ export function applyStep(tx: Transaction, { serviceId, revision, step }: Comman
       });
       break;
     case "trash":
-    case "purge":
-      forEachVm((vm) => request(tx, vm, "delete", step.kind === "trash"));
+    case "purge": {
+      const keepsDisks = step.kind === "trash" || !mayDelete(tx.cluster(), "disks of replaced service members");
+      forEachVm((vm) => request(tx, vm, "delete", keepsDisks));
       break;
+    }
     case "end-job": {
       if (task?.jobs.find(({ path }) => path === step.path)?.state !== "sent") throw conflict("job-ended", "the job has ended already");
       endJob(tx, task, step.path, step.error === undefined ? null : { code: "not-ready", message: step.error, hint: "" });

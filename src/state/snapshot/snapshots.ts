@@ -25,6 +25,7 @@ import { planVolume, startCopy } from "../volume/copy.ts";
 import { getVolumePool, requireVolumeNameFree, startVolumeTask } from "../volume/volumes.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { discardVolume } from "../volume/copy-rows.ts";
+import { mayDelete } from "../../model/retention/deletions.ts";
 
 type NewSnapshot = Pick<Snapshot, "id" | "name" | "kind" | "description"> & {
   /** The VM or volume, according to `kind`. */
@@ -96,7 +97,7 @@ export function requireCreatable(
   if (isTrashName(name)) throw invalid("name", `names like ${name} are reserved for the trash`, "choose another name");
   if (typeof description === "string" && description.length > VM_LIMITS.descriptionLength)
     throw invalid("description", `expected at most ${VM_LIMITS.descriptionLength} characters, not ${description.length}`);
-  const all = [...tx.state.snapshots.values()];
+  const all = [...tx.state.snapshots.values()].filter(({ expiredAtMs }) => expiredAtMs === undefined);
   const what = kind === "template" ? "template" : "snapshot";
   const siblings = all.filter((row) => row.kind === kind && row.inTrash !== true && (kind === "template" || row.source.id === sourceId));
   if (siblings.some((row) => row.name === name)) throw alreadyExists(what, name, "choose another name");
@@ -202,6 +203,7 @@ export function deleteSnapshot(tx: Transaction, snapshot: Snapshot, why: Message
 
 export function collectTemplate(tx: Transaction, { templateId }: Command<"template.collect">): CommandResult {
   const isDeleted = tx.get("snapshots", templateId) === undefined;
+  if (!mayDelete(tx.cluster(), "disks of deleted templates")) return {};
   return { taskIds: isDeleted ? discardSnapshotVolumes(tx, templateId, msg("part-of-deleted-template")) : [] };
 }
 

@@ -6,7 +6,7 @@ import { alreadyExists, notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { isUnclaimed } from "../../model/ha/claim.ts";
 import { groupNicsByMac } from "../../model/network/mac.ts";
-import { hasExpired, type TrashedVm } from "../../model/vm/trash.ts";
+import type { TrashedVm } from "../../model/vm/trash.ts";
 import { VM_LIMITS, type Vm } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -27,6 +27,7 @@ import { deriveVolumeId } from "../../model/volume/names.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { findTwin } from "../backup/restore-identity.ts";
+import type { Task } from "../../model/task/task.ts";
 
 /** Moves a deleted VM to the trash once its claim has ended and only its disks remain, unless the owner asked to delete them. */
 export function collectDeletedVm(tx: Transaction, { after: vm }: Change<Vm>): void {
@@ -101,26 +102,21 @@ export function undelete(tx: Transaction, { vmId, name }: Command<"vm.undelete">
   return { ids: [vmId] };
 }
 
-/** Deletes the disks permanently. With `expired`, skips VMs that were restored, have not expired after all, or whose disks are in use. */
-export function purge(tx: Transaction, { vmIds, snapshotIds = [], expired }: Command<"trash.purge">): CommandResult {
-  const taskIds: string[] = [];
-  for (const vmId of vmIds) {
-    const row = tx.get("trash", vmId);
-    if (expired && (row === undefined || !hasExpired(tx.cluster(), row.atMs, tx.atMs))) continue;
-    const refusal = row === undefined ? null : checkDisksDeletable(tx, row.vm);
-    if (refusal !== null && expired) continue;
-    if (refusal !== null) throw refusal;
-    taskIds.push(enqueuePurge(tx, takeFromTrash(tx, vmId, msg("purged")).vm).id);
-  }
+/** Deletes the disks permanently. */
+export function purge(tx: Transaction, { vmIds, snapshotIds = [] }: Command<"trash.purge">): CommandResult {
+  const taskIds = vmIds.map((vmId) => purgeVm(tx, vmId).id);
   for (const snapshot of snapshotIds.flatMap((id) => tx.get("snapshots", id) ?? [])) {
     if (snapshot.inTrash !== true) throw precondition("not-in-trash", `snapshot ${snapshot.name} is not in the trash`);
-    if (expired && !hasExpired(tx.cluster(), snapshot.createdAtMs, tx.atMs)) continue;
     taskIds.push(...deleteSnapshot(tx, snapshot, msg("purged")));
   }
   return { ids: [...vmIds], taskIds };
 }
 
-function enqueuePurge(tx: Transaction, vm: Vm): ReturnType<typeof enqueue> {
+/** @throws RoostError if the VM is not in the trash, or another VM uses its disks */
+export function purgeVm(tx: Transaction, vmId: string): Task {
+  const { vm } = takeFromTrash(tx, vmId, msg("purged"));
+  const refusal = checkDisksDeletable(tx, vm);
+  if (refusal !== null) throw refusal;
   // The VM gets another name, because another VM may have its name, or take it while this one waits for a node.
   const definition = { ...vm.definition, name: `${vm.definition.name}-deleted-${vm.id.slice(0, 8)}` };
   const row: Vm = { ...vm, definition, desired: { ...vm.desired, power: "off", how: "force", deleted: true } };

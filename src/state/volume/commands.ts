@@ -44,7 +44,7 @@ export const VOLUME_COMMANDS = {
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
   /** `expired`: refused unless the volume is still in the trash and its time there is over. */
-  "volume.delete": command({ volumeId: text, expired: optional(flag), ifInTrash: optional(flag) }),
+  "volume.delete": command({ volumeId: text, ifInTrash: optional(flag) }),
 };
 
 export const SNAPSHOT_COMMANDS = {
@@ -54,6 +54,7 @@ export const SNAPSHOT_COMMANDS = {
   /** Creates a standalone volume from one disk of a snapshot. */
   "snapshot.copy": command({ snapshotId: text, target: optional(text), name: text }),
   /** Also deletes templates. */
+  "snapshot.undelete": command({ snapshotId: text }),
   "snapshot.delete": command({ snapshotId: text }),
   /** Creates all VMs or none. Their own disks are copies of those with the same targets. */
   "vm.clone": command({

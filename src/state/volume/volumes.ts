@@ -1,5 +1,5 @@
 /** Appliers for importing and deleting volumes that belong to no VM. */
-import { alreadyExists, conflict, invalid, notFound, precondition, type RoostError } from "../../base/errors.ts";
+import { alreadyExists, invalid, notFound, precondition, type RoostError } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { groupImageCopies, requireImageNameFree } from "../../model/image/image.ts";
@@ -27,7 +27,6 @@ import type { Transaction } from "../transaction.ts";
 import { describeSnapshot } from "../../model/snapshot/snapshot.ts";
 import { conversionQueue } from "../../model/task/limits.ts";
 import { findCopyTask, startDeletion } from "../task/volumes.ts";
-import { getTrashTime } from "../../model/vm/trash.ts";
 import { admitToSelfTest } from "../self-test/self-test.ts";
 import { isStranded } from "../replica/lost-source.ts";
 import { isResponsive } from "../../model/node/node.ts";
@@ -166,13 +165,10 @@ export function startVolumeTask(
   return { ids: [row.id], taskIds: [task.id] };
 }
 
-export function remove(tx: Transaction, { volumeId, expired = false, ifInTrash = false }: Command<"volume.delete">): CommandResult {
+export function remove(tx: Transaction, { volumeId, ifInTrash = false }: Command<"volume.delete">): CommandResult {
   const volume = tx.get("volumes", volumeId);
   if (volume === undefined) throw notFound("volume", volumeId);
   if (ifInTrash && volume.removed === undefined) throw precondition("not-in-trash", `${describeVolume(volume)} is not in the trash`);
-  // The volume may have been attached and detached again since the leader looked.
-  if (expired && tx.atMs - (getTrashTime(tx.state, volume) ?? Infinity) < tx.settings["trash.keepMs"])
-    throw conflict("not-expired", `${describeVolume(volume)} has not expired`);
   return removeVolume(tx, volume);
 }
 
@@ -216,7 +212,7 @@ export function requireDeletable(tx: Transaction, volume: Volume): void {
   }
 }
 
-function removeVolume(tx: Transaction, volume: Volume): CommandResult {
+export function removeVolume(tx: Transaction, volume: Volume): CommandResult {
   // The deletion is under way already. This is no error, because scripts repeat requests.
   if (volume.state === "deleting") return { ids: [volume.id], taskIds: tx.listOpenTasks(volume.id).map(({ id }) => id) };
   requireDeletable(tx, volume);

@@ -2,14 +2,16 @@
 import { randomBytes, randomUUID } from "node:crypto";
 import { basename } from "node:path";
 import { forEachConcurrently, prefetch } from "../../base/async/concurrency.ts";
-import { RoostError } from "../../base/errors.ts";
+import { precondition, RoostError } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
+import { formatCount, formatList } from "../../base/text/words.ts";
 import { type ObjectInfo, TEMPORARY_PREFIX } from "./backends/backend.ts";
 import type { CollectResult, StoreCall } from "./contract.ts";
 import { readPage, readPageIds } from "./disk-index.ts";
-import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, RESERVE_KEY, toChunkKey, ZERO_ID } from "./format.ts";
+import { type ChunkId, COLLECTED_KEY, type DiskRoot, isChunkId, PREFIX, toChunkKey, ZERO_ID } from "./format.ts";
 import { Lease, LEASE_EXPIRY_MS, listByUuid, listLeases, readLease } from "./leases.ts";
-import { isDamage, isFull, type Repository } from "./repository.ts";
+import { isDamage, type Repository } from "./repository.ts";
+import { listDeleted, removeOldTombstones } from "./tombstones.ts";
 
 /** A collector that crashes leaves one announcement of this many ids behind. */
 const BATCH_CHUNKS = 2_048;
@@ -40,12 +42,13 @@ class LiveChunks {
   }
 }
 
-export function collectGarbage(repository: Repository, call: StoreCall): Promise<CollectResult> {
-  return new Collector(repository, call).run();
+export function collectGarbage(repository: Repository, knownIds: readonly string[], call: StoreCall): Promise<CollectResult> {
+  return new Collector(repository, knownIds, call).run();
 }
 
 class Collector {
   readonly #repository: Repository;
+  readonly #knownIds: readonly string[];
   readonly #call: StoreCall;
   readonly #result: CollectResult = { deletedChunks: 0, freedBytes: 0, usedBytes: 0 };
   readonly #live = new LiveChunks();
@@ -55,8 +58,9 @@ class Collector {
   #startMs = 0;
   #writingSinceMs = Infinity;
 
-  constructor(repository: Repository, call: StoreCall) {
+  constructor(repository: Repository, knownIds: readonly string[], call: StoreCall) {
     this.#repository = repository;
+    this.#knownIds = knownIds;
     this.#call = call;
   }
 
@@ -76,6 +80,7 @@ class Collector {
     }
     if (batch.length > 0) await this.#sweep(batch);
     await this.#forgetDamage();
+    await removeOldTombstones(this.#repository, this.#startMs);
     await this.#repository.fillReserve();
     return this.#result;
   }
@@ -85,7 +90,7 @@ class Collector {
     const { backend } = this.#repository;
     const probe = new Lease(this.#repository, []);
     try {
-      this.#startMs = await this.#withReserve(() => probe.writeAndReadClock());
+      this.#startMs = await this.#repository.withReserve(() => probe.writeAndReadClock());
     } finally {
       await probe.release();
     }
@@ -104,7 +109,7 @@ class Collector {
     let hasDeleted = false;
     let unsettled = 0;
     try {
-      await this.#withReserve(() => this.#repository.writeDocument(announcement, ids));
+      await this.#repository.withReserve(() => this.#repository.writeDocument(announcement, ids));
       await this.#mark();
       const garbage = candidates.filter((object) => this.#isGarbage(object));
       await forEachConcurrently(garbage, LANES, async ({ key, sizeBytes }) => {
@@ -132,15 +137,38 @@ class Collector {
   async #mark(): Promise<void> {
     this.#writingSinceMs = Infinity;
     await this.#markLeases();
-    await forEachConcurrently(await this.#repository.listManifests(), LANES, async ({ backupId, version }) => {
-      if (this.#markedManifests.has(`${backupId}/${version}`)) return;
-      await this.#markRoots(
-        async () => (await this.#repository.readManifest(backupId))?.disks,
-        `garbage collection cannot tell which data backup ${backupId} needs; delete that backup, unless a newer version of roost created it`,
-      );
-      this.#markedManifests.add(`${backupId}/${version}`);
-    });
+    await this.#requireKnownBackups(await this.#markManifests());
     await this.#markLeases();
+  }
+
+  /** Returns the ids of the backups whose chunks are marked. */
+  async #markManifests(): Promise<Set<string>> {
+    const seen = new Set<string>();
+    await forEachConcurrently(await this.#repository.listManifests(), LANES, async ({ backupId, version }) => {
+      const isMarked =
+        this.#markedManifests.has(`${backupId}/${version}`) ||
+        (await this.#markRoots(
+          async () => (await this.#repository.readManifest(backupId))?.disks,
+          `garbage collection cannot tell which data backup ${backupId} needs; delete it with \`roost backup delete ${backupId} --now\`, unless a newer version of roost created it`,
+        ));
+      if (!isMarked) return;
+      this.#markedManifests.add(`${backupId}/${version}`);
+      seen.add(backupId);
+    });
+    return seen;
+  }
+
+  /** A listing that lacks one of them may lack others too, and their chunks would look like garbage. */
+  async #requireKnownBackups(seen: ReadonlySet<string>): Promise<void> {
+    const unseen = this.#knownIds.filter((id) => !seen.has(id));
+    const deleted = new Set(await listDeleted(this.#repository, unseen));
+    const missing = unseen.filter((id) => !deleted.has(id));
+    if (missing.length === 0) return;
+    throw precondition(
+      "backups-missing",
+      `garbage collection has stopped, because ${this.#repository.backend.description} lacks ${formatCount(missing.length, "backup")} (${formatList(missing)})`,
+      "put the store's `backups` directory back; if the backups are lost, give them up with `roost backup delete --missing`",
+    );
   }
 
   async #markLeases(): Promise<void> {
@@ -153,13 +181,19 @@ class Collector {
       }, "wait for the running backups and restores to finish, or for 24 hours if the node of one has failed");
   }
 
-  /** Damage stops the collection, unless its owner was deleted in the meantime and another collector got there first. */
-  async #markRoots(readRoots: () => Promise<readonly DiskRoot[] | undefined>, hint: string): Promise<void> {
+  /**
+   * Returns false if their owner is gone. Damage stops the collection, unless the owner was deleted in the meantime and another collector got
+   * there first.
+   */
+  async #markRoots(readRoots: () => Promise<readonly DiskRoot[] | undefined>, hint: string): Promise<boolean> {
     try {
-      for (const root of (await readRoots()) ?? []) await this.#markDisk(root);
+      const roots = await readRoots();
+      for (const root of roots ?? []) await this.#markDisk(root);
+      return roots !== undefined;
     } catch (error) {
       if (!isDamage(error)) throw error;
       if ((await readRoots().catch(ignore("RoostError", []))) !== undefined) throw new RoostError(error.fault, hint);
+      return false;
     }
   }
 
@@ -183,17 +217,5 @@ class Collector {
     const { backend } = this.#repository;
     for (const id of await this.#repository.listDamaged())
       if (!this.#live.mayHave(id) && !(await backend.has(toChunkKey(id)))) await backend.remove(PREFIX.damaged + id);
-  }
-
-  /** A full store is when garbage collection is needed most. */
-  async #withReserve<T>(write: () => Promise<T>): Promise<T> {
-    try {
-      return await write();
-    } catch (error) {
-      if (!isFull(error)) throw error;
-      await this.#repository.backend.remove(RESERVE_KEY);
-      await this.#repository.backend.sync();
-      return await write();
-    }
   }
 }

@@ -96,8 +96,10 @@ export interface BackupStore {
   serve(backupId: string, target: string, socketPath: string): Promise<OpenDisk & { lastError(): Promise<Error | null> }>;
   /** Where a disk differs between two backups. Null if they cannot be compared. It reads only indexes. */
   listChanges(backupId: string, baseId: string, target: string): Promise<ByteRange[] | null>;
-  /** Deletes the manifest, if it exists and is not locked. `collectGarbage` frees the space. */
-  delete(backupId: string): Promise<void>;
+  /** Deletes the manifest, if it exists, and leaves a tombstone. Returns false if it is locked. `collectGarbage` frees the space. */
+  delete(backupId: string): Promise<boolean>;
+  /** Those of these backups that have a tombstone, so that some cluster has deleted them on purpose. */
+  listDeleted(backupIds: readonly string[]): Promise<string[]>;
   /** Checks the chunks of these backups, or of all, against their hashes. The next backup that has the data of a damaged chunk rewrites it. */
   verify(backupIds: readonly string[] | null, call: StoreCall): Promise<VerifyResult>;
   /**
@@ -105,7 +107,12 @@ export interface BackupStore {
    * indexes, and nothing at all if there was no damage.
    */
   traceDamage(): Promise<VerifyResult["damaged"]>;
-  collectGarbage(call: StoreCall): Promise<CollectResult>;
+  /**
+   * Deletes the chunks that nothing refers to.
+   * @param knownIds the backups that should be in the store
+   * @throws RoostError `backups-missing`, instead of deleting anything, if one of them has neither a manifest nor a tombstone
+   */
+  collectGarbage(knownIds: readonly string[], call: StoreCall): Promise<CollectResult>;
   /** Stops the exports and the worker thread. */
   close(): Promise<void>;
 }

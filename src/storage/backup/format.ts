@@ -12,7 +12,14 @@ export const MAX_BACKUP_DISK_BYTES = 2 ** 46;
 export const MAX_DOCUMENT_BYTES = 2 * 2 ** 20;
 const MAX_DISKS = 256;
 
-export const PREFIX = { chunks: "chunks/", backups: "backups/", damaged: "damaged/", leases: "leases/", deleting: "deleting/" } as const;
+export const PREFIX = {
+  chunks: "chunks/",
+  backups: "backups/",
+  damaged: "damaged/",
+  leases: "leases/",
+  deleting: "deleting/",
+  tombstones: "tombstones/",
+} as const;
 /** Changes whenever a collector has deleted chunks. */
 export const COLLECTED_KEY = "collected";
 /** Takes up space that a collector can free when the store is full. */

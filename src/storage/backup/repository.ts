@@ -135,6 +135,18 @@ export class Repository {
       .filter(({ backupId }) => isBackupId(backupId));
   }
 
+  /** For the writes that free space. A full store is when they are needed most. */
+  async withReserve<T>(write: () => Promise<T>): Promise<T> {
+    try {
+      return await write();
+    } catch (error) {
+      if (!isFull(error)) throw error;
+      await this.backend.remove(RESERVE_KEY);
+      await this.backend.sync();
+      return await write();
+    }
+  }
+
   /** Random, so that a compressing file system reserves the space too. Never rejects. */
   async fillReserve(): Promise<void> {
     try {

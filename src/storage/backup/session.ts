@@ -6,10 +6,11 @@ import { readManifests, traceDamage, verifyBackups } from "./verify.ts";
 import { collectGarbage } from "./collect.ts";
 import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation } from "./contract.ts";
 import { toBackupManifest } from "./format.ts";
-import { nullIfDamaged, Repository, toManifestKey } from "./repository.ts";
+import { nullIfDamaged, Repository } from "./repository.ts";
 import { type DiskExport, serveDisk } from "./serve.ts";
 import { writeBackup } from "./write.ts";
 import { listChangedRanges } from "./disk-index.ts";
+import { deleteBackup, listDeleted } from "./tombstones.ts";
 
 /** A RoostError loses its fields when it is posted. */
 export interface PostedError {
@@ -98,9 +99,11 @@ export class Session {
   }
 
   async delete(_call: StoreCall, backupId: string) {
-    const { backend } = await this.#connect();
-    await backend.remove(toManifestKey(backupId));
-    await backend.sync();
+    return await deleteBackup(await this.#connect(), backupId);
+  }
+
+  async listDeleted(_call: StoreCall, backupIds: readonly string[]) {
+    return await listDeleted(await this.#connect(), backupIds);
   }
 
   async verify(call: StoreCall, backupIds: readonly string[] | null) {
@@ -116,8 +119,8 @@ export class Session {
     return chunks.size + backupIds.size === 0 ? [] : await traceDamage(await this.#connect(), call);
   }
 
-  async collectGarbage(call: StoreCall) {
-    return await collectGarbage(await this.#connect(), call);
+  async collectGarbage(call: StoreCall, knownIds: readonly string[]) {
+    return await collectGarbage(await this.#connect(), knownIds, call);
   }
 
   async close(call: StoreCall) {

@@ -156,9 +156,10 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
     },
     listChanges: (...disk) => run("listChanges", {}, ...disk),
     delete: (backupId) => run("delete", {}, backupId),
+    listDeleted: (backupIds) => run("listDeleted", {}, backupIds),
     verify: (backupIds, call) => run("verify", call, backupIds),
     traceDamage: () => run("traceDamage", {}),
-    collectGarbage: (call) => run("collectGarbage", call),
+    collectGarbage: (knownIds, call) => run("collectGarbage", call, knownIds),
     close: () => (closed ??= close()),
   } satisfies BackupStore;
 };

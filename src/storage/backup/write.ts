@@ -28,6 +28,7 @@ import {
 import { Lease } from "./leases.ts";
 import { isFull, nullIfDamaged, type Repository, toManifestKey } from "./repository.ts";
 import { lockDisks } from "./lock.ts";
+import { removeTombstone } from "./tombstones.ts";
 
 /** Each needs a buffer. */
 const CHUNKS_AT_ONCE = 8;
@@ -284,6 +285,7 @@ function toPendingBackup(
       if (violation !== null || !isValidManifest(manifest) || Buffer.byteLength(JSON.stringify(manifest)) > MAX_DOCUMENT_BYTES - 1_024)
         throw invalid("", `the backup's manifest is invalid${violation === null ? "" : ` at ${violation}`}`);
       if (await backend.has(key)) throw alreadyExists("backup", description.id);
+      await removeTombstone(repository, description.id);
       if (!(await pin.isHeld())) throw toExpiredError();
       mayBePublished = true;
       try {

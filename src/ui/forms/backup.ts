@@ -1,4 +1,5 @@
 /** Forms for backups and the tasks of their stores. Stores and schedules are resource kinds. */
+import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
 import type { ListBackupStoresResponse__Output } from "../../gen/roost/v1/resource.ts";
@@ -45,9 +46,29 @@ export function verifyBackup({ id, sizeBytes }: Backup__Output): Form {
   return confirmForm(`Verify backup ${id}`, about, post("/backups/verify", { backups: [id] }), ["backup", "verify", id]);
 }
 
-export function deleteBackup({ id, vm, createdAtMs }: Backup__Output): Form {
-  const about = `This permanently deletes the backup of ${vm} from ${formatTime(createdAtMs)}. Other backups are not affected.`;
+export function deleteBackup(backup: Backup__Output): Form {
+  const { id, vm, createdAtMs, state, deletedAtMs } = backup;
+  if (state === "missing" || deletedAtMs !== 0) return purgeBackups([backup]);
+  const about = `This moves the backup of ${vm} from ${formatTime(createdAtMs)} to the trash. Other backups are not affected.`;
   return finalForm(`Delete backup ${id}`, about, post("/backups/delete", { backups: [id] }), ["backup", "delete", id]);
+}
+
+export function purgeBackups(backups: readonly Backup__Output[]): Form {
+  const ids = backups.map(({ id }) => id);
+  const title = `Permanently delete ${ids.length === 1 ? `backup ${ids[0]}` : formatCount(ids.length, "backup")}`;
+  const body = { backups: ids, now: true, ifInTrash: backups.every(({ deletedAtMs }) => deletedAtMs !== 0) };
+  return finalForm(title, "This cannot be undone.", post("/backups/delete", body), ["backup", "delete", ...ids, "--now"]);
+}
+
+export function undeleteBackup({ id }: Backup__Output): Form {
+  const about = "The backup can be restored again, and is kept until you delete it.";
+  return confirmForm(`Undelete backup ${id}`, about, post("/backups/undelete", { backups: [id] }), ["backup", "undelete", id]);
+}
+
+/** Its dry run lists what would expire, and asks for consent. */
+export function resumeRetention(): Form {
+  const about = "Backups, snapshots and trash will expire again, by the rules that are in force now.";
+  return finalForm("Resume automatic deletion", about, post("/retention/resume"), ["retention", "resume"]);
 }
 
 export function scanBackupStore(name: string): Form {
@@ -56,7 +77,7 @@ export function scanBackupStore(name: string): Form {
 }
 
 export function collectBackupGarbage(name: string): Form {
-  const about = "Deletes the data that no backup needs. This also happens automatically after backups are deleted.";
+  const about = "Deletes the data that no backup needs. This also happens automatically after backups are deleted permanently.";
   return confirmForm(`Free space in ${name}`, about, post(`/backup-stores/${name}/gc`), ["backup", "store", "gc", name]);
 }
 

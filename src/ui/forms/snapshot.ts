@@ -3,7 +3,7 @@ import type { Snapshot__Output } from "../../gen/roost/v1/snapshot.ts";
 import type { ListVolumesResponse__Output } from "../../gen/roost/v1/volume.ts";
 import { readAll, type Vm } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
-import { choices, deleteForm, form, type Form, post } from "./form.ts";
+import { choices, confirmForm, deleteForm, form, type Form, post } from "./form.ts";
 import { IMAGE_PREFIX } from "../../model/image/catalog.ts";
 
 const NAME_AND_DESCRIPTION = { name: { label: "Name", isNeeded: true }, description: { label: "Description (optional)" } } as const;
@@ -64,6 +64,11 @@ export function copySnapshot({ id, name: snapshot, disks }: Snapshot__Output): F
 export function deleteSnapshot({ id, name }: Snapshot__Output): Form {
   const about = "This permanently deletes the snapshot. Its source and other snapshots are not affected.";
   return deleteForm(`snapshot ${name}`, about, `/snapshots/${id}`, ["snapshot", "delete", id]);
+}
+
+export function undeleteSnapshot({ id, name }: Snapshot__Output): Form {
+  const about = "The snapshot leaves the trash, and is kept until you delete it.";
+  return confirmForm(`Undelete snapshot ${name}`, about, post(`/snapshots/${id}/undelete`), ["snapshot", "undelete", id]);
 }
 
 function copyVmForm(title: string, origin: object, command: (name: string, start: boolean) => string): Form {

@@ -112,6 +112,11 @@ export function SnapshotActions({ row }: { row: Snapshot__Output }): JSX.Element
         <FormButton vdc={vdc} blocked={notReady} form={(forms) => forms.copySnapshot(row)}>
           Copy to volume
         </FormButton>
+        {row.expired && (
+          <FormButton vdc={vdc} form={(forms) => forms.undeleteSnapshot(row)}>
+            Undelete<span class="hear"> {name}</span>
+          </FormButton>
+        )}
         <DeleteButton what={`snapshot ${name}`} vdc={vdc} form={(forms) => forms.deleteSnapshot(row)} />
       </Menu>
     </>

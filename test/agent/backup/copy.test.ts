@@ -1,13 +1,13 @@
 /** Copies between two real stores with different keys. */
 import { randomUUID } from "node:crypto";
-import { rename, rm } from "node:fs/promises";
+import { rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { DAY_MS, MINUTE_MS } from "../../../src/base/units.ts";
 import { listPastTicks } from "../../../src/controllers/schedule/cron.ts";
-import { getOriginalId, listVmBackups } from "../../../src/model/backup/backup.ts";
+import { getOriginalId, isIntact, listVmBackups } from "../../../src/model/backup/backup.ts";
 import type { BackupScheduleSpec } from "../../../src/model/backup/schedule.ts";
 import type { BackupStoreSpec } from "../../../src/model/backup/store.ts";
 import { backupFindings } from "../../../src/model/health/backups.ts";
@@ -94,7 +94,7 @@ t.test("a schedule copies what has changed, and each store has its own retention
   await night();
   t.same(days("nas"), [5, 4]);
   t.same(days("far"), [5, 4, 3]);
-  t.equal(state.vdcUsage("default").backupBytes, 2 * data.length, "copies do not count against the quota");
+  t.equal(state.vdcUsage("default").backupBytes, 4 * data.length, "the trash counts against the quota, but copies do not");
   t.throws(() => findBackup(state, getOriginalId(list("far")[2]!.id), "destroy"), "the ID of a deleted original does not find its copy");
   const { id } = list("far")[0]!;
   t.equal((await stores.readManifest(id)).readBytes, 2 * MIB);
@@ -154,8 +154,75 @@ t.test("neither retention nor a user deletes a locked backup, and a manual copy 
   });
   await night();
   t.same(days("far"), [3, 2]);
+  await t.rejects(ask({ type: "vm-backup.copy", backupIds, storeId: "nas" }), { hint: /roost backup undelete/ });
+  await ask({ type: "vm-backup.delete", backupIds: [getOriginalId(copy!.id)], now: true });
+  await pass(0);
   await ask({ type: "vm-backup.copy", backupIds, storeId: "nas" });
   await pass(0);
   await night();
   t.same([days("far"), days("nas")], [[4], [4, 2]]);
+});
+
+for (const [fault, findVictim] of [
+  ["damaged", (_id: string, data: Buffer) => toChunkKey(`${new Codec("k".repeat(32)).hash(data.subarray(0, MIB))}00`)],
+  ["unreadable", (id: string) => `backups/${id}`],
+] as const)
+  t.test(`a copy that is ${fault} is sent again, and its original stays until then`, async (t) => {
+    const { dir, data, stores, ask, night, pass, days, list, change } = await setUp(t);
+    await change({ keep: keepLast(1) });
+    await night();
+    const { id } = list("far")[0]!;
+    const original = Buffer.from(data);
+    await writeFile(join(dir, "far", findVictim(id, data)), "rot");
+    await ask({ type: "vm-backup.verify", storeId: "far" });
+    await pass(0);
+    t.ok(list("far")[0]?.damaged);
+
+    await rename(join(dir, "far"), join(dir, "unmounted"));
+    createPattern("new").copy(data);
+    await night();
+    t.same(days("nas"), [3, 2]);
+    await rename(join(dir, "unmounted"), join(dir, "far"));
+    await pass(16 * MINUTE_MS);
+    await pass(2 * MINUTE_MS);
+    t.same(list("far").map(isIntact), [true, true]);
+    t.ok((await stores.use("far", (far) => restore(far, dir, id))).equals(original));
+    await night();
+    t.same(days("nas"), [4]);
+  });
+
+t.test("garbage collection deletes nothing while a known backup is missing, and continues once that is given up", async (t) => {
+  const { dir, data, store, state, stores, ask, night, pass, list, change } = await setUp(t);
+  const listCodes = () => backupFindings(state, store.nowMs, listPastTicks).map(({ code }) => code);
+  const collect = () => ask({ type: "backup-store.maintain", storeId: "nas", action: "collect-garbage" }).then(() => pass(0));
+  const scan = () => ask({ type: "backup-store.maintain", storeId: "nas", action: "scan-backups" }).then(() => pass(0));
+  await night();
+  await night();
+  await change({ paused: true });
+  await rename(join(dir, "nas/backups"), join(dir, "away"));
+  await collect();
+  await scan();
+  await collect();
+  t.same(
+    [list("nas").map(isIntact), listCodes()],
+    [
+      [false, false],
+      ["backup-missing", "backup-store"],
+    ],
+  );
+
+  await rename(join(dir, "away"), join(dir, "nas/backups"));
+  await collect();
+  t.same([list("nas").map(isIntact), listCodes()], [[true, true], []]);
+  const [newer, older] = list("nas");
+  t.ok((await stores.use("nas", (nas) => restore(nas, dir, older!.id))).equals(data));
+
+  await rename(join(dir, "nas/backups", older!.id), join(dir, "lost"));
+  await scan();
+  await ask({ type: "vm-backup.delete", backupIds: [older!.id] });
+  await pass(0);
+  t.same([list("nas"), state.backupTrash.size, listCodes()], [[newer], 0, []]);
+  await rename(join(dir, "lost"), join(dir, "nas/backups", older!.id));
+  await scan();
+  t.same(list("nas").map(isIntact), [true, false], "one that comes back after that is not trusted");
 });

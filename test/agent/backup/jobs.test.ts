@@ -129,12 +129,12 @@ t.test("an unreachable store fails a backup at once, and the finding lasts until
   t.same(findings(), []);
 });
 
-t.test("a scan imports other clusters' backups, and forgets those that are gone", async (t) => {
+t.test("a scan imports other clusters' backups, and forgets those that one has deleted", async (t) => {
   const { backUp, scan, contents, state, rows, storeId, ask, createStore, findings } = await setUp(t);
   await backUp("own");
   await backUp("gone");
   const manifest = contents.manifests.get("own")!;
-  contents.manifests.delete("gone");
+  await contents.open().delete("gone");
   contents.manifests.set("theirs", { ...manifest, id: "theirs", clusterId: "other", vmId: "x", description: "a".repeat(999) });
   const definition = { ...manifest.config.definition, name: "\u001b[2J" };
   contents.manifests.set("hostile", { ...manifest, id: "hostile", config: { definition } });
@@ -172,11 +172,11 @@ t.test("a deletion that fails is finished later, and a proven restore is remembe
   recordBackupTest(tx, "one", { atMs: 7, passed: true, message: "" });
   for (const change of tx.changes()) state.write(change);
   faults.gate = () => Promise.reject(unavailable("injected", "the mount is gone"));
-  await run({ type: "vm-backup.delete", backupIds: ["one"] });
+  await run({ type: "vm-backup.delete", backupIds: ["one"], now: true });
   faults.gate = undefined;
   await scan();
   await lead();
-  t.same([state.vmBackups.get("one")?.deleting, findings()], [true, ["backup-store"]], "it is not retried at once, nor imported again");
+  t.same([state.backupTrash.get("one")?.isPurging, findings()], [true, ["backup-store"]], "it is not retried at once, nor imported again");
   store.nowMs += 900_000;
   await lead();
   t.same([rows(), contents.manifests.size, contents.collections, findings()], [[], 0, 1, []]);

@@ -5,8 +5,7 @@ import { findTemplateNvram, groupImageCopies, listMissingCopies } from "../../..
 import { SNAPSHOT_LIMITS } from "../../../src/model/snapshot/snapshot.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import type { Command } from "../../../src/state/commands.ts";
-import { silentLogger } from "../../../src/base/log.ts";
-import { createTrashController } from "../../../src/controllers/vm/trash-purge.ts";
+import { createTrashController } from "../../../src/controllers/retention/trash.ts";
 import { type JobResponder, startFakeAgents } from "../../support/api/cli.ts";
 import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { systemClock } from "../../../src/base/clock.ts";
@@ -62,6 +61,7 @@ async function setUp(t: Test) {
   };
   await ann("VmService", "CreateVm", { definitions: [definition] });
   await ann("VmService", "ShutdownVm", { vm: "app" });
+  const trash = createTrashController(store, { clock: { ...systemClock, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs } });
   return {
     api,
     store,
@@ -75,11 +75,9 @@ async function setUp(t: Test) {
     snapshots: () => [...store.state.snapshots.values()],
     copies: () => [...store.state.volumes.values()].filter(({ role }) => role.kind === "snapshot"),
     purge: async (afterMs: number) => {
+      await reconcileAll(trash, store.term);
       store.nowMs += afterMs;
-      await reconcileAll(
-        createTrashController(store, { clock: { ...systemClock, wallMs: () => store.nowMs }, log: silentLogger }),
-        store.term,
-      );
+      await reconcileAll(trash, store.term);
       await agents.quiet();
     },
     replicate: async () => {

@@ -48,16 +48,30 @@ t.test("one voter takes the state backup, another takes over if it does not, and
   await t.rejects(store.propose({ ...report, nodeId: second, made: null }, { actor: "test" }), errorWith("wrong-node"));
 });
 
+const EXPIRING = { mayExpire: true };
+
+t.test("no state backup expires during a hold, or because of backups with dates in the future", async (t) => {
+  const { state, headAt } = await world();
+  const share = mkdtempSync("/dev/shm/roost-backup-");
+  t.teardown(() => rmSync(share, { recursive: true }));
+  const place = openStateBackupTarget(share, t.testdir({}));
+  for (let minute = 0; minute < 30; minute++) await place.put(headAt(minute * 60_000), snapshotTables(state), { mayExpire: false });
+  t.equal(readdirSync(share).length, 30);
+  for (let month = 1; month <= 30; month++) await place.put(headAt(month * 31 * 24 * HOUR_MS), snapshotTables(state), { mayExpire: false });
+  await place.put(headAt(HOUR_MS), snapshotTables(state), EXPIRING);
+  t.equal(readdirSync(share).filter((name) => name.includes("1970-01-01")).length, 24);
+});
+
 t.test("a directory gets restorable backups, but only if a share is mounted there", async (t) => {
   const { state, headAt } = await world();
   const data = t.testdir({});
-  await t.rejects(openStateBackupTarget(join(data, "none"), data).put(headAt(0), snapshotTables(state)), /ENOENT/);
-  await t.rejects(openStateBackupTarget(data, data).put(headAt(0), snapshotTables(state)), /nothing is mounted there/);
+  await t.rejects(openStateBackupTarget(join(data, "none"), data).put(headAt(0), snapshotTables(state), EXPIRING), /ENOENT/);
+  await t.rejects(openStateBackupTarget(data, data).put(headAt(0), snapshotTables(state), EXPIRING), /nothing is mounted there/);
   const share = mkdtempSync("/dev/shm/roost-backup-");
   t.teardown(() => rmSync(share, { recursive: true }));
   const place = openStateBackupTarget(share, data);
   writeFileSync(join(share, "roost-other-00000000-1.backup"), "of another cluster");
-  for (let day = 0; day < 62; day++) await place.put(headAt(day * 24 * HOUR_MS), snapshotTables(state));
+  for (let day = 0; day < 62; day++) await place.put(headAt(day * 24 * HOUR_MS), snapshotTables(state), EXPIRING);
   const files = readdirSync(share).toSorted();
   t.equal(files.length, 32, "those of 30 days, the last one of January, and what is not its own");
   const [oldest = ""] = files;
@@ -89,12 +103,12 @@ t.test("only the leftovers of a killed agent are deleted", async (t) => {
   const share = mkdtempSync("/dev/shm/roost-backup-");
   t.teardown(() => rmSync(share, { recursive: true }));
   const place = openStateBackupTarget(share, data);
-  await place.put(headAt(Date.now()), snapshotTables(state));
+  await place.put(headAt(Date.now()), snapshotTables(state), EXPIRING);
   const [file = ""] = readdirSync(share);
   for (const name of [`${file}.partial`, "roost-other-00000000-1.backup.partial"]) writeFileSync(join(share, name), "half");
-  await place.put(headAt(Date.now() + HOUR_MS), snapshotTables(state));
+  await place.put(headAt(Date.now() + HOUR_MS), snapshotTables(state), EXPIRING);
   t.equal(readdirSync(share).length, 4, "another node may be writing it");
-  await place.put(headAt(Date.now() + 25 * HOUR_MS), snapshotTables(state));
+  await place.put(headAt(Date.now() + 25 * HOUR_MS), snapshotTables(state), EXPIRING);
   t.strictSame(
     readdirSync(share).filter((name) => name.endsWith(".partial")),
     ["roost-other-00000000-1.backup.partial"],
@@ -104,10 +118,10 @@ t.test("only the leftovers of a killed agent are deleted", async (t) => {
 t.test("a command target gets the backup file, and its failure is reported with its last output", async (t) => {
   const { state, headAt } = await world();
   const data = t.testdir({});
-  const bytes = await openStateBackupTarget(`| cp "$ROOST_BACKUP" ${data}/copy`, data).put(headAt(0), snapshotTables(state));
+  const bytes = await openStateBackupTarget(`| cp "$ROOST_BACKUP" ${data}/copy`, data).put(headAt(0), snapshotTables(state), EXPIRING);
   t.equal(readFileSync(join(data, "copy")).length, bytes);
   await t.rejects(
-    openStateBackupTarget("| echo no route >&2; exit 3", data).put(headAt(0), snapshotTables(state)),
+    openStateBackupTarget("| echo no route >&2; exit 3", data).put(headAt(0), snapshotTables(state), EXPIRING),
     /exited with code 3: no route/,
   );
   t.strictSame(readdirSync(data), ["copy"], "nothing else is left");

@@ -102,13 +102,13 @@ t.test("retention deletes only the schedule's own backups", async (t) => {
   const manual = contents.manifests.get("manual")!;
   contents.manifests.set("foreign", { ...manual, id: "foreign", clusterId: "other", schedule: "nightly" });
   for (const day of [2, 3, 4, 5]) await until(`01-0${day}T02:00`);
-  t.same([days(), contents.manifests.size], [[1, 1, 4, 5], 4]);
+  t.same([days(), state.backupTrash.size, contents.manifests.size], [[1, 1, 4, 5], 2, 6]);
 
   const [older, newer] = [...state.vmBackups.values()].filter(({ atMs }) => atMs > manual.atMs);
   const { revision } = state.backupSchedules.get("s")!;
   state.write({ table: "vmBackups", key: newer!.id, row: { ...newer!, damaged: [] } });
   await ask({ type: "backup-schedule.expire", scheduleId: "s", revision, backupIds: ["manual", "foreign", older!.id] });
-  t.equal(state.vmBackupsDeleting.size, 0, "the applier checks the leader's decision again");
+  t.equal(state.backupTrash.size, 2, "the applier checks the leader's decision again");
 
   state.write({ table: "vmBackups", key: newer!.id, row: newer! });
   const keep = { ...spec.keep, last: 1 };

@@ -16,7 +16,9 @@ async function setUp(t: Test) {
   return {
     ...timed,
     states: () => [...state.vms.values()].map((vm) => vm.state).join(" "),
-    snapshots: () => [...state.snapshots.values()].map(({ name, source }) => `${source.name}/${name}`).toSorted(),
+    snapshots: () =>
+      [...state.snapshots.values()].flatMap(({ name, source, inTrash }) => (inTrash ? [] : `${source.name}/${name}`)).toSorted(),
+    trashed: () => [...state.snapshots.values()].flatMap(({ name, inTrash }) => (inTrash ? name : [])).toSorted(),
     show: async (name: string) => JSON.parse(await run(`schedule show ${name} -o json`)),
     problems: () => scheduleFindings(state, store.nowMs).map(({ what }) => what),
     events: (kind: string) => store.eventsSince(0).filter((event) => event.kind === kind),
@@ -113,9 +115,41 @@ t.test("retention deletes only its own snapshots, and only after a success", asy
   t.same(snapshots(), kept);
   t.match(problems(), [/^c: disk full \(task t\d+\)$/]);
   faults.answer = () => ({ ok: true });
-  await run("vdc set shop --max-disk 4GiB");
+  await run("trash empty --yes", "vdc set shop --max-disk 4GiB");
   await until("01-09T00:00");
   t.match([snapshots(), problems(), events("schedule.failed").length], [kept, [/^c: quota exceeded/], 2]);
+});
+
+t.test("expired snapshots go to the trash, from where they come back, or give way to a quota", async (t) => {
+  const { run, until, snapshots, trashed, problems } = await setUp(t);
+  // The VM's disk, the snapshot that is kept, the new one, and two more.
+  await run("vdc set shop --max-disk 5GiB", "schedule create daily --action snapshot --vms c --vdc shop --cron @daily --keep 1");
+  for (const day of [5, 6, 7, 8]) await until(`01-0${day}T00:00`);
+  t.same([snapshots(), trashed()], [["c/daily-20210108-0000"], [5, 6, 7].map((day) => `daily-2021010${day}-0000`)]);
+  await run("snapshot undelete c daily-20210105-0000");
+  await until("01-09T00:00");
+  t.same(snapshots(), ["c/daily-20210105-0000", "c/daily-20210109-0000"]);
+  t.same([trashed(), problems()], [["daily-20210107-0000", "daily-20210108-0000"], []]);
+});
+
+t.test("a snapshot with a date in the future displaces no newer one", async (t) => {
+  const { run, until, snapshots } = await setUp(t);
+  await run("schedule create daily --action snapshot --vms a --cron @daily --keep 2");
+  await until("03-01T00:00");
+  await until("01-05T00:00");
+  await until("01-06T00:00");
+  t.same(snapshots(), ["a/daily-20210105-0000", "a/daily-20210106-0000"]);
+});
+
+t.test("a rule that keeps fewer snapshots names them, and needs consent", async (t) => {
+  const { run, attempt, until } = await setUp(t);
+  const create = "schedule create daily --action snapshot --vms a --cron @daily";
+  await run(`${create} --keep 5`);
+  for (const day of [5, 6, 7]) await until(`01-0${day}T00:00`);
+  const refusal = { err: /let 1 snapshot of VM a expire \(daily-20210105-0000\)[^]*--accept-loss/ };
+  t.match(await attempt("schedule set daily --keep 2"), refusal);
+  await run("schedule set daily --keep 3", "schedule delete daily --yes");
+  t.match(await attempt(`${create} --keep 2`), refusal);
 });
 
 t.test("a VM that must not be stopped does not hold up the others", async (t) => {
@@ -218,7 +252,7 @@ t.test("a run on request asks before it stops VMs or displaces a snapshot", asyn
   t.match((await attempt("schedule run night")).err, /and stop a, b\.\n.*--yes/);
   await until("01-04T13:00");
   t.equal(states(), "running running running");
-  t.match((await attempt("schedule run hourly")).err, /permanently delete .*hourly-20210104-1300.*\n.*--yes/);
+  t.match((await attempt("schedule run hourly")).err, /move .*hourly-20210104-1300.* to the trash.*\n.*--yes/);
   await run("schedule run night --yes");
   await until("01-04T13:01");
   t.equal(states(), "stopped stopped running");

@@ -39,7 +39,7 @@ t.test("neither an update nor an undelete puts a VM in a revoked network", async
   log.done("v", "power-off");
   log.ok(close(1));
   t.match(log.refused({ type: "vm.undelete", vmId: "v", name: null }), { code: "network-not-shared", reason: mentions("n1", "shop") });
-  log.ok({ type: "trash.purge", vmIds: ["v"], expired: false });
+  log.ok({ type: "trash.purge", vmIds: ["v"] });
 });
 
 t.test("the nodes' zones agree with canRoute", async (t) => {

@@ -58,7 +58,7 @@ t.test("disks in the trash count, an undelete is checked, and deleting always wo
   log.ok(setQuota("shop", {}));
   log.ok({ type: "vm.undelete", vmId: "a", name: null });
   log.ok({ type: "vm.desire", vmId: "a", action: "delete", nodeId: null, keepDisks: true });
-  log.ok({ type: "trash.purge", vmIds: ["a"], expired: false });
+  log.ok({ type: "trash.purge", vmIds: ["a"] });
   log.done("a", "unconfigure");
   t.match(log.state.vdcUsage("shop"), { vms: 0, diskBytes: 0, definitionBytes: 0 });
   t.end();

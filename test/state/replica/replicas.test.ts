@@ -23,6 +23,7 @@ import { CommandLog, diskIn, expiry, fencing, INFO, pool, tables } from "../log.
 import { createVdc } from "../../support/cluster/commands.ts";
 import { acceptAllLosses } from "../../support/cluster/consent.ts";
 import { createControllers } from "../../support/cluster/controllers.ts";
+import { ageTrash } from "../../support/cluster/trash.ts";
 
 const POOLS = ["local", "shared"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
 const NODE: Parameters<CommandLog["hello"]>[1] = {
@@ -172,11 +173,12 @@ t.test("a failover, the node's return, and a second failover", async (t) => {
 
   const listKept = () => [...log.state.volumes.values()].filter(({ removed }) => removed?.byFailover === true);
   t.same(new Set(listKept().map(({ nodeId, file }) => `${nodeId} ${file}`)), new Set(before.map((file) => `n2 ${file}`)));
-  const expire: Command = { type: "volume.delete", volumeId: listKept()[0]!.id, expired: true };
-  log.nowMs += 3 * 86_400_000;
-  t.match(log.refused(expire), { code: "not-expired" }, "the old disks do not expire while their node is down");
+  const areKept = (): boolean => listKept().every(({ state }) => state === "ready");
+  ageTrash(log, 3 * 86_400_000);
+  t.ok(areKept(), "the old disks do not expire while their node is down");
   log.hello("n2", NODE);
-  t.match(log.refused(expire), { code: "not-expired" }, "their time counts from its return");
+  ageTrash(log, 86_400_000 - 1);
+  t.ok(areKept(), "their time counts from its return");
   log.ok({ type: "node.enable", nodeId: "n1", enabled: false });
   cluster.plan();
   cluster.sync();
@@ -332,7 +334,7 @@ t.test("a deleted VM", async (t) => {
   cluster.fail("n2", 1_000);
   cluster.log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
   t.same([cluster.log.state.trash.size, cluster.plan(3 * MINUTE_MS), cluster.listCopies()], [1, [], ["n3 ready", "n3 ready"]]);
-  cluster.log.ok({ type: "trash.purge", vmIds: ["v"], expired: false });
+  cluster.log.ok({ type: "trash.purge", vmIds: ["v"] });
   t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
 });
 

@@ -4,6 +4,7 @@ import { diagnose } from "../../../src/model/health/doctor.ts";
 import { mentions } from "../../support/messages.ts";
 import { CommandLog, diskIn, expiry, pool } from "../log.ts";
 import { deleteResource } from "../../support/cluster/commands.ts";
+import { ageTrash } from "../../support/cluster/trash.ts";
 
 const DAY_MS = 86_400_000;
 
@@ -16,7 +17,7 @@ function withVm(where: "shared" | "local" = "shared"): CommandLog {
 }
 
 const remove = (log: CommandLog): unknown => log.ok({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null, keepDisks: true });
-const purge = { type: "trash.purge", vmIds: ["v"], expired: false } as const;
+const purge = { type: "trash.purge", vmIds: ["v"] } as const;
 const back = { type: "vm.undelete", vmId: "v", name: null } as const;
 
 function trashed(where?: "shared" | "local"): CommandLog {
@@ -80,7 +81,7 @@ t.test("a VM reaches the trash even if its node fails during the deletion", asyn
 t.test("of a purge and an undelete, the first in the log wins", async (t) => {
   const kept = trashed();
   kept.ok(back);
-  kept.ok({ ...purge, expired: true });
+  kept.ok({ type: "trash.expire", items: [{ kind: "vm", id: "v" }] });
   t.equal(kept.vm("v").state, "stopped", "the leader did not know yet");
   t.match(kept.refused(purge), { kind: "not-found" });
 
@@ -97,16 +98,12 @@ t.test("of a purge and an undelete, the first in the log wins", async (t) => {
 
 t.test("expiry uses the current value of trash.keepMs", async (t) => {
   const log = trashed();
-  const expired = { ...purge, expired: true };
-  log.nowMs += DAY_MS - 1;
-  log.ok(expired);
+  ageTrash(log, DAY_MS - 1);
   t.ok(log.state.trash.has("v"));
   log.ok({ type: "setting.update", key: "trash.keepMs", value: 2 * DAY_MS });
-  log.nowMs += 1;
-  log.ok(expired);
+  ageTrash(log, 1);
   t.ok(log.state.trash.has("v"));
-  log.nowMs += DAY_MS;
-  log.ok(expired);
+  ageTrash(log, DAY_MS);
   t.notOk(log.state.trash.has("v"));
   t.equal(log.head("v").action, "delete");
 });

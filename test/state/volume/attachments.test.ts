@@ -6,6 +6,7 @@ import { errorWith } from "../../support/messages.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, definition, diskIn, pool } from "../log.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
+import { ageTrash } from "../../support/cluster/trash.ts";
 
 const DAY_MS = 86_400_000;
 const vda = diskIn("shared");
@@ -63,7 +64,7 @@ t.test("a volume outlives its VM, moves to another one, and survives the purge o
   t.same(log.ok(setDisks(log, "w", [vda, vdb])).taskIds, [], "a definition without ids keeps the volumes");
   t.equal(log.volume("w", "vdb").id, volume.id);
   log.ok(remove("w", { keepDisks: true }));
-  log.ok({ type: "trash.purge", vmIds: ["w"], expired: false });
+  log.ok({ type: "trash.purge", vmIds: ["w"] });
   log.done("w", "unconfigure");
   t.match([...log.state.volumes.values()], [{ id: volume.id, vmId: null, lastVmId: "w" }]);
   t.equal(log.state.volumes.size, 1);
@@ -97,13 +98,12 @@ t.test("the trash does not delete a volume that another VM has taken", async (t)
   log.ok(remove("v", { keepDisks: true }));
   t.match(log.refused(create({ w: { disks: [diskOn(first)] } })), { reason: /in the trash with VM v/ });
   log.ok(create({ w: { disks: [diskOn(second)] } }));
-  log.nowMs += 2 * DAY_MS;
-  const expiry: Command = { type: "volume.delete", volumeId: second.id, expired: true };
-  log.ok({ type: "trash.purge", vmIds: ["v"], expired: true });
+  ageTrash(log, 2 * DAY_MS);
   log.done("v", "unconfigure");
-  log.refused(expiry);
+  t.equal(log.state.volumes.get(second.id)?.state, "ready");
   log.ok(remove("w"));
-  t.match(log.refused(expiry), { code: "not-expired" }, "also after a VM that never ran has released it");
+  ageTrash(log, 0);
+  t.equal(log.state.volumes.get(second.id)?.state, "ready", "also after a VM that never ran has released it");
   t.same([...log.state.volumes.keys()], [second.id]);
 });
 

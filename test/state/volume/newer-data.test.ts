@@ -14,6 +14,7 @@ import type { StoragePool } from "../../../src/storage/pool.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { CommandLog, diskIn, INFO, pool } from "../log.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
+import { ageTrash } from "../../support/cluster/trash.ts";
 
 const POOLS = ["shared", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}`, totalBytes: 2 ** 40, freeBytes: 2 ** 39 }));
 const NODE = { pools: POOLS, actions: ["migrate"], tpm: true as const };
@@ -85,7 +86,6 @@ t.test("a file that was created since becomes a volume, and not trash", async (t
 t.test("what was in the trash does not expire, but what is deleted later does", async (t) => {
   const log = stop(cluster("shared"));
   run(log, { type: "snapshot.rollback", snapshotId: "s", start: false });
-  const snapshotIds = [...log.state.snapshots.values()].flatMap(({ id, inTrash }) => (inTrash === true ? id : []));
   log.running("w", "n2", { disks: [diskIn("shared")] });
   log.ok({ type: "vm.desire", vmId: "w", action: "force-shutdown", nodeId: null });
   log.done("w", "power-off");
@@ -94,15 +94,15 @@ t.test("what was in the trash does not expire, but what is deleted later does", 
   const volumeId = [...log.state.volumes.values()].find(({ removed }) => removed !== undefined)!.id;
 
   restore(log);
-  log.ok({ type: "trash.purge", vmIds: ["w"], snapshotIds, expired: true });
-  t.match(log.refused({ type: "volume.delete", volumeId, expired: true }), { code: "not-expired" });
+  log.ok({ type: "retention.resume" });
+  ageTrash(log, 365 * DAY_MS);
   t.match(diagnose(log.state, []).find(({ code }) => code === "held-trash")?.what, /VM w, snapshot .*before-t.* volume shared\/vol-1/);
   log.ok({ type: "volume.undelete", volumeId });
   t.ok(log.state.volumes.get(volumeId)!.generation! > 2 ** 32, "marks of later attachments do not lock it out");
   t.match(log.refused({ type: "volume.delete", volumeId, ifInTrash: true }), { code: "not-in-trash" });
   log.ok({ type: "volume.trash", volumeId });
-  log.nowMs += 365 * DAY_MS;
-  log.ok({ type: "volume.delete", volumeId, expired: true });
+  ageTrash(log, DAY_MS);
+  t.equal(log.state.volumes.get(volumeId)?.state, "deleting");
 });
 
 t.test("the files of a copy that was running are not cleaned up, because it may have finished", async (t) => {

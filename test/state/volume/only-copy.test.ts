@@ -6,6 +6,7 @@ import { mentions } from "../../support/messages.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, definition, diskIn, pool } from "../log.ts";
 import { createNetwork, createVdc, updateResource } from "../../support/cluster/commands.ts";
+import { ageTrash } from "../../support/cluster/trash.ts";
 
 const DAY_MS = 86_400_000;
 const vda = diskIn("shared");
@@ -79,13 +80,11 @@ t.test("a VM's disk is not deleted with it while another VM uses it in place", a
   const refusal = { reason: `${reference}, a disk of VM v, is in use by w` };
   t.match(log.refused({ type: "vm.desire", vmId: "v", action: "delete", nodeId: null }), refusal);
   log.ok(toTrash("v"));
-  t.match(log.refused({ type: "trash.purge", vmIds: ["v"], expired: false }), refusal);
-  log.nowMs += 2 * DAY_MS;
-  const expiry: Command = { type: "trash.purge", vmIds: ["v"], expired: true };
-  log.ok(expiry);
+  t.match(log.refused({ type: "trash.purge", vmIds: ["v"] }), refusal);
+  ageTrash(log, 2 * DAY_MS);
   t.ok(log.state.trash.has("v"), "its time is over, and it stays");
   log.ok(to(log, "w", { disks: [] }));
-  log.ok(expiry);
+  ageTrash(log, 0);
   t.notOk(log.state.trash.has("v"));
 });
 

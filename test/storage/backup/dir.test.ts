@@ -87,10 +87,10 @@ await t.test("garbage collection deletes only its own files", async (t) => {
   const [stale, fresh] = [randomUUID(), randomUUID()];
   for (const key of ["tmp/notes", `tmp/${stale}`, `tmp/${fresh}`, "chunks/notes"]) await repository.backend.put(key, [Buffer.from("x")]);
   for (const name of ["notes", stale]) await utimes(join(path, "tmp", name), 0, 0);
-  await collectGarbage(repository, {});
+  await collectGarbage(repository, [], {});
   t.same([(await readdir(join(path, "tmp"))).sort(), await readdir(join(path, "chunks"))], [[fresh, "notes"], ["notes"]]);
   await symlink(dir, join(path, "backups"));
-  await t.rejects(collectGarbage(repository, {}), /reached through a symbolic link/);
+  await t.rejects(collectGarbage(repository, [], {}), /reached through a symbolic link/);
 });
 
 await t.test("a link in the store cannot redirect a write or a deletion to this host's files", async (t) => {

@@ -25,7 +25,7 @@ for (const [name, key] of Object.entries(KEYS))
       config: { definition: { name: "payroll", firmware: "uefi" }, layout: { machineType: "pc-q35-7.2" } },
       disks: [{ target: "vda" }, { target: "vdb", sizeBytes: 3 * 2 ** 30 }, { target: "nvram" }],
     });
-    t.match(await store.collectGarbage({}), { deletedChunks: 0 });
+    t.match(await store.collectGarbage([], {}), { deletedChunks: 0 });
     t.match(await store.verify(null, {}), { damagedChunks: 0 });
     t.ok((await restore(store, dir, BACKUP_ID)).equals(VDA));
     t.ok((await restore(store, dir, BACKUP_ID, "nvram")).equals(createPattern("nvram", 4_096)));

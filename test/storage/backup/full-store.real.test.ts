@@ -32,7 +32,7 @@ await t.test(
     t.ok((await restore(store, dir, "first")).equals(data));
     t.match(await store.verify(null, {}), { damagedChunks: 0 });
 
-    t.ok((await store.collectGarbage({})).freedBytes > 0);
+    t.ok((await store.collectGarbage([], {})).freedBytes > 0);
     execFileSync("mount", ["-o", "remount,ro", path]);
     t.ok((await restore(store, dir, "first")).equals(data), "also when it is read-only");
   },

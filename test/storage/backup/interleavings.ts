@@ -107,7 +107,7 @@ export async function exploreInterleavings(t: Test, scenario: Scenario, { pauses
     const collect = async (repository: Repository): Promise<void> => {
       world.objects.delete("backups/old");
       world.nowMs += scenario.jumpMs ?? 0;
-      await collectGarbage(repository, {}).catch(allow("damaged")); // it saw a pin that its writer had not checked yet
+      await collectGarbage(repository, [], {}).catch(allow("damaged")); // it saw a pin that its writer had not checked yet
     };
     const act = async (repository: Repository): Promise<void> => {
       if (scenario.actor === "reader") served = await serveDisk(repository, "old", "vda", join(dir, "export")).catch(allow("not-found"));

@@ -65,7 +65,7 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
       }
       const rescued = await open(t, "attacked", DAY_MS);
       await rescued.delete("b3");
-      await rescued.collectGarbage({});
+      await rescued.collectGarbage([], {});
       t.same([rescued.id, await rescued.list()], [store.id, { backups: [second, third], unreadable: [] }], method);
       t.ok((await restore(rescued, dir, "b3")).equals(data));
       t.same((await rescued.verify(null, {})).damaged, []);
@@ -80,7 +80,7 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     const store = await open(t, "expired", SHORT_LOCK_MS);
     await waitForExpiry(await backUp(store, "b1", disk));
     await store.delete("b1");
-    t.match(await store.collectGarbage({}), { deletedChunks: 5, usedBytes: 0 });
+    t.match(await store.collectGarbage([], {}), { deletedChunks: 5, usedBytes: 0 });
     t.same(
       (await listVersions("expired")).map(({ key }) => basename(key)),
       ["collected", "reserve", "roost-store.json"],

@@ -58,7 +58,7 @@ await t.test("full and incremental backups of a qcow2 image restore byte for byt
   await compare("no-bitmap");
 
   await store.delete("full");
-  t.match(await store.collectGarbage({}), { deletedChunks: 2 }, "the first backup's root and first page");
+  t.match(await store.collectGarbage([], {}), { deletedChunks: 2 }, "the first backup's root and first page");
   await compare("second");
   t.match(await store.verify(null, {}), { damagedChunks: 0, damaged: [] });
 });

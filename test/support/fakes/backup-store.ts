@@ -1,5 +1,5 @@
 /** A backup store that keeps manifests in memory and reads no disks. */
-import { RoostError } from "../../../src/base/errors.ts";
+import { precondition, RoostError } from "../../../src/base/errors.ts";
 import type { BackupManifest, BackupStore, DiskToStore } from "../../../src/storage/backup/contract.ts";
 
 /** Runs one call of the store, and may delay it or make it fail. */
@@ -7,6 +7,7 @@ export type StoreGate = <T>(operation: string, change: () => T) => Promise<T>;
 
 export class MemoryBackupStore {
   readonly manifests = new Map<string, BackupManifest>();
+  readonly tombstones = new Set<string>();
   /** The targets of damaged disks, by backup id. */
   readonly damage = new Map<string, string[]>();
   /** The disks of each call of `write`. */
@@ -25,7 +26,13 @@ export class MemoryBackupStore {
       read: (id) => call("read", () => this.manifests.get(id) ?? null),
       serve: () => Promise.reject(new Error("this store has no data")),
       listChanges: () => Promise.resolve(null),
-      delete: (id) => call("delete", () => void this.manifests.delete(id)),
+      delete: (id) =>
+        call("delete", () => {
+          this.manifests.delete(id);
+          this.tombstones.add(id);
+          return true;
+        }),
+      listDeleted: (ids) => Promise.resolve(ids.filter((id) => this.tombstones.has(id))),
       verify: () =>
         call("verify", () => ({
           checkedBytes: 2 ** 20,
@@ -33,8 +40,10 @@ export class MemoryBackupStore {
           damaged: [...this.damage].map(([backupId, targets]) => ({ backupId, targets })),
         })),
       traceDamage: () => Promise.resolve([]),
-      collectGarbage: () =>
+      collectGarbage: (knownIds) =>
         call("collectGarbage", () => {
+          if (knownIds.some((id) => !this.manifests.has(id) && !this.tombstones.has(id)))
+            throw precondition("backups-missing", "the store lacks backups");
           this.collections++;
           return { deletedChunks: 1, freedBytes: 2 ** 20, usedBytes: this.manifests.size * 2 ** 20 };
         }),
@@ -46,6 +55,7 @@ export class MemoryBackupStore {
     if (this.manifests.has(description.id)) throw new RoostError({ kind: "exists", what: "backup", name: description.id });
     const disks = written.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
     const manifest = { ...description, disks, readBytes: 2 ** 21, addedBytes: 2 ** 20 };
+    this.tombstones.delete(manifest.id);
     this.manifests.set(manifest.id, manifest);
     return manifest;
   }

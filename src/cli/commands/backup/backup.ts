@@ -1,15 +1,12 @@
 /** roost backup. Its subcommands `store` and `schedule` are resource kinds. */
 import { invalid, precondition } from "../../../base/errors.ts";
-import { formatCount } from "../../../base/text/words.ts";
 import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
-import { MAX_BATCH } from "../../../model/backup/backup.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { getObject, listObjects, showObjects } from "../../client/objects.ts";
-import { findAll, forEachItem, forEachRow, type Session } from "../../client/session.ts";
+import { forEachItem, forEachRow, type Session } from "../../client/session.ts";
 import { type RoostCommand, VOTERS_ONLY } from "../../command.ts";
-import { confirm, YES } from "../../input/confirm.ts";
 import { type Io, isDryRun, printWarnings, statePainter } from "../../io.ts";
 import { type Column, formatFields } from "../../output/format.ts";
 import { formatTime, filterByTime, TIME_RANGE, type TimeRangeOptions } from "../../output/time.ts";
@@ -17,10 +14,13 @@ import { addBatchCommand, isBySelector, type Selection, selectVms } from "../vm/
 import { addTestAndAttach } from "./test-attach.ts";
 import { KEY_FILE, readKey } from "../../input/secrets.ts";
 import { addFileCommands } from "./files.ts";
+import { addDeleteCommands } from "./delete.ts";
+import { findBackups, toBatches } from "./select.ts";
+import { expiryColumn } from "../../output/expiry.ts";
 
 const STORE = ["--store <name>", "Backup store, if there are several"] as const;
 
-const colorState = statePainter({ ok: "green", damaged: "red" });
+const colorState = statePainter({ ok: "green", damaged: "red", missing: "red" });
 
 const CONSISTENCY: Readonly<Record<Backup__Output["consistency"], string>> = {
   stopped: "the VM was stopped",
@@ -44,12 +44,17 @@ export function addBackupCommands(program: RoostCommand, io: Io): void {
     .command("list [vm]")
     .description("List backups, newest first")
     .option("--store <name>", "Show only the backups in this store")
-    .option("--damaged", "Show only damaged backups")
+    .option("--damaged", "Show only damaged and missing backups")
+    .option("--trash", "Show the backups in the trash instead")
     .addOptions(TIME_RANGE)
-    .sessionAction(async (session, vm: string | undefined, options: TimeRangeOptions & { store?: string; damaged?: boolean }) => {
-      const backups = await listObjects(session, "backup", { vm: vm ?? "", store: options.store ?? "", damaged: options.damaged === true });
-      await session.printList("Backup", filterByTime(backups, "createdAtMs", options, io.nowMs()), listColumns(io));
-    });
+    .sessionAction(
+      async (session, vm: string | undefined, options: TimeRangeOptions & { store?: string; damaged?: boolean; trash?: boolean }) => {
+        const { store = "", damaged = false, trash = false } = options;
+        const backups = await listObjects(session, "backup", { vm: vm ?? "", store, damaged, trash });
+        const columns = [...listColumns(io), ...(trash ? [expiryColumn(io)] : [])];
+        await session.printList("Backup", filterByTime(backups, "createdAtMs", options, io.nowMs()), columns);
+      },
+    );
 
   backup
     .command("show <backup...>")
@@ -78,13 +83,7 @@ export function addBackupCommands(program: RoostCommand, io: Io): void {
       await session.printResult("CopyBackupsResponse", response, `${store}: ${outcome}\n`);
     });
 
-  backup
-    .command("delete <backup...>")
-    .description("Delete backups by ID, and free their space")
-    .option(...YES)
-    .option(...WAIT)
-    .sessionAction(remove);
-
+  addDeleteCommands(backup);
   addFileCommands(backup);
   addTestAndAttach(backup);
 }
@@ -143,26 +142,6 @@ async function create(
   }
 }
 
-function findBackups(session: Session, texts: string[], destroys: boolean): Promise<(Backup__Output & { name: string })[]> {
-  const find = async (text: string) => {
-    const backup = await getObject(session, "backup", text);
-    if (destroys && !backup.id.startsWith(text))
-      throw invalid("", `${text} is a VM, not the ID of a backup`, `list its backups with \`roost backup list ${text}\``);
-    return { ...backup, name: backup.id };
-  };
-  return findAll(session.io, texts, { what: "backup", find, destroys });
-}
-
-/** Splits the ids into what one request can take. */
-function toBatches(backups: readonly Backup__Output[]): { store: string; backups: string[] }[] {
-  return [...Map.groupBy(backups, ({ store }) => store)].flatMap(([store, inStore]) =>
-    Array.from({ length: Math.ceil(inStore.length / MAX_BATCH) }, (_, n) => ({
-      store,
-      backups: inStore.slice(n * MAX_BATCH, (n + 1) * MAX_BATCH).map(({ id }) => id),
-    })),
-  );
-}
-
 async function verify(session: Session, names: string[], options: { all?: boolean; store?: string; wait?: boolean }): Promise<void> {
   const { io } = session;
   const { all = false, store = "", wait = false } = options;
@@ -178,27 +157,6 @@ async function verify(session: Session, names: string[], options: { all?: boolea
     if (!session.isStructured) io.out(`${name}: ${outcome}\n`);
   });
   if (session.isStructured) await session.print({ taskIds });
-}
-
-async function remove(session: Session, texts: string[], { yes = false, wait = false }: { yes?: boolean; wait?: boolean }): Promise<void> {
-  const { io } = session;
-  const found = await findBackups(session, texts, true);
-  const losses = found.map(
-    ({ id, vm, createdAtMs }) => `Backup ${id} of VM ${vm} from ${formatTime(createdAtMs)} will be deleted permanently.`,
-  );
-  const ids = new Set(found.map(({ id }) => id));
-  for (const { vm, vmId, vmExists } of new Map(found.map((backup) => [backup.vmId, backup])).values()) {
-    const left = yes
-      ? null
-      : (await listObjects(session, "backup", { vm: vmId })).filter(({ id, state }) => state === "ok" && !ids.has(id));
-    if (left?.length === 0) losses.push(`VM ${vm}${vmExists ? "" : " no longer exists, and"} will have no intact backup left.`);
-  }
-  await confirm(io, losses, `Delete ${formatCount(found.length, "backup")}?`, yes);
-  for (const { store, backups } of toBatches(found)) {
-    const { taskIds } = await session.call("BackupService", "DeleteBackups", { backups });
-    for (const id of wait ? taskIds : []) await followTask(session, { id, name: store });
-    for (const id of backups) io.out(`${id}: deleted\n`);
-  }
 }
 
 function formatVmName({ vm, vmExists, foreign }: Backup__Output): string {
@@ -224,8 +182,14 @@ function listColumns(io: Io): Column<Backup__Output>[] {
   ];
 }
 
+function describeRetention({ schedule, foreign, deletedAtMs, expiresAtMs }: Backup__Output): string {
+  if (deletedAtMs !== 0)
+    return `in the trash since ${formatTime(deletedAtMs)}${expiresAtMs === 0 ? "" : `, until ${formatTime(expiresAtMs)}`}`;
+  return schedule === "" || foreign ? "kept until you delete it" : `by schedule ${schedule}`;
+}
+
 function formatBackup(io: Io, backup: Backup__Output): string {
-  const { state, damagedDisks, schedule, test } = backup;
+  const { state, damagedDisks, test } = backup;
   return formatFields([
     ["Backup", backup.id],
     ["VM", formatVmName(backup)],
@@ -238,7 +202,7 @@ function formatBackup(io: Io, backup: Backup__Output): string {
     ["Store", backup.store],
     ["Copy of", backup.copyOf],
     ["Locked until", formatTime(backup.lockedUntilMs)],
-    ["Retention", schedule === "" || backup.foreign ? "kept until you delete it" : `by schedule ${schedule}`],
+    ["Retention", describeRetention(backup)],
     ["Verified", formatTime(backup.verifiedAtMs) || "never"],
     ["Restore test", test === null ? "never" : `${test.passed ? "passed" : "failed"} at ${formatTime(test.atMs)}: ${test.message}`],
     ["Used by", backup.usedBy.join(", ")],

@@ -250,6 +250,17 @@ Examples:
     );
 
   snapshot
+    .command("undelete <vm> [name]")
+    .summary("Bring an expired snapshot back from the trash")
+    .description("Bring back a snapshot that its schedule has moved to the trash. It is then kept until you delete it.")
+    .sessionAction(async ({ call, printResult }, first: string, name: string | undefined) => {
+      const { snapshot: row } = await call("SnapshotService", "UndeleteSnapshot", {
+        snapshot: name === undefined ? first : `${first}/${name}`,
+      });
+      if (row !== null) await printResult("Snapshot", row, `${row.name}: restored from the trash, and kept until you delete it\n`);
+    });
+
+  snapshot
     .command("delete <vm> [name...]")
     .summary("Delete snapshots")
     .description("Delete snapshots permanently, in any order. You can pass a snapshot ID instead of the VM and name.")

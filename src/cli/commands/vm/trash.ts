@@ -10,13 +10,15 @@ import { followTask, WAIT } from "../../client/follow-task.ts";
 import { type Io, printNote, printWarnings } from "../../io.ts";
 import { formatTime, filterByTime, TIME_RANGE, type TimeRangeOptions } from "../../output/time.ts";
 import type { Column } from "../../output/format.ts";
-import { formatElapsed } from "../../output/task.ts";
+import { expiryColumn } from "../../output/expiry.ts";
 import { showRows } from "../../show-rows.ts";
 import type { Session } from "../../client/session.ts";
 import { invalid } from "../../../base/errors.ts";
 import { ignore } from "../../../base/failures.ts";
 import type { Snapshot__Output } from "../../../gen/roost/v1/snapshot.ts";
 import { describeSnapshot, formatSnapshotSource } from "../snapshot/snapshot.ts";
+import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
+import { toBatches } from "../backup/select.ts";
 
 function isMatch({ id, name }: TrashedVm__Output, text: string): boolean {
   return text === name || id.startsWith(text);
@@ -31,21 +33,25 @@ export function addTrashCommands(program: RoostCommand, io: Io): void {
   const trash = program
     .command("trash")
     .description(
-      "Manage deleted VMs. Their disks stay in the trash for a while, so that you can restore them (see `roost docs delete-vms`).",
+      "Manage the trash. Deleted VMs and backups, and expired backups and snapshots, stay there for a while (see `roost docs delete-vms`).",
     );
 
   trash
     .command("list")
-    .description("List deleted VMs, and the disks that rollbacks and restores replaced")
+    .description("List the VMs, snapshots and backups in the trash")
     .addOptions(TIME_RANGE)
     .sessionAction(async (session, range: TimeRangeOptions) => {
       const all = await session.call("VmService", "ListTrash", { consistency: session.consistency });
       const vms = filterByTime(all.vms, "deletedAtMs", range, io.nowMs());
-      // Scripts get one type of row. They find the others with `roost snapshot list`.
-      const snapshots = session.isStructured ? [] : filterByTime(await listTrashedSnapshots(session), "createdAtMs", range, io.nowMs());
-      if (vms.length > 0 || snapshots.length === 0) await session.printList("TrashedVm", vms, trashColumns(io));
+      // Scripts get one type of row. They find the others with `roost snapshot list` and `roost backup list --trash`.
+      if (session.isStructured) return await session.printList("TrashedVm", vms, trashColumns(io));
+      const snapshots = filterByTime(await listTrashedSnapshots(session), "createdAtMs", range, io.nowMs());
+      const backups = filterByTime(await listTrashedBackups(session), "deletedAtMs", range, io.nowMs());
+      if (vms.length > 0 || snapshots.length + backups.length === 0) await session.printList("TrashedVm", vms, trashColumns(io));
       if (vms.length > 0 && snapshots.length > 0) io.out("\n");
       if (snapshots.length > 0) await session.printList("Snapshot", snapshots, snapshotColumns(io));
+      if (vms.length + snapshots.length > 0 && backups.length > 0) io.out("\n");
+      if (backups.length > 0) await session.printList("Backup", backups, backupColumns(io));
     });
 
   trash
@@ -106,13 +112,16 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
   losses.push(...snapshots.map((row) => `${describeSnapshot(row)}: ${formatBytes(row.sizeBytes)}`));
   const volumes = names.length === 0 ? dropHeld(await listTrashedVolumes(session)) : [];
   losses.push(...volumes.map((row) => `Volume ${row.name}: ${formatBytes(row.sizeBytes)}`));
+  const backups = names.length === 0 ? dropHeld(await listTrashedBackups(session)) : [];
+  losses.push(...backups.map((row) => `Backup ${row.id} of VM ${row.vm}, from ${formatTime(row.createdAtMs)}`));
   if (held > 0)
     io.err(
       `Keeping ${formatCount(held, "item")} that may hold newer data. To delete everything, run \`roost trash empty --include-held\`.\n`,
     );
   await confirm(io, losses, "Delete permanently? This cannot be undone.", yes);
   const ids = names.length === 0 ? vms.map(({ id }) => id) : names;
-  if (ids.length + snapshots.length + volumes.length === 0) return io.out(held > 0 ? "Nothing was deleted.\n" : "The trash is empty.\n");
+  if (ids.length + snapshots.length + volumes.length + backups.length === 0)
+    return io.out(held > 0 ? "Nothing was deleted.\n" : "The trash is empty.\n");
   const request = { vms: ids, snapshots: snapshots.map(({ id }) => id) };
   // An empty request would delete whatever has entered the trash since it was listed.
   const tasks = ids.length + snapshots.length === 0 ? [] : (await call("VmService", "EmptyTrash", request)).tasks;
@@ -123,15 +132,22 @@ async function purge(session: Session, names: string[], { yes = false, wait = fa
     else volumeTasks.push(response.taskId);
   }
   tasks.push(...volumeTasks);
+  for (const batch of toBatches(backups)) {
+    const { taskIds } = await call("BackupService", "DeleteBackups", { backups: batch.backups, now: true, ifInTrash: true });
+    tasks.push(...taskIds);
+  }
   for (const id of wait ? tasks : []) await followTask(session, { id, name: "trash" });
   const counts = [
     formatCount(new Set(ids).size, "VM"),
     formatCount(snapshots.length, "snapshot"),
     formatCount(volumeTasks.length, "volume"),
+    formatCount(backups.length, "backup"),
   ];
   const count = counts.filter((text) => !text.startsWith("0 ")).join(" and ");
   if (count === "") return io.out("Nothing was deleted.\n");
-  io.out(wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count} (task ${tasks.join(", ")}).\n`);
+  io.out(
+    wait ? `Permanently deleted ${count}.\n` : `Permanently deleting ${count}${tasks.length === 0 ? "" : ` (task ${tasks.join(", ")})`}.\n`,
+  );
 }
 
 async function listTrashedSnapshots(session: Session): Promise<Snapshot__Output[]> {
@@ -145,8 +161,19 @@ async function listTrashedVolumes(session: Session): Promise<Volume__Output[]> {
   );
 }
 
-function formatExpiry(io: Io, { expiresAtMs }: { expiresAtMs: number }): string {
-  return expiresAtMs === 0 ? "never" : formatElapsed(Math.max(0, expiresAtMs - io.nowMs()));
+async function listTrashedBackups(session: Session): Promise<Backup__Output[]> {
+  return (await listObjects(session, "backup", { trash: true })).filter(({ state }) => state !== "deleting");
+}
+
+function backupColumns(io: Io): Column<Backup__Output>[] {
+  return [
+    { header: "BACKUP", cell: (row) => row.id },
+    { header: "VM", cell: (row) => row.vm },
+    { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
+    { header: "STORE", cell: (row) => row.store },
+    expiryColumn(io),
+    { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
+  ];
 }
 
 function snapshotColumns(io: Io): Column<Snapshot__Output>[] {
@@ -154,7 +181,7 @@ function snapshotColumns(io: Io): Column<Snapshot__Output>[] {
     { header: "SNAPSHOT", cell: (row) => row.name },
     { header: "SOURCE", cell: formatSnapshotSource },
     { header: "CREATED", cell: (row) => formatTime(row.createdAtMs) },
-    { header: "EXPIRES IN", cell: (row) => formatExpiry(io, row), right: true },
+    expiryColumn(io),
     { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
     { header: "ID", cell: (row) => row.id, wide: true },
   ];
@@ -164,7 +191,7 @@ function trashColumns(io: Io): Column<TrashedVm__Output>[] {
   return [
     { header: "VM", cell: (row) => row.name },
     { header: "DELETED", cell: (row) => formatTime(row.deletedAtMs) },
-    { header: "EXPIRES IN", cell: (row) => formatExpiry(io, row), right: true },
+    expiryColumn(io),
     { header: "DISKS", cell: (row) => String(row.volumes.length), right: true },
     { header: "SIZE", cell: (row) => formatBytes(row.sizeBytes), right: true },
     { header: "DELETED BY", cell: (row) => row.deletedBy, wide: true },

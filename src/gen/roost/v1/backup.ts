@@ -10,8 +10,10 @@ export interface BackupService {
   CreateBackup: Rpc<CreateBackupRequest__Output, CreateBackupResponse__Output>;
   /** Starts a task that copies backups to another store. It sends only the data that the store lacks. */
   CopyBackups: Rpc<CopyBackupsRequest__Output, CopyBackupsResponse__Output>;
-  /** Permanently deletes backups, all or none, and starts the tasks that free their space. Fails while a task or VM uses one of them, or one is locked. */
+  /** Moves backups to the trash, all or none. Fails while a task or VM uses one of them, or one is locked. A missing backup is deleted permanently. */
   DeleteBackups: Rpc<DeleteBackupsRequest__Output, DeleteBackupsResponse__Output>;
+  /** Brings backups back from the trash, all or none. No schedule's retention applies to them any longer. */
+  UndeleteBackups: Rpc<UndeleteBackupsRequest__Output, UndeleteBackupsResponse__Output>;
   /** Starts a task that reads backups in full and marks the damaged ones. The task fails if it finds damage. */
   VerifyBackups: Rpc<VerifyBackupsRequest__Output, VerifyBackupsResponse__Output>;
   /** Starts a task that updates the list of backups from a store's contents. */
@@ -51,8 +53,8 @@ export interface Backup__Output {
   store: string;
   /** When the disks were captured. */
   createdAtMs: number;
-  /** One of: ok, damaged, deleting. */
-  state: "ok" | "damaged" | "deleting";
+  /** One of: ok, damaged, missing, trash, deleting. `missing`: its store no longer has it. `deleting`: it is being deleted permanently. */
+  state: "ok" | "damaged" | "missing" | "trash" | "deleting";
   /** One of: stopped, quiesced, crash. `quiesced`: the guest agent had frozen the file systems. `crash`: as after a power failure. */
   consistency: "stopped" | "quiesced" | "crash";
   /** The schedule whose retention applies. Empty for a manual backup. */
@@ -76,6 +78,10 @@ export interface Backup__Output {
   copyOf: string;
   /** Until then, nobody can delete it. 0 if it has no lock. */
   lockedUntilMs: number;
+  /** When it was moved to the trash; 0 if it is not there. */
+  deletedAtMs: number;
+  /** For a backup in the trash: when it is deleted permanently; 0 if it does not expire. */
+  expiresAtMs: number;
 }
 export type Backup = Sent<Backup__Output>;
 
@@ -133,7 +139,7 @@ export type BackupStore = Sent<BackupStore__Output>;
 export interface BackupSchedule__Output {
   id: string;
   name: string;
-  /** Defaults to the only store. */
+  /** Defaults to the only store. If it is changed, the backups in the former store are kept until you delete them. */
   store: string;
   /** When to back up: a cron expression with five fields, or a nickname such as @daily. */
   cron: string;
@@ -186,8 +192,10 @@ export interface ListBackupsRequest__Output {
   vm: string;
   /** Only the backups in this store. */
   store: string;
-  /** Only damaged backups. */
+  /** Only damaged and missing backups. */
   damaged: boolean;
+  /** The backups in the trash, instead of the others. */
+  trash: boolean;
 }
 export type ListBackupsRequest = Sent<ListBackupsRequest__Output>;
 
@@ -199,7 +207,7 @@ export interface ListBackupsResponse__Output {
 export type ListBackupsResponse = Sent<ListBackupsResponse__Output>;
 
 export interface GetBackupRequest__Output {
-  /** An id, a unique prefix of an id, or the name of a VM for its newest intact backup. */
+  /** An id, a unique prefix of an id, or the name of a VM for its newest intact backup. Only an id or a prefix finds one in the trash. */
   backup: string;
   consistency: Consistency;
 }
@@ -247,14 +255,32 @@ export interface DeleteBackupsRequest__Output {
   /** Required. The ids of up to 200 backups. */
   backups: string[];
   requestId: string;
+  /** Deletes them permanently, also from the trash, and starts the tasks that free their space. */
+  now: boolean;
+  /** Fails unless all of them are in the trash, so that one that has just been brought back is not deleted. */
+  ifInTrash: boolean;
 }
 export type DeleteBackupsRequest = Sent<DeleteBackupsRequest__Output>;
 
 export interface DeleteBackupsResponse__Output {
-  /** One for each store. Empty for tenants, who cannot see the tasks of a store. */
+  /** One for each store in which backups are deleted permanently. Empty for tenants, who cannot see the tasks of a store. */
   taskIds: string[];
+  /** The ids of those that are now in the trash. */
+  trashed: string[];
 }
 export type DeleteBackupsResponse = Sent<DeleteBackupsResponse__Output>;
+
+export interface UndeleteBackupsRequest__Output {
+  /** Required. The ids of up to 200 backups in the trash. */
+  backups: string[];
+  requestId: string;
+}
+export type UndeleteBackupsRequest = Sent<UndeleteBackupsRequest__Output>;
+
+export interface UndeleteBackupsResponse__Output {
+  backups: Backup__Output[];
+}
+export type UndeleteBackupsResponse = Sent<UndeleteBackupsResponse__Output>;
 
 export interface VerifyBackupsRequest__Output {
   /** Up to 200 backups in one store. If it is empty, all backups in `store` are verified. */

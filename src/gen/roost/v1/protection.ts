@@ -84,8 +84,8 @@ export interface RecoveryPoint__Output {
   /** One of: snapshot, backup, trash. */
   kind: "snapshot" | "backup" | "trash";
   description: string;
-  /** One of: ready, creating, damaged, deleting. */
-  state: "ready" | "creating" | "damaged" | "deleting";
+  /** One of: ready, creating, damaged, missing, deleting. */
+  state: "ready" | "creating" | "damaged" | "missing" | "deleting";
   sizeBytes: number;
   snapshot: Snapshot__Output | null;
   backup: Backup__Output | null;

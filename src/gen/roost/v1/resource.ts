@@ -202,11 +202,11 @@ export interface ResourceService {
   ListBackupSchedules: Rpc<ListBackupSchedulesRequest__Output, ListBackupSchedulesResponse__Output>;
   /** Returns one backup schedule. */
   GetBackupSchedule: Rpc<GetBackupScheduleRequest__Output, GetBackupScheduleResponse__Output>;
-  /** Creates a backup schedule. Backup schedules back up VMs periodically, and delete the backups that their retention no longer keeps. */
+  /** Creates a backup schedule. Backup schedules back up VMs periodically, and move the backups that their retention no longer keeps to the trash. */
   CreateBackupSchedule: Rpc<CreateBackupScheduleRequest__Output, CreateBackupScheduleResponse__Output>;
   /** Updates the given fields of a backup schedule. */
   UpdateBackupSchedule: Rpc<UpdateBackupScheduleRequest__Output, UpdateBackupScheduleResponse__Output>;
-  /** Deletes a backup schedule. Its VMs will no longer be backed up. Its existing backups will be kept until you delete them. */
+  /** Deletes a backup schedule. Its VMs will no longer be backed up. Its existing backups will be kept until you delete them, unless a new schedule of the same name takes them over. */
   DeleteBackupSchedule: Rpc<DeleteBackupScheduleRequest__Output, DeleteBackupScheduleResponse__Output>;
   /** Lists schedules, sorted by name. */
   ListSchedules: Rpc<ListSchedulesRequest__Output, ListSchedulesResponse__Output>;
@@ -2273,7 +2273,7 @@ export interface CreateBackupScheduleRequest__Output {
   cron: string;
   /** The IANA time zone of the cron expressions and of the days, weeks and months of retention. Defaults to UTC. */
   timeZone: string;
-  /** Defaults to the only store. */
+  /** Defaults to the only store. If it is changed, the backups in the former store are kept until you delete them. */
   store: string;
   /** It applies to every VM. */
   all: boolean;
@@ -2319,7 +2319,7 @@ export interface UpdateBackupScheduleRequest__Output {
   cron: string;
   /** The IANA time zone of the cron expressions and of the days, weeks and months of retention. Defaults to UTC. */
   timeZone: string;
-  /** Defaults to the only store. */
+  /** Defaults to the only store. If it is changed, the backups in the former store are kept until you delete them. */
   store: string;
   /** It applies to every VM. */
   all: boolean;

@@ -14,6 +14,8 @@ export interface SnapshotService {
   /** Starts a task that creates a standalone volume from one disk of a snapshot. */
   CopySnapshot: Rpc<CopySnapshotRequest__Output, CopySnapshotResponse__Output>;
   DeleteSnapshot: Rpc<DeleteSnapshotRequest__Output, DeleteSnapshotResponse__Output>;
+  /** Brings back a snapshot that its schedule has moved to the trash. It is then kept until you delete it. */
+  UndeleteSnapshot: Rpc<UndeleteSnapshotRequest__Output, UndeleteSnapshotResponse__Output>;
 }
 
 /** To create VMs from a template, call CreateVm with `template`. */
@@ -43,7 +45,7 @@ export interface Snapshot__Output {
   sourceDeleted: boolean;
   vdc: string;
   description: string;
-  /** One of: making, ready, trash. A snapshot in the trash holds what a rollback or restore replaced. */
+  /** One of: making, ready, trash. A snapshot in the trash has `expired`, or holds what a rollback or restore replaced. */
   state: "making" | "ready" | "trash";
   /** One of: stopped, quiesced, crash, or empty. With `crash`, the file systems are as after a power failure. Empty until it is ready. */
   consistency: "stopped" | "quiesced" | "crash" | "";
@@ -58,6 +60,8 @@ export interface Snapshot__Output {
   expiresAtMs: number;
   /** The instant that its disks show. It is after `created_at_ms` if it had to wait for another task. 0 until it is ready. */
   capturedAtMs: number;
+  /** Its schedule's retention has moved it to the trash. */
+  expired: boolean;
 }
 export type Snapshot = Sent<Snapshot__Output>;
 
@@ -164,6 +168,18 @@ export interface CopySnapshotResponse__Output {
   taskId: string;
 }
 export type CopySnapshotResponse = Sent<CopySnapshotResponse__Output>;
+
+export interface UndeleteSnapshotRequest__Output {
+  /** Required. An id, or VM/NAME. */
+  snapshot: string;
+  requestId: string;
+}
+export type UndeleteSnapshotRequest = Sent<UndeleteSnapshotRequest__Output>;
+
+export interface UndeleteSnapshotResponse__Output {
+  snapshot: Snapshot__Output | null;
+}
+export type UndeleteSnapshotResponse = Sent<UndeleteSnapshotResponse__Output>;
 
 export interface DeleteSnapshotRequest__Output {
   /** As in GetSnapshotRequest. */

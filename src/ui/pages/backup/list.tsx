@@ -12,6 +12,7 @@ import { Table, Timestamp } from "../../components/table.tsx";
 import { TaskLine } from "../../components/tasks.tsx";
 import { formatNames, formatNumber } from "../../format/text.ts";
 import { navigate } from "../../router.ts";
+import { HoldNotice } from "../retention/hold-notice.tsx";
 
 const BACKUP_ACTIONS: ReadonlySet<string> = new Set([
   "backup",
@@ -28,6 +29,8 @@ const MAX_TASKS = 5;
 const BADGES: Readonly<Record<Backup__Output["state"], readonly [Shape, string]>> = {
   ok: ["run", "ok"],
   damaged: ["bad", "damaged"],
+  missing: ["bad", "missing"],
+  trash: ["off", "in trash"],
   deleting: ["go", "deleting"],
 };
 
@@ -47,7 +50,8 @@ export function Backups(): JSX.Element {
                 : `There is no backup of ${formatNames(missing)}.`}
           </h1>
           <p class="soft">
-            Each backup is complete by itself, and outlives its VM. <DocsLink page="how-to/backups" />
+            Each backup is complete by itself, and outlives its VM. Deleted and expired backups are in the <a href="/trash">trash</a>.{" "}
+            <DocsLink page="how-to/backups" />
           </p>
         </div>
         {stores?.length === 0 ? (
@@ -62,6 +66,7 @@ export function Backups(): JSX.Element {
           )
         )}
       </div>
+      <HoldNotice />
       <OpenTasks query="" />
       <BackupTable />
     </>
@@ -115,6 +120,15 @@ export function BackupActions({ backup }: { backup: Backup__Output }): JSX.Eleme
   if (backup.state === "deleting") return null;
   // Another cluster's vdcs mean nothing here.
   const vdc = backup.foreign ? null : backup.vdc;
+  if (backup.deletedAtMs !== 0)
+    return (
+      <>
+        <FormButton vdc={vdc} form={(forms) => forms.undeleteBackup(backup)}>
+          Undelete<span class="hear"> backup {backup.id}</span>
+        </FormButton>
+        <DeleteButton what={`backup ${backup.id}`} vdc={vdc} form={(forms) => forms.deleteBackup(backup)} />
+      </>
+    );
   return (
     <>
       <FormButton vdc={vdc} form={(forms) => forms.restoreBackup(backup, "back")}>

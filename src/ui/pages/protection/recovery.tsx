@@ -60,8 +60,8 @@ function Summary({ name, points }: { name: string; points: readonly RecoveryPoin
   );
 }
 
-function renderPoint({ kind, description, state, snapshot, deletedVm, removedDisk }: RecoveryPoint__Output): JSX.Element {
-  const expiresAtMs = (snapshot ?? deletedVm ?? removedDisk)?.expiresAtMs ?? 0;
+function renderPoint({ kind, description, state, snapshot, backup, deletedVm, removedDisk }: RecoveryPoint__Output): JSX.Element {
+  const expiresAtMs = (snapshot ?? backup ?? deletedVm ?? removedDisk)?.expiresAtMs ?? 0;
   return (
     <>
       {capitalize(kind)}{" "}
@@ -69,7 +69,7 @@ function renderPoint({ kind, description, state, snapshot, deletedVm, removedDis
         {description}
         {expiresAtMs !== 0 && `, until ${formatTime(expiresAtMs)}`}
       </span>{" "}
-      {state !== "ready" && <StatusBadge shape={state === "damaged" ? "bad" : "go"}>{state}</StatusBadge>}
+      {state !== "ready" && <StatusBadge shape={state === "damaged" || state === "missing" ? "bad" : "go"}>{state}</StatusBadge>}
     </>
   );
 }

@@ -1,0 +1,156 @@
+/**
+ * What is in the trash, and when it expires. Pure.
+ *
+ * No wall clock decides that. The leader advances the trash clock by the time that it has measured on its monotonic clock, and the first tick after
+ * an item has entered the trash starts the item's timer. Time that no leader has measured, as during an outage, does not count. So an item can
+ * stay longer than `trash.keepMs`, but never shorter.
+ */
+import { getOriginalId, isIntact, listVmBackups, type TrashedBackup } from "../backup/backup.ts";
+import { isResponsive } from "../node/node.ts";
+import { getSettings } from "../placement/constraints.ts";
+import { findPoolByName } from "../pool/pool.ts";
+import { describeSnapshot, type Snapshot } from "../snapshot/snapshot.ts";
+import type { View } from "../view.ts";
+import { predatesRecovery } from "../volume/newer-data.ts";
+import { listNodesWithPool, listSharedDisks, listVolumeUsers, type Volume, volumeName } from "../volume/volume.ts";
+
+export interface TrashClock {
+  /** The time that leaders have measured so far. */
+  elapsedMs: number;
+  /** The leader's wall clock at that reading. It serves to notice jumps, and to show dates. */
+  wallMs: number;
+  /** The index of the last tick. */
+  revision: number;
+  /** The reading at which someone last accepted that backups would expire. */
+  consentedAtMs?: number;
+}
+
+export interface TrashTimer {
+  /** The item's `enteredAtMs`. It differs if the item has left the trash and entered it again. */
+  enteredAtMs: number;
+  /** A reading of the trash clock. */
+  sinceMs: number;
+}
+
+export const TRASH_KINDS = ["vm", "volume", "snapshot", "backup"] as const;
+export type TrashKind = (typeof TRASH_KINDS)[number];
+
+export interface TrashRef {
+  kind: TrashKind;
+  id: string;
+}
+
+export interface TrashItem extends TrashRef {
+  /** By the wall clock. */
+  enteredAtMs: number;
+}
+
+interface TrashSource {
+  listIds(view: View): Iterable<string>;
+  /** Undefined if the row is not in the trash, or its time there has not begun. */
+  findEntryTime(view: View, id: string): number | undefined;
+  /** True while it must stay, although it has expired. */
+  isNeeded(view: View, id: string): boolean;
+  describe(view: View, id: string): string;
+}
+
+const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
+  vm: {
+    listIds: ({ trash }) => trash.keys(),
+    findEntryTime: ({ trash }, id) => trash.get(id)?.atMs,
+    isNeeded: (view, id) => listSharedDisks(view, view.trash.get(id)!.vm).length > 0,
+    describe: ({ trash }, id) => `VM ${trash.get(id)!.vm.definition.name}`,
+  },
+  volume: {
+    listIds: ({ volumes }) => volumes.keys(),
+    findEntryTime(view, id) {
+      const volume = view.volumes.get(id);
+      return volume?.state === "ready" && !isAwaitingNode(view, volume) ? volume.removed?.atMs : undefined;
+    },
+    isNeeded(view, id) {
+      const volume = view.volumes.get(id)!;
+      return !isReachable(view, volume) || listVolumeUsers(view, volume).length > 0;
+    },
+    describe: ({ volumes }, id) => `volume ${volumeName(volumes.get(id)!)}`,
+  },
+  snapshot: {
+    listIds: ({ snapshots }) => snapshots.keys(),
+    findEntryTime: ({ snapshots }, id) => findSnapshotEntryTime(snapshots.get(id)),
+    isNeeded: () => false,
+    describe: ({ snapshots }, id) => describeSnapshot(snapshots.get(id)!),
+  },
+  backup: {
+    listIds: ({ backupTrash }) => backupTrash.keys(),
+    findEntryTime({ backupTrash }, id) {
+      const row = backupTrash.get(id);
+      return row?.isPurging === true ? undefined : row?.atMs;
+    },
+    isNeeded: (view, id) => isLastResort(view, view.backupTrash.get(id)!),
+    describe: ({ backupTrash }, id) => `backup ${id} of VM ${backupTrash.get(id)!.backup.vmName}`,
+  },
+};
+
+export function findSnapshotEntryTime(snapshot: Snapshot | undefined): number | undefined {
+  return snapshot?.inTrash === true ? (snapshot.expiredAtMs ?? snapshot.createdAtMs) : undefined;
+}
+
+/** A disk that a failover has left behind has the writes that the failover lost. Nobody can get at them while its node or pool is down. */
+export function isAwaitingNode({ nodes, poolIdByName }: Pick<View, "nodes" | "poolIdByName">, { removed, nodeId, pool }: Volume): boolean {
+  const node = removed?.byFailover === true ? nodes.get(nodeId ?? "") : undefined;
+  if (node === undefined) return false;
+  return !isResponsive(node) || node.info?.pools.some(({ poolId, available }) => poolId === poolIdByName.get(pool) && !available) === true;
+}
+
+function isReachable(view: View, { nodeId, pool: name }: Volume): boolean {
+  const pool = findPoolByName(view, name);
+  return nodeId !== null || (pool !== undefined && listNodesWithPool(view.nodes.values(), pool).length > 0);
+}
+
+/** Retention relied on other backups when it gave this one up, and those have since been found damaged or missing. */
+function isLastResort(view: View, { backup, isExpired }: TrashedBackup): boolean {
+  if (isExpired !== true || !isIntact(backup)) return false;
+  const others = listVmBackups(view, backup.vmId);
+  const copies = others.filter(({ id }) => getOriginalId(id) === getOriginalId(backup.id));
+  return [others, copies].some((backups) => backups.length > 0 && !backups.some(isIntact));
+}
+
+/** Undefined if it is not in the trash, or does not expire. What a restored state has in the trash may have been in use since. */
+export function findTrashItem(view: View, { kind, id }: TrashRef): TrashItem | undefined {
+  const enteredAtMs = SOURCES[kind].findEntryTime(view, id);
+  return enteredAtMs === undefined || predatesRecovery(view.cluster, enteredAtMs) ? undefined : { kind, id, enteredAtMs };
+}
+
+/** Everything in the trash that expires, in no particular order. */
+export function listTrash(view: View): TrashItem[] {
+  return TRASH_KINDS.flatMap((kind) => [...SOURCES[kind].listIds(view)].flatMap((id) => findTrashItem(view, { kind, id }) ?? []));
+}
+
+/** Such as `VM web1`. */
+export function describeTrashItem(view: View, { kind, id }: TrashItem): string {
+  return SOURCES[kind].describe(view, id);
+}
+
+export function toTimerKey({ kind, id }: TrashRef): string {
+  return `${kind}/${id}`;
+}
+
+/** How much longer it stays, as of the last tick. Undefined until its timer has started. */
+export function findTimeLeftMs(view: View, item: TrashItem): number | undefined {
+  const timer = view.trashTimers.get(toTimerKey(item));
+  const clock = view.trashClock.get("self");
+  if (clock === undefined || timer?.enteredAtMs !== item.enteredAtMs) return undefined;
+  return timer.sinceMs + getSettings(view)["trash.keepMs"] - clock.elapsedMs;
+}
+
+/** True if its time is up, and nothing keeps it from being deleted. */
+export function hasExpired(view: View, item: TrashItem): boolean {
+  return (findTimeLeftMs(view, item) ?? Infinity) <= 0 && !SOURCES[item.kind].isNeeded(view, item.id);
+}
+
+/** When it is expected to expire, by the wall clock. 0 if it is not in the trash, or does not expire. */
+export function estimateExpiryMs(view: View, ref: TrashRef): number {
+  const item = findTrashItem(view, ref);
+  if (item === undefined) return 0;
+  const leftMs = findTimeLeftMs(view, item);
+  return leftMs === undefined ? item.enteredAtMs + getSettings(view)["trash.keepMs"] : view.trashClock.get("self")!.wallMs + leftMs;
+}

@@ -1,0 +1,78 @@
+/** Deleted and expired backups go to the trash. Only the index changes: their manifests and chunks stay in the store until they are purged. */
+import { invalid, notFound, precondition } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import { formatDuration } from "../../base/units.ts";
+import { indexBackupUses, isLocked, MAX_BATCH, type TrashedBackup, type VmBackup } from "../../model/backup/backup.ts";
+import { msg } from "../../model/messages/message.ts";
+import type { Command } from "../commands.ts";
+import type { CommandResult } from "../outcome.ts";
+import type { Transaction } from "../transaction.ts";
+import { emitBackupEvent, queueStoreTask, requireStore } from "./store-tasks.ts";
+
+export function trashBackup(tx: Transaction, backup: VmBackup, why: Pick<TrashedBackup, "isExpired"> = {}): TrashedBackup {
+  const row = { backup, atMs: tx.atMs, by: tx.envelope.actor, ...why };
+  tx.put("vmBackups", backup.id, null);
+  tx.put("backupTrash", backup.id, row);
+  return row;
+}
+
+/** The row stays until a garbage collection has deleted the manifest, so that no crash leaves a backup in the store that was meant to go. */
+export function purgeBackup(tx: Transaction, row: TrashedBackup): void {
+  if (row.isPurging === true) return;
+  tx.put("backupTrash", row.backup.id, { ...row, isPurging: true });
+  emitBackupEvent(tx, "backup.purged", row.backup, msg("backup-purged"));
+}
+
+/** Returns the ids of those that can still be brought back. */
+export function remove(tx: Transaction, { backupIds, now = false, ifInTrash = false }: Command<"vm-backup.delete">): CommandResult {
+  requireBatch(backupIds);
+  const uses = indexBackupUses(tx.state);
+  const storeIds = new Set<string>();
+  for (const id of backupIds) {
+    const trashed = tx.get("backupTrash", id);
+    const backup = tx.get("vmBackups", id) ?? trashed?.backup;
+    if (backup === undefined) throw notFound("backup", id);
+    if (ifInTrash && trashed === undefined) throw precondition("not-in-trash", `backup ${id} is no longer in the trash`);
+    requireDeletable(tx, backup, uses.get(id));
+    const row = trashed ?? trashBackup(tx, backup);
+    // A missing backup would block garbage collection from the trash too.
+    if (now || backup.missing === true || tx.settings["trash.keepMs"] === 0) {
+      purgeBackup(tx, row);
+      storeIds.add(backup.storeId);
+    } else if (trashed === undefined) emitBackupEvent(tx, "backup.deleted", backup, msg("backup-trashed"));
+  }
+  const tasks = [...storeIds].map((id) =>
+    queueStoreTask(tx, requireStore(tx, id), { action: "collect-garbage", cause: msg("after-deleted-backups") }),
+  );
+  return { ids: backupIds.filter((id) => tx.get("backupTrash", id)?.isPurging !== true), taskIds: tasks.map(({ id }) => id) };
+}
+
+function requireDeletable(tx: Transaction, backup: VmBackup, users: readonly string[] | undefined): void {
+  const { id, missing, lockedUntilMs = 0 } = backup;
+  if (users !== undefined)
+    throw precondition("backup-in-use", `backup ${id} is in use by ${formatList(users)}`, "delete it when it is no longer in use");
+  if (!isLocked(backup, tx.atMs) || missing === true) return;
+  const left = formatDuration(lockedUntilMs - tx.atMs);
+  throw precondition("backup-locked", `backup ${id} is locked for another ${left}`, "delete it when its lock has ended");
+}
+
+/** A backup that comes back no longer belongs to its schedule, whose retention would take it again at once. */
+export function undelete(tx: Transaction, { backupIds }: Command<"vm-backup.undelete">): CommandResult {
+  requireBatch(backupIds);
+  for (const id of new Set(backupIds)) {
+    const row = tx.get("backupTrash", id);
+    if (row === undefined)
+      throw notFound("deleted backup", id, "list the backups that can be brought back with `roost backup list --trash`");
+    if (row.isPurging === true) throw precondition("backup-being-deleted", `backup ${id} is being deleted permanently`);
+    // Nothing has checked it while it was in the trash.
+    const { schedule: _schedule, verifiedAtMs: _verifiedAtMs, ...backup } = row.backup;
+    tx.put("backupTrash", id, null);
+    tx.put("vmBackups", id, backup);
+    emitBackupEvent(tx, "backup.changed", backup, msg("backup-untrashed"));
+  }
+  return { ids: backupIds };
+}
+
+function requireBatch(backupIds: readonly string[]): void {
+  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+}
