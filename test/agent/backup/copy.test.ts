@@ -154,7 +154,7 @@ t.test("neither retention nor a user deletes a locked backup, and a manual copy 
   });
   await night();
   t.same(days("far"), [3, 2]);
-  await t.rejects(ask({ type: "vm-backup.copy", backupIds, storeId: "nas" }), { hint: /roost backup undelete/ });
+  await t.rejects(ask({ type: "vm-backup.copy", backupIds, storeId: "nas" }), { name: "RoostError", hint: /roost backup undelete/ });
   await ask({ type: "vm-backup.delete", backupIds: [getOriginalId(copy!.id)], now: true });
   await pass(0);
   await ask({ type: "vm-backup.copy", backupIds, storeId: "nas" });
