@@ -16,7 +16,7 @@ import { Picker } from "./picker.ts";
 import type { Run } from "./run.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
-import { isIntact } from "../../src/model/backup/backup.ts";
+import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/backup/backup.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -69,6 +69,7 @@ const MUST_BE_EMPTY = [
   "snapshots",
   "diskReplicas",
   "vmBackups",
+  "backupTrash",
   "services",
   "leases",
   "edges",
@@ -77,7 +78,7 @@ const MUST_BE_EMPTY = [
 ] as const;
 
 export async function endRun(run: Run): Promise<void> {
-  for (const phase of [endFaults, startStoppedVms, restoreBackups, followRemedies, deleteEverything, checkLeftovers])
+  for (const phase of [endFaults, startStoppedVms, checkStoredBackups, restoreBackups, followRemedies, deleteEverything, checkLeftovers])
     if (run.violation === null) await phase(run);
 }
 
@@ -156,13 +157,30 @@ async function requireGuestIo(run: Run): Promise<void> {
   if (!(await run.waitUntil(() => listBlocked().length === 0, RETRY_MS))) run.fail(`stuck: the I/O of ${listBlocked().join()} is blocked`);
 }
 
+/** Every backup that was made, and that neither a user nor its time in the trash has purged, is in its store with all of its data. */
+async function checkStoredBackups(run: Run): Promise<void> {
+  const { view, retention } = run;
+  if (view.vmBackups.size + view.backupTrash.size + retention.listStored().length === 0) return;
+  // Nodes notice that a store is back only at their next check.
+  const areStoresBack = (): boolean => [...view.backupStores.values()].every((store) => listStoreNodes(view, store).length > 0);
+  if (!areStoresBack()) await run.waitUntil(areStoresBack, RETRY_MS);
+  for (const { name } of view.backupStores.values()) await run.roost(`backup store scan ${name} --wait`);
+  const trashed = listTrashedBackups(view).map(({ backup }) => backup.id);
+  if (trashed.length > 0) await run.roost(`backup undelete ${trashed.join(" ")}`);
+  // Otherwise `restoreBackups` decides whether a verification or a restore finds the damage.
+  if (!retention.hasDamage)
+    for (const { name } of view.backupStores.values()) await run.roost(`backup verify --all --store ${name} --wait`);
+  for (const { id } of retention.listStored()) {
+    const backup = findAnyBackup(view, id);
+    if (backup === undefined || backup.missing === true) run.fail(`data loss: backup ${id} is gone from its store`);
+    else if (backup.damaged !== undefined && !retention.hasDamage) run.fail(`data loss: backup ${id} has lost chunks without a fault`);
+  }
+}
+
 /** The model checks the content of what is restored. */
 async function restoreBackups(run: Run): Promise<void> {
   const { vmBackups } = run.view;
   if (vmBackups.size === 0) return;
-  // Nodes notice that a store is back only at their next check.
-  const areStoresBack = (): boolean => [...run.view.backupStores.values()].every((store) => listStoreNodes(run.view, store).length > 0);
-  if (!areStoresBack()) await run.waitUntil(areStoresBack, RETRY_MS);
   for (const name of TENANTS) await run.roost(`vdc set ${name} --max-vms 99 --max-cpus 99 --max-disk 1T`);
   // Only a verification or a restore can know of damage, so runs differ in which comes first.
   const isVerified = run.seed % 2 === 0 && (await run.roost("backup verify --all --store store --wait")).code !== EXIT.timeout;
@@ -206,7 +224,8 @@ async function followRemedies(run: Run): Promise<void> {
     return isDone;
   };
   for (let round = 0; run.violation === null; round++) {
-    for (const { id, damaged } of run.view.vmBackups.values()) if (damaged !== undefined) await run.roost(`backup delete ${id} --yes`);
+    for (const { id, damaged } of run.view.vmBackups.values())
+      if (damaged !== undefined) await run.roost(`backup delete ${id} --now --yes`);
     await settle(run);
     const all = await listFindings(run);
     // Nothing else helps until somebody has decided what happens to a failed disk, or to a damaged backup that a VM still uses.
@@ -238,8 +257,8 @@ async function deleteEverything(run: Run): Promise<void> {
     for (const volume of view.volumes.values())
       if (!isInternalVolume(volume) && volume.vmId === null && !volume.image && volume.state !== "deleting")
         await runAcceptingLoss(`volume delete ${volume.id} --now`);
-    if (view.trash.size + view.volumes.size > 0) await runAcceptingLoss("trash empty --include-held");
-    if (view.vmBackups.size > 0) await runAcceptingLoss(`backup delete ${[...view.vmBackups.keys()].join(" ")}`);
+    if (view.trash.size + view.volumes.size + view.backupTrash.size > 0) await runAcceptingLoss("trash empty --include-held");
+    if (view.vmBackups.size > 0) await runAcceptingLoss(`backup delete ${[...view.vmBackups.keys()].join(" ")} --now`);
     await settle(run);
   }
 }

@@ -21,7 +21,7 @@ const TABLE = {
   "kill-qemu": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.vm("running")] },
   "power-off": { weight: 3, pickArguments: pickNode },
   partition: { weight: 2, pickArguments: pickNode },
-  "jump-clock": { weight: 1, pickArguments: (pick) => [pick.node(), pick.oneOf(-600, -30, 30, 600)] },
+  "jump-clock": { weight: 2, pickArguments: (pick) => [pick.node(), pick.oneOf(-864_000, -600, -30, 30, 600, 864_000)] },
   fill: { weight: 2, pickArguments: pickFilesystem },
   stall: { weight: 2, pickArguments: pickFilesystem },
   "fail-disk": { weight: 1, pickArguments: pickNode },

@@ -1,6 +1,4 @@
 /** Promises that hold after every command. The data itself is judged by data-model.ts. */
-import { getSettings } from "../../src/model/placement/constraints.ts";
-import type { Snapshot } from "../../src/model/snapshot/snapshot.ts";
 import { isStaying, listMembers } from "../../src/model/service/service.ts";
 import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
@@ -20,6 +18,7 @@ export function isTenant(user: string): boolean {
 /** The vdc of any row; undefined if it belongs to the whole cluster. */
 export function findVdc(row: object): string | undefined {
   if ("vm" in row && typeof row.vm === "object") return findVdc(row.vm!);
+  if ("backup" in row && typeof row.backup === "object") return findVdc(row.backup!);
   if ("definition" in row) return (row.definition as { vdc?: string }).vdc ?? "default";
   return "vdc" in row && typeof row.vdc === "string" ? row.vdc : undefined;
 }
@@ -144,33 +143,6 @@ function watchFailovers(view: View, fail: Fail): Watcher {
   };
 }
 
-/** By itself, the cluster deletes from the trash only what has been there long enough, and never a VM's newest backup or scheduled snapshot. */
-function watchRetention(view: View, fail: Fail): Watcher {
-  return ({ actor, command, atMs }) => {
-    if (actor.startsWith("user:") || command.type === "node.removed") return;
-    const isYoung = (sinceMs: number): boolean => atMs - sinceMs < getSettings(view)["trash.keepMs"];
-    const [backups, snapshots] = [[...view.vmBackups.values()], [...view.snapshots.values()]];
-    const isNewest = ({ source, createdAtMs }: Snapshot): boolean =>
-      !snapshots.some((other) => other.source.id === source.id && other.createdAtMs > createdAtMs);
-    // It goes with the instance, or stays with the original.
-    const hasLeftCloud = ({ inCloud, source }: Snapshot): boolean => inCloud !== undefined && !view.vms.get(source.id)?.instance;
-    const kept: [what: string, isThere: () => boolean][] = [];
-    for (const [id, row] of view.trash) if (isYoung(row.atMs)) kept.push([`VM ${id} in the trash`, () => view.trash.has(id)]);
-    // The source files of a live migration are there only until the target reports that the guest is running.
-    for (const { id, removed, state } of command.type === "vm.report" ? [] : view.volumes.values())
-      if (removed && isYoung(removed.atMs) && state === "ready")
-        kept.push([`volume ${id} in the trash`, () => view.volumes.get(id)?.state === "ready"]);
-    for (const row of snapshots)
-      if (row.state === "ready" && (row.inTrash ? isYoung(row.createdAtMs) : isNewest(row)))
-        kept.push([`snapshot ${row.name}`, () => view.snapshots.has(row.id) || hasLeftCloud(row)]);
-    for (const { vmId } of backups)
-      kept.push([`every backup of VM ${vmId}`, () => [...view.vmBackups.values()].some((row) => row.vmId === vmId)]);
-    return () => {
-      for (const [what, isThere] of kept) if (!isThere()) fail(`data loss: ${command.type} deleted ${what}`);
-    };
-  };
-}
-
 /** No two VMs with claims have the same MAC address in one network. Their IP addresses follow from that. */
 function watchAddresses(view: View, fail: Fail): Watcher {
   return () => () => {
@@ -181,4 +153,4 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
-export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchRetention, watchAddresses];
+export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses];

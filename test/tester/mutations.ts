@@ -60,6 +60,44 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "backup",
     seed: 103,
   },
+  "a garbage collection trusts a listing without the known backups": {
+    edits: [["storage/backup/collect.ts", "if (missing.length === 0) return;", "return;"]],
+    causes: "data loss",
+    script: "collection-without-manifests.txt",
+  },
+  "retention deletes the original of a damaged copy": {
+    edits: [["model/backup/retention.ts", " && !needed.has(getOriginalId(backup.id))", ""]],
+    causes: "retention",
+    script: "damaged-copy.txt",
+  },
+  "the trash expires by the wall clock": {
+    edits: [
+      ["state/retention/trash.ts", "before.elapsedMs + passedMs", "before.elapsedMs + Math.max(0, tx.atMs - before.wallMs)"],
+      ["state/retention/trash.ts", "Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS", "false"],
+    ],
+    causes: "(data loss|retention)",
+    script: "clock-jumps-ahead.txt",
+  },
+  "a backup with a date in the future counts as the newest": {
+    edits: [["state/backup/backups.ts", "if (previousMs >= atMs) backup.orderMs = previousMs + 1;", ""]],
+    causes: "retention",
+    script: "clock-jumps-ahead.txt",
+  },
+  "a changed schedule lets backups expire without consent": {
+    edits: [["api/data-loss.ts", "[...held.flat(), ...expiring, ", "[...held.flat(), "]],
+    causes: "retention",
+    script: "schedule-with-an-old-name.txt",
+  },
+  "the trash is shortened without consent": {
+    edits: [["model/retention/losses.ts", 'if (keepMs >= getSettings(view)["trash.keepMs"]) return [];', "return [];"]],
+    causes: "data loss",
+    script: "shorter-trash.txt",
+  },
+  "a restored state applies its old rules at once": {
+    edits: [["state/cluster/recovery.ts", '  holdDeletion(tx, { kind: "recovery" });\n', ""]],
+    causes: "retention",
+    script: "old-rule-after-a-state-restore.txt",
+  },
   "a free subnet is chosen outside the state machine": {
     edits: [["model/resources/network.ts", "  allocators: { subnet: allocateSubnet },\n", ""]],
     causes: "needless refusal",

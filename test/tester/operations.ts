@@ -102,6 +102,32 @@ function withSecondStore(pick: Picker, toCommand: (store: string) => string): st
   return second === undefined ? [`backup store create far --path ${PATHS.spare}/a --encrypt`, toCommand("far")] : [toCommand(second.name)];
 }
 
+/** It may take over the backups of a deleted schedule, and often gets a history at once. */
+function createBackupSchedule(pick: Picker): string[] {
+  const names = [...pick.view.vmBackups.values()].flatMap(({ schedule }) => schedule ?? []);
+  const name = pick.oneOf(pick.newName("plan"), ...new Set(names));
+  const create = `backup schedule create ${name} --cron '* * * * *' --store store --vms ${pick.vm()} --keep-last ${1 + pick.below(3)}`;
+  return [create, ...Array<string>(pick.oneOf(0, 3)).fill(`backup schedule run ${name} ${WAIT}`)];
+}
+
+function updateBackupSchedule(pick: Picker): string | string[] {
+  const set = `backup schedule set ${pick.name(pick.view.backupSchedules)}`;
+  const keep = `--keep-last ${1 + pick.below(3)}`;
+  if (pick.chance(30)) return `${set} ${keep}`;
+  return withSecondStore(pick, (store) =>
+    pick.chance(15) ? `${set} --store ${store}` : `${set} ${keep} --copy-to ${store} --copy-keep-last 2`,
+  );
+}
+
+/** Only a snapshot that has expired can be undeleted. */
+function undeleteSnapshot(pick: Picker): string | string[] {
+  const expired = [...pick.view.snapshots.values()].filter(({ expiredAtMs }) => expiredAtMs !== undefined);
+  if (expired.length > 0) return `snapshot undelete ${pick.oneOf(...expired.map(({ source, name }) => `${source.name} ${name}`))}`;
+  const name = pick.newName("plan");
+  const run = `schedule run ${name} ${WAIT}`;
+  return [`schedule create ${name} --cron '* * * * *' --vms ${pick.vm()} --action snapshot --keep 1`, run, run];
+}
+
 function restoreBackup(pick: Picker): string {
   const { id, vmName, target } = pick.backup();
   const into = pick.oneOf(
@@ -198,6 +224,7 @@ const STORAGE_OPERATIONS: Operations = {
         pick.snapshot(),
       ),
   ],
+  UndeleteSnapshot: [2, undeleteSnapshot],
   DeleteSnapshot: [6, (pick) => `snapshot delete ${pick.snapshot()}`],
   CreateTemplate: [
     3,
@@ -235,7 +262,8 @@ const STORAGE_OPERATIONS: Operations = {
       ])(pick.backup()),
   ],
   CopyBackups: [8, (pick) => withSecondStore(pick, (store) => `backup copy ${pick.backup().id} --store ${store}`)],
-  DeleteBackups: [4, (pick) => `backup delete ${pick.backup().id}`],
+  DeleteBackups: [4, (pick) => `backup delete ${pick.backup().id} ${pick.maybe("--now")}`],
+  UndeleteBackups: [4, (pick) => `backup undelete ${pick.row(pick.view.backupTrash).backup.id}`],
   VerifyBackups: [4, (pick) => `backup verify ${pick.chance(50) ? "--all --store store" : pick.backup().id}`],
   TestBackup: [2, (pick) => `backup test ${pick.backup().id} --boot-timeout 10s`],
   AttachBackup: [2, (pick) => `backup attach ${pick.backup().id} vda --vm ${pick.vm("running")}`],
@@ -255,27 +283,23 @@ const STORAGE_OPERATIONS: Operations = {
   UpdateBackupStore: [1, () => `backup store set store --vdcs default,${TENANTS.join()}`],
   CreateBackupStore: [1, (pick) => `backup store create ${pick.newName("store")} --path ${PATHS.spare}/a --encrypt`],
   DeleteBackupStore: [2, (pick) => `backup store delete ${pick.name(new Map([...pick.view.backupStores].slice(1)))}`],
-  CreateBackupSchedule: [
-    2,
-    (pick) => `backup schedule create ${pick.newName("plan")} --cron '* * * * *' --store store --vms ${pick.vm()} --keep-last 2`,
-  ],
-  UpdateBackupSchedule: [
-    2,
-    (pick) =>
-      withSecondStore(
-        pick,
-        (store) =>
-          `backup schedule set ${pick.name(pick.view.backupSchedules)} --keep-last ${1 + pick.below(3)} --copy-to ${store} --copy-keep-last 2`,
-      ),
+  CreateBackupSchedule: [4, createBackupSchedule],
+  UpdateBackupSchedule: [4, updateBackupSchedule],
+  ResumeRetention: [
+    3,
+    (pick) => [
+      ...(pick.view.cluster?.deletionHold ? [] : [`jump-clock ${pick.node()} 864000`, "wait 11000", "repair"]),
+      "retention resume",
+    ],
   ],
   RunBackupSchedule: [3, (pick) => `backup schedule run ${pick.name(pick.view.backupSchedules)}`],
   DeleteBackupSchedule: [4, (pick) => `backup schedule delete ${pick.name(pick.view.backupSchedules)}`],
   CreateSchedule: [
     2,
     (pick) =>
-      `schedule create ${pick.newName("plan")} --cron '* * * * *' --vms ${pick.vm()} --action ${pick.oneOf("snapshot --keep 1", "start", "stop")}`,
+      `schedule create ${pick.newName("plan")} --cron '* * * * *' --vms ${pick.vm()} --action ${pick.oneOf(`snapshot --keep ${1 + pick.below(3)}`, "start", "stop")}`,
   ],
-  UpdateSchedule: [1, (pick) => `schedule set ${pick.name(pick.view.schedules)} --cron '*/2 * * * *'`],
+  UpdateSchedule: [1, (pick) => `schedule set ${pick.name(pick.view.schedules)} ${pick.oneOf("--cron '*/2 * * * *'", "--keep 1")}`],
   RunSchedule: [3, (pick) => `schedule run ${pick.name(pick.view.schedules)}`],
   DeleteSchedule: [4, (pick) => `schedule delete ${pick.name(pick.view.schedules)}`],
   CreatePool: [1, (pick) => `pool create ${pick.newName("pool")} --path /srv/${pick.newName("pool")}`],

@@ -30,6 +30,7 @@ import {
   type RunningCommand,
   type Testbed,
 } from "./testbed.ts";
+import { RetentionModel } from "./retention.ts";
 
 /** Heartbeats are most of an idle cluster's work, and have their own simulators. So they are slow here, and long waits are short. */
 const SETTINGS = {
@@ -67,7 +68,7 @@ const FAILOVER_LIMIT_MS = 3 * 60_000;
 /** Log messages that stand for a bug, whatever has been injected. */
 const BUG_MESSAGES = new Set(["fatal", "API call failed with an internal error", APPLY_FAILED_MESSAGE]);
 /** Commands that the cluster issues by itself, at any time. */
-const AUTOMATIC = /^(schedule|backup-schedule)\.|^trash\.purge$|^node\.drain-report$/;
+const AUTOMATIC = /^(schedule|backup-schedule)\.|^trash\.expire$|^node\.drain-report$/;
 
 const RESPONDING: ReadonlySet<NodeState> = new Set(["ready", "disabled", "draining", "maintenance"]);
 const REFUSALS: readonly number[] = [EXIT.usage, EXIT.precondition];
@@ -109,6 +110,11 @@ export class Run {
   readonly transcript: string[] = [];
   readonly foreignDisks = new ForeignDisks();
   readonly #state = new WatchedState((violation) => this.fail(violation));
+  readonly retention = new RetentionModel(
+    this.#state.view,
+    (violation) => this.fail(violation),
+    () => this.#nowMs,
+  );
   /** The agents whose hello the cluster has accepted. */
   readonly #registeredAgents = new WeakSet<object>();
   #background: RunningCommand[] = [];
@@ -142,6 +148,7 @@ export class Run {
     this.seed = seed;
     this.view = view;
     this.#state.watchers.push(this.foreignDisks.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
+    this.#state.watchers.push(this.retention.watch);
     this.#state.watchers.push(({ command, actor }) => ({ changes, events }) => {
       const agent = command.type === "node.hello" && this.testbed?.findAgent(view.nodes.get(command.nodeId)!.name);
       if (agent) this.#registeredAgents.add(agent);
@@ -181,6 +188,7 @@ export class Run {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
       this.#hasHadFaults = true;
+      this.retention.hasDamage ||= name === "damage-chunk";
       this.hasFaults ||= FAULTS[name].isInstant !== true;
     } else throw new Error(`unknown step: ${line}`);
     this.testbed.checkIdleVolumes();
@@ -406,7 +414,10 @@ export class Run {
         if (BUG_MESSAGES.has(message)) fail(`bug: ${message}: ${JSON.stringify(fields)}`);
         if (level === "warn" || level === "error") this.#log(`    ${node} ${level}: ${message} ${JSON.stringify(fields)}`);
       },
-      onRebuild: (...args) => this.#state.rebuild(...args),
+      onRebuild: (...args) => {
+        this.#state.rebuild(...args);
+        this.retention.noteRebuild();
+      },
       onCall: (method) => this.accepted.add(method),
       onConsensusMessage: (message) => this.#state.receive(message),
     };

@@ -61,7 +61,9 @@ function findDueAction(view: View, row: BackupStoreRow, nowMs: number): Command<
     const isBusy = [...view.slots.keys()].some((key) => `${key}/`.startsWith(`backup/${row.name}/`));
     return isBusy && sinceCollectionMs < BUSY_COLLECT_INTERVAL_MS ? null : "collect-garbage";
   }
-  return sinceCollectionMs >= COLLECT_INTERVAL_MS && mayDelete(view.cluster, "unreferenced chunks") ? "collect-garbage" : null;
+  // Without a known backup, nothing would show that a listing of the store is wrong.
+  const mayCollect = view.vmBackupsByStore.has(row.id) && mayDelete(view.cluster, "unreferenced chunks");
+  return mayCollect && sinceCollectionMs >= COLLECT_INTERVAL_MS ? "collect-garbage" : null;
 }
 
 /** Serves the schedule that has waited longest. */
