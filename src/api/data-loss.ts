@@ -44,7 +44,7 @@ export async function checkDataLoss(context: CallContext, command: Command): Pro
   const held = await Promise.all(destruction.closings.map((closing) => askNode(context, closing)));
   const expiring = destruction.ruleChanges.flatMap((change) => listBackupRuleLosses(unfiltered(store.view()), change, createCalendar));
   const losses = [...held.flat(), ...expiring, ...destruction.losses];
-  const accepted = acceptLoss.includes(computeConsentCode(losses)) ? losses.filter(needsConsent).map(({ id }) => id) : [];
+  const accepted = acceptLoss.includes(computeConsentCode(losses)) ? [...new Set(losses.filter(needsConsent).map(({ id }) => id))] : [];
   requireConsent(losses, accepted);
   context.onLosses?.(losses);
   return accepted;

@@ -331,7 +331,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   DoctorService: { Diagnose: view("cluster", "GET /doctor"), Repair: admin("cluster", "POST /doctor/repair") },
   RetentionService: {
     GetRetention: view("cluster", "GET /retention"),
-    ResumeRetention: admin("cluster", "POST /retention/resume"),
+    ReleaseDeletionHold: admin("cluster", "POST /retention/release"),
   },
   ProtectionService: {
     ListProtection: inVdc(view("vm", "GET /protection")),

@@ -200,7 +200,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "trash.purge": trash.purge,
   "trash.tick": trashExpiry.tick,
   "trash.expire": trashExpiry.expire,
-  "retention.resume": hold.resume,
+  "retention.release": hold.release,
   "vm.change": changes.change,
   "vm.devices": deviceReports.recordDevices,
   "vm.unplugs": deviceReports.recordUnplugs,

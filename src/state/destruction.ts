@@ -174,7 +174,11 @@ function describeBackup({ id, vmName }: VmBackup): string {
 export function enforceConsent(tx: Transaction, { losses, closings, ruleChanges }: Destruction): void {
   const { acceptedLosses = [] } = tx.envelope;
   requireConsent(losses, acceptedLosses);
-  if (ruleChanges.length > 0 && acceptedLosses.length > 0) recordConsent(tx);
+  if (ruleChanges.length > 0 && acceptedLosses.length > 0)
+    recordConsent(
+      tx,
+      ruleChanges.map(({ after }) => after.id),
+    );
   for (const { vm } of closings) {
     const accepted = acceptedLosses.filter((id) => id.startsWith(`${vm.id}/`));
     if (accepted.length > 0) tx.putVm({ ...tx.requireVm(vm.id), acceptedLosses: accepted });

@@ -2,6 +2,7 @@
 import { findOwnerId } from "../model/volume/volume.ts";
 import { forgetBackupStatus } from "./backup/backups.ts";
 import { deleteFinishedTest } from "./backup/restore.ts";
+import { recallExpiredBackups } from "./backup/trash.ts";
 import { advanceStorageTasks, followStorageNode } from "./ceph/tasks.ts";
 import { dropInstanceSnapshots } from "./cloud/snapshots.ts";
 import { expireConsent } from "./destruction.ts";
@@ -52,6 +53,7 @@ export const REACTIONS: Reactions = {
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },
   snapshots: { expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
+  vmBackups: { recallExpiredBackups },
   services: { releaseUserData: releaseUserData("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
   diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },

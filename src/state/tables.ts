@@ -227,7 +227,8 @@ export const TABLES = {
     rows: () =>
       new Table({
         indexes: {
-          byStore: ({ backup }: TrashedBackup) => [backup.storeId],
+          byVm: ({ backup }: TrashedBackup) => [backup.vmId],
+          byStore: ({ backup }) => [backup.storeId],
           purgingByStore: ({ backup, isPurging }) => (isPurging === true ? [backup.storeId] : []),
         },
         count: (usage, before, after) => countBackup(usage, before?.backup ?? null, after?.backup ?? null),

@@ -9,7 +9,9 @@ export interface Mutation {
   /** A regular expression for the kind of violation that it must cause. */
   causes: string;
   /** The search begins here. This seed found it when the table was last updated, but any change to the product can move that. */
-  seed: number;
+  seed?: number;
+  /** In place of a seed: the file in `regressions/` that finds it. */
+  script?: string;
 }
 
 export const MUTATIONS: Readonly<Record<string, Mutation>> = {

@@ -285,11 +285,11 @@ const STORAGE_OPERATIONS: Operations = {
   DeleteBackupStore: [2, (pick) => `backup store delete ${pick.name(new Map([...pick.view.backupStores].slice(1)))}`],
   CreateBackupSchedule: [4, createBackupSchedule],
   UpdateBackupSchedule: [4, updateBackupSchedule],
-  ResumeRetention: [
+  ReleaseDeletionHold: [
     3,
     (pick) => [
       ...(pick.view.cluster?.deletionHold ? [] : [`jump-clock ${pick.node()} 864000`, "wait 11000", "repair"]),
-      "retention resume",
+      "retention release",
     ],
   ],
   RunBackupSchedule: [3, (pick) => `backup schedule run ${pick.name(pick.view.backupSchedules)}`],

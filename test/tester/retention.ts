@@ -90,7 +90,7 @@ export class RetentionModel {
   #followHold({ command, atMs, acceptedLosses }: Envelope): void {
     const nowMs = this.#readTime();
     if (acceptedLosses !== undefined) this.#consentMs = nowMs;
-    if (command.type === "retention.resume") this.#heldUntilMs = -Infinity;
+    if (command.type === "retention.release") this.#heldUntilMs = -Infinity;
     if (command.type !== "trash.tick") return;
     if (this.#hasJumped(atMs)) this.#heldUntilMs = Math.max(this.#heldUntilMs, nowMs + HOUR_MS - TOLERANCE_MS);
     // The testbed has no time until it is open.
@@ -162,10 +162,11 @@ export class RetentionModel {
     const current = listTrash(this.#view);
     for (const [what, entry] of this.#trash) {
       // Only a restored state or consent can shorten the time that was promised.
-      if (acceptedLosses !== undefined || command.type === "retention.resume" || keepMs > entry.keepMs) entry.keepMs = keepMs;
+      if (acceptedLosses !== undefined || command.type === "retention.release" || keepMs > entry.keepMs) entry.keepMs = keepMs;
       if (current.has(what)) continue;
       this.#trash.delete(what);
-      if (!isAutomatic || isExcused(command.type, what) || this.#purged.has(what.replace("backup ", ""))) continue;
+      const backupId = what.replace("backup ", "");
+      if (!isAutomatic || isExcused(command.type, what) || this.#purged.has(backupId) || this.#view.vmBackups.has(backupId)) continue;
       this.#requireNoHold(envelope, what);
       if (nowMs - entry.enteredMs < entry.keepMs - TOLERANCE_MS)
         this.#fail(`data loss: ${command.type} deleted ${what} after only ${Math.round(nowMs - entry.enteredMs)} ms in the trash`);

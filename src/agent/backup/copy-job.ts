@@ -1,6 +1,6 @@
 /** Copies backups into another store. A copy is written like any backup, with the original as its disks, so the stores need not share a key. */
 import { asRoostError, damaged, notFound, precondition } from "../../base/errors.ts";
-import { ignore } from "../../base/failures.ts";
+import { isExpected } from "../../base/failures.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
 import { findInStore, isIntact, listVmBackups, toCopyId, type VmBackup } from "../../model/backup/backup.ts";
@@ -57,11 +57,13 @@ async function repairCopy(context: JobContext, copy: Copy): Promise<BackupManife
     (await target.verify([id], toStoreCall(context, "verifying"))).damaged.some(({ backupId }) => backupId === id);
   // This also marks the damaged chunks, and a writer rewrites those in place.
   const needsData = await isDamaged();
-  const current = await target.read(id).catch(ignore("damaged", null));
+  const current = await target.read(id).catch(async (error: unknown) => {
+    if (!isExpected(error, "damaged") || !(await target.delete(id))) throw error;
+    return null;
+  });
   if (current !== null && !needsData) return { ...current, addedBytes: 0 };
-  if (current === null) await target.delete(id);
   const manifest = await sendCopy(context, copy, { current });
-  if (await isDamaged()) throw damaged(`backup ${id}, which was sent again,`, "check the storage of its backup store");
+  if (await isDamaged()) throw damaged(`backup ${id}`, "sending it again has not helped; check the storage of its backup store");
   return manifest;
 }
 

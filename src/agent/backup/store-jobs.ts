@@ -1,6 +1,6 @@
 /** The jobs of a backup store's own tasks. They update the index in batches as they go. */
 import { RoostError } from "../../base/errors.ts";
-import { isExpected } from "../../base/failures.ts";
+import { ignore, isExpected } from "../../base/failures.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -20,7 +20,7 @@ import type { BackupManifest, BackupStore, StoreCall } from "../../storage/backu
 import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { summarizeManifest } from "./backup-job.ts";
 
-type IndexChange = Pick<Command<"vm-backup.index">, "added" | "removed" | "locked" | "missing" | "found" | "verified">;
+type IndexChange = Pick<Command<"vm-backup.index">, "added" | "removed" | "spared" | "missing" | "found" | "verified">;
 
 export const scanBackupsJob: JobHandler<"scan-backups"> = {
   run: (context) =>
@@ -122,14 +122,15 @@ async function deletePurgedBackups(context: JobContext, store: BackupStore): Pro
   let count = 0;
   await updateIndex(context, [...(context.view().backupsPurging.get(context.task.object.id) ?? [])], async (ids) => {
     const removed: string[] = [];
-    const locked: string[] = [];
+    const spared: string[] = [];
     for (const id of ids) {
       context.signal.throwIfAborted();
-      if (await store.delete(id)) removed.push(id);
-      else locked.push(id);
+      const isBack = context.view().backupTrash.get(id)?.isGivenUp === true && (await store.read(id).catch(ignore("damaged"))) !== null;
+      if (!isBack && (await store.delete(id))) removed.push(id);
+      else spared.push(id);
     }
     count += removed.length;
-    return { removed, locked };
+    return { removed, spared };
   });
   return count;
 }

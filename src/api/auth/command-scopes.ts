@@ -250,7 +250,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "self-test.start": CLUSTER,
   "service.scaling-problem": CLUSTER,
   "service.step": CLUSTER,
-  "retention.resume": CLUSTER,
+  "retention.release": CLUSTER,
   "trash.expire": CLUSTER,
   "trash.tick": CLUSTER,
   "setting.reset": CLUSTER,

@@ -4,18 +4,23 @@ import { describeHoldCause } from "../../model/messages/retention.ts";
 import { sortedRows } from "../../model/resource.ts";
 import { listBackupRuleLosses, listHeldLosses } from "../../model/retention/losses.ts";
 import { type ApiHandlers, proposeOnce, serveRead } from "../context.ts";
+import type { View } from "../../model/view.ts";
 
 export const retentionService: ApiHandlers<"RetentionService"> = {
-  GetRetention: serveRead((view) => {
+  GetRetention: serveRead((view, { withPending }) => {
     const hold = view.cluster?.deletionHold;
     if (hold === undefined) return { hold: null };
-    const backups = sortedRows(view.backupSchedules).flatMap((after) => listBackupRuleLosses(view, { after }, createCalendar));
-    const pending = [...backups, ...listHeldLosses(view)].map(({ action }) => action);
-    return { hold: { cause: hold.cause.kind, reason: describeHoldCause(hold.cause), sinceMs: hold.atMs, pending } };
+    const { cause, atMs } = hold;
+    return { hold: { cause: cause.kind, reason: describeHoldCause(cause), sinceMs: atMs, pending: withPending ? listPending(view) : [] } };
   }),
 
-  async ResumeRetention({ requestId }, context) {
-    await proposeOnce(context, requestId, () => ({ type: "retention.resume" }));
+  async ReleaseDeletionHold({ requestId }, context) {
+    await proposeOnce(context, requestId, () => ({ type: "retention.release" }));
     return {};
   },
 };
+
+function listPending(view: View): string[] {
+  const backups = sortedRows(view.backupSchedules).flatMap((after) => listBackupRuleLosses(view, { after }, createCalendar));
+  return [...backups, ...listHeldLosses(view)].map(({ action }) => action);
+}

@@ -12,28 +12,30 @@ export function addRetentionCommands(program: RoostCommand, io: Io): void {
 
   retention
     .command("show")
-    .description("Show whether automatic deletion is on hold, and what would expire if it resumed")
+    .description("Show the hold, and what would expire without it")
     .sessionAction(async ({ call, consistency, printResult }) => {
-      const response = await call("RetentionService", "GetRetention", { consistency });
+      const response = await call("RetentionService", "GetRetention", { withPending: true, consistency });
       const { hold } = response;
       if (hold === null) return await printResult("GetRetentionResponse", response, "Automatic deletion is not on hold.\n");
       const lines = [
         `Automatic deletion has been on hold since ${formatTime(hold.sinceMs)}, because ${hold.reason}.`,
         "",
-        hold.pending.length === 0 ? "Nothing would expire if it resumed now." : "Resuming it now would:",
+        hold.pending.length === 0 ? "Nothing would expire without the hold." : "Releasing the hold now would:",
         ...hold.pending.map((action) => `  ${action}`),
         "",
-        "To resume it, run `roost retention resume`.",
+        "To release it, run `roost retention release`.",
       ];
       await printResult("GetRetentionResponse", response, `${lines.join("\n")}\n`);
     });
 
   retention
-    .command("resume")
-    .summary("Resume automatic deletion")
-    .description("Resume automatic deletion. If anything would then expire, it names that, and asks for your consent first.")
+    .command("release")
+    .summary("Release the hold, so that automatic deletion resumes")
+    .description(
+      "Release the hold, so that automatic deletion resumes. If anything would then expire, it names that, and asks for your consent first.",
+    )
     .sessionAction(async ({ call }) => {
-      await call("RetentionService", "ResumeRetention", {});
+      await call("RetentionService", "ReleaseDeletionHold", {});
       io.out("Automatic deletion has resumed.\n");
     });
 }

@@ -1,7 +1,7 @@
 /** Runs the backup schedules and applies their retention, for the leader (../schedule/controller.ts). */
 import type { Clock } from "../../base/clock.ts";
 import type { Store } from "../../cluster/store.ts";
-import { indexBackupUses, isLocked, MAX_BATCH, toBackupId } from "../../model/backup/backup.ts";
+import { indexBackupUses, isLocked, MAX_BATCH, toBackupId, type VmBackup } from "../../model/backup/backup.ts";
 import { listUnwanted } from "../../model/backup/retention.ts";
 import { type BackupSchedule, isScheduledBy, listScheduledVms, listTiers, RUN_KINDS, type RunKind } from "../../model/backup/schedule.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
@@ -89,11 +89,12 @@ class RetentionQueue {
     if (pending.vmIds.size === 0 || schedule.paused === true || !canJudge(view, schedule, nowMs)) return [];
     const toDay = createCalendar(timeZone);
     const uses = indexBackupUses(view);
+    const isWaiting = (backup: VmBackup): boolean => backup.isOverdue === true && (uses.has(backup.id) || isLocked(backup, nowMs));
     const backupIds: string[] = [];
     for (const vmId of [...pending.vmIds].slice(0, MAX_VMS_PER_RUN)) {
       if (backupIds.length >= MAX_EXPIRED_PER_RUN) break;
       pending.vmIds.delete(vmId);
-      const expired = listUnwanted(view, schedule, toDay, vmId).filter((backup) => !uses.has(backup.id) && !isLocked(backup, nowMs));
+      const expired = listUnwanted(view, schedule, toDay, vmId).filter((backup) => !isWaiting(backup));
       backupIds.push(...expired.map((backup) => backup.id));
     }
     return backupIds;

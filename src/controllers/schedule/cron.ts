@@ -99,8 +99,15 @@ function isRecurring(expression: string, timeZone: string): boolean {
 /** Returns a function that tells the calendar day of a time in this zone. @throws RangeError for an unknown zone */
 export function createCalendar(timeZone: string): (atMs: number) => LocalDay {
   const format = new Intl.DateTimeFormat("en-US", { timeZone, year: "numeric", month: "numeric", day: "numeric" });
-  return (atMs) => {
+  const readDay = (atMs: number): LocalDay => {
     const [month = 0, day = 0, year = 0] = format.format(atMs).split("/").map(Number);
     return { number: Date.UTC(year, month - 1, day) / DAY_MS, month: year * 12 + month - 1 };
+  };
+  // Formatting is slow, a schedule's backups are close together, and in every zone a day begins at a quarter of an hour.
+  const days = new Map<number, LocalDay>();
+  return (atMs) => {
+    const quarter = Math.floor(atMs / (15 * MINUTE_MS));
+    if (!days.has(quarter)) days.set(quarter, readDay(atMs));
+    return days.get(quarter)!;
   };
 }

@@ -46,6 +46,8 @@ export interface VmBackup extends Omit<IndexEntry, "wasDeleted"> {
   test?: BackupTest;
   /** Its store no longer lists it, although nobody has deleted it. It blocks garbage collection until it is back or deleted. */
   missing?: true;
+  /** Retention would have taken it, but it was locked or in use. So it is no surprise when many such backups expire together. */
+  isOverdue?: true;
   /**
    * Its place among the VM's backups, if `atMs` would give the wrong one. Later than `atMs`: it was created after a backup with a later date.
    * Earlier: its date was in the future when a scan found it.
@@ -62,6 +64,8 @@ export interface TrashedBackup {
   isExpired?: true;
   /** It can no longer be brought back. The row goes once the manifest is gone from the store. */
   isPurging?: true;
+  /** It is being purged only because it is missing. If its manifest turns up after all, it comes back. */
+  isGivenUp?: true;
 }
 
 export interface BackupTest {

@@ -23,20 +23,61 @@ const DAYS_SINCE_MONDAY = 3;
 export function listExpired<T extends RetainedBackup>(backups: readonly T[], keep: Retention, toDay: (atMs: number) => LocalDay): T[] {
   if (Object.values(keep).every((count) => count === 0)) return [];
   const all = backups.toSorted(compareBackups);
-  const dated = all.map((backup, position) => {
-    const { number, month } = toDay(backup.atMs);
-    return { backup, last: position, daily: number, weekly: Math.floor((number + DAYS_SINCE_MONDAY) / 7), monthly: month };
-  });
-  const kept = new Set<T>();
-  const intact = dated.filter(({ backup }) => isIntact(backup));
-  const trustworthy = intact.filter(({ backup }) => !isDateInDoubt(backup) && backup.test?.passed !== false);
-  for (const candidates of [dated, intact, trustworthy]) {
-    for (const rule of ["last", "daily", "weekly", "monthly"] as const) {
-      const periods = [...Map.groupBy(candidates, (one) => one[rule]).values()];
-      for (const [newest] of periods.slice(0, keep[rule])) kept.add(newest!.backup);
-    }
+  const intact = all.filter(isIntact);
+  const trustworthy = intact.filter((backup) => !isDateInDoubt(backup) && backup.test?.passed !== false);
+  const kept = new Set([all, intact, trustworthy].flatMap((candidates) => candidates.slice(0, keep.last)));
+  if (keep.daily + keep.weekly + keep.monthly > 0) {
+    const days = new Map(all.map((backup) => [backup, toDay(backup.atMs)]));
+    const getDay = (backup: T): LocalDay => days.get(backup)!;
+    for (const candidates of [all, intact, trustworthy, ...listConsistentDates(trustworthy, getDay)])
+      for (const backup of listKeptByCalendar(candidates, keep, getDay)) kept.add(backup);
   }
   return all.filter((backup) => !kept.has(backup));
+}
+
+/** @param backups newest first */
+function listKeptByCalendar<T>(backups: readonly T[], keep: Retention, getDay: (backup: T) => LocalDay): T[] {
+  const listNewest = (count: number, getPeriod: (day: LocalDay) => number): T[] =>
+    [...Map.groupBy(backups, (backup) => getPeriod(getDay(backup))).values()].slice(0, count).map(([newest]) => newest!);
+  return [
+    ...listNewest(keep.daily, ({ number }) => number),
+    ...listNewest(keep.weekly, ({ number }) => Math.floor((number + DAYS_SINCE_MONDAY) / 7)),
+    ...listNewest(keep.monthly, ({ month }) => month),
+  ];
+}
+
+/**
+ * If a backup has an earlier date than one that was made before it, a clock was wrong for one of the two. Returns the backups that remain if
+ * that clock was ahead, and those that remain if it was behind.
+ * @param backups newest first
+ */
+function listConsistentDates<T>(backups: readonly T[], getDay: (backup: T) => LocalDay): T[][] {
+  const keepMonotonic = (sequence: readonly T[], direction: 1 | -1): T[] => {
+    const kept: T[] = [];
+    for (const backup of sequence) {
+      const last = kept.at(-1);
+      if (last === undefined || direction * (getDay(backup).number - getDay(last).number) >= 0) kept.push(backup);
+    }
+    return kept;
+  };
+  return [keepMonotonic(backups, -1), keepMonotonic(backups.toReversed(), 1).toReversed()];
+}
+
+/** The VM's backups that no rule of the schedule keeps, in both of its stores. A restore test counts for all copies of its backup. */
+export function listExpiredInTiers(
+  backups: readonly VmBackup[],
+  schedule: BackupScheduleSpec,
+  toDay: (atMs: number) => LocalDay,
+): VmBackup[] {
+  const failed = new Map(backups.flatMap(({ id, test }) => (test?.passed === false ? [[getOriginalId(id), test] as const] : [])));
+  return listTiers(schedule).flatMap((tier) => {
+    const own = backups.filter((backup) => isScheduledBy(backup, tier));
+    const judged = own.map((row) => {
+      const test = failed.get(getOriginalId(row.id));
+      return { ...row, ...(test !== undefined && { test }), row };
+    });
+    return listExpired(judged, tier.keep, toDay).map(({ row }) => row);
+  });
 }
 
 /**
@@ -47,10 +88,7 @@ export function listExpired<T extends RetainedBackup>(backups: readonly T[], kee
  */
 export function listUnwanted(view: View, schedule: BackupScheduleSpec, toDay: (atMs: number) => LocalDay, vmId: string): VmBackup[] {
   const backups = listVmBackups(view, vmId);
-  const expired = listTiers(schedule).flatMap((tier) => {
-    const own = backups.filter((backup) => isScheduledBy(backup, tier));
-    return listExpired(own, tier.keep, toDay);
-  });
+  const expired = listExpiredInTiers(backups, schedule, toDay);
   if (expired.length === 0) return [];
   const uncopied = listUncopied(view, schedule, toDay, [vmId]);
   const keptButBroken = backups.filter((backup) => !isIntact(backup) && !expired.includes(backup));

@@ -163,7 +163,7 @@ function damageFindings(view: View, store: BackupStoreRow): Finding[] {
   if (damaged.length === 0) return [];
   const what = `${formatBackups(view, damaged)} cannot be restored in full`;
   const todo =
-    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself; otherwise back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
+    "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself for its second store; otherwise back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
   return [{ code: "backup-damaged", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
 }
 
@@ -179,7 +179,7 @@ function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Findi
   const future = [...view.vmBackups.values()].filter(({ storeId, atMs }) => storeId === store.id && atMs > nowMs + MAX_CLOCK_SKEW_MS);
   const [latest] = future.toSorted((a, b) => b.atMs - a.atMs || compareBackups(a, b));
   if (latest === undefined) return [];
-  const what = `a clock is or was wrong, because the dates of ${formatBackups(view, future)} are up to ${formatDuration(latest.atMs - nowMs)} ahead; no other backup expires because of that`;
+  const what = `a clock is or was wrong, because the dates of ${formatBackups(view, future)} are up to ${formatDuration(latest.atMs - nowMs)} ahead`;
   const todo = `check the clocks of all nodes; if they are right, back up the VMs again, then run \`roost backup delete ${latest.id}\``;
   return [{ code: "backup-future", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
 }

@@ -23,7 +23,7 @@ export type RemedyCommand =
   | `backup schedule ${"create" | "set" | "enable"}`
   | `backup store ${"create" | "show-key" | "confirm-key"}`
   | "cluster recovery-key confirm"
-  | "retention resume"
+  | "retention release"
   | "task cancel"
   | "trash empty"
   | "policy disable"
@@ -90,7 +90,7 @@ export function listRemedies(view: View, { code, where, subject, about }: Proble
       return unprotectedRemedies(view);
     case "deletion-held":
     case "hold-filling-store":
-      return view.cluster?.deletionHold === undefined ? [] : [remedy("retention resume", [])];
+      return view.cluster?.deletionHold === undefined ? [] : [remedy("retention release", [])];
     case "key-unconfirmed":
       return keyRemedies(view, subject);
     case "room":

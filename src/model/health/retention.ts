@@ -12,7 +12,7 @@ const OVERDUE_MS = 3 * DAY_MS;
 /** For a store whose free space is unknown, such as a bucket: how much of it may be from the time of the hold. */
 const MAX_GROWTH_RATIO = 0.2;
 
-const RESUME = "see what would expire with `roost retention show`; correct the schedules if necessary, then run `roost retention resume`";
+const RESUME = "see what would expire with `roost retention show`; correct the schedules if necessary, then run `roost retention release`";
 
 export function holdFindings(view: View): Finding[] {
   const hold = view.cluster?.deletionHold;
@@ -26,18 +26,17 @@ export function holdFindings(view: View): Finding[] {
     what: `no backup, snapshot or trash expires, because ${describeHoldCause(hold.cause)}`,
     do:
       hold.cause.kind === "clock-jump"
-        ? `check the clocks of all nodes, and the hold ends once they have been steady for ${formatDuration(STEADY_CLOCK_MS)}; to end it now, run \`roost retention resume\``
+        ? `check the clocks of all nodes, and the hold ends once they have been steady for ${formatDuration(STEADY_CLOCK_MS)}; to end it now, run \`roost retention release\``
         : RESUME,
   };
   return [finding, ...sortedRows(view.backupStores).flatMap((store) => growthFindings(view, store, hold))];
 }
 
 /** It warns at the latest when the hold has used up half of the space that was free. */
-function growthFindings(view: View, store: BackupStoreRow, { atMs }: DeletionHold): Finding[] {
-  const backups = [...(view.vmBackupsByStore.get(store.id) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []);
-  const addedBytes = backups.reduce((sum, backup) => sum + (backup.atMs > atMs ? backup.addedBytes : 0), 0);
+function growthFindings(view: View, store: BackupStoreRow, hold: DeletionHold): Finding[] {
+  const addedBytes = (store.usedBytes ?? 0) - (hold.usedBytes[store.id] ?? 0);
   const freeBytes = findFreeBytes(view, store);
-  if (addedBytes === 0 || addedBytes < (freeBytes ?? MAX_GROWTH_RATIO * (store.usedBytes ?? 0))) return [];
+  if (addedBytes <= 0 || addedBytes < (freeBytes ?? MAX_GROWTH_RATIO * (store.usedBytes ?? 0))) return [];
   const left = freeBytes === undefined ? "" : `, and has ${formatBytes(freeBytes)} left`;
   const what = `it has grown by ${formatBytes(addedBytes)} since automatic deletion was put on hold${left}`;
   return [{ code: "hold-filling-store", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: RESUME }];

@@ -11,7 +11,6 @@ export const SERVICE_MESSAGES = {
   "run-overlaps": () => "skipped, because an earlier run has not finished with it",
   "run-task-cancelled": () => "its task was cancelled",
   "run-interrupted": () => "the schedule was turned off before the run had reached all VMs",
-  "deleted-by-retention": (v: { schedule: string }) => `deleted by the retention of schedule ${v.schedule}`,
   "removing-member": (v: { vm: string }) => `removing VM ${v.vm}`,
   "rolled-back": () => "rolled back",
   "member-ready": () => "passed its readiness check",

@@ -26,7 +26,8 @@ export const AUTOMATIC_DELETIONS = {
   "expired state backups": { fate: "final", evidence: "A newer one has been written, and at least 24 remain." },
   "unreferenced chunks": {
     fate: "final",
-    evidence: "Every backup that the cluster knows was read in the store, and no manifest or lease there refers to the chunk.",
+    evidence:
+      "Every backup that the cluster knows was read in the store, and no manifest or lease there refers to the chunk. During a hold, only a purge starts a collection.",
   },
   "disks of deleted templates": {
     fate: "final",

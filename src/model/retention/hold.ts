@@ -15,6 +15,10 @@ export interface DeletionHold {
   atMs: number;
   /** When it began, by the trash clock. */
   sinceMs: number;
+  /** When its cause last occurred, by the trash clock. */
+  renewedMs: number;
+  /** What each store held when it began, by store id. */
+  usedBytes: Record<string, number>;
 }
 
 /** The wall clock has jumped if it differs by more than this from the time that has passed. An election or a restart explains less. */

@@ -4,13 +4,12 @@
  */
 import { formatCount, formatList } from "../../base/text/words.ts";
 import { formatDuration } from "../../base/units.ts";
-import type { VmBackup } from "../backup/backup.ts";
-import { listUnwanted, type LocalDay } from "../backup/retention.ts";
-import { type BackupScheduleSpec, listTiers } from "../backup/schedule.ts";
+import { compareBackups, listStoredBackups, listVmBackups, type VmBackup } from "../backup/backup.ts";
+import { listExpiredInTiers, listUnwanted, type LocalDay } from "../backup/retention.ts";
+import { type BackupScheduleSpec, isScheduledBy, listTiers } from "../backup/schedule.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { hash32 } from "../placement/hash.ts";
 import { listRetainedSnapshots, type ScheduleSpec } from "../schedule/schedule.ts";
-import type { Snapshot } from "../snapshot/snapshot.ts";
 import type { View } from "../view.ts";
 import type { Loss } from "../volume/data-loss.ts";
 import { describeTrashItem, hasExpired, listTrash, TRASH_KINDS, type TrashItem } from "./trash.ts";
@@ -24,39 +23,54 @@ export interface RuleChange {
 /** Returns a function that tells the calendar day of a time in the zone. */
 export type CreateCalendar = (timeZone: string) => (atMs: number) => LocalDay;
 
-/** In one loss. Its ID stands for all of them. */
+/** In one loss. */
 const MAX_NAMED = 50;
 
-/** The backups that expire under the new rule, but not under the old one. */
-export function listNewlyUnwanted(view: View, { before, after }: RuleChange, createCalendar: CreateCalendar): VmBackup[] {
-  const listAll = (schedule: BackupScheduleSpec | undefined): VmBackup[] => {
-    if (schedule === undefined || schedule.paused === true) return [];
-    const toDay = createCalendar(schedule.timeZone);
-    return [...view.vmBackupsByVm.keys()].toSorted().flatMap((vmId) => listUnwanted(view, schedule, toDay, vmId));
-  };
-  const unwantedBefore = new Set(listAll(before));
-  return listAll(after).filter((backup) => !unwantedBefore.has(backup));
+/** The backups that expire under the new rule, but not under the old one: now, or once they are intact, back in their store, and copied. */
+function listNewlyUnwanted(view: View, { before, after }: RuleChange, createCalendar: CreateCalendar): VmBackup[] {
+  if (after.paused === true || (before !== undefined && describeRule(before) === describeRule(after))) return [];
+  const stored = listTiers(after).flatMap((tier) => listStoredBackups(view, tier.storeId).filter((backup) => isScheduledBy(backup, tier)));
+  const toDayBefore = createCalendar(before?.timeZone ?? after.timeZone);
+  const toDayAfter = createCalendar(after.timeZone);
+  return [...new Set(stored.map(({ vmId }) => vmId))].toSorted().flatMap((vmId) => {
+    const backups = listVmBackups(view, vmId);
+    const healed = backups.map(({ damaged: _damaged, missing: _missing, ...backup }) => backup);
+    const listNew = (list: (schedule: BackupScheduleSpec, toDay: (atMs: number) => LocalDay) => VmBackup[]): string[] => {
+      const known = new Set(before === undefined || before.paused === true ? [] : list(before, toDayBefore).map(({ id }) => id));
+      return list(after, toDayAfter).flatMap(({ id }) => (known.has(id) ? [] : id));
+    };
+    const ids = new Set([
+      ...listNew((schedule, toDay) => listUnwanted(view, schedule, toDay, vmId)),
+      ...listNew((schedule, toDay) => listExpiredInTiers(healed, schedule, toDay)),
+    ]);
+    return backups.filter(({ id }) => ids.has(id));
+  });
+}
+
+/** All that decides what a schedule keeps. */
+function describeRule(schedule: BackupScheduleSpec): string {
+  const tiers = listTiers(schedule).map(({ storeId, keep }) => [storeId, keep.last, keep.daily, keep.weekly, keep.monthly]);
+  return JSON.stringify([schedule.name, schedule.timeZone, schedule.paused === true, tiers]);
 }
 
 /** One loss for each VM and store. No applier calls this, because time zone rules can differ between nodes. */
 export function listBackupRuleLosses(view: View, change: RuleChange, createCalendar: CreateCalendar): Loss[] {
-  const { name } = change.after;
-  const groups = Map.groupBy(listNewlyUnwanted(view, change, createCalendar), ({ vmId, storeId }) => `${vmId}/${storeId}`);
-  const losses = [...groups.values()].map((backups): Loss => {
+  const expiring = listNewlyUnwanted(view, change, createCalendar);
+  const id = toLossId(describeRule(change.after), expiring.toSorted(compareBackups).at(-1)?.id);
+  const losses = [...Map.groupBy(expiring, ({ vmId, storeId }) => `${vmId}/${storeId}`).values()].map((backups): Loss => {
     const { vmId, vmName, storeId } = backups[0]!;
     const owner = `VM ${view.vms.get(vmId)?.definition.name ?? vmName} in store ${view.backupStores.get(storeId)?.name ?? ""}`;
-    const ids = backups.map(({ id }) => id);
-    return {
-      id: toLossId(ids),
-      kind: "expiry",
-      action: `let ${formatCount(ids.length, "backup")} of ${owner} expire (${formatList(ids, MAX_NAMED)})`,
-      rescue:
-        change.before === undefined
-          ? `schedule ${name} applies to all backups that a schedule of that name has created; to keep them, keep more, or use another name`
-          : "to keep them, keep more backups",
-    };
+    const ids = backups.map((backup) => backup.id);
+    const action = `let ${formatCount(ids.length, "backup")} of ${owner} expire (${formatList(ids, MAX_NAMED)})`;
+    return { id, kind: "expiry", action, rescue: describeRescue(view, change) };
   });
   return [...losses, ...listUnscannedStores(view, change)];
+}
+
+function describeRescue({ backupSchedules }: View, { before, after: { id, name } }: RuleChange): string {
+  if (before !== undefined) return "to keep them, keep more backups";
+  if (backupSchedules.has(id)) return `to keep them, first raise the retention with \`roost backup schedule set ${name}\``;
+  return `schedule ${name} applies to all backups that a schedule of that name has created; to keep them, keep more, or use another name`;
 }
 
 /** Until a store has been scanned, nobody knows which backups the rule would apply to. */
@@ -77,28 +91,29 @@ function listUnscannedStores(view: View, { before, after }: RuleChange): Loss[] 
 
 /** The snapshots that exceed the new rule, but not the old one. They expire with the schedule's next run. */
 export function listSnapshotRuleLosses(view: View, before: ScheduleSpec | undefined, after: ScheduleSpec): Loss[] {
-  const bySource = Map.groupBy(view.snapshots.values(), ({ source }) => source.id);
-  return [...bySource.keys()].toSorted().flatMap((sourceId): Loss | [] => {
-    const listSurplus = (schedule: ScheduleSpec | undefined): Snapshot[] =>
-      schedule === undefined || schedule.paused ? [] : listRetainedSnapshots(schedule, bySource.get(sourceId)!).slice(schedule.keep);
-    const surplusBefore = listSurplus(before);
-    const expiring = listSurplus(after).filter((snapshot) => !surplusBefore.includes(snapshot));
-    if (expiring.length === 0) return [];
-    const names = expiring.map(({ name }) => name);
-    return {
-      id: toLossId(expiring.map(({ id }) => id)),
-      kind: "expiry",
-      action: `let ${formatCount(names.length, "snapshot")} of VM ${expiring[0]!.source.name} expire (${formatList(names, MAX_NAMED)})`,
-      rescue: "to keep them, keep more snapshots",
-    };
+  const own = listRetainedSnapshots(after, [...view.snapshots.values()]);
+  const keptBefore = before?.action !== "snapshot" || before.paused ? Infinity : before.keep;
+  const groups = [...Map.groupBy(after.paused ? [] : own, ({ source }) => source.id).values()]
+    .map((snapshots) => snapshots.slice(after.keep, keptBefore))
+    .filter((expiring) => expiring.length > 0);
+  const expiring = new Set(groups.flat());
+  const id = toLossId(`${after.name}/${after.keep}`, own.findLast((snapshot) => expiring.has(snapshot))?.id);
+  const names = groups.map((snapshots) => {
+    const list = formatList(
+      snapshots.map(({ name }) => name),
+      MAX_NAMED,
+    );
+    return `${formatCount(snapshots.length, "snapshot")} of VM ${snapshots[0]!.source.name} expire (${list})`;
   });
+  if (names.length === 0) return [];
+  return [{ id, kind: "expiry", action: `let ${formatList(names.toSorted(), MAX_NAMED)}`, rescue: "to keep them, keep more snapshots" }];
 }
 
 /** Everything in the trash was promised the longer time. */
 export function listShorterTrashLosses(view: View, keepMs: number): Loss[] {
   if (keepMs >= getSettings(view)["trash.keepMs"]) return [];
   const when = keepMs === 0 ? "at once" : `after only ${formatDuration(keepMs)} in the trash`;
-  return toTrashLosses(view, listTrash(view), (what) => `permanently delete ${what} ${when}`);
+  return toTrashLosses(view, listTrash(view), keepMs, (what) => `permanently delete ${what} ${when}`);
 }
 
 /** What only a hold has kept, apart from backups that are not in the trash yet. */
@@ -107,17 +122,17 @@ export function listHeldLosses(view: View): Loss[] {
   const expired = listTrash(view).filter((item) => hasExpired(view, item));
   return [
     ...schedules.flatMap((schedule) => listSnapshotRuleLosses(view, undefined, schedule)),
-    ...toTrashLosses(view, expired, (what) => `permanently delete ${what} from the trash`),
+    ...toTrashLosses(view, expired, getSettings(view)["trash.keepMs"], (what) => `permanently delete ${what} from the trash`),
   ];
 }
 
-function toTrashLosses(view: View, items: readonly TrashItem[], toAction: (what: string) => string): Loss[] {
+function toTrashLosses(view: View, items: readonly TrashItem[], keepMs: number, toAction: (what: string) => string): Loss[] {
   return TRASH_KINDS.flatMap((kind): Loss | [] => {
-    const ofKind = items.filter((item) => item.kind === kind);
+    const ofKind = items.filter((item) => item.kind === kind).toSorted((a, b) => a.enteredAtMs - b.enteredAtMs || (a.id < b.id ? -1 : 1));
     if (ofKind.length === 0) return [];
-    const names = ofKind.map((item) => describeTrashItem(view, item)).toSorted();
+    const names = ofKind.map((item) => describeTrashItem(view, item));
     return {
-      id: toLossId(ofKind.map(({ id }) => id)),
+      id: toLossId(`${kind}/${keepMs}`, ofKind[0]!.id),
       kind: "only-copy",
       action: toAction(formatList(names, MAX_NAMED)),
       rescue: "first bring back what you need; see `roost trash list`",
@@ -125,6 +140,7 @@ function toTrashLosses(view: View, items: readonly TrashItem[], toAction: (what:
   });
 }
 
-function toLossId(ids: readonly string[]): string {
-  return `expiry/${ids.length}/${hash32(ids.toSorted().join()).toString(16)}`;
+/** Consent is to a rule, and to how far back it reaches. On a busy cluster, what it takes at the newer end changes faster than anyone can confirm. */
+function toLossId(rule: string, oldestId = ""): string {
+  return `expiry/${hash32(rule).toString(16)}/${oldestId}`;
 }

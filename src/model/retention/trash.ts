@@ -5,7 +5,7 @@
  * an item has entered the trash starts the item's timer. Time that no leader has measured, as during an outage, does not count. So an item can
  * stay longer than `trash.keepMs`, but never shorter.
  */
-import { getOriginalId, isIntact, listVmBackups, type TrashedBackup } from "../backup/backup.ts";
+import { isLocked } from "../backup/backup.ts";
 import { isResponsive } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { findPoolByName } from "../pool/pool.ts";
@@ -21,8 +21,8 @@ export interface TrashClock {
   wallMs: number;
   /** The index of the last tick. */
   revision: number;
-  /** The reading at which someone last accepted that backups would expire. */
-  consentedAtMs?: number;
+  /** The readings at which someone has recently accepted that a backup schedule lets backups expire, by its id. */
+  consents?: Record<string, number>;
 }
 
 export interface TrashTimer {
@@ -85,7 +85,7 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
       const row = backupTrash.get(id);
       return row?.isPurging === true ? undefined : row?.atMs;
     },
-    isNeeded: (view, id) => isLastResort(view, view.backupTrash.get(id)!),
+    isNeeded: ({ backupTrash, trashClock }, id) => isLocked(backupTrash.get(id)!.backup, trashClock.get("self")?.wallMs ?? 0),
     describe: ({ backupTrash }, id) => `backup ${id} of VM ${backupTrash.get(id)!.backup.vmName}`,
   },
 };
@@ -104,14 +104,6 @@ export function isAwaitingNode({ nodes, poolIdByName }: Pick<View, "nodes" | "po
 function isReachable(view: View, { nodeId, pool: name }: Volume): boolean {
   const pool = findPoolByName(view, name);
   return nodeId !== null || (pool !== undefined && listNodesWithPool(view.nodes.values(), pool).length > 0);
-}
-
-/** Retention relied on other backups when it gave this one up, and those have since been found damaged or missing. */
-function isLastResort(view: View, { backup, isExpired }: TrashedBackup): boolean {
-  if (isExpired !== true || !isIntact(backup)) return false;
-  const others = listVmBackups(view, backup.vmId);
-  const copies = others.filter(({ id }) => getOriginalId(id) === getOriginalId(backup.id));
-  return [others, copies].some((backups) => backups.length > 0 && !backups.some(isIntact));
 }
 
 /** Undefined if it is not in the trash, or does not expire. What a restored state has in the trash may have been in use since. */

@@ -49,8 +49,10 @@ export function needsConsent({ kind }: Loss): boolean {
 
 /** Stands for exactly these losses. It guards against mistakes, not attackers: anyone who may send the request is shown the code. */
 export function computeConsentCode(losses: readonly Loss[]): string {
-  const ids = losses.filter(needsConsent).map(({ id }) => id);
-  return hash32(ids.toSorted().join("\n")).toString(16).padStart(8, "0");
+  const ids = new Set(losses.filter(needsConsent).map(({ id }) => id));
+  return hash32([...ids].toSorted().join("\n"))
+    .toString(16)
+    .padStart(8, "0");
 }
 
 /**

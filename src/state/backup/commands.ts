@@ -26,8 +26,8 @@ export const VM_BACKUP_COMMANDS = {
     copied: optional(object({ id: text, addedBytes: wholeNumber, lockedUntilMs: optional(wholeNumber) })),
     /** They were deleted on purpose, by this task or by another cluster. */
     removed: optional(list(text)),
-    /** They could not be purged, because by the store's clock they are still locked. */
-    locked: optional(list(text)),
+    /** They were not purged, because by the store's clock they are still locked, or because they are not missing after all. */
+    spared: optional(list(text)),
     /** The store does not list them, and has no record of their deletion. `found` reverses that. */
     missing: optional(list(text)),
     found: optional(list(text)),

@@ -99,12 +99,16 @@ export function expire(tx: Transaction, { scheduleId, revision, backupIds }: Com
   if (!mayDelete(tx.cluster(), "expired backups")) return {};
   const uses = indexBackupUses(tx.state);
   const candidates = [...new Set(backupIds)].flatMap((id) => tx.get("vmBackups", id) ?? []);
-  const expired = candidates.filter((backup) => !uses.has(backup.id) && !isLocked(backup, tx.atMs) && isSuperseded(tx, schedule, backup));
-  if (expired.length === 0) return {};
-  if (isSurge(countLosses(tx, schedule, expired)) && !hasRecentConsent(tx)) {
-    holdDeletion(tx, { kind: "surge", schedule: schedule.name, count: expired.length });
+  const due = candidates.filter((backup) => isSuperseded(tx, schedule, backup));
+  const newlyDue = due.filter(({ isOverdue }) => isOverdue !== true);
+  if (isSurge(countLosses(tx, schedule, newlyDue)) && !hasRecentConsent(tx, scheduleId)) {
+    holdDeletion(tx, { kind: "surge", schedule: schedule.name, count: newlyDue.length });
     return {};
   }
+  const isBlocked = (backup: VmBackup): boolean => uses.has(backup.id) || isLocked(backup, tx.atMs);
+  for (const backup of newlyDue.filter(isBlocked)) tx.put("vmBackups", backup.id, { ...backup, isOverdue: true });
+  const expired = due.filter((backup) => !isBlocked(backup));
+  if (expired.length === 0) return {};
   for (const backup of expired) trashBackup(tx, backup, { isExpired: true });
   const message = msg("backups-expired", { count: expired.length, backups: listNames(expired.map(({ id }) => id)) });
   tx.emit("backup-schedule.pruned", schedule.id, schedule.name, message);

@@ -1,6 +1,7 @@
 /** A store's own tasks: scans, verifications, copies into it and garbage collections. They run one at a time, on any node that can reach the store. */
 import { exhausted, invalid, notFound, precondition } from "../../base/errors.ts";
 import {
+  compareBackups,
   findInStore,
   indexBackupUses,
   type IndexEntry,
@@ -31,6 +32,7 @@ import { requireOwnNode } from "../node/transitions.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue, requireTask, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { cancelPurge } from "./trash.ts";
 
 /** Half of a store's queue, so that these cannot keep deletions out of it. */
 const MAX_LONG_TASKS = 8;
@@ -119,26 +121,35 @@ export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reas
 
 /** Each kind of task can make only its own kind of change, and only in its own store. */
 export function updateIndex(tx: Transaction, command: Command<"vm-backup.index">): CommandResult {
-  const { taskId, attempt, nodeId, added = [], removed = [], locked = [], missing = [], found = [], verified = [], copied } = command;
+  const { taskId, attempt, nodeId, added = [], removed = [], spared = [], missing = [], found = [], verified = [], copied } = command;
   const node = requireOwnNode(tx, nodeId);
-  const { action, object, jobs, uses = [] } = requireTask(tx, taskId);
+  const { action, object, jobs, uses = [], createdAtMs } = requireTask(tx, taskId);
   const store = requireStore(tx, object.id);
   if (!jobs.some((job) => job.state === "sent" && job.nodeId === nodeId && job.attempt === attempt))
     throw precondition("job-not-running", `attempt ${attempt} of task ${taskId} is not running on node ${node.name}`);
-  if ([added, removed, locked, missing, found, verified].flat().length > MAX_BATCH)
+  if ([added, removed, spared, missing, found, verified].flat().length > MAX_BATCH)
     throw invalid("", `expected at most ${MAX_BATCH} backups`);
   const findOwn = (id: string): VmBackup[] => [tx.get("vmBackups", id) ?? []].flat().filter(({ storeId }) => storeId === store.id);
-  if (action === "scan-backups") importBackups(tx, store, added);
+  if (action === "scan-backups") importBackups(tx, store, added, createdAtMs);
   if (action === "scan-backups" || action === "collect-garbage" || action === "verify-backups") {
-    forgetRemoved(tx, store, removed);
-    recordPresence(tx, store, { missing, found });
+    // A tenant can have a few backups verified, and that task has no say about the others.
+    const { backupIds } = jobs[0]!.params as JobParams<"verify-backups">;
+    const isInScope = (id: string): boolean => backupIds?.includes(id) ?? true;
+    forgetRemoved(tx, store, removed.filter(isInScope));
+    recordPresence(tx, store, { missing: missing.filter(isInScope), found });
   }
   if (action === "copy-backups" && copied !== undefined && uses.some(({ id }) => id === copied.id))
     recordCopy(tx, store, copied, jobs[0]!.params as JobParams<"copy-backups">);
-  if (action === "collect-garbage") for (const id of locked) cancelPurge(tx, store, id);
+  if (action === "collect-garbage")
+    for (const row of spared.flatMap((id) => tx.get("backupTrash", id) ?? [])) if (row.backup.storeId === store.id) cancelPurge(tx, row);
   if (action === "verify-backups")
-    for (const { id, damaged } of verified)
+    for (const { id, damaged } of verified) {
       for (const backup of findOwn(id)) recordDamage(tx, { ...backup, verifiedAtMs: tx.atMs }, damaged);
+      // It shares the damaged chunks, and must not come back as intact.
+      const trashed = tx.get("backupTrash", id);
+      if (trashed?.backup.storeId === store.id && damaged !== null)
+        tx.put("backupTrash", id, { ...trashed, backup: { ...trashed.backup, damaged: limitTargets(damaged) } });
+    }
   return {};
 }
 
@@ -147,7 +158,8 @@ export function isKnownBackup(tx: Transaction, id: string): boolean {
   return tx.get("vmBackups", id) !== undefined || tx.get("backupTrash", id) !== undefined;
 }
 
-function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly IndexEntry[]): void {
+/** @param requestedAtMs when the scan was requested. That is a voter's clock, and the same for all batches. */
+function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly IndexEntry[], requestedAtMs: number): void {
   if (entries.length > 0 && tx.state.vmBackups.size + tx.state.backupTrash.size + entries.length > MAX_INDEXED_BACKUPS) {
     const hint = "delete backups, or a backup store that you no longer need";
     throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
@@ -157,11 +169,19 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     if (isKnownBackup(tx, id)) continue;
     const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
-    if (atMs > tx.atMs + MAX_CLOCK_SKEW_MS) row.orderMs = Math.round(tx.atMs);
+    const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
+    if (orderMs !== undefined) row.orderMs = orderMs;
     // It was deleted once, so its chunks may have been collected.
     if (entry.wasDeleted === true) row.damaged = [];
     tx.put("vmBackups", id, { ...row, ...limitLock(tx, store, entry.lockedUntilMs) });
   }
+}
+
+/** After a date in the future, a VM's backups rank later than their dates say. One that is newer than all of them must too. */
+function findLaterOrder(tx: Transaction, { vmId, atMs }: IndexEntry): number | undefined {
+  const backups = [...(tx.state.vmBackupsByVm.get(vmId) ?? [])].flatMap((id) => tx.state.vmBackups.get(id) ?? []);
+  const [newest] = backups.filter((backup) => backup.orderMs !== undefined && backup.orderMs > backup.atMs).toSorted(compareBackups);
+  return newest !== undefined && atMs > newest.atMs ? newest.orderMs! + atMs - newest.atMs : undefined;
 }
 
 /** What identifies the copy comes from the row of its original, and not from the node. */
@@ -253,16 +273,12 @@ function recordPresence(tx: Transaction, store: BackupStoreRow, { missing, found
     tx.emit("backup.missing", store.id, store.name, msg("backups-missing", { count: gone.length, backups: listNames(gone) }));
 }
 
-/** The backup returns to the trash, and gets its full time there again. */
-function cancelPurge(tx: Transaction, store: BackupStoreRow, id: string): void {
-  const before = tx.get("backupTrash", id);
-  if (before?.backup.storeId !== store.id) return;
-  const { isPurging: _, ...row } = before;
-  tx.put("backupTrash", id, { ...row, atMs: tx.atMs });
+function limitTargets(targets: readonly string[]): string[] {
+  return targets.slice(0, MAX_DAMAGED_DISKS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
 }
 
 function recordDamage(tx: Transaction, { damaged: before, ...backup }: VmBackup, found: readonly string[] | null): void {
-  const damaged = found?.slice(0, MAX_DAMAGED_DISKS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
+  const damaged = found === null ? undefined : limitTargets(found);
   tx.put("vmBackups", backup.id, { ...backup, ...(damaged !== undefined && { damaged }) });
   if (before !== undefined && damaged === undefined) emitBackupEvent(tx, "backup.repaired", backup, msg("backup-repaired"));
   if (before === undefined && damaged !== undefined)

@@ -1,13 +1,25 @@
 /** Deleted and expired backups go to the trash. Only the index changes: their manifests and chunks stay in the store until they are purged. */
 import { invalid, notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import { formatDuration } from "../../base/units.ts";
-import { indexBackupUses, isLocked, MAX_BATCH, type TrashedBackup, type VmBackup } from "../../model/backup/backup.ts";
-import { msg } from "../../model/messages/message.ts";
+import { DAY_MS, formatDuration } from "../../base/units.ts";
+import {
+  compareBackups,
+  getOriginalId,
+  indexBackupUses,
+  isIntact,
+  isLocked,
+  MAX_BATCH,
+  type TrashedBackup,
+  type VmBackup,
+} from "../../model/backup/backup.ts";
+import { type Message, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
 import { emitBackupEvent, queueStoreTask, requireStore } from "./store-tasks.ts";
+import type { Change } from "../settle.ts";
+
+const LOCK_RECHECK_MS = DAY_MS;
 
 export function trashBackup(tx: Transaction, backup: VmBackup, why: Pick<TrashedBackup, "isExpired"> = {}): TrashedBackup {
   const row = { backup, atMs: tx.atMs, by: tx.envelope.actor, ...why };
@@ -36,8 +48,9 @@ export function remove(tx: Transaction, { backupIds, now = false, ifInTrash = fa
     requireDeletable(tx, backup, uses.get(id));
     const row = trashed ?? trashBackup(tx, backup);
     // A missing backup would block garbage collection from the trash too.
-    if (now || backup.missing === true || tx.settings["trash.keepMs"] === 0) {
-      purgeBackup(tx, row);
+    const isGivenUp = backup.missing === true && !now && row.isPurging !== true;
+    if (now || isGivenUp || tx.settings["trash.keepMs"] === 0) {
+      purgeBackup(tx, { ...row, ...(isGivenUp && { isGivenUp }) });
       storeIds.add(backup.storeId);
     } else if (trashed === undefined) emitBackupEvent(tx, "backup.deleted", backup, msg("backup-trashed"));
   }
@@ -64,13 +77,44 @@ export function undelete(tx: Transaction, { backupIds }: Command<"vm-backup.unde
     if (row === undefined)
       throw notFound("deleted backup", id, "list the backups that can be brought back with `roost backup list --trash`");
     if (row.isPurging === true) throw precondition("backup-being-deleted", `backup ${id} is being deleted permanently`);
-    // Nothing has checked it while it was in the trash.
-    const { schedule: _schedule, verifiedAtMs: _verifiedAtMs, ...backup } = row.backup;
-    tx.put("backupTrash", id, null);
-    tx.put("vmBackups", id, backup);
-    emitBackupEvent(tx, "backup.changed", backup, msg("backup-untrashed"));
+    const { schedule: _, ...backup } = row.backup;
+    takeFromTrash(tx, backup, msg("backup-untrashed"));
   }
   return { ids: backupIds };
+}
+
+function takeFromTrash(tx: Transaction, { verifiedAtMs: _, ...backup }: VmBackup, why: Message): void {
+  tx.put("backupTrash", backup.id, null);
+  // Nothing has verified it while it was in the trash.
+  tx.put("vmBackups", backup.id, backup);
+  emitBackupEvent(tx, "backup.changed", backup, why);
+}
+
+/**
+ * Retention has given up backups because the VM had others. If one of those turns out to be damaged or missing, its expired original or copy
+ * comes back, from which it can be sent again. If the VM has no intact backup left, the newest expired one does.
+ */
+export function recallExpiredBackups(tx: Transaction, { before, after }: Change<VmBackup>): void {
+  if (before === undefined || after === undefined || !isIntact(before) || isIntact(after)) return;
+  const live = tx.find("vmBackups", "byVm", after.vmId).filter(isIntact);
+  const isSame = ({ id }: VmBackup): boolean => getOriginalId(id) === getOriginalId(after.id);
+  if (live.some(isSame)) return;
+  const expired = tx
+    .find("backupTrash", "byVm", after.vmId)
+    .flatMap(({ backup, isExpired, isPurging }) => (isExpired === true && isPurging !== true && isIntact(backup) ? backup : []))
+    .toSorted(compareBackups);
+  const recalled = expired.find(isSame) ?? (live.length === 0 ? expired[0] : undefined);
+  if (recalled !== undefined) takeFromTrash(tx, recalled, msg("backup-recalled", { brokenId: after.id }));
+}
+
+/** The collector has left its manifest in place, because that is locked, or is not missing after all. */
+export function cancelPurge(tx: Transaction, { isPurging, isGivenUp, ...row }: TrashedBackup): void {
+  if (isPurging !== true) return;
+  const { missing: _, ...backup } = row.backup;
+  if (isGivenUp === true) return takeFromTrash(tx, backup, msg("backup-not-missing"));
+  // Only the store knows when the lock ends.
+  const lockedUntilMs = (tx.get("trashClock", "self")?.wallMs ?? tx.atMs) + LOCK_RECHECK_MS;
+  tx.put("backupTrash", backup.id, { ...row, backup: { ...backup, lockedUntilMs } });
 }
 
 function requireBatch(backupIds: readonly string[]): void {

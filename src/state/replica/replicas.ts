@@ -169,6 +169,8 @@ function trashCopy(tx: Transaction, { id, definition }: Vm, { target, sourceId }
 /** One missing file makes the replica useless for a failover. The others are still the only second copy of their disks until the next sync. */
 function trashRemainingCopies(tx: Transaction, vm: Vm, { point }: DiskReplica): void {
   if (point === null || point.disks.length === 1) return;
+  // A pool that keeps losing files must not fill up with them.
+  if (tx.rows("volumes", (row) => row.lastVmId === vm.id && row.nodeId === point.nodeId && row.removed !== undefined).length > 0) return;
   for (const disk of point.disks) {
     const copy = tx.get("volumes", disk.volumeId);
     if (copy?.role.kind === "replica" && copy.state === "ready" && !mayHaveFailedOver(tx, copy)) trashCopy(tx, vm, disk, copy);

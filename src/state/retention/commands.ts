@@ -9,5 +9,5 @@ export const RETENTION_COMMANDS = {
   /** Deletes these permanently. It skips what has not expired after all. */
   "trash.expire": command({ items: list(object({ kind: oneOf(...TRASH_KINDS), id: text })) }, { byLeader: true }),
   /** Ends the hold. */
-  "retention.resume": command({}),
+  "retention.release": command({}),
 };

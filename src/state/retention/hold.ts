@@ -10,14 +10,16 @@ const PRECEDENCE: Readonly<Record<HoldCause["kind"], number>> = { "clock-jump": 
 
 export function holdDeletion(tx: Transaction, cause: HoldCause): void {
   const cluster = tx.requireCluster();
-  const current = cluster.deletionHold?.cause;
-  if (current !== undefined && PRECEDENCE[current.kind] > PRECEDENCE[cause.kind]) return;
-  const sinceMs = tx.get("trashClock", "self")?.elapsedMs ?? 0;
-  tx.put("cluster", "self", { ...cluster, deletionHold: { cause, atMs: tx.atMs, sinceMs } });
+  const current = cluster.deletionHold;
+  if (current !== undefined && PRECEDENCE[current.cause.kind] > PRECEDENCE[cause.kind]) return;
+  const nowMs = tx.get("trashClock", "self")?.elapsedMs ?? 0;
+  const usedBytes = Object.fromEntries(tx.rows("backupStores").map((store) => [store.id, store.usedBytes ?? 0]));
+  const start = current ?? { atMs: tx.atMs, sinceMs: nowMs, usedBytes };
+  tx.put("cluster", "self", { ...cluster, deletionHold: { ...start, cause, renewedMs: nowMs } });
   tx.emit("retention.held", cluster.id, cluster.name, { code: "deletion-held", values: cause });
 }
 
-export function resume(tx: Transaction): CommandResult {
+export function release(tx: Transaction): CommandResult {
   const { deletionHold, ...cluster } = tx.requireCluster();
   if (deletionHold === undefined) throw precondition("not-on-hold", "automatic deletion is not on hold");
   tx.put("cluster", "self", cluster);
@@ -25,13 +27,16 @@ export function resume(tx: Transaction): CommandResult {
   return {};
 }
 
-/** Someone has accepted what would expire, so for a while an unusual number of deletions is no surprise. */
-export function recordConsent(tx: Transaction): void {
+/** Someone has accepted what these backup schedules would give up, so for a while an unusual number of deletions is no surprise. */
+export function recordConsent(tx: Transaction, scheduleIds: readonly string[]): void {
   const clock = tx.get("trashClock", "self");
-  if (clock !== undefined) tx.put("trashClock", "self", { ...clock, consentedAtMs: clock.elapsedMs });
+  if (clock === undefined) return;
+  const earlier = Object.entries(clock.consents ?? {}).filter(([id]) => hasRecentConsent(tx, id));
+  const consents = Object.fromEntries([...earlier, ...scheduleIds.map((id) => [id, clock.elapsedMs] as const)]);
+  tx.put("trashClock", "self", { ...clock, consents });
 }
 
-export function hasRecentConsent(tx: Transaction): boolean {
-  const { elapsedMs = 0, consentedAtMs = -Infinity } = tx.get("trashClock", "self") ?? {};
-  return elapsedMs - consentedAtMs <= CONSENT_VALID_MS;
+export function hasRecentConsent(tx: Transaction, scheduleId: string): boolean {
+  const { elapsedMs = 0, consents = {} } = tx.get("trashClock", "self") ?? {};
+  return elapsedMs - (consents[scheduleId] ?? -Infinity) <= CONSENT_VALID_MS;
 }

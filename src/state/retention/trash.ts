@@ -11,7 +11,7 @@ import { deleteSnapshot } from "../snapshot/snapshots.ts";
 import type { Transaction } from "../transaction.ts";
 import { purgeVm } from "../vm/trash.ts";
 import { removeVolume } from "../volume/volumes.ts";
-import { holdDeletion, resume } from "./hold.ts";
+import { holdDeletion, release } from "./hold.ts";
 
 /** Keeps a tick short. The other timers start with the next one. */
 const MAX_NEW_TIMERS = 5_000;
@@ -33,7 +33,7 @@ export function tick(tx: Transaction, { lastRevision, passedMs }: Command<"trash
 
   const jumpMs = before === undefined ? 0 : Math.round(tx.atMs - before.wallMs - passedMs);
   if (Math.abs(jumpMs) > MAX_CLOCK_ERROR_MS) holdDeletion(tx, { kind: "clock-jump", jumpMs });
-  else if (deletionHold?.cause.kind === "clock-jump" && elapsedMs - deletionHold.sinceMs >= STEADY_CLOCK_MS) resume(tx);
+  else if (deletionHold?.cause.kind === "clock-jump" && elapsedMs - deletionHold.renewedMs >= STEADY_CLOCK_MS) release(tx);
   return {};
 }
 

@@ -22,7 +22,7 @@ export function expireOldSnapshots(tx: Transaction, { before, after }: Change<Sn
   if (schedule === undefined) return;
   const ofSource = tx.rows("snapshots", ({ source }) => source.id === after.source.id);
   for (const { sequence: _, ...row } of listRetainedSnapshots(schedule, ofSource).slice(schedule.keep)) {
-    tx.put("snapshots", row.id, { ...row, inTrash: true, expiredAtMs: tx.atMs, revision: tx.index });
+    tx.put("snapshots", row.id, { ...row, inTrash: true, expiredAtMs: after.createdAtMs, revision: tx.index });
     tx.emit("snapshot.changed", row.id, row.name, msg("snapshot-expired", { schedule: schedule.name }));
   }
 }
@@ -65,7 +65,7 @@ export function undelete(tx: Transaction, { snapshotId }: Command<"snapshot.unde
   const { name, source } = snapshot;
   if (inTrash !== true) throw precondition("not-in-trash", `snapshot ${name} is not in the trash`);
   if (expiredAtMs === undefined) {
-    const hint = "to get its data back, use `roost snapshot rollback` or `roost snapshot copy`";
+    const hint = `copy a disk out of it with \`roost snapshot copy ${snapshotId} --name NAME\`, or roll back to it`;
     throw precondition("undo-snapshot", `snapshot ${name} holds only the disks that a rollback or restore replaced`, hint);
   }
   const isNameTaken = tx.rows("snapshots", (row) => row.source.id === source.id && row.name === name && row.inTrash !== true).length > 0;

@@ -88,7 +88,7 @@ export const VM_COMMANDS = {
   "vm.suspend": command({ vmId: text }),
   /** Restores a VM from the trash. `name` is a new name, in case the old one is taken. */
   "vm.undelete": command({ vmId: text, name: nullable(text) }),
-  /** `expired`: from the leader, for VMs whose time in the trash is over. */
+  /** Deletes VMs and snapshots in the trash permanently. */
   "trash.purge": command({ snapshotIds: optional(readonlyList(text)), vmIds: readonlyList(text) }),
   /**
    * Replaces the VM's definition. Changes that cannot be applied live take effect at the next start. If `revision` is set, the command is rejected

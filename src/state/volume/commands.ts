@@ -43,7 +43,7 @@ export const VOLUME_COMMANDS = {
   "image.export": command({ name: text, cloudId: text }),
   /** Deletes all copies of an image, or none. */
   "image.delete": command({ name: text }),
-  /** `expired`: refused unless the volume is still in the trash and its time there is over. */
+  /** `ifInTrash`: refused unless the volume is still in the trash. */
   "volume.delete": command({ volumeId: text, ifInTrash: optional(flag) }),
 };
 
@@ -53,8 +53,8 @@ export const SNAPSHOT_COMMANDS = {
   "snapshot.rollback": command({ snapshotId: text, start: flag, force: optional(flag) }),
   /** Creates a standalone volume from one disk of a snapshot. */
   "snapshot.copy": command({ snapshotId: text, target: optional(text), name: text }),
-  /** Also deletes templates. */
   "snapshot.undelete": command({ snapshotId: text }),
+  /** Also deletes templates. */
   "snapshot.delete": command({ snapshotId: text }),
   /** Creates all VMs or none. Their own disks are copies of those with the same targets. */
   "vm.clone": command({

@@ -10,7 +10,7 @@ import { nullIfDamaged, Repository } from "./repository.ts";
 import { type DiskExport, serveDisk } from "./serve.ts";
 import { writeBackup } from "./write.ts";
 import { listChangedRanges } from "./disk-index.ts";
-import { deleteBackup, listDeleted } from "./tombstones.ts";
+import { deleteBackup, listDeleted, removeTombstone } from "./tombstones.ts";
 
 /** A RoostError loses its fields when it is posted. */
 export interface PostedError {
@@ -109,6 +109,9 @@ export class Session {
   async verify(call: StoreCall, backupIds: readonly string[] | null) {
     const repository = await this.#connect();
     const result = await verifyBackups(repository, backupIds, call);
+    // One that was purged while its manifest was out of sight has survived, and must count as missing if it disappears again.
+    const intact = (backupIds ?? []).filter((id) => !result.damaged.some(({ backupId }) => backupId === id));
+    for (const id of await listDeleted(repository, intact)) await removeTombstone(repository, id);
     // The result has all of its chunks.
     repository.suspects.chunks.clear();
     return result;

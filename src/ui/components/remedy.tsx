@@ -32,7 +32,7 @@ const LABELS: Readonly<Record<RemedyCommand, string>> = {
   "backup store show-key": "Show the key of %",
   "backup store confirm-key": "Confirm the key of %",
   "cluster recovery-key confirm": "Confirm recovery key",
-  "retention resume": "Resume deletion",
+  "retention release": "Release hold",
   "task cancel": "Cancel task %",
   "trash empty": "Empty trash",
   "policy disable": "Disable policy %",

@@ -66,9 +66,9 @@ export function undeleteBackup({ id }: Backup__Output): Form {
 }
 
 /** Its dry run lists what would expire, and asks for consent. */
-export function resumeRetention(): Form {
+export function releaseDeletionHold(): Form {
   const about = "Backups, snapshots and trash will expire again, by the rules that are in force now.";
-  return finalForm("Resume automatic deletion", about, post("/retention/resume"), ["retention", "resume"]);
+  return finalForm("Release the hold on automatic deletion", about, post("/retention/release"), ["retention", "release"]);
 }
 
 export function scanBackupStore(name: string): Form {

@@ -21,7 +21,7 @@ import { emptyTrash, migrateVm, startVm } from "./vm-lifecycle.ts";
 import { changeCpus, changeMemory } from "./vm-hardware.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 import { confirmBackupStoreKey, confirmRecoveryKey, showBackupStoreKey } from "./keys.ts";
-import { copyBackup, createBackup, resumeRetention } from "./backup.ts";
+import { copyBackup, createBackup, releaseDeletionHold } from "./backup.ts";
 import { testBackup } from "./restore.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {
@@ -96,7 +96,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
   "backup store show-key": showBackupStoreKey,
   "backup store confirm-key": confirmBackupStoreKey,
   "cluster recovery-key confirm": confirmRecoveryKey,
-  "retention resume": resumeRetention,
+  "retention release": releaseDeletionHold,
   "task cancel": cancelTask,
   "policy disable": (name) => setPolicyEnabled(name, false),
   "token create": addNode,

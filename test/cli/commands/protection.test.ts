@@ -58,7 +58,7 @@ t.test("remedies add up, and a run asks before retention deletes a backup", asyn
   await run("run nightly");
   t.match(
     await run("run nightly --dry-run"),
-    `back up a, b, c\nWould let retention permanently delete backup ${oldest} of a (1970-01-01)\n!`,
+    `back up a, b, c\nWould let retention move backup ${oldest} of a (1970-01-01) to the trash\n!`,
   );
   t.match(await run("run nightly"), "add `--yes`");
   t.ok(store.state.vmBackups.has(oldest));

@@ -5,7 +5,6 @@ import { listPastTicks } from "../../../src/controllers/schedule/cron.ts";
 import { isDateInDoubt, listVmBackups } from "../../../src/model/backup/backup.ts";
 import { backupFindings } from "../../../src/model/health/backups.ts";
 import { holdFindings } from "../../../src/model/health/retention.ts";
-import { findTrashItem, hasExpired } from "../../../src/model/retention/trash.ts";
 import { holdDeletion } from "../../../src/state/retention/hold.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
 import { cliHost } from "../../support/api/cli.ts";
@@ -103,7 +102,7 @@ t.test("after a recovery nothing expires until an admin has seen what would", as
   const [trashedId = ""] = state.backupTrash.keys();
   await store.propose({ type: "trash.expire", items: [{ kind: "backup", id: trashedId }] }, { actor: "trash" });
   t.match(await run("retention show"), new RegExp(`let 6 backups of VM web in store nas expire[^]*delete backup ${trashedId}`));
-  await runWithConsent("retention resume");
+  await runWithConsent("retention release");
   t.same([ids().length, codes()], [1, []]);
 });
 
@@ -141,15 +140,40 @@ t.test("the trash counts toward the quota, but does not stop a schedule", async 
   t.match(await run("backup create web"), /quota exceeded/);
 });
 
-t.test("an expired backup stays in the trash while the ones that replaced it are damaged", async (t) => {
-  const { run, backUp, ids, state, contents, tick } = await setUp(t);
+t.test("an expired backup comes back when the one that replaced it is found damaged", async (t) => {
+  const { run, backUp, ids, contents } = await setUp(t);
   await run([...PLAN, "--keep-last", "1"]);
-  await backUp(2);
-  await tick();
-  await tick(DAY_MS);
-  const item = findTrashItem(state, { kind: "backup", id: [...state.backupTrash.keys()][0]! })!;
-  t.ok(hasExpired(state, item));
-  contents.damage.set(ids()[0]!, ["vda"]);
-  await run("backup verify --all --wait");
-  t.notOk(hasExpired(state, item));
+  await backUp(3);
+  const [, middle, newest] = contents.manifests.keys();
+  contents.damage.set(newest!, ["vda"]);
+  await run("backup verify --all --wait", `backup delete ${newest} --now --yes`);
+  t.same(ids(), [middle]);
+});
+
+t.test("while backups are missing, a rule still asks, and giving them up spares those that are back", async (t) => {
+  const { run, backUp, ids, contents, codes } = await setUp(t);
+  await run([...PLAN, "--keep-last", "3"]);
+  await backUp(3);
+  const [lost, ...others] = contents.manifests;
+  contents.manifests.clear();
+  await run("backup store scan nas --wait");
+  t.match(await run("backup schedule set plan --keep-last 1"), /let 2 backups of VM web in store nas expire/);
+  for (const [id, manifest] of others) contents.manifests.set(id, manifest);
+  await run("backup delete --missing --yes --wait");
+  t.same([ids().toReversed(), [...contents.tombstones], codes()], [others.map(([id]) => id), [lost![0]], []]);
+});
+
+t.test("backups that were in use when they were due are no surge", async (t) => {
+  const { run, backUp, ids, state, vmId, codes } = await setUp(t);
+  await run([...PLAN, "--keep-last", "1"]);
+  const vm = state.vms.get(vmId)!;
+  for (let i = 0; i < 6; i++) {
+    const backupDisks = ids().map((backupId) => ({ backupId, target: "vdz" }) as never);
+    state.write({ table: "vms", key: vmId, row: { ...vm, backupDisks } });
+    await backUp(1);
+  }
+  t.equal(ids().length, 6);
+  state.write({ table: "vms", key: vmId, row: vm });
+  await backUp(1);
+  t.same([ids().length, codes()], [1, []]);
 });

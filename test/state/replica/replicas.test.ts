@@ -145,7 +145,12 @@ t.test("a sync", async (t) => {
   t.same(replicaFindings(log.state), []);
 
   log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, isLost: true }, { origin: "n2" });
-  t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting", "n3 making", "n3 making"], "a lost file restarts it with new files");
+  t.same(cluster.listCopies(), ["n3 making", "n3 making"], "a lost file restarts it with new files");
+  const countTrashed = (): number => [...log.state.volumes.values()].filter(({ removed }) => removed !== undefined).length;
+  t.equal(countTrashed(), 2, "and the old ones go to the trash");
+  cluster.sync();
+  log.ok({ type: "replica.report", vmId: "v", revision: cluster.replica.revision, isLost: true }, { origin: "n2" });
+  t.equal(countTrashed(), 2, "but only once, so that a failing pool does not fill up");
 });
 
 t.test("a failover, the node's return, and a second failover", async (t) => {

@@ -94,7 +94,7 @@ t.test("what was in the trash does not expire, but what is deleted later does", 
   const volumeId = [...log.state.volumes.values()].find(({ removed }) => removed !== undefined)!.id;
 
   restore(log);
-  log.ok({ type: "retention.resume" });
+  log.ok({ type: "retention.release" });
   ageTrash(log, 365 * DAY_MS);
   t.match(diagnose(log.state, []).find(({ code }) => code === "held-trash")?.what, /VM w, snapshot .*before-t.* volume shared\/vol-1/);
   log.ok({ type: "volume.undelete", volumeId });

@@ -6,7 +6,7 @@ export interface RetentionService {
   /** Says whether automatic deletion is on hold, and what would be deleted if it resumed. */
   GetRetention: Rpc<GetRetentionRequest__Output, GetRetentionResponse__Output>;
   /** Ends the hold. If anything would then expire, the request is refused until that loss is accepted. */
-  ResumeRetention: Rpc<ResumeRetentionRequest__Output, ResumeRetentionResponse__Output>;
+  ReleaseDeletionHold: Rpc<ReleaseDeletionHoldRequest__Output, ReleaseDeletionHoldResponse__Output>;
 }
 
 export interface DeletionHold__Output {
@@ -22,6 +22,8 @@ export type DeletionHold = Sent<DeletionHold__Output>;
 
 export interface GetRetentionRequest__Output {
   consistency: Consistency;
+  /** Also works out `pending`, which takes time in a large cluster. */
+  withPending: boolean;
 }
 export type GetRetentionRequest = Sent<GetRetentionRequest__Output>;
 
@@ -32,10 +34,10 @@ export interface GetRetentionResponse__Output {
 }
 export type GetRetentionResponse = Sent<GetRetentionResponse__Output>;
 
-export interface ResumeRetentionRequest__Output {
+export interface ReleaseDeletionHoldRequest__Output {
   requestId: string;
 }
-export type ResumeRetentionRequest = Sent<ResumeRetentionRequest__Output>;
+export type ReleaseDeletionHoldRequest = Sent<ReleaseDeletionHoldRequest__Output>;
 
-export type ResumeRetentionResponse__Output = Record<never, never>;
-export type ResumeRetentionResponse = Sent<ResumeRetentionResponse__Output>;
+export type ReleaseDeletionHoldResponse__Output = Record<never, never>;
+export type ReleaseDeletionHoldResponse = Sent<ReleaseDeletionHoldResponse__Output>;

@@ -13,8 +13,8 @@ export function HoldNotice(): JSX.Element | null {
       <span>
         Automatic deletion is on hold, because {hold.reason}. <DocsLink page="explanation/automatic-deletion" />
       </span>{" "}
-      <FormButton role="admin" form={(forms) => forms.resumeRetention()}>
-        Resume deletion
+      <FormButton role="admin" form={(forms) => forms.releaseDeletionHold()}>
+        Release hold
       </FormButton>
     </p>
   );
