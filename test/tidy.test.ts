@@ -18,6 +18,7 @@ import {
   stripLiterals,
   wordFindings,
 } from "../scripts/tidy/checks.ts";
+import { countDeletingCalls, deletionFindings } from "../scripts/tidy/deletions.ts";
 import { fileAccessFindings } from "../scripts/tidy/file-access.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
@@ -277,6 +278,19 @@ t.test("only a pool driver's own files name it", (t) => {
   t.equal(check("src/api/backup/a.ts", 'store.kind === "dir" && pool.kind === "rbd"'), 1, "an exception is for one word");
   t.equal(check("src/storage/iscsi/a.ts", 'if (backing.kind === "rbd") return;'), 0);
   t.same(poolDriverFindings(FILES, kinds), []);
+  t.end();
+});
+
+t.test("every call that deletes something is assigned to a user's request or to an automatic deletion", (t) => {
+  for (const call of ["await rm(path);", "await pool.delete(name);", "discardVolume(tx, row, cause);", "await backend.remove(key);"])
+    t.equal(countDeletingCalls(call), 1, call);
+  t.equal(countDeletingCalls("seen.delete(id);\n// await rm(path);\nfunction purgeVm(tx) {}"), 0);
+
+  const sweep = new Map([...FILES, ["src/agent/sweep.ts", "await pool.delete(name);"]]);
+  t.match(deletionFindings(sweep), [/^src\/agent\/sweep.ts: it has 1 calls that delete something/]);
+  const ungated = new Map([...FILES].map(([path, text]) => [path, text.replaceAll(/mayDelete\(.*"expired trash"/g, "")]));
+  t.same(deletionFindings(ungated), ['nothing calls mayDelete for "expired trash"']);
+  t.same(deletionFindings(FILES), []);
   t.end();
 });
 
