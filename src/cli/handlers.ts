@@ -50,7 +50,7 @@ export interface Handlers {
   readImport: (
     path: string,
     options: { disks: Readonly<Record<string, string>>; configuration: string },
-  ) => Promise<{ vms: DescribedVm[]; files: { name: string; path: string; disk: string }[] }>;
+  ) => Promise<{ vms: DescribedVm[]; files: { name: string; path: string; disk: string; directory: string }[] }>;
   /** Returns the provider's file, and its source address in Terraform. */
   installProvider: (pluginDirectory: string) => Promise<{ path: string; source: string }>;
   /** Resolves when Terraform no longer needs the provider. */

@@ -37,8 +37,12 @@ mkdir /bin
 mkdir /boot
 mkdir /etc
 mkdir /many
+mkdir /win
+mkdir /gone
+write /gone/stale stale
+ln-s /gone/stale /stale
 mount /dev/sda1 /boot
-write /etc/fstab "/dev/mapper/vg-root / xfs defaults 0 0\nLABEL=boot /boot ext4 defaults 0 0\n/dev/vdc1 /gone ext4 defaults 0 0\n"
+write /etc/fstab "/dev/mapper/vg-root / xfs defaults 0 0\nLABEL=boot /boot ext4 defaults 0 0\n/dev/vdb /gone ext4 defaults 0 0\n/dev/vdc1 /win ntfs defaults 0 0\n"
 write /etc/passwd guest
 write "/etc/a\"\n\x1b[2J" hostile
 ln-s /../../etc/passwd /link
@@ -61,7 +65,7 @@ t.test("files", { skip: isInstalled ? await labSkipReason() : "needs libguestfs-
   const tryRun = (line: string, input = "") => cluster.roost(line.split(" "), { input, timeoutMs: 300_000 });
   const run = (line: string, input = "") => cluster.must(line.split(" "), { input, timeoutMs: 300_000 });
   const list = async (words: string) => JSON.parse(await run(`backup files web ${words} -o json`)) as ListFilesResponse__Output;
-  const disks = ["linux", "windows"].map((name) => `{pool: default, source: shared/${name}.img}`).join();
+  const disks = ["linux", "windows"].map((name) => `{pool: default, source: shared/${name}.img}`).join(", {type: swap, size: 8MiB, pool: default}, ");
   await run("vm create -f - --node n2 --wait", `name: web\ncpus: 1\nmemory: 16MiB\nha: {enabled: false}\ndisks: [${disks}]\n`);
   await run("vm stop web --force --wait");
   await run(`backup store create nas --path ${base}/store --encrypt`);
@@ -78,8 +82,11 @@ t.test("files", { skip: isInstalled ? await labSkipReason() : "needs libguestfs-
   t.match((await list("/etc")).files, [{ name: 'a"\n\x1b[2J', sizeBytes: 7 }]);
   t.notMatch(await run("backup files web /etc"), "\x1b");
   t.equal(await run("backup get web /link -"), "guest", "a link stays within the guest");
-  t.equal(await run(String.raw`backup get web C:\users\Résumé.txt - --filesystem /dev/sdb1`), "ntfs");
+  t.equal(await run(String.raw`backup get web C:\users\Résumé.txt - --filesystem vdc1`), "ntfs");
   t.match((await tryRun("backup get web /no/such -")).stderr, /"\/no\/such" not found/);
+  t.equal(await run("backup get web /win/Users/Résumé.txt -"), "ntfs", "the swap disk, which is left out, does not shift the later ones");
+  for (const path of ["/gone/stale", "/stale"])
+    t.match((await tryRun(`backup get web ${path} -`)).stderr, /not found[^]*\/gone is left out/, "what a mount point covers stays hidden");
   t.match((await tryRun("backup get web /fifo -")).stderr, /neither a file nor a directory/);
   t.match((await tryRun("backup get web / -")).stderr, /choose a single file system/, "an archive never lacks a file system");
   await run(`backup get web /boot ${base}/boot.tar`);

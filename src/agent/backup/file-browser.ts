@@ -4,7 +4,7 @@ import { asRoostError, exhausted, notFound } from "../../base/errors.ts";
 import { runInBackground, settled } from "../../base/failures.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import type { View } from "../../model/view.ts";
-import type { GuestFiles, GuestPath, Listing } from "../../storage/backup/guest-files.ts";
+import type { GuestFiles, GuestFilesSource, GuestPath, Listing } from "../../storage/backup/guest-files.ts";
 import { requireSelfContained } from "../../storage/copy/copy-volume.ts";
 import { exportUnlocked } from "../../storage/copy/export.ts";
 import type { VolumeTransfers } from "../transfer/volumes.ts";
@@ -30,7 +30,7 @@ interface Deps {
   view: () => View;
   stores: Pick<BackupStores, "readManifest" | "openDisk">;
   volumes: Pick<VolumeTransfers, "open">;
-  openFiles: (disks: NbdAddress[]) => Promise<GuestFiles>;
+  openFiles: (source: GuestFilesSource) => Promise<GuestFiles>;
 }
 
 interface Entry extends FileSource {
@@ -134,11 +134,14 @@ export class FileBrowser {
   async #open({ table, id }: FileSource, stack: AsyncDisposableStack, exports: BackupDiskExport[]): Promise<GuestFiles> {
     const { view, stores, volumes, openFiles } = this.#deps;
     const keep = <T extends { close(): Promise<void> }>(opened: T): T => stack.adopt(opened, () => opened.close());
-    const { disks = [] } = table === "vmBackups" ? await stores.readManifest(id) : (view().snapshots.get(id) ?? {});
+    const { disks = [], config = null } = table === "vmBackups" ? await stores.readManifest(id) : (view().snapshots.get(id) ?? {});
+    const included = disks.filter((disk) => !isNvram(disk));
     const addresses: NbdAddress[] = [];
-    for (const { target, volumeId } of disks.filter((disk) => !isNvram(disk))) {
+    for (const { target, volumeId } of included) {
       if (table === "vmBackups") {
-        exports.push(keep(await stores.openDisk(id, target)));
+        const opened = keep(await stores.openDisk(id, target));
+        exports.push(opened);
+        addresses.push(exportAddress(opened));
         continue;
       }
       const volume = view().volumes.get(volumeId);
@@ -147,6 +150,6 @@ export class FileBrowser {
       await requireSelfContained(location);
       addresses.push(keep(await exportUnlocked(location, undefined)).address);
     }
-    return stack.use(await openFiles([...addresses, ...exports.map(exportAddress)]));
+    return stack.use(await openFiles({ config, targets: included.map(({ target }) => target), addresses }));
   }
 }

@@ -29,7 +29,7 @@ export function createPermit({ readSecret }: HostAccess, path: string): string {
 }
 
 async function openFile(host: HostAccess | undefined, pool: StoragePool, one: ImportFile, options: ProgressOptions): Promise<GivenFile> {
-  const { id, name, source, checksum = null, disk, permit } = one;
+  const { id, name, source, checksum = null, disk, directory, permit } = one;
   const upload = parseUploadSource(source);
   if (upload === null && !isUrlSource(source)) {
     if (host === undefined) throw unavailable("import-unavailable", "this node cannot import its own files");
@@ -41,7 +41,7 @@ async function openFile(host: HostAccess | undefined, pool: StoragePool, one: Im
     : pool.uploads?.get(upload.name, { bytes: upload.bytes, checksum, isForeign: true }, options));
   if (staged?.kind !== "foreign") throw unsupportedError(pool.pool, "importing files");
   const { path } = staged;
-  return { name, disk, file: { path, offset: 0, length: (await lstat(path)).size } };
+  return { name, disk, directory, file: { path, offset: 0, length: (await lstat(path)).size } };
 }
 
 /** It must answer within an API call, so it downloads only the start of a URL, and leaves checksums to the job. */

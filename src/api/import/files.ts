@@ -18,13 +18,14 @@ const MAX_FILES = 520;
 
 export function parseFiles(context: CallContext, files: readonly ImportFile__Output[]): ImportFile[] {
   if (files.length === 0 || files.length > MAX_FILES) throw invalid("files", `expected 1 to ${MAX_FILES} files`);
-  return files.map(({ name: given, source: path, checksum: wanted, disk }, i) => {
+  return files.map(({ name: given, source: path, checksum: wanted, disk, directory }, i) => {
     const { source, checksum } = parseVolumeSource(context, { path, checksum: wanted });
     const name = given || (isUrlSource(source) ? new URL(source).pathname : source).split("/").at(-1) || "the file";
     if (name.length > 255 || disk.length > 255 || !isPrintable(name)) throw invalid(`files[${i}].name`, "expected a file name");
+    if (directory.length > 255) throw invalid(`files[${i}].directory`, "expected at most 255 characters");
     if (findPluginScheme(source) !== null || (isUrlSource(source) && files.length > 1))
       throw invalid(`files[${i}].source`, "expected an https:// URL of a single OVA or Proxmox VE backup");
-    return { id: context.newId(), name, source, ...(checksum !== undefined && { checksum }), ...(disk !== "" && { disk }) };
+    return { id: context.newId(), name, source, ...(checksum !== undefined && { checksum }), ...(disk !== "" && { disk }), ...(directory !== "" && { directory }) };
   });
 }
 

@@ -33,12 +33,15 @@ export function openBackupStores(
   });
 }
 
-export function openFileBrowser({ config, stopping }: PartContext, replica: Replica, stores: BackupStores, volumes: VolumeTransfers) {
+export function openFileBrowser({ config, identity, stopping }: PartContext, replica: Replica, stores: BackupStores, volumes: VolumeTransfers) {
   const browser = new FileBrowser({
     view: () => replica.view(),
     stores,
     volumes,
-    openFiles: (disks) => openGuestFiles(disks, join(config.data, "guestfs")),
+    openFiles: (source) => {
+      const usesKvm = replica.view().nodes.get(identity.nodeId)?.info?.hardwareAccelerated === true;
+      return openGuestFiles(source, { cacheDir: join(config.data, "guestfs"), usesKvm });
+    },
   });
   stopping.onStop(() => browser.close());
   return browser;

@@ -17,6 +17,8 @@ const importFileSchema = object({
   checksum: optional(text),
   /** The address of the disk whose data this is, whatever the description says. */
   disk: optional(text),
+  /** An upload finds the files that it refers to among those with the same value. */
+  directory: optional(text),
   /** From the node that has the file, if its root user asked for the import. */
   permit: optional(text),
 });

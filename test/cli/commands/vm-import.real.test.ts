@@ -215,3 +215,23 @@ t.test("Proxmox VE", async (test) => {
   await refuse("100.conf", /smaller than its disk/, "--name", "conf", "--disk", `scsi0=${dir}/half`);
   await expect("100.conf", ["--name", "conf", "--disk", `scsi0=${dir}/disk`], [raw]);
 });
+
+t.test("disks on two datastores, whose files have the same names", async (test) => {
+  const { dir, write, expect, refuse } = await setUp(test);
+  const other = Buffer.alloc(FIRST.length, "B");
+  await mkdir(join(dir, "two"));
+  await writeVmdk(dir, "db.vmdk", FIRST, "monolithicFlat");
+  await writeVmdk(join(dir, "two"), "db.vmdk", other, "monolithicFlat");
+  await write("db.vmx", `${VMX}sata0:0.fileName = "db.vmdk"\nsata0:1.present = "TRUE"\nsata0:1.fileName = "/vmfs/volumes/two/db/db.vmdk"\n`);
+  await refuse("db.vmx", /have the same file name; say which file it is with `--disk sata0:1=FILE`/);
+  await refuse("db.vmx", /have the same file name/, "--disk", `sata0:0=${dir}/two/db.vmdk`);
+  const second = ["--disk", `sata0:1=${dir}/two/db.vmdk`];
+  await refuse("db.vmx", /sata0:1 is given twice/, ...second, ...second);
+  await expect("db.vmx", second, [FIRST, other]);
+
+  await rename(join(dir, "two/db.vmdk"), join(dir, "two/data.vmdk"));
+  await expect("db.vmx", ["--name", "renamed", "--disk", `sata0:1=${dir}/two/data.vmdk`], [FIRST, other]);
+
+  await rename(join(dir, "two/data.vmdk"), join(dir, "data.vmdk"));
+  await refuse("db.vmx", /db-flat.vmdk already holds the data of disk sata0:0/, "--name", "mixed", "--disk", `sata0:1=${dir}/data.vmdk`);
+});

@@ -15,7 +15,7 @@ import { TransferProgress } from "../../output/transfer-progress.ts";
 const SOURCE_HELP = "A VM's name stands for its newest backup.";
 const OPTIONS = [
   ["--snapshot <name>", "Read this snapshot of the VM instead of a backup"],
-  ["--filesystem <device>", "Read this file system instead of the tree that the guest sees"],
+  ["--filesystem <device>", "Read this file system, such as vdb1, instead of the tree that the guest sees"],
 ] as const;
 
 type Options = OptionValues<typeof OPTIONS>;

@@ -48,6 +48,8 @@ function parsePairs(flag: string, texts: readonly string[] = [], fallback?: stri
     if (key === undefined) throw invalid(flag, `expected ADDRESS=FILE, such as scsi0=disk.raw, not ${JSON.stringify(text)}`);
     return [key, text.slice(at + 1)] as const;
   });
+  const repeated = pairs.find(([key], i) => pairs.findIndex(([other]) => other === key) < i);
+  if (repeated !== undefined) throw invalid(flag, `${repeated[0]} is given twice`);
   return Object.fromEntries(pairs);
 }
 
@@ -120,14 +122,14 @@ async function uploadFiles(
   request: ImportVmRequest,
   plans: ImportPlan__Output[],
 ) {
-  const files: (ImportVmRequest["files"][number] & { name: string })[] = [];
+  const files: (ImportVmRequest["files"][number] & { name: string; directory: string })[] = [];
   const owner = `vms ${plans.map(({ definition }) => `${definition?.vdc}/${definition?.name}`).join()}`;
   let place = { pool: plans[0]?.definition?.disks[0]?.pool ?? "", node: "" };
-  for (const { name, path, disk } of local.files) {
+  for (const { name, path, disk, directory } of local.files) {
     const file = await openToSend(path);
     await using _ = { [Symbol.asyncDispose]: file.close };
     const { source, checksum, ...at } = await uploadFile(session, file, owner, { image: "", forVmImport: true, label: name, ...place });
-    files.push({ name, disk, source, checksum: (files.length === 0 && request.files[0]?.checksum) || checksum });
+    files.push({ name, disk, directory, source, checksum: (files.length === 0 && request.files[0]?.checksum) || checksum });
     place = at;
   }
   return { ...request, ...place, files };

@@ -463,7 +463,7 @@ export interface ListFilesRequest__Output {
   backup: string;
   /** VM/NAME, or an id. */
   snapshot: string;
-  /** The device of one file system. Defaults to the tree that the guest sees or, without an operating system, to the largest file system. */
+  /** The device of one file system. Defaults to the tree that the guest sees or, for a single disk without an operating system, to its largest file system. */
   filesystem: string;
   /** Defaults to the root. Symbolic links are followed within the guest. */
   path: string;
@@ -500,7 +500,7 @@ export type GuestFile = Sent<GuestFile__Output>;
 
 /** A file system in a backup or snapshot. */
 export interface DiskFilesystem__Output {
-  /** Such as /dev/sda1 or /dev/vg0/root. The disks are named sda, sdb and so on, whatever the guest calls them. */
+  /** The VM's disk and the partition, such as vdb1, or a logical volume, such as /dev/vg0/root. */
   device: string;
   /** Such as ext4, xfs or ntfs. */
   type: string;
@@ -514,7 +514,7 @@ export interface DownloadFileRequest__Output {
   backup: string;
   /** VM/NAME, or an id. */
   snapshot: string;
-  /** The device of one file system. Defaults to the tree that the guest sees or, without an operating system, to the largest file system. */
+  /** The device of one file system. Defaults to the tree that the guest sees or, for a single disk without an operating system, to its largest file system. */
   filesystem: string;
   /** Defaults to the root. Symbolic links are followed within the guest. */
   path: string;

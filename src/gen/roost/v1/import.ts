@@ -22,6 +22,8 @@ export interface ImportFile__Output {
   disk: string;
   /** With `validate_only` or `in_place`, instead of `source`: the first 1 MiB of the file, which includes the description. */
   head: Buffer;
+  /** For uploads from several directories: any label that is the same for the files of one directory. A description or vmdk descriptor finds the files that it refers to only among those with its label. Two of them cannot have the same name. */
+  directory: string;
 }
 export type ImportFile = Sent<ImportFile__Output>;
 

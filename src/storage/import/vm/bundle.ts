@@ -9,7 +9,7 @@ import { readProxmoxConfig } from "../../../model/import/proxmox.ts";
 import { type DescribedVm, toBlocker } from "../../../model/import/request.ts";
 import { HEAD_BYTES } from "../../../model/import/source.ts";
 import { detectCompressor, detectForeignFormat } from "../../images/validate-content.ts";
-import { type FileRange, type FileSource, findFile, listDirectory, listFiles, readBytes } from "../source.ts";
+import { type FileRange, type FileSource, findFile, listDirectory, listFiles, readBytes, type Siblings } from "../source.ts";
 import { isTar, listMembers, openArchive, toPlainName } from "../tar.ts";
 import { type DiskData, findDisk, findOvfDisk, requireSibling } from "./disk-files.ts";
 import { type Digest, parseManifest, verifyDigest } from "./manifest.ts";
@@ -17,8 +17,8 @@ import { parseDescription } from "./parse-description.ts";
 import { decompressHead, isVma, readVmaHeader } from "./vma.ts";
 import { rejectHyperVExport } from "../hyper-v.ts";
 
-/** `disk` is the address of the disk whose data it is. Without `siblings`, these are the other files that were given. */
-export type GivenFile = FileSource & { disk?: string | undefined };
+/** `disk` is the address of the disk whose data it is. Without `siblings`, these are the other given files with the same `directory`. */
+export type GivenFile = FileSource & { disk?: string | undefined; directory?: string | undefined };
 
 export interface Bundle {
   /** `disks` is by address. It lacks blank disks, those in a backup, and those that a blocker is about. */
@@ -73,10 +73,19 @@ function readStart(file: FileRange, bytes: number): Promise<Buffer> {
   return readBytes(file, 0, Math.min(file.length, bytes));
 }
 
+function listUploads(given: readonly GivenFile[], directory: string | undefined): Siblings {
+  const files = new Map<string, FileRange>();
+  for (const { name, file } of given.filter((one) => one.directory === directory)) {
+    if (files.has(name))
+      throw invalid("files", `two files are named ${name}`, "import them with `roost vm import`, and pass `--disk ADDRESS=FILE` for each disk that is in another directory");
+    files.set(name, file);
+  }
+  return listFiles(files);
+}
+
 /** @param given the description or archive first */
 export async function readBundle(given: readonly GivenFile[], configuration: string): Promise<Bundle> {
-  const uploaded = listFiles(new Map(given.map(({ name, file }) => [name, file])));
-  const files = given.map((one): GivenFile => ({ ...one, siblings: one.siblings ?? uploaded }));
+  const files = given.map((one): GivenFile => ({ ...one, siblings: one.siblings ?? listUploads(given, one.directory) }));
   const [main] = files as [GivenFile];
   const head = await readStart(main.file, HEAD_BYTES);
   const description = isTar(head) ? await openArchive(main, ".ovf") : main;
@@ -100,11 +109,16 @@ export async function readBundle(given: readonly GivenFile[], configuration: str
   const digest = digests.get(description.name);
   if (digest !== undefined) await verifyDigest(description.name, [description.file], digest);
 
+  const references = new Set(vms.flatMap(({ vm }) => vm.disks.flatMap(({ file }) => file ?? [])));
   const find = async (disk: ForeignDisk): Promise<DiskData | null> => {
     const file = named.get(disk.address);
     if (file !== undefined) return await findDisk(file, disk);
     if (disk.file === null) return null;
     const name = toPlainName(disk.file);
+    // Disks on two datastores often have the same name. Only one that is named without a directory is known to be the file next to the description.
+    const namesake = [...references].find((other) => other !== disk.file && toPlainName(other) === name);
+    if (namesake !== undefined && disk.file !== name)
+      throw invalid("file", `${disk.file} and ${namesake} have the same file name`, `say which file it is with \`--disk ${disk.address}=FILE\``);
     // Any file can be read as a raw disk, and a directory may hold unrelated ones.
     if (description === main && !DISK_NAME.test(name))
       throw invalid("file", `${name} is not named like a disk`, `if it is one, pass \`--disk ${disk.address}=FILE\``);
@@ -132,10 +146,7 @@ async function findDisks(vm: ForeignVm, find: (disk: ForeignDisk) => Promise<Dis
     try {
       const data = await find(disk);
       if (data === null) continue;
-      // Disks on two datastores often have the same name.
-      const [twin] = [...disks].find(([, other]) => other.name === data.name) ?? [];
-      if (twin !== undefined && vm.disks.find(({ address }) => address === twin)?.file !== disk.file)
-        throw invalid("file", `${twin} also has a file named ${data.name}`, `rename one, and pass \`--disk ${disk.address}=FILE\``);
+      rejectSharedFile(vm, disk, data, disks);
       disks.set(disk.address, data);
     } catch (thrown) {
       blockers.push(toBlocker(thrown, `Disk ${disk.address}`));
@@ -147,6 +158,18 @@ async function findDisks(vm: ForeignVm, find: (disk: ForeignDisk) => Promise<Dis
     return data === undefined ? disk : { ...rest, file: data.name, sizeBytes: data.sizeBytes };
   });
   return { vm: { ...vm, disks: sized }, disks, blockers };
+}
+
+/** Two descriptors that were copied into one directory may both name `db-flat.vmdk`, of which only one is left. */
+function rejectSharedFile(vm: ForeignVm, disk: ForeignDisk, data: DiskData, earlier: ReadonlyMap<string, DiskData>): void {
+  const locate = ({ file }: FileSource): string => `${file.offset}:${file.path}`;
+  const own = new Set(data.files.map(locate));
+  for (const other of vm.disks.filter(({ file }) => file !== disk.file)) {
+    const shared = earlier.get(other.address)?.files.find((file) => own.has(locate(file)));
+    if (shared === undefined) continue;
+    const hint = `keep the files of each disk in their own directory, and pass \`--disk ${disk.address}=FILE\``;
+    throw invalid("file", `${shared.name} already holds the data of disk ${other.address}`, hint);
+  }
 }
 
 function readBackup(head: Buffer, name: string): DescribedVm {

@@ -45,7 +45,7 @@ export function Files(): JSX.Element {
           autocapitalize="off"
         />
         <button type="submit">Open path</button>
-        {listing !== null && listing.filesystems.length > 1 && (
+        {listing !== null && listing.filesystems.length > 0 && (
           <select
             aria-label="File system"
             style={{ maxWidth: "100%" }}
@@ -55,7 +55,7 @@ export function Files(): JSX.Element {
             <option value="">Main file system</option>
             {listing.filesystems.map(({ device, label, type, sizeBytes }) => (
               <option key={device} value={device}>
-                {label || device} ({type}, {formatBytes(sizeBytes)})
+                {device} ({label && `${label}, `}{type}, {formatBytes(sizeBytes)})
               </option>
             ))}
           </select>
