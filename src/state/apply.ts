@@ -213,6 +213,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "guest.unquiesced": guests.recordThaw,
   "vm.protect": changes.protect,
   "vm.move-disks": diskMove.moveDisks,
+  "vm.rescue-disk": diskMove.rescueDisk,
   "vm.rehome": vm.rehome,
   "vm.migrate": migration.migrate,
   "vm.migrate-abort": migration.abort,

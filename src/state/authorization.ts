@@ -21,6 +21,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "vm.report",
   "vm.devices",
   "vm.unplugs",
+  "vm.rescue-disk",
   "guest.addresses",
   "guest.lease",
   "guest.quiesce-own",

@@ -93,11 +93,15 @@ export async function createMirrorTarget(
   writer: FileWriter,
   pool: StoragePool,
   target: NewFile,
-  { sizeBytes, allocatedBytes }: Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">,
+  source: Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">,
 ): Promise<void> {
   if ((await pool.stat(target.file)) !== null) return;
-  await requireSpaceFor(pool, getPoolDriver(pool.pool).storesZeros ? sizeBytes : allocatedBytes, "copying the disk");
-  await createBlankFile(writer, pool, target, sizeBytes);
+  await requireSpaceForMirror(pool, source);
+  await createBlankFile(writer, pool, target, source.sizeBytes);
+}
+
+export function requireSpaceForMirror(pool: StoragePool, { sizeBytes, allocatedBytes }: Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">): Promise<void> {
+  return requireSpaceFor(pool, getPoolDriver(pool.pool).storesZeros ? sizeBytes : allocatedBytes, "copying the disk");
 }
 
 /**

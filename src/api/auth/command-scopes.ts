@@ -274,6 +274,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "vm.report": CLUSTER,
   "vm.retry": CLUSTER,
   "vm.unplugs": CLUSTER,
+  "vm.rescue-disk": CLUSTER,
   "volume.adopt-orphan": CLUSTER,
   "zone.set": CLUSTER,
 };

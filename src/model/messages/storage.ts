@@ -36,6 +36,9 @@ export const STORAGE_MESSAGES = {
   "cold-migrated-with-disks": (v: { node: string }) => `cold-migrated to ${v.node}; the old files are in the trash`,
   "disks-switched": (v: { disks: string; pool: string }) =>
     `${v.disks} moved to pool ${v.pool}; old files that the VM owned are in the trash`,
+  "rescue-disk": (v: { disk: string }) => `${v.disk} to a new file, because its file was deleted or replaced and only QEMU holds its data`,
+  "disk-rescued": (v: { disk: string; pool: string }) =>
+    `${v.disk} was saved to a new file in pool ${v.pool}, because its file was deleted or replaced while the VM was running`,
   "mirror-failed": (v: { disks: string }) => `the mirror of ${v.disks} failed just before the switch`,
   "check-target-pool": () => "check the target pool with `roost pool list`",
   "cleanup-after-migration": () => "cleanup after an aborted migration",

@@ -32,7 +32,7 @@ export function describeRescue(vmName: string, disks: readonly DetachedDisk[]): 
   const flags = disks.map(({ target }) => `--disk ${target}`).join(" ");
   // A live move copies neither UEFI and TPM state nor files that the VM uses in place.
   if (disks.every((disk) => !isNvram(disk) && isGeneratedFileName(disk.path.slice(disk.path.lastIndexOf("/") + 1))))
-    return `do not stop or migrate the VM yet. To save its data while it keeps running, run \`roost vm move-disks ${vmName} ${flags} --pool POOL --wait\`; POOL may be the current pool, if that is still available`;
+    return `do not stop or migrate the VM yet. roost copies the data to a new file by itself if the pool responds and has enough space. To save it yourself while the VM keeps running, run \`roost vm move-disks ${vmName} ${flags} --pool POOL --wait\`; POOL may be the current pool, if that is still available`;
   const copies = disks.map(
     ({ openAs, path }) => `cp --sparse=always ${openAs} ${path}.saved && mv --backup=numbered ${path}.saved ${path}`,
   );

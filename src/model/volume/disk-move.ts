@@ -23,6 +23,11 @@ export function canTakeOver(view: Pick<View, "pools" | "poolIdByName">, disk: Di
   return isOmittedDisk(disk) && disk.shareable !== true && !isHostDisk(disk) && !isForeignSource(view, disk.source);
 }
 
+/** True if a live move can save the disk once only QEMU holds it. UEFI and TPM state cannot be mirrored. */
+export function canRescue(view: Pick<View, "pools" | "poolIdByName">, disk: DiskDefinition): boolean {
+  return isOwnDisk(disk) ? !disk.readonly : canTakeOver(view, disk);
+}
+
 /** A disk that has moved to a network pool is raw from then on. */
 export function withPoolFormats(view: Pick<View, "pools" | "poolIdByName">, definition: VmDefinition): VmDefinition {
   const convert = (disk: DiskDefinition): DiskDefinition => ({

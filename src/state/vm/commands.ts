@@ -106,6 +106,8 @@ export const VM_COMMANDS = {
     /** Disks of which QEMU holds the only current copy. They are copied even if they are in the pool already. */
     detached: optional(list(text)),
   }),
+  /** From the VM's node: the pool no longer has this file of a disk, which QEMU still holds, and has space for a copy. */
+  "vm.rescue-disk": command({ vmId: text, generation: wholeNumber, target: text, file: text }),
   /** Cold migration: a stopped VM gets another home node. Its local disks are copied there first. */
   "vm.rehome": command({ vmId: text, nodeId: text }),
   /** Live migration begins: the target may receive the VM, the source keeps its claim until it hands over. */

@@ -3,10 +3,10 @@ import { exhausted, invalid, precondition, type RoostError } from "../../base/er
 import { formatList } from "../../base/text/words.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
-import { canTakeOver, formatDiskMoveCommand, listDisksToMove } from "../../model/volume/disk-move.ts";
+import { canRescue, canTakeOver, formatDiskMoveCommand, listDisksToMove } from "../../model/volume/disk-move.ts";
 import { isNvram, listNvramDisks } from "../../model/volume/nvram.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/pool/pool.ts";
-import { diskFileName, diskVolumeId, listAttachedVolumes, volumeReference } from "../../model/volume/volume.ts";
+import { diskFileName, diskVolumeId, listAttachedVolumes, locateDisk, volumeReference } from "../../model/volume/volume.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { Command } from "../commands.ts";
@@ -20,6 +20,7 @@ import { checkRestored } from "../../model/backup/dependencies.ts";
 import { msg } from "../../model/messages/message.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
+import { requireReportedVm } from "../vm/guest-agent.ts";
 import { getDiskVolume } from "./copy-rows.ts";
 import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
 
@@ -109,6 +110,31 @@ function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Co
       `${migrate}run \`${formatDiskMoveCommand(name, pool.name, true)}\``,
     );
   }
+  requireMirrorable(tx, vm, claim, pool);
+  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks).id] };
+}
+
+/** Copies a disk that only QEMU holds to a new file in its pool (agent/vm/disks/rescue.ts). */
+export function rescueDisk(tx: Transaction, command: Command<"vm.rescue-disk">): CommandResult {
+  const vm = requireReportedVm(tx, command);
+  const { name, disks } = vm.definition;
+  const disk = disks.find(({ target }) => target === command.target);
+  if (disk === undefined || !canRescue(tx.state, disk) || locateDisk(tx.state, vm.id, disk).file !== command.file)
+    throw precondition("disk-moved", `the disk of VM ${name} no longer has the file that was reported as lost`);
+  if (vm.desired.deleted) throw precondition("vm-being-deleted", `VM ${name} is being deleted`);
+  requireNoDiskMove(tx, vm);
+  requireNotSuspended(tx, vm);
+  const incomplete = checkRestored(tx.state, vm);
+  if (incomplete !== null) throw incomplete;
+  requireMovable(tx, vm, [disk.target]);
+  requireHypervisorSupport(tx.state, vm, "capture");
+  const pool = getVolumePool(tx, locateDisk(tx.state, vm.id, disk));
+  requireMirrorable(tx, vm, vm.claim!, pool);
+  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, vm.claim!, pool, [disk], true).id] };
+}
+
+function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool): void {
+  const { name } = vm.definition;
   if ((vm.state !== "running" && vm.state !== "paused") || vm.migration !== undefined || vm.desired.power === "off")
     throw unsettledError(vm);
   if (
@@ -130,7 +156,6 @@ function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Co
     throw precondition("pool-unreachable", `node ${node.name} cannot reach pool ${pool.name}`, hint);
   }
   requireSpace(pool, space);
-  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks).id] };
 }
 
 function unsettledError({ definition: { name }, state, migration }: Vm): RoostError {

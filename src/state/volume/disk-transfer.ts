@@ -4,7 +4,7 @@
  * 1. Each disk gets a copy: a row that is `making`, and a file name that has never been used. The VM's row lists these copies.
  * 2. A node fills the files. It only reads the originals, and deletes nothing.
  * 3. One command swaps the files of each disk and its copy. The copy's row then describes the old file, in the trash. A file that
- *    was used in place is kept instead.
+ *    was used in place is kept instead, and the path of a file that was lost is left alone.
  * 4. However the task ends, separate tasks delete the copies that are still `making`, so that no VM waits for an absent node.
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
@@ -45,12 +45,14 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
 
-export function startLiveMove(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, disks: readonly DiskDefinition[]): Task {
-  const copies = disks.map((disk) => addCopy(tx, vm, disk, pool.name, claim.nodeId, true));
-  const cause = msg("disks-to-pool", { disks: listNames(disks.map(({ target }) => target)), pool: pool.name });
+export function startLiveMove(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, disks: readonly DiskDefinition[], isRescue = false): Task {
+  // A rescued disk is counted already, and leaves nothing in the trash. So no quota can cost a tenant their data.
+  const copies = disks.map((disk) => addCopy(tx, vm, disk, pool.name, claim.nodeId, !(isRescue && isOwnDisk(disk))));
+  const targets = listNames(disks.map(({ target }) => target));
+  const cause = isRescue ? msg("rescue-disk", { disk: targets }) : msg("disks-to-pool", { disks: targets, pool: pool.name });
   const where = { targetNodeId: claim.nodeId, targetPool: pool.name };
   const task = enqueue(tx, { action: "live-move-disks", vm, cause, ...where, uses: toCopyUses(copies) });
-  tx.putVm({ ...vm, diskMove: { taskId: task.id, generation: claim.generation, phase: "copying", copies } });
+  tx.putVm({ ...vm, diskMove: { taskId: task.id, generation: claim.generation, phase: "copying", copies, ...(isRescue && { isRescue }) } });
   return task;
 }
 
@@ -106,7 +108,12 @@ export function switchToCopies(tx: Transaction, vm: Vm, copies: readonly DiskTra
     if (!isOwnDisk(disk)) {
       keepOriginal(tx, vm, old);
       moved = takeOverCopy(tx, moved, disk.target, copy, findCopiedSize(tx, vm, disk) ?? copy.sizeBytes);
-    } else swapFile(tx, old, { ...copy, sizeBytes: old.sizeBytes, nodeId: null }, { ...copy, source: old.source, state: "ready", removed });
+      continue;
+    }
+    // The trash would delete whatever somebody has put at the path of a lost file.
+    const trashed: Volume | null = vm.diskMove?.isRescue === true ? null : { ...copy, source: old.source, state: "ready", removed };
+    if (trashed === null) tx.put("volumes", copy.id, null);
+    swapFile(tx, old, { ...copy, sizeBytes: old.sizeBytes, nodeId: null }, trashed);
   }
   return moved;
 }
@@ -200,7 +207,8 @@ export function onDisksSwitched(tx: Transaction, vm: Vm, { nodeId }: Claim, targ
   const [switched] = partition(diskMove.copies, targets);
   if (switched.length > 0) {
     const moved = { disks: listNames(switched.map(({ target }) => target)), pool: requireTask(tx, diskMove.taskId).targetPool ?? "" };
-    tx.emit("vm.disk", vm.id, vm.definition.name, msg("disks-switched", moved), nodeId);
+    const message = diskMove.isRescue === true ? msg("disk-rescued", { disk: moved.disks, pool: moved.pool }) : msg("disks-switched", moved);
+    tx.emit("vm.disk", vm.id, vm.definition.name, message, nodeId);
   }
   return { ...switchToCopies(tx, vm, switched, nodeId), diskMove: { ...diskMove, phase: "resuming" } };
 }
