@@ -13,6 +13,11 @@ export async function readImport(
   const directories = [...new Set(files.map(({ file }) => dirname(file.path)))];
   return {
     vms: vms.map(({ vm, blockers }) => ({ vm, blockers })),
-    files: files.map(({ name, file, disk = "" }) => ({ name, path: file.path, disk, directory: String(directories.indexOf(dirname(file.path))) })),
+    files: files.map(({ name, file, disk = "" }) => ({
+      name,
+      path: file.path,
+      disk,
+      directory: String(directories.indexOf(dirname(file.path))),
+    })),
   };
 }

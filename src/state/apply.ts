@@ -78,7 +78,7 @@ import { requireQuotas } from "./access/quotas.ts";
 import { recordAudit } from "./access/audit-log.ts";
 import { checkRequestAge, findCachedOutcome, recordOutcome } from "./requests/deduplication.ts";
 import { createResource, deleteResource, updateResource } from "./resources.ts";
-import { adoptOrphan } from "./volume/orphans.ts";
+import { adoptOrphan, recordSurvey } from "./volume/orphans.ts";
 import { authorizeProposal, isNodeReport } from "./authorization.ts";
 import type { RowChange, State } from "./state.ts";
 import { requireValidDataPools } from "./volume/attachments.ts";
@@ -137,6 +137,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "node.alive": node.alive,
   "node.expire": node.expire,
   "node.park": node.park,
+  "node.survey": recordSurvey,
   "node.enable": node.enable,
   "node.drain": drain.drain,
   "node.undrain": drain.undrain,

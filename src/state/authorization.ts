@@ -15,6 +15,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "node.hello",
   "node.info",
   "node.park",
+  "node.survey",
   "node.reboot-report",
   // With a join token's secret.
   "node.readmit",

@@ -22,6 +22,7 @@ import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/ta
 import type { ResourceTable } from "../model/resources.ts";
 import type { DiskDefinition, Vm, VmDefinition } from "../model/vm/vm.ts";
 import { listLayoutLosses } from "./ceph/layouts.ts";
+import { listUnknownVolumeLosses } from "./volume/orphans.ts";
 import type { Command } from "./commands.ts";
 import { listNodeBoundVms } from "./node/removal.ts";
 import type { CommandResult } from "./outcome.ts";
@@ -61,7 +62,8 @@ const LOSSES: { [T in Exclude<TableName, ResourceTable>]: ListLosses<Rows[T]> | 
   cluster: listClusterLosses,
   diskReplicas: listReplicaLosses,
   nodes: listNodeLosses,
-  ceph: listLayoutLosses,
+  ceph: (tx, before, after, { type }) =>
+    type === "ceph.delete" ? listUnknownVolumeLosses(tx, before) : listLayoutLosses(tx, before, after),
   cephDisks: listCephLosses,
   services: listServiceLosses,
   // Tasks destroy things too. They are read from the command's result, because a repeated request changes no row.
@@ -292,10 +294,11 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
   // Without a trash, they are lost as a side effect.
   const removed = listRemovals(tx, vm, remaining).map((loss): Loss => (loss.kind === "requested" ? { ...loss, kind: "only-copy" } : loss));
   // Its target goes to another disk, so it does not look like a removal.
-  const displaced = getWanted(vm).disks.flatMap(({ volumeId = "" }): Loss | [] => {
+  const displaced = getWanted(vm).disks.flatMap(({ volumeId = "", target }): Loss | [] => {
     const volume = tx.get("volumes", volumeId);
+    if (volume?.role.kind === "disk" && destination.reattached?.includes(target) === true) return trashed(tx, volumeId, describeDisk(vm, target));
     if (volume?.role.kind !== "standalone" || destination.disks.some((disk) => disk.volumeId === volumeId)) return [];
-    return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which an undo does not attach again` };
+    return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}` };
   });
   return [...replaced, ...displaced, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
 }

@@ -20,6 +20,7 @@ import { discardStaleImage } from "./vm/suspend.ts";
 import { collectDeletedVm } from "./vm/trash.ts";
 import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
 import { endDiskTransfers } from "./volume/disk-transfer.ts";
+import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 
 export const REACTIONS: Reactions = {
@@ -28,6 +29,7 @@ export const REACTIONS: Reactions = {
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
     endDiskTransfers,
+    recordSourceNodes,
     collectDeletedVm,
     checkCaptures,
     moveBackgroundJobs,

@@ -208,8 +208,6 @@ export class Transaction {
   putVm(vm: Vm): void {
     const row = { ...vm, revision: this.index };
     if (row.claim === null) delete row.guest;
-    const before = this.get("vms", vm.id)?.homeNodeId ?? null;
-    if (before !== null && before !== vm.homeNodeId) row.firstHomeNodeId ??= before;
     this.put("vms", vm.id, row);
   }
 

@@ -65,7 +65,9 @@ t.test("files", { skip: isInstalled ? await labSkipReason() : "needs libguestfs-
   const tryRun = (line: string, input = "") => cluster.roost(line.split(" "), { input, timeoutMs: 300_000 });
   const run = (line: string, input = "") => cluster.must(line.split(" "), { input, timeoutMs: 300_000 });
   const list = async (words: string) => JSON.parse(await run(`backup files web ${words} -o json`)) as ListFilesResponse__Output;
-  const disks = ["linux", "windows"].map((name) => `{pool: default, source: shared/${name}.img}`).join(", {type: swap, size: 8MiB, pool: default}, ");
+  const disks = ["linux", "windows"]
+    .map((name) => `{pool: default, source: shared/${name}.img}`)
+    .join(", {type: swap, size: 8MiB, pool: default}, ");
   await run("vm create -f - --node n2 --wait", `name: web\ncpus: 1\nmemory: 16MiB\nha: {enabled: false}\ndisks: [${disks}]\n`);
   await run("vm stop web --force --wait");
   await run(`backup store create nas --path ${base}/store --encrypt`);

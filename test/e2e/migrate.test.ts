@@ -1,6 +1,4 @@
 /** VMs that move while they run, with real guests: one at a time, and all of a node. */
-import { execFileSync } from "node:child_process";
-import { copyFileSync, readdirSync, readlinkSync, renameSync } from "node:fs";
 import t from "tap";
 import { clusterForTest, guestDefinition, SOON_MS, type VmRow } from "../support/real/e2e.ts";
 import { waitFor } from "../../scripts/lab/lab.ts";
@@ -85,25 +83,6 @@ t.test("live migration", { skip: await labSkipReason() }, async (t) => {
       t.ok(after.state === "paused" && after.node !== node, `a paused VM migrates and stays paused, ${time}`);
     }
     await cluster.must(["vm", "unpause", "wander", "--wait"]);
-
-    const row = await cluster.vm("wander");
-    const [, volumeId = ""] = /^Disk vda: .*, volume (\S+)/m.exec(await cluster.must(["vm", "show", "wander"])) ?? [];
-    const fds = `/proc/${String(cluster.pids([row])["wander"])}/fd`;
-    const fd = readdirSync(fds).find((one) => readlinkSync(`${fds}/${one}`).includes(`/vol-${volumeId}.`)) ?? "";
-    const path = `${fds}/../root${readlinkSync(`${fds}/${fd}`)}`;
-    copyFileSync(path, `${path}.old`);
-    renameSync(`${path}.old`, path);
-    for (const words of [["migrate"], ["stop"], ["delete", "--yes"], ["set", "--remove-disk", "vda", "--yes"]])
-      t.match(
-        (await cluster.roost(["vm", ...words.toSpliced(1, 0, "wander")])).stderr,
-        /only current copy of disk vda/,
-        `${words[0]} is refused`,
-      );
-    t.match((await cluster.roost(["doctor"])).stdout.split("\n")[1], /only current copy of vda/);
-    await cluster.must(["vm", "pause", "wander", "--wait"]);
-    execFileSync("cp", ["--sparse=always", `${fds}/${fd}`, path]);
-    await cluster.mustAcceptingLoss(["vm", "stop", "--force", "wander", "--wait"]);
-    await cluster.must(["vm", "start", "wander", "--wait"]);
     await cluster.must(["vm", "delete", "wander", "--wait", "--yes"]);
   });
 

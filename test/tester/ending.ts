@@ -20,6 +20,7 @@ import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/bac
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
+const RESCUE_MS = 660_000;
 const REMEDY_ROUNDS = 6;
 /** A finding may clear by itself, at a controller's next attempt. */
 const RETRY_MS = 60_000;
@@ -78,7 +79,16 @@ const MUST_BE_EMPTY = [
 ] as const;
 
 export async function endRun(run: Run): Promise<void> {
-  for (const phase of [endFaults, startStoppedVms, checkStoredBackups, restoreBackups, followRemedies, deleteEverything, checkLeftovers])
+  for (const phase of [
+    endFaults,
+    awaitRescues,
+    startStoppedVms,
+    checkStoredBackups,
+    restoreBackups,
+    followRemedies,
+    deleteEverything,
+    checkLeftovers,
+  ])
     if (run.violation === null) await phase(run);
 }
 
@@ -206,6 +216,16 @@ async function listFindings(run: Run): Promise<Finding[]> {
   const { findings } = JSON.parse((await run.roost("doctor -o json")).out) as { findings: Finding[] };
   // The tester keeps no keys, and cannot wait until the lease of a reader that crashed has expired.
   return findings.filter(({ code, hint }) => code !== "key-unconfirmed" && !(code === "backup-store" && hint.includes("24 hours")));
+}
+
+/** Only the TPM's state cannot be copied out of its process. Failed attempts may have made the node wait for up to ten minutes. */
+async function awaitRescues(run: Run): Promise<void> {
+  for (let waitedMs = 0; run.violation === null; waitedMs += RETRY_MS) {
+    const held = (await listFindings(run)).find(({ code, message }) => code === "detached-disk" && /\b[vsh]d[a-z] \(/.test(message));
+    if (held === undefined) return;
+    if (waitedMs > RESCUE_MS) return run.fail(`stuck: nothing saves ${held.subject}: ${held.message}`);
+    await run.step(`wait ${RETRY_MS}`);
+  }
 }
 
 /** Runs a command that each finding suggests, and in the next round another one, until none is left. One finding may wait for another. */

@@ -100,7 +100,10 @@ export async function createMirrorTarget(
   await createBlankFile(writer, pool, target, source.sizeBytes);
 }
 
-export function requireSpaceForMirror(pool: StoragePool, { sizeBytes, allocatedBytes }: Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">): Promise<void> {
+export function requireSpaceForMirror(
+  pool: StoragePool,
+  { sizeBytes, allocatedBytes }: Pick<VolumeInfo, "sizeBytes" | "allocatedBytes">,
+): Promise<void> {
   return requireSpaceFor(pool, getPoolDriver(pool.pool).storesZeros ? sizeBytes : allocatedBytes, "copying the disk");
 }
 

@@ -212,6 +212,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "node.join-abort": CLUSTER,
   "node.join-confirm": CLUSTER,
   "node.park": CLUSTER,
+  "node.survey": CLUSTER,
   "node.readdress": CLUSTER,
   "node.readmit": CLUSTER,
   "node.reboot-report": CLUSTER,

@@ -25,7 +25,14 @@ export function parseFiles(context: CallContext, files: readonly ImportFile__Out
     if (directory.length > 255) throw invalid(`files[${i}].directory`, "expected at most 255 characters");
     if (findPluginScheme(source) !== null || (isUrlSource(source) && files.length > 1))
       throw invalid(`files[${i}].source`, "expected an https:// URL of a single OVA or Proxmox VE backup");
-    return { id: context.newId(), name, source, ...(checksum !== undefined && { checksum }), ...(disk !== "" && { disk }), ...(directory !== "" && { directory }) };
+    return {
+      id: context.newId(),
+      name,
+      source,
+      ...(checksum !== undefined && { checksum }),
+      ...(disk !== "" && { disk }),
+      ...(directory !== "" && { directory }),
+    };
   });
 }
 

@@ -31,6 +31,7 @@ import { waitForPendingWrites } from "../../agent/vm/disks/pending-writes.ts";
 import type { VmVolumes } from "../../agent/vm/operations.ts";
 import { detachVolumes, recordClients } from "../../agent/vm/disks/pool-access.ts";
 import { DiskRescuer } from "../../agent/vm/disks/rescue.ts";
+import { createPoolSurveyor } from "../../agent/pool/survey.ts";
 import { createDiskFencer } from "../../agent/vm/disks/fence-unplaced.ts";
 import { createMarkSweeper } from "../../agent/vm/disks/orphaned-marks.ts";
 import { SeedStore } from "../../agent/vm/cloud-init/seed.ts";
@@ -146,7 +147,10 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
     blockDevices: context.config.blockDevices,
   });
   controllers.start(createDiskFencer({ nodeId, store: replica, pools: () => pools.byName, clock }));
-  controllers.start(new DiskRescuer({ nodeId, store: replica, pools: () => pools.byName, hypervisor: agentHypervisor, clock, log: log.child("disks") }));
+  controllers.start(
+    new DiskRescuer({ nodeId, store: replica, pools: () => pools.byName, hypervisor: agentHypervisor, clock, log: log.child("disks") }),
+  );
+  controllers.start(createPoolSurveyor({ nodeId, store: replica, pools: () => pools.current(), log: log.child("pools") }));
   const backupStores = openBackupStores(context, replica, hostDirs);
   const report = (): void => agent.requestReport();
   const storeMonitor = new StoreMonitor({ store: replica, hostDirs, onChange: report });

@@ -33,7 +33,12 @@ export function openBackupStores(
   });
 }
 
-export function openFileBrowser({ config, identity, stopping }: PartContext, replica: Replica, stores: BackupStores, volumes: VolumeTransfers) {
+export function openFileBrowser(
+  { config, identity, stopping }: PartContext,
+  replica: Replica,
+  stores: BackupStores,
+  volumes: VolumeTransfers,
+) {
   const browser = new FileBrowser({
     view: () => replica.view(),
     stores,

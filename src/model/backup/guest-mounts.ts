@@ -52,7 +52,8 @@ type Guest = GuestDisks & { contents: DiskContents };
 type FstabEntry = Record<"source" | "path" | "type" | "options", string>;
 
 /** These hold no files that a backup could have. */
-const VOLATILE_TYPES = /^(?:swap|proc|sysfs|tmpfs|ramfs|devpts|devtmpfs|cgroup2?|debugfs|securityfs|hugetlbfs|mqueue|efivarfs|binfmt_misc)$/;
+const VOLATILE_TYPES =
+  /^(?:swap|proc|sysfs|tmpfs|ramfs|devpts|devtmpfs|cgroup2?|debugfs|securityfs|hugetlbfs|mqueue|efivarfs|binfmt_misc)$/;
 const REMOVABLE_DEVICE = /^\/dev\/(?:sr\d|fd\d|cdrom|dvd)/;
 const IDENTIFIERS = { uuid: "uuid", label: "label", partuuid: "partitionUuid", partlabel: "partitionLabel" } as const;
 const SCSI_LIKE_BUSES: readonly DiskDefinition["bus"][] = ["sata", "scsi", "ide", "pvscsi"];
@@ -69,14 +70,17 @@ export function planGuestTree(disks: GuestDisks, contents: DiskContents): GuestT
   const names = systems.map(({ device }) => formatFilesystem(disks, contents, device));
   if (systems.length === 0) return planWithoutSystem(guest);
   const bootTarget = findBootTarget(disks.config);
-  const candidates = systems.length === 1 ? systems : systems.filter((_, i) => /^(?:btrfsvol:)?([a-z]+)/.exec(names[i]!)?.[1] === bootTarget);
+  const candidates =
+    systems.length === 1 ? systems : systems.filter((_, i) => /^(?:btrfsvol:)?([a-z]+)/.exec(names[i]!)?.[1] === bootTarget);
   const [system] = candidates;
   if (system === undefined || candidates.length > 1)
     return { mounts: [], warnings: [`there are operating systems on ${names.join(", ")}; ${CHOOSE_HINT}`] };
   // As in the guest, a later entry covers an earlier one.
   const entries = new Map(parseFstab(system.fstab).map((entry) => [entry.path, entry]));
   entries.delete("/");
-  const others = [...entries.values()].toSorted((a, b) => (a.path < b.path ? -1 : 1)).map((entry) => planMount(guest, entry, system.device));
+  const others = [...entries.values()]
+    .toSorted((a, b) => (a.path < b.path ? -1 : 1))
+    .map((entry) => planMount(guest, entry, system.device));
   return { mounts: [{ path: "/", device: system.device }, ...others], warnings: [] };
 }
 
@@ -87,7 +91,8 @@ function findBootTarget(config: VmConfig | null): string | undefined {
 
 function planWithoutSystem(guest: Guest): GuestTree {
   const [largest, ...others] = guest.contents.filesystems;
-  if (largest === undefined) return { mounts: [], warnings: ["the disks have no file system that can be read; they may be empty or encrypted"] };
+  if (largest === undefined)
+    return { mounts: [], warnings: ["the disks have no file system that can be read; they may be empty or encrypted"] };
   const missing = "no operating system was found";
   if (listHardDisks(guest.config).filter(({ type }) => type !== "swap").length > 1)
     return { mounts: [], warnings: [`${missing}, so it is unknown where each disk belongs; ${CHOOSE_HINT}`] };
@@ -96,7 +101,8 @@ function planWithoutSystem(guest: Guest): GuestTree {
 }
 
 function parseFstab(fstab: string): FstabEntry[] {
-  const unescape = (field: string): string => field.replaceAll(/\\([0-7]{3})/g, (_, octal: string) => String.fromCodePoint(parseInt(octal, 8)));
+  const unescape = (field: string): string =>
+    field.replaceAll(/\\([0-7]{3})/g, (_, octal: string) => String.fromCodePoint(parseInt(octal, 8)));
   return fstab.split("\n").flatMap((line) => {
     const [source = "", path = "", type = "", options = ""] = line.trim().split(/\s+/).map(unescape);
     if (source.startsWith("#") || !path.startsWith("/") || VOLATILE_TYPES.test(type) || REMOVABLE_DEVICE.test(source)) return [];

@@ -99,7 +99,9 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
       ({ isUnreadable }) => (isUnreadable ? "unreadable" : "held"),
     );
     if (unreadable !== undefined) add("unreadable-disk", describeUnreadable(unreadable), "check the storage and the node's kernel log");
-    const wait = vm.diskMove?.isRescue === true && `roost is saving the data; do not stop the VM, and wait with \`roost task watch ${vm.diskMove.taskId}\``;
+    const wait =
+      vm.diskMove?.isRescue === true &&
+      `roost is saving the data; do not stop the VM, and wait with \`roost task watch ${vm.diskMove.taskId}\``;
     if (disks.length > 0) add("detached-disk", describeDetached(disks), wait || describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {
       const powerOff = disks.length > 0 ? "" : `; or force stop it with \`roost vm stop ${name} --force\``;

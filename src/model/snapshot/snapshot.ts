@@ -57,6 +57,8 @@ export interface Snapshot {
   expiredAtMs?: number;
   /** For a scheduled snapshot, while retention applies to it: the index of the command that created it. Unlike a date, that is never wrong. */
   sequence?: number;
+  /** The targets of the standalone volumes that were detached then. They are in `config`, and a rollback attaches them again. */
+  detached?: string[];
   /** The cloud stores it with the VM's instance, so it has no disks or configuration here, and ends with that instance. `size` is the instance's. */
   inCloud?: Pick<VmInstance, "size">;
   /** A template without disks of its own. New VMs get its definition as it is. */

@@ -433,8 +433,6 @@ export interface Vm {
   guest?: Guest;
   /** The node that has the VM's node-local volumes; null if the VM never ran or has none. */
   homeNodeId: string | null;
-  /** Its first home node, once it has had another. The local files that its disks were copied from are there. */
-  firstHomeNodeId?: string;
   /** True if the VM is HA-protected, given its definition and pools. */
   underHa: boolean;
   /** Persistent warnings, such as why the VM is not HA-protected. */

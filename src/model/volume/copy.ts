@@ -30,6 +30,8 @@ export type CopyDestination =
       vmId: string;
       /** All of its disks after the copy. */
       disks: DiskDefinition[];
+      /** The targets of those that are standalone volumes, and that an undo attaches again. */
+      reattached?: string[];
       /** Absent: it keeps its own. */
       machine?: Machine & Pick<Vm, "instanceId">;
       /** It was created for this copy, and is deleted if the copy fails. */

@@ -6,7 +6,7 @@ import { splitReference } from "../vm/validator.ts";
 import { type DiskDefinition, listDefinitions, type Vm } from "../vm/vm.ts";
 import { findPoolByName, hasFiles } from "../pool/pool.ts";
 import { isReservedFileName } from "./names.ts";
-import { isInternalVolume, listVmsWithTrashed, parseCaptureSource, type Volume, volumeReference } from "./volume.ts";
+import { findAttachedVolume, isInternalVolume, listVmsWithTrashed, parseCaptureSource, type Volume, volumeReference } from "./volume.ts";
 import { isOwnDisk } from "./own-disk.ts";
 
 /** The rows of a file: one for each copy of an image, and none for a file that was put into the pool by hand. */
@@ -39,7 +39,8 @@ export function formatSaveHint(name: string, target: string): string {
   return `the VM and its disks were kept; fix the cause, or run \`roost vm set ${name} --save ${target}=POOL/FILE\` or \`--save ${target}=no\`, then delete it again`;
 }
 
-function findObstacle(view: View, vm: Vm, { save: reference = "", source }: DiskDefinition, nodeId: string | null): string | null {
+function findObstacle(view: View, vm: Vm, disk: DiskDefinition, nodeId: string | null): string | null {
+  const { save: reference = "", source } = disk;
   const { pool: poolName = "", file = "" } = splitReference(reference) ?? {};
   const pool = findPoolByName(view, poolName);
   if (pool === undefined) return `pool ${poolName} does not exist`;
@@ -56,8 +57,9 @@ function findObstacle(view: View, vm: Vm, { save: reference = "", source }: Disk
     return `it is used in place, or saved to, by ${formatList(users.map(({ definition }) => definition.name).toSorted())}`;
   if (nodeId === null) return null;
   // A file that was put there by hand has no row. One with the same name on another node is a different file.
-  if (reference === source && rows.length === 0 && !pool.shared && (vm.firstHomeNodeId ?? nodeId) !== nodeId)
-    return `it is stored on node ${view.nodes.get(vm.firstHomeNodeId!)?.name ?? vm.firstHomeNodeId}, which the VM has left`;
+  const sourceNodeId = findAttachedVolume(view, vm.id, disk)?.sourceNodeId ?? vm.homeNodeId ?? nodeId;
+  if (reference === source && rows.length === 0 && !pool.shared && sourceNodeId !== nodeId)
+    return `it is stored on node ${view.nodes.get(sourceNodeId)?.name ?? sourceNodeId}, which the VM has left`;
   const here = rows.filter((row) => (row.nodeId ?? nodeId) === nodeId);
   if (here.some(({ state }) => state !== "ready")) return "it is being copied or deleted";
   return here.length === 0 && rows.length > 0 && rows.every(({ image }) => image === undefined) ? "it is stored on another node" : null;

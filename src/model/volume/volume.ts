@@ -82,6 +82,8 @@ export interface Volume {
    * (`parseCaptureSource`). Empty for a blank volume. A message if an applier planned the copy.
    */
   source: Text;
+  /** For a disk that was copied from a file of a local pool: the node that has that file. Set once the disk's VM has left that node. */
+  sourceNodeId?: string;
   /**
    * The expected sha256 or sha512 of a download or upload, in hex. For an image without one, the importing node records the sha256 of what it
    * received, to verify the copies on other nodes.

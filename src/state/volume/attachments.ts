@@ -167,7 +167,14 @@ function requireMatch(disk: DiskDefinition, current: DiskDefinition | undefined,
     throw invalid(`${field}.size`, `expected ${formatBytesExact(volume.sizeBytes ?? 0)} or more: a disk can only grow`);
 }
 
-function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
+/** The standalone volume that the VM once had as this disk, if it can get it back. */
+export function findReattachable(tx: Transaction, vm: Vm, { volumeId = "" }: DiskDefinition): Volume | undefined {
+  const volume = tx.get("volumes", volumeId);
+  if (volume?.vdc !== getVdcName(vm.definition) || volume.removed !== undefined) return undefined;
+  return findObstacle(tx, vm, volume) === null ? volume : undefined;
+}
+
+export function attach(tx: Transaction, vm: Vm, { target }: DiskDefinition, volume: Volume): Vm {
   const obstacle = findObstacle(tx, vm, volume);
   if (obstacle !== null)
     throw precondition("volume-not-attachable", `cannot attach volume ${volumeName(volume)}: ${obstacle.why}`, obstacle.hint);

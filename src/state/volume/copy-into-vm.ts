@@ -17,6 +17,7 @@ import type { Transaction } from "../transaction.ts";
 import { create as createVms } from "../vm/vm.ts";
 import { type CopySource, selectDisks, type SourceDisk } from "./copy-sources.ts";
 import { type Placement, planVolume, startCopy } from "./copy.ts";
+import { findReattachable } from "./attachments.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { requireBlockDevicesFree } from "../pool/block-devices.ts";
 import { checkDisksDeletable } from "./volumes.ts";
@@ -67,10 +68,14 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
   // A clone is another machine.
   const { instanceId = vmId } = action === "clone" ? {} : (config ?? {});
   const identity = instanceId === vmId ? {} : { instanceId };
+  const isReattached = (disk: DiskDefinition): boolean =>
+    source.detached?.includes(disk.target) === true && findAttachedVolume(tx.state, vmId, disk) === undefined;
+  const reattached = disks.filter(isReattached).map(({ target }) => target);
   const destination: CopyDestination = {
     kind: "vm",
     vmId,
     disks,
+    ...(reattached.length > 0 && { reattached }),
     ...(config !== null && { machine: { ...toMachine(config), ...identity } }),
     isNew: before === null,
     start,
@@ -85,11 +90,18 @@ export function copyIntoVm(tx: Transaction, request: VmCopyRequest): CommandResu
 
 /** Returns the definition that the VM has after the copy, and plans a volume for each disk that the source provides. */
 function planDefinition(tx: Transaction, plan: Plan, wanted: VmDefinition): VmDefinition {
-  const disks = wanted.disks.flatMap((disk) => planDisk(tx, plan, disk) ?? []);
-  const bootOrder = wanted.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
-  const definition: VmDefinition = { ...wanted, disks, ...(bootOrder !== undefined && { bootOrder }) };
+  const definition = withDisks(
+    wanted,
+    wanted.disks.flatMap((disk) => planDisk(tx, plan, disk) ?? []),
+  );
   for (const nvram of listNvramDisks(definition)) planNvram(tx, plan, nvram);
   return definition;
+}
+
+/** Also removes the other disks from the boot order. */
+export function withDisks(definition: VmDefinition, disks: DiskDefinition[]): VmDefinition {
+  const bootOrder = definition.bootOrder?.filter((entry) => entry === "cdrom" || disks.some(({ target }) => target === entry));
+  return { ...definition, disks, ...(bootOrder !== undefined && { bootOrder }) };
 }
 
 /** Returns the disk as it is after the copy, or null if the VM does not get it. */
@@ -103,6 +115,7 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
   const from = available.find(({ target }) => target === disk.target);
   if (from === undefined) {
     if (current !== undefined && current.volumeId === disk.volumeId) return current;
+    if (source.detached?.includes(disk.target) === true) return before === null ? null : planReattachment(tx, before, disk);
     // Backups leave swap out. The next start creates it.
     if (disk.type === "swap") return { ...disk, volumeId: newVolumeId(tx, `${vmId}/${disk.target}`) };
     const hint = "nothing was changed; restore its other disks one by one";
@@ -128,6 +141,15 @@ function planDisk(tx: Transaction, plan: Plan, disk: DiskDefinition): DiskDefini
     sizeBytes: disk.sizeBytes === null && hasSource ? null : from.sizeBytes,
     source: hasSource ? disk.source : null,
   };
+}
+
+/** A volume that has since been deleted or put to another use must not prevent the undo. copy-result.ts attaches the others. */
+function planReattachment(tx: Transaction, vm: Vm, disk: DiskDefinition): DiskDefinition | null {
+  const volume = findAttachedVolume(tx.state, vm.id, disk) ?? findReattachable(tx, vm, disk);
+  if (volume === undefined) return null;
+  const { policy: _, ...rest } = disk;
+  const { pool, format, sizeBytes, policy } = volume;
+  return { ...rest, ...(policy && { policy }), pool, format: format ?? disk.format, sizeBytes };
 }
 
 function planNvram(tx: Transaction, plan: Plan, nvram: DiskDefinition): void {

@@ -8,7 +8,7 @@ import { diskVolumeId, type Volume, volumeName, volumeNodeId } from "../../model
 import { initWritten } from "../../model/volume/written-disks.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import type { Job, Task } from "../../model/task/task.ts";
-import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
+import { type DiskDefinition, getSystemUuid, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import { leaveCloud, onMoveHomeFailed } from "../cloud/move-home.ts";
 import { removeVm } from "../task/effects.ts";
 import { abandonTask } from "../task/queue.ts";
@@ -19,6 +19,8 @@ import { tryStart } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
 import { type Message, msg, type Text } from "../../model/messages/message.ts";
 import { discardVolume, getDiskVolume, swapFile } from "./copy-rows.ts";
+import { attach, findReattachable } from "./attachments.ts";
+import { withDisks } from "./copy-into-vm.ts";
 import { releaseLeases } from "../network/release.ts";
 import { advanceSwitch, cancelRestart } from "./switch.ts";
 import { findTwin } from "../backup/restore-identity.ts";
@@ -149,8 +151,9 @@ function completeVolume(tx: Transaction, task: Task, { volume, replaces }: Copie
 function completeVm(tx: Transaction, task: Task, destination: VmDestination, copied: readonly CopiedDisk[], nodeId: string | null): void {
   const found = tx.get("vms", destination.vmId);
   if (found === undefined) return;
-  const vm = found.instance === undefined ? found : leaveCloud(tx, found);
-  const { disks, machine, isNew } = destination;
+  const onHosts = found.instance === undefined ? found : leaveCloud(tx, found);
+  const { vm, disks } = reattachVolumes(tx, onHosts, destination, nodeId);
+  const { machine, isNew } = destination;
   const undo = isNew ? "" : saveReplacedDisks(tx, task, vm, disks, copied);
   for (const { volume, replaces } of copied) {
     const old = replaces === undefined ? volume : (tx.get("volumes", replaces) ?? { ...volume, id: replaces });
@@ -169,7 +172,7 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
     machine === undefined ? current : { ...bare, ...rest, ...(layout !== undefined && { layout: { ...layout, generation: 0 } }) };
   if (rebuilt.hardware !== vm.hardware) delete rebuilt.adoptedFrom;
   const { protected: _protected, ...wanted } = vm.reservedDefinition ?? vm.definition;
-  const definition: VmDefinition = { ...wanted, ...(vm.definition.protected === true && { protected: true }), disks };
+  const definition = withDisks({ ...wanted, ...(vm.definition.protected === true && { protected: true }) }, disks);
   // A VM that was restored from the same backup may have the earlier system UUID by now.
   if (getSystemUuid({ ...rebuilt, definition }) !== getSystemUuid(vm) && !isNew && findTwin(tx, { ...rebuilt, definition }) !== undefined)
     definition.smbiosUuid = getSystemUuid(vm);
@@ -187,6 +190,24 @@ function completeVm(tx: Transaction, task: Task, destination: VmDestination, cop
   if (destination.start) tryStart(tx, row);
 }
 
+/** Gives an undo the standalone volumes back that the rollback or restore had detached. Returns the disks without those that were taken meanwhile. */
+function reattachVolumes(
+  tx: Transaction,
+  before: Vm,
+  { disks: wanted, reattached = [] }: VmDestination,
+  nodeId: string | null,
+): { vm: Vm; disks: DiskDefinition[] } {
+  let vm = before;
+  const disks = wanted.filter((disk) => {
+    if (!reattached.includes(disk.target)) return true;
+    const volume = findReattachable(tx, { ...vm, homeNodeId: nodeId }, disk);
+    if (volume?.pool !== disk.pool) return false;
+    vm = { ...attach(tx, vm, disk, volume), homeNodeId: before.homeNodeId };
+    return true;
+  });
+  return { vm, disks };
+}
+
 /** Keeps everything that the VM loses in one snapshot, so that a rollback to it undoes this task. Returns the end of the event's message. */
 function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly DiskDefinition[], copied: readonly CopiedDisk[]): Text {
   const { definition } = vm;
@@ -200,10 +221,21 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
     if (isReplaced || isRemoved) saved.push(...moveToSnapshot(tx, task, old, disk.target, id));
     if (isRemoved) tx.put("volumes", old.id, null);
   }
+  const isKept = (disk: DiskDefinition): boolean => after.some(({ volumeId }) => volumeId === disk.volumeId);
+  const detached = definition.disks.filter(
+    (disk) => findDiskVolume(tx, vm, disk)?.role.kind === "standalone" && isOwnDisk(disk) && !isKept(disk),
+  );
   const isRestorable = (disk: DiskDefinition): boolean =>
-    !isOwnDisk(disk) || saved.some(({ target }) => target === disk.target) || after.some(({ volumeId }) => volumeId === disk.volumeId);
+    !isOwnDisk(disk) || saved.some(({ target }) => target === disk.target) || isKept(disk) || detached.includes(disk);
   const config = toVmConfig({ ...vm, definition: { ...definition, disks: definition.disks.filter(isRestorable) } });
-  return putTrashSnapshot(tx, task, { id, kind: "vm", source: { id: vm.id, name: definition.name }, config, disks: saved });
+  return putTrashSnapshot(tx, task, {
+    id,
+    kind: "vm",
+    source: { id: vm.id, name: definition.name },
+    config,
+    disks: saved,
+    ...(detached.length > 0 && { detached: detached.map(({ target }) => target) }),
+  });
 }
 
 /** UEFI and TPM state has a row only once its file has been replaced. */
@@ -224,7 +256,11 @@ function moveToSnapshot(tx: Transaction, task: Task, old: Volume, target: string
   return [{ target, volumeId: id, sourceVolumeId: old.id }];
 }
 
-function putTrashSnapshot(tx: Transaction, task: Task, fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks">): Text {
+function putTrashSnapshot(
+  tx: Transaction,
+  task: Task,
+  fields: Pick<Snapshot, "id" | "kind" | "source" | "config" | "disks" | "detached">,
+): Text {
   if (fields.disks.length === 0) return "";
   const snapshot: Snapshot = {
     ...fields,

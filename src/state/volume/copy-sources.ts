@@ -22,6 +22,8 @@ export interface CopySource {
   /** Null for a single volume. */
   config: VmConfig | null;
   disks: SourceDisk[];
+  /** As in `Snapshot`. */
+  detached?: readonly string[] | undefined;
   /** The node that can read it without the network, if only one can. */
   nodeId: string | null;
 }
@@ -81,7 +83,7 @@ export function getSnapshotSource(tx: Transaction, snapshotId: string): CopySour
     nodeId ??= volume.nodeId;
     return { ...toSourceDisk(volume), target, volumeId: sourceVolumeId };
   });
-  return { origin: { kind: "volumes" }, label, vdc: snapshot.vdc, config: snapshot.config, disks, nodeId };
+  return { origin: { kind: "volumes" }, label, vdc: snapshot.vdc, config: snapshot.config, disks, detached: snapshot.detached, nodeId };
 }
 
 /** An attached volume is read through its VM, which may be running. */

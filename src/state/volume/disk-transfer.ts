@@ -207,7 +207,8 @@ export function onDisksSwitched(tx: Transaction, vm: Vm, { nodeId }: Claim, targ
   const [switched] = partition(diskMove.copies, targets);
   if (switched.length > 0) {
     const moved = { disks: listNames(switched.map(({ target }) => target)), pool: requireTask(tx, diskMove.taskId).targetPool ?? "" };
-    const message = diskMove.isRescue === true ? msg("disk-rescued", { disk: moved.disks, pool: moved.pool }) : msg("disks-switched", moved);
+    const message =
+      diskMove.isRescue === true ? msg("disk-rescued", { disk: moved.disks, pool: moved.pool }) : msg("disks-switched", moved);
     tx.emit("vm.disk", vm.id, vm.definition.name, message, nodeId);
   }
   return { ...switchToCopies(tx, vm, switched, nodeId), diskMove: { ...diskMove, phase: "resuming" } };
@@ -247,9 +248,10 @@ export function endDiskTransfers(tx: Transaction, { before, after }: Change<Vm>)
 
 /** Deletes the copies that the VM has not switched to. */
 export function onDiskMoveEnded(tx: Transaction, task: Task): void {
-  const vm = tx.get("vms", task.object.id);
-  const move = (vm ?? tx.state.vms.get(task.object.id))?.diskMove;
+  const found = tx.get("vms", task.object.id);
+  const move = (found ?? tx.state.vms.get(task.object.id))?.diskMove;
   if (move?.taskId !== task.id) return;
+  const vm = found && completeRescue(tx, found, move, task);
   for (const copy of listUnusedCopies(tx, move.copies)) {
     // The copy is complete. If the old file had been deleted while it was open, there is no other.
     const removed = { vm: task.object.name, atMs: mayBeInUse(tx, copy) ? copy.createdAtMs : tx.atMs };
@@ -260,6 +262,13 @@ export function onDiskMoveEnded(tx: Transaction, task: Task): void {
   if (vm === undefined) return;
   const { diskMove: _, ...row } = vm;
   tx.putVm(row);
+}
+
+/** If QEMU has ended just before the switch, the complete copy is all that is left of a rescued disk. The caller stores the result. */
+function completeRescue(tx: Transaction, vm: Vm, { isRescue, phase, generation, copies }: DiskMove, { targetNodeId }: Task): Vm {
+  if (isRescue !== true || phase !== "switching" || vm.claim?.generation === generation) return vm;
+  const own = copies.filter(({ target }) => vm.definition.disks.some((disk) => disk.target === target && isOwnDisk(disk)));
+  return switchToCopies(tx, vm, own, targetNodeId);
 }
 
 export function diskMoveInProgressError(tx: Transaction, { definition }: Vm, { taskId, phase }: DiskMove): RoostError {

@@ -10,7 +10,9 @@ import type { Transaction } from "../transaction.ts";
 import { getVolumePool, isNameTaken } from "./volumes.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
-import { recoveredVolumeName } from "../../model/volume/newer-data.ts";
+import { formatCount } from "../../base/text/words.ts";
+import type { Loss } from "../../model/volume/data-loss.ts";
+import { findSurvey, MAX_NEWER_FILES, predatesRecovery, recoveredVolumeName } from "../../model/volume/newer-data.ts";
 
 export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
   // The name was reported by a node.
@@ -41,4 +43,29 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   };
   tx.put("volumes", volume.id, volume);
   return { ids: [volume.id] };
+}
+
+export function recordSurvey(tx: Transaction, { generation, pools }: Command<"node.survey">): CommandResult {
+  const node = tx.requireNode(tx.envelope.origin);
+  if (new Set(pools.map(({ poolId }) => poolId)).size < pools.length || pools.some(({ poolId }) => tx.get("pools", poolId) === undefined))
+    throw invalid("pools", "expected distinct pools that exist");
+  const isFileName = (file: string): boolean => file.length <= 255 && isGeneratedFileName(file);
+  if (pools.some(({ newerFiles }) => newerFiles.length > MAX_NEWER_FILES || !newerFiles.every(isFileName)))
+    throw invalid("pools", `expected at most ${MAX_NEWER_FILES} names of disk files for each pool`);
+  tx.putNode({ ...node, survey: { generation, pools } });
+  return { ids: [node.id] };
+}
+
+/** After a recovery, the rows do not prove that the cluster storage is empty. roost cannot take it back once it has been deleted. */
+export function listUnknownVolumeLosses({ state }: Transaction, { poolId }: { poolId: string }): Loss[] {
+  if (!predatesRecovery(state.cluster, state.pools.get(poolId)?.createdAtMs ?? Infinity)) return [];
+  const surveys = [...state.nodes.values()].flatMap(({ id }) => findSurvey(state, id) ?? []).filter((survey) => survey.poolId === poolId);
+  if (surveys.length === 0) {
+    const action = "give up the cluster storage, which no node could search for volumes that are newer than the restored state";
+    return [{ id: `${poolId}/unknown`, kind: "unknown", action, rescue: "bring it back first (see `roost storage show`)" }];
+  }
+  // Unknown volumes only become fewer, so the lowest count is the latest.
+  const count = Math.min(...surveys.map(({ unknownCount }) => unknownCount));
+  const action = `give up ${formatCount(count, "volume")} in the cluster storage that the restored state does not know`;
+  return count === 0 ? [] : [{ id: `${poolId}/${count}`, kind: "only-copy", action, rescue: "register them with `roost doctor --fix`" }];
 }

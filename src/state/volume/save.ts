@@ -3,7 +3,9 @@ import { precondition } from "../../base/errors.ts";
 import { findJob } from "../../model/task/flow.ts";
 import { checkSave, formatSaveHint, listFileRows } from "../../model/volume/save.ts";
 import { findPoolByName } from "../../model/pool/pool.ts";
-import { mayHoldData, type Volume, type VolumeMetadata } from "../../model/volume/volume.ts";
+import { isWritten } from "../../model/volume/written-disks.ts";
+import type { Change } from "../settle.ts";
+import { diskVolumeId, mayHoldData, type Volume, type VolumeMetadata } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { chainJobs, newJob, STEPS } from "../../model/task/definitions.ts";
 import type { Job, Task } from "../../model/task/task.ts";
@@ -38,6 +40,22 @@ export function addSaveJobs(tx: Transaction, task: Task, vm: Vm): Task {
   const row = { ...task, jobs: chainJobs(task.jobs.flatMap((job) => (job.name === "unconfigure" ? [...saves, job] : job))) };
   tx.put("tasks", row.id, row);
   return row;
+}
+
+/** Remembers where each disk was copied from its source, which is the only node on which a save may overwrite a file with that name. */
+export function recordSourceNodes(tx: Transaction, { before, after }: Change<Vm>): void {
+  if (before === undefined || after === undefined || (before.homeNodeId === after.homeNodeId && before.written === after.written)) return;
+  for (const disk of after.definition.disks) {
+    const volume = tx.get("volumes", diskVolumeId(after.id, disk));
+    const sourcePool = findPoolByName(tx.state, splitReference(disk.source ?? "")?.pool ?? "");
+    if (volume?.vmId !== after.id || sourcePool?.shared !== false) continue;
+    const { sourceNodeId: recorded, ...row } = volume;
+    const leftNodeId = before.homeNodeId === after.homeNodeId ? null : before.homeNodeId;
+    // A disk that has been given up is copied again, wherever the VM starts next.
+    if (recorded !== undefined && !isWritten(after, disk.target)) tx.put("volumes", row.id, { ...row, revision: tx.index });
+    else if (recorded === undefined && leftNodeId !== null && isWritten(before, disk.target))
+      tx.put("volumes", row.id, { ...row, sourceNodeId: leftNodeId, revision: tx.index });
+  }
 }
 
 export function isSaving(tx: Transaction, vm: Vm): boolean {

@@ -17,7 +17,14 @@ import { dropCapabilities, jail } from "../../base/process/jail.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { type Infer, list, number, object, oneOf, type Schema, text, validateSchema } from "../../base/schema.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
-import { type DiskContents, diskContentsSchema, formatFilesystem, type GuestDisks, type GuestTree, planGuestTree } from "../../model/backup/guest-mounts.ts";
+import {
+  type DiskContents,
+  diskContentsSchema,
+  formatFilesystem,
+  type GuestDisks,
+  type GuestTree,
+  planGuestTree,
+} from "../../model/backup/guest-mounts.ts";
 import type { NbdAddress } from "../../model/volume/disk.ts";
 
 /** With these, a listing fits in one API message. */
@@ -159,7 +166,8 @@ async function buildAppliance(cacheDir: string): Promise<string> {
   const options = ["--build", "--if-newer", "--copy-kernel", "--format", "ext2", "--lock", join(cacheDir, "lock")];
   await runProgram("supermin", [...options, inputs, "-o", path], { timeoutMs: STALL_MS }).catch((error: unknown) => {
     if (!(error instanceof ProgramError && error.stderr.includes("failed to find a suitable kernel"))) throw error;
-    const hint = "install one on every node, such as linux-image-amd64 on Debian or linux-image-generic on Ubuntu; the node does not have to boot it";
+    const hint =
+      "install one on every node, such as linux-image-amd64 on Debian or linux-image-generic on Ubuntu; the node does not have to boot it";
     throw precondition("kernel-missing", "browsing files needs a kernel package for its helper VM, and this node has none in /boot", hint);
   });
   await writeFile(join(path, "README.fixed"), ""); // how libguestfs recognizes an appliance that is ready
@@ -190,13 +198,21 @@ interface Appliance extends AsyncDisposable {
 }
 
 /** @param usesKvm whether this node runs its guests on KVM */
-export async function openGuestFiles(source: GuestFilesSource, { cacheDir, usesKvm }: { cacheDir: string; usesKvm: boolean }): Promise<GuestFiles> {
+export async function openGuestFiles(
+  source: GuestFilesSource,
+  { cacheDir, usesKvm }: { cacheDir: string; usesKvm: boolean },
+): Promise<GuestFiles> {
   const image = await buildAppliance(cacheDir);
   await using stack = new AsyncDisposableStack();
   const accelerated = usesKvm ? await startAppliance(image, source.addresses, true).catch(ignore("files-unreadable", null)) : null;
   const appliance = stack.use(accelerated ?? (await startAppliance(image, source.addresses, false)));
   const contents = await appliance.ask(diskContentsSchema, { path: "the disks" });
-  const filesystems = contents.filesystems.map(({ device, type, label, sizeBytes }) => ({ device: formatFilesystem(source, contents, device), type, label, sizeBytes }));
+  const filesystems = contents.filesystems.map(({ device, type, label, sizeBytes }) => ({
+    device: formatFilesystem(source, contents, device),
+    type,
+    label,
+    sizeBytes,
+  }));
   const ask = async ({ filesystem, path }: GuestPath, socket?: string) =>
     await appliance.ask(entriesSchema, { path, tree: chooseTree(source, contents, filesystem), ...(socket !== undefined && { socket }) });
   const owned = stack.move();
@@ -235,7 +251,12 @@ function chooseTree(disks: GuestDisks, contents: DiskContents, filesystem: strin
 async function startAppliance(image: string, disks: readonly NbdAddress[], withKvm: boolean): Promise<Appliance> {
   const dir = await mkdtemp(join(tmpdir(), "roost-files-"));
   const server = ["perl", "-e", SERVER, ...disks.flatMap(({ socketPath, exportName }) => [socketPath, exportName])];
-  const env = [`LIBGUESTFS_PATH=${image}`, `TMPDIR=${dir}`, `XDG_RUNTIME_DIR=${dir}`, ...(withKvm ? [] : ["LIBGUESTFS_BACKEND_SETTINGS=force_tcg"])];
+  const env = [
+    `LIBGUESTFS_PATH=${image}`,
+    `TMPDIR=${dir}`,
+    `XDG_RUNTIME_DIR=${dir}`,
+    ...(withKvm ? [] : ["LIBGUESTFS_BACKEND_SETTINGS=force_tcg"]),
+  ];
   const command = jail(
     dropCapabilities(["prlimit", ...LIMITS, "env", ...env, ...server]),
     { read: [image], trusted: [dir, ...(withKvm ? ["/dev/kvm"] : []), ...disks.map(({ socketPath }) => socketPath)] },
@@ -280,7 +301,10 @@ async function startAppliance(image: string, disks: readonly NbdAddress[], withK
 function toReadError(reply: unknown, path: string): RoostError {
   const invalid = { error: "libguestfs sent an invalid response", warnings: [] };
   const { error, warnings } = validateSchema(failureSchema, reply) === null ? (reply as Infer<typeof failureSchema>) : invalid;
-  const hint = warnings.length === 0 ? undefined : `${toMessage(warnings.join("; "))}; \`roost backup files\` lists the file systems, and \`--filesystem\` reads one`;
+  const hint =
+    warnings.length === 0
+      ? undefined
+      : `${toMessage(warnings.join("; "))}; \`roost backup files\` lists the file systems, and \`--filesystem\` reads one`;
   if (/^(?:realpath|case_sensitive_path): .*(?:no such file|not found|not a directory)/i.test(error)) return notFound("file", path, hint);
   return precondition("files-unreadable", `cannot read ${path}: ${toMessage(error)}`, hint);
 }

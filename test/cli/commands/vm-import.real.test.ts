@@ -222,7 +222,10 @@ t.test("disks on two datastores, whose files have the same names", async (test) 
   await mkdir(join(dir, "two"));
   await writeVmdk(dir, "db.vmdk", FIRST, "monolithicFlat");
   await writeVmdk(join(dir, "two"), "db.vmdk", other, "monolithicFlat");
-  await write("db.vmx", `${VMX}sata0:0.fileName = "db.vmdk"\nsata0:1.present = "TRUE"\nsata0:1.fileName = "/vmfs/volumes/two/db/db.vmdk"\n`);
+  await write(
+    "db.vmx",
+    `${VMX}sata0:0.fileName = "db.vmdk"\nsata0:1.present = "TRUE"\nsata0:1.fileName = "/vmfs/volumes/two/db/db.vmdk"\n`,
+  );
   await refuse("db.vmx", /have the same file name; say which file it is with `--disk sata0:1=FILE`/);
   await refuse("db.vmx", /have the same file name/, "--disk", `sata0:0=${dir}/two/db.vmdk`);
   const second = ["--disk", `sata0:1=${dir}/two/db.vmdk`];

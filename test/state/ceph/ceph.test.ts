@@ -106,6 +106,19 @@ await t.test("an empty storage can be deleted, which ends its tasks", async (t) 
   t.same([state.ceph.size, state.cephDisks.size, state.poolIdByName.has("cluster"), describe(initTaskId)], [0, 0, false, "cancelled"]);
 });
 
+await t.test("after a state restore, only a search of the storage proves that it is empty", async (t) => {
+  const { state, ask, editNode } = await formedCluster();
+  const { generation } = state.cluster!;
+  state.write({ table: "cluster", key: "self", row: { ...state.cluster!, recoveredAtMs: Number.MAX_SAFE_INTEGER } });
+  const survey = (name: string, unknownCount: number): void =>
+    editNode(name, { survey: { generation, pools: [{ poolId: findCeph(state)!.poolId, unknownCount, newerFiles: [] }] } });
+  await t.rejects(ask({ type: "ceph.delete" }), /no node could search/);
+  survey("n1", 2);
+  await t.rejects(ask({ type: "ceph.delete" }), /give up 2 volumes/);
+  survey("n2", 0);
+  await t.resolves(ask({ type: "ceph.delete" }));
+});
+
 await t.test("a trial ends once it has no file left, and the nodes have the memory", async (t) => {
   const { state, report, disk, editNode } = await formedCluster();
   state.write({ table: "ceph", key: "self", row: { ...findCeph(state)!, profile: "trial" } });

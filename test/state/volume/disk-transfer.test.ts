@@ -265,3 +265,31 @@ t.test("drains copy local disks to a node with space, and so does rebalancing", 
   log.running("iso", "n2", { disks: [{ ...diskIn("local"), source: "local/a.iso", clone: false, readonly: true }] });
   t.match(planMigrations(log.state, ["iso"], { seed: "" }).blocked, [{ reasons: [/uses a file directly/] }]);
 });
+
+function rescue(log: CommandLog, origin = "n2", file = log.volume("v").file): [Command, { origin: string }] {
+  return [{ type: "vm.rescue-disk", vmId: "v", generation: log.vm("v").generation, target: "vda", file }, { origin }];
+}
+
+t.test("a rescue needs no quota, and forgets the old path, so that nothing deletes a file that comes back", async (t) => {
+  const log = cluster("local", {}, 2 * GIB);
+  const { id, file } = log.volume("v");
+  t.match(log.refused(...rescue(log, "n1")), { code: "no-claim" });
+  const task = log.ok(...rescue(log)).taskIds![0]!;
+  t.match(log.refused(...rescue(log)), { code: "disk-move-in-progress" });
+  answer(log, task);
+  log.report("v", { kind: "disks-switched", targets: ["vda"] });
+  log.report("v", { kind: "disk-move-finished" });
+  t.same([stateOf(log, task), files(log)], ["done", { "n2 in use": 2 }]);
+  t.match(log.volume("v"), { id, pool: "local", sizeBytes: GIB });
+  t.notOk([...log.state.volumes.values()].some((row) => row.file === file));
+  t.match(log.refused(...rescue(log, "n2", file)), { code: "disk-moved" }, "a late report copies nothing");
+});
+
+t.test("if QEMU ends when the rescued copy is complete, the VM gets that copy", async (t) => {
+  const log = cluster("shared");
+  const { file } = log.volume("v");
+  answer(log, log.ok(...rescue(log)).taskIds![0]!);
+  log.suspect("n2");
+  log.ok(fencing("n2"));
+  t.same([files(log), log.volume("v").file === file], [{ "shared in use": 2 }, false]);
+});

@@ -1,6 +1,8 @@
 /** After a restore, the pools are newer than the state. What the state has missed is offered back, and nothing deletes it. */
 import t from "tap";
 import { checkNewerFiles } from "../../../src/agent/vm/disks/newer-files.ts";
+import { surveyPool } from "../../../src/agent/pool/survey.ts";
+import { PoolStalledError } from "../../../src/storage/errors.ts";
 import { DAY_MS } from "../../../src/base/units.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
@@ -50,11 +52,12 @@ function stop(log: CommandLog): CommandLog {
 }
 
 /** On a host whose clock is behind. */
-function restore(log: CommandLog): CommandLog {
+function restore(log: CommandLog, searched = ["n1", "n2", "n3"]): CommandLog {
   const command = { generation: 2, keepNodeId: "n1", node: null, off: ["n2", "n3"], why: "restore" };
   log.term = rebuild(log.state, command, { lastTerm: 7, nowMs: log.nowMs - 1_000, actor: "user:root" }).position.term;
   log.nowMs += 365 * DAY_MS;
   for (const nodeId of ["n1", "n2", "n3"]) log.hello(nodeId, NODE);
+  for (const origin of searched) log.ok({ type: "node.survey", generation: 2, pools: [] }, { origin });
   return log;
 }
 
@@ -173,4 +176,16 @@ t.test("a VM does not start while its own pool cannot be searched for newer file
   };
   await t.rejects(check("local"), /EIO/);
   t.equal(await check("shared"), null);
+});
+
+t.test("a VM waits until the other nodes have searched their local pools, and does not start if one has a newer file", async (t) => {
+  const future = cluster("local");
+  const origin = CHANGES["migration"]!(future);
+  const log = restore(stop(cluster("local")), ["n1", "n2"]);
+  const check = (): Promise<unknown> => checkNewerFiles(log.state, log.vm("v"), []);
+  t.type(await check().catch((error: unknown) => error), PoolStalledError, "the wait uses up no restart attempt");
+  const storage = { pool: log.state.pools.get("p-local"), list: async () => [{ name: future.volume("v").file }] };
+  const survey = await surveyPool({ view: () => log.state }, origin, storage as unknown as StoragePool);
+  log.ok({ type: "node.survey", generation: 2, pools: [survey] }, { origin });
+  t.match(await check(), { reason: /disk vda of VM v may be out of date: .* on n3 replaced it/ });
 });

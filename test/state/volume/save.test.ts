@@ -205,3 +205,30 @@ t.test("a VM is not deleted while the only node that can save it is down", async
     reason: mentions("n2", "fenced"),
   });
 });
+
+t.test("the source of a disk that was added after a migration is on the later node", async (t) => {
+  const log = withImage();
+  for (const nodeId of ["n1", "n2"]) log.hello(nodeId, { actions: ["migrate"] });
+  const file = "local/etch/disk.img";
+  log.running("v", "n1", { disks: [diskIn("shared")] });
+  const migrate = (from: string, nodeId: string): void => {
+    const { generation } = log.vm("v");
+    log.ok({ type: "vm.migrate", vmId: "v", nodeId, generation, why: "" });
+    const observed = { kind: "handed-over", generation: log.vm("v").migration!.claim.generation } as const;
+    log.ok({ type: "vm.report", vmId: "v", nodeId: from, generation, observed }, { origin: from });
+    log.report("v", { kind: "running" });
+  };
+  migrate("n1", "n2");
+  log.ok({ type: "vm.desire", vmId: "v", action: "force-shutdown", nodeId: null });
+  log.done("v", "power-off");
+  const { definition } = log.vm("v");
+  const added = { ...diskIn("shared"), target: "vdb", source: file, sizeBytes: null, save: file };
+  log.ok({ type: "vm.change", vmId: "v", definition: { ...definition, disks: [...definition.disks, added] } });
+  log.ok({ type: "vm.desire", vmId: "v", action: "start", nodeId: null });
+  log.place("v", "n2");
+  log.done("v", "power-on");
+  const check = (nodeId: string) => checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[1]!, nodeId)?.message;
+  t.equal(check("n2"), undefined);
+  migrate("n2", "n1");
+  t.match(check("n1"), /stored on node n2, which the VM has left/);
+});

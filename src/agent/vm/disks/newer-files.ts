@@ -1,6 +1,9 @@
 /** Finds a file that replaced one of a VM's disks after the time of a restored state. Starting from the old file would fork the guest's data. */
-import { describeSwitch, findContinuedDisk, predatesRecovery } from "../../../model/volume/newer-data.ts";
-import { formatVolumeLocation } from "../../../model/pool/pool.ts";
+import { describeSwitch, findContinuedDisk, findSurvey, predatesRecovery } from "../../../model/volume/newer-data.ts";
+import { unavailable } from "../../../base/errors.ts";
+import { isResponsive } from "../../../model/node/node.ts";
+import { PoolStalledError } from "../../../storage/errors.ts";
+import { formatVolumeLocation, type Pool } from "../../../model/pool/pool.ts";
 import type { View } from "../../../model/view.ts";
 import type { Vm } from "../../../model/vm/vm.ts";
 import type { StoragePool } from "../../../storage/pool.ts";
@@ -8,12 +11,15 @@ import type { StoragePool } from "../../../storage/pool.ts";
 /** All VMs start at once after a recovery, and the files in question are older than it. So each pool is listed once. */
 const listings = new WeakMap<StoragePool, { recoveredAtMs: number; files: Promise<string[]> }>();
 
-/** Returns why the VM must not start, and what to do; null if nothing is known against it. It sees only this node's pools. */
-export async function checkNewerFiles(
-  view: Pick<View, "volumes"> & Partial<Pick<View, "cluster">>,
-  vm: Vm,
-  pools: Iterable<StoragePool>,
-): Promise<{ reason: string; hint: string } | null> {
+type Rows = Pick<View, "volumes"> & Partial<Pick<View, "cluster" | "nodes" | "pools">>;
+type Objection = { reason: string; hint: string };
+
+/**
+ * Returns why the VM must not start, and what to do; null if nothing is known against it. It searches this node's pools, and relies on the other
+ * nodes to search their local ones (agent/pool/survey.ts).
+ * @throws PoolStalledError while a node that responds has not done so yet
+ */
+export async function checkNewerFiles(view: Rows, vm: Vm, pools: Iterable<StoragePool>): Promise<Objection | null> {
   const { cluster } = view;
   const hasRunSince = vm.history.some(({ state, atMs }) => state === "running" && !predatesRecovery(cluster, atMs));
   if (cluster?.recoveredAtMs === undefined || !predatesRecovery(cluster, vm.createdAtMs) || hasRunSince) return null;
@@ -22,17 +28,39 @@ export async function checkNewerFiles(
     // Another pool that is broken must not keep the VM down after a disaster. Its files are not touched, and `roost doctor` offers them later.
     const files = await listFiles(pool, cluster.recoveredAtMs).catch((error: unknown) => (isOwn ? Promise.reject(error) : []));
     for (const file of files) {
-      const disk = findContinuedDisk(view, vm, file);
-      if (disk === undefined || [...view.volumes.values()].some((row) => row.pool === pool.pool.name && row.file === file)) continue;
-      if ((await pool.stat(file)) === null) continue;
-      const { name } = vm.definition;
-      return {
-        reason: `disk ${disk.target} of VM ${name} may be out of date: ${formatVolumeLocation(pool.pool, file)} replaced it after the time of the restored state`,
-        hint: `${describeSwitch(vm, disk, file)}; then run \`roost vm start ${name}\``,
-      };
+      const objection = checkFile(view, vm, pool.pool, file, "");
+      if (objection !== null && (await pool.stat(file)) !== null) return objection;
     }
   }
-  return null;
+  return checkOtherNodes(view, vm);
+}
+
+function checkOtherNodes(view: Rows, vm: Vm): Objection | null {
+  const { cluster = null, nodes, pools } = view;
+  if (nodes === undefined) return null;
+  const others = [...nodes.values()].filter(({ id, state, witness }) => id !== vm.claim?.nodeId && state !== "removed" && witness !== true);
+  for (const { id, name } of others)
+    for (const { poolId, newerFiles } of findSurvey({ cluster, nodes }, id) ?? []) {
+      const pool = pools?.get(poolId);
+      const [objection] = pool === undefined ? [] : newerFiles.flatMap((file) => checkFile(view, vm, pool, file, ` on ${name}`) ?? []);
+      if (objection !== undefined) return objection;
+    }
+  // A node that is down may never return, so the VM does not wait for it.
+  const awaited = others.find((node) => isResponsive(node) && findSurvey({ cluster, nodes }, node.id) === undefined);
+  if (awaited === undefined) return null;
+  const reason = `node ${awaited.name} has not yet searched its pools for files that are newer than the restored state`;
+  throw new PoolStalledError(unavailable("pool-unavailable", reason).fault, "check the node with `roost doctor`");
+}
+
+/** @param where follows the file's location in the message */
+function checkFile(view: Rows, vm: Vm, pool: Pool, file: string, where: string): Objection | null {
+  const disk = findContinuedDisk(view, vm, file);
+  if (disk === undefined || [...view.volumes.values()].some((row) => row.pool === pool.name && row.file === file)) return null;
+  const { name } = vm.definition;
+  return {
+    reason: `disk ${disk.target} of VM ${name} may be out of date: ${formatVolumeLocation(pool, file)}${where} replaced it after the time of the restored state`,
+    hint: `${describeSwitch(vm, disk, file)}; then run \`roost vm start ${name}\``,
+  };
 }
 
 function listFiles(pool: StoragePool, recoveredAtMs: number): Promise<string[]> {

@@ -72,7 +72,10 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
   select(): [string, { vmId: string; generation: number }][] {
     const view = this.#deps.store.view();
     for (const [vmId, { generation }] of this.#runs) if (view.vms.get(vmId)?.claim?.generation !== generation) this.#runs.delete(vmId);
-    return listClaimedVms(view, this.#deps.nodeId).map((vm) => [`VM ${vm.definition.name}`, { vmId: vm.id, generation: vm.claim!.generation }]);
+    return listClaimedVms(view, this.#deps.nodeId).map((vm) => [
+      `VM ${vm.definition.name}`,
+      { vmId: vm.id, generation: vm.claim!.generation },
+    ]);
   }
 
   async reconcile(_run: unknown, { vmId, generation }: { vmId: string; generation: number }): Promise<Requeue | void> {
@@ -92,7 +95,11 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
         return await this.#rescue(vm, generation, watched);
       } catch (error) {
         watched.record.rescueAtMs = nowMs + SPACE_RETRY_MS;
-        log.warn("cannot save a disk that only QEMU holds; will retry", { vm: vmId, disk: watched.disk.target, error: asRoostError(error).message });
+        log.warn("cannot save a disk that only QEMU holds; will retry", {
+          vm: vmId,
+          disk: watched.disk.target,
+          error: asRoostError(error).message,
+        });
       }
     }
     if (lost.length > 0) return { afterMs: Math.min(POLL_MS, ...lost.map(({ record }) => record.rescueAtMs! - nowMs)) };
@@ -138,7 +145,9 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
 
   async #rescue({ id: vmId }: Vm, generation: number, { disk: { target }, pool, file, record }: WatchedDisk): Promise<void> {
     const { hypervisor, store, nodeId } = this.#deps;
-    const status = await hypervisor.withSession((call) => call("measuring a disk", (session) => session.diskStatus({ vmId, generation }, target)));
+    const status = await hypervisor.withSession((call) =>
+      call("measuring a disk", (session) => session.diskStatus({ vmId, generation }, target)),
+    );
     await requireSpaceForMirror(pool, status);
     record.isRequested = true;
     await store.propose({ type: "vm.rescue-disk", vmId, generation, target, file }, { actor: `node:${nodeId}` });

@@ -77,7 +77,11 @@ function listUploads(given: readonly GivenFile[], directory: string | undefined)
   const files = new Map<string, FileRange>();
   for (const { name, file } of given.filter((one) => one.directory === directory)) {
     if (files.has(name))
-      throw invalid("files", `two files are named ${name}`, "import them with `roost vm import`, and pass `--disk ADDRESS=FILE` for each disk that is in another directory");
+      throw invalid(
+        "files",
+        `two files are named ${name}`,
+        "import them with `roost vm import`, and pass `--disk ADDRESS=FILE` for each disk that is in another directory",
+      );
     files.set(name, file);
   }
   return listFiles(files);
@@ -118,7 +122,11 @@ export async function readBundle(given: readonly GivenFile[], configuration: str
     // Disks on two datastores often have the same name. Only one that is named without a directory is known to be the file next to the description.
     const namesake = [...references].find((other) => other !== disk.file && toPlainName(other) === name);
     if (namesake !== undefined && disk.file !== name)
-      throw invalid("file", `${disk.file} and ${namesake} have the same file name`, `say which file it is with \`--disk ${disk.address}=FILE\``);
+      throw invalid(
+        "file",
+        `${disk.file} and ${namesake} have the same file name`,
+        `say which file it is with \`--disk ${disk.address}=FILE\``,
+      );
     // Any file can be read as a raw disk, and a directory may hold unrelated ones.
     if (description === main && !DISK_NAME.test(name))
       throw invalid("file", `${name} is not named like a disk`, `if it is one, pass \`--disk ${disk.address}=FILE\``);

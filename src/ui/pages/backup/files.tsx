@@ -55,7 +55,8 @@ export function Files(): JSX.Element {
             <option value="">Main file system</option>
             {listing.filesystems.map(({ device, label, type, sizeBytes }) => (
               <option key={device} value={device}>
-                {device} ({label && `${label}, `}{type}, {formatBytes(sizeBytes)})
+                {device} ({label && `${label}, `}
+                {type}, {formatBytes(sizeBytes)})
               </option>
             ))}
           </select>

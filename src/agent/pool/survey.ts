@@ -1,0 +1,67 @@
+/**
+ * After a state restore or a recovery, reports the files that the state does not know (model/volume/newer-data.ts). Only this node can see its
+ * local pools, but another one may be about to start a VM from an older file.
+ */
+import { logFailure } from "../../base/failures.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Controller } from "../../cluster/controller.ts";
+import type { Store } from "../../cluster/store.ts";
+import { locateKnownFiles } from "../../model/health/doctor.ts";
+import type { View } from "../../model/view.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
+import { isGeneratedFileName } from "../../model/volume/names.ts";
+import { findContinuedDisk, findSurvey, MAX_NEWER_FILES, type PoolSurvey, predatesRecovery } from "../../model/volume/newer-data.ts";
+import type { StoragePool } from "../../storage/pool.ts";
+import { type Pools, vmOwner } from "../vm/disks/disks.ts";
+
+/** Until every pool has been listed, and has no unknown files left. */
+const INTERVAL_MS = 30_000;
+
+interface Deps {
+  nodeId: string;
+  store: Pick<Store, "view" | "propose">;
+  pools: () => Promise<Pools>;
+  log: Logger;
+}
+
+export function createPoolSurveyor({ nodeId, store, pools, log }: Deps): Controller<number> {
+  return {
+    name: "pool-surveyor",
+    isActive: () => store.view().cluster?.recoveredAtMs !== undefined,
+    watches: ["cluster"],
+    select: () => [["pools", store.view().cluster?.generation ?? 0]],
+    async reconcile(_run, generation) {
+      // A start searches the other shared pools itself.
+      const wanted = [...(await pools()).values()].filter(
+        ({ pool }) => (!pool.shared || pool.managed === true) && predatesRecovery(store.view().cluster, pool.createdAtMs),
+      );
+      const skip = logFailure(log, "failed to search a pool for files that are newer than the restored state", { level: "debug" });
+      const results = await Promise.all(wanted.map((pool) => surveyPool(store, nodeId, pool).catch(skip)));
+      const surveys = results.filter((survey) => survey !== undefined);
+      if (!isDeepEqual(findSurvey(store.view(), nodeId), surveys))
+        await store.propose({ type: "node.survey", generation, pools: surveys }, { actor: `node:${nodeId}` });
+      return { afterMs: results.every((survey) => survey?.unknownCount === 0) ? Infinity : INTERVAL_MS };
+    },
+  };
+}
+
+export async function surveyPool(store: Pick<Store, "view">, nodeId: string, storage: StoragePool): Promise<PoolSurvey> {
+  const { id: poolId, name: poolName, shared } = storage.pool;
+  const files = (await storage.list()).map(({ name }) => name).filter(isGeneratedFileName);
+  const view = store.view();
+  const known = locateKnownFiles(view);
+  const unknown = files.filter((file) => known.get(`${poolName}/${file}`)?.some((home) => shared || (home ?? nodeId) === nodeId) !== true);
+  const newerFiles: string[] = [];
+  for (const file of shared ? [] : unknown) if (await mayHaveNewerData(view, storage, file)) newerFiles.push(file);
+  return { poolId, unknownCount: unknown.length, newerFiles: newerFiles.slice(0, MAX_NEWER_FILES) };
+}
+
+async function mayHaveNewerData(view: View, { marks }: StoragePool, file: string): Promise<boolean> {
+  const vm = [...view.vms.values()].find((one) => findContinuedDisk(view, one, file) !== undefined);
+  if (vm === undefined) return false;
+  if (!view.diskReplicas.has(vm.id) || marks.list === undefined) return true;
+  // The state forgets the files of replicas at a recovery. One is newer only if the VM has failed over to it, which has left a mark.
+  for (const { owner, generation } of await marks.list())
+    if (owner === vmOwner(vm.id) && (await marks.read(owner, generation))?.volumes.includes(file) === true) return true;
+  return false;
+}
