@@ -296,7 +296,8 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
   // Its target goes to another disk, so it does not look like a removal.
   const displaced = getWanted(vm).disks.flatMap(({ volumeId = "", target }): Loss | [] => {
     const volume = tx.get("volumes", volumeId);
-    if (volume?.role.kind === "disk" && destination.reattached?.includes(target) === true) return trashed(tx, volumeId, describeDisk(vm, target));
+    if (volume?.role.kind === "disk" && destination.reattached?.includes(target) === true)
+      return trashed(tx, volumeId, describeDisk(vm, target));
     if (volume?.role.kind !== "standalone" || destination.disks.some((disk) => disk.volumeId === volumeId)) return [];
     return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}` };
   });

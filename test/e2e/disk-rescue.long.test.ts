@@ -31,12 +31,23 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
     (await node.must(`virsh domblklist ${domain} | awk '$1 == "${target}" { print $2 }'`)).trim();
   /** Through the device, as the guest writes. */
   const write = (index: number, command: string) =>
-    node.must(["virsh", "qemu-monitor-command", domain, "--hmp", `qemu-io -d /machine/peripheral/virtio-disk${index}/virtio-backend "${command}"`]);
+    node.must([
+      "virsh",
+      "qemu-monitor-command",
+      domain,
+      "--hmp",
+      `qemu-io -d /machine/peripheral/virtio-disk${index}/virtio-backend "${command}"`,
+    ]);
   const waitForRescue = (target: string, lost: string): Promise<string> =>
-    waitFor(`${target} to get a new file`, async () => {
-      const [path, tasks] = [await locate(target), await cluster.poll<unknown[]>(["task", "list", "--open"])];
-      return path !== lost && tasks.length === 0 ? path : undefined;
-    }, SOON_MS);
+    waitFor(
+      `${target} to get a new file`,
+      async (saw) => {
+        const [path, tasks] = [await locate(target), await cluster.poll<unknown[]>(["task", "list", "--open"])];
+        saw(await roost("vm tasks web"));
+        return path !== lost && tasks.length === 0 ? path : undefined;
+      },
+      SOON_MS,
+    );
 
   const [large, small] = [await locate("vda"), await locate("vdb")];
   await write(0, "write -P 65 0 16M");
@@ -49,7 +60,11 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
   t.equal(await locate("vda"), large, "a disk that does not fit is not copied");
   t.match((await cluster.roost(["doctor"])).stdout, /only current copy of vda/);
   for (const words of [["stop"], ["delete", "--yes"], ["set", "--remove-disk", "vda", "--yes"]])
-    t.match((await cluster.roost(["vm", ...words.toSpliced(1, 0, "web")])).stderr, /only current copy of disk vda/, `${words[0]} is refused`);
+    t.match(
+      (await cluster.roost(["vm", ...words.toSpliced(1, 0, "web")])).stderr,
+      /only current copy of disk vda/,
+      `${words[0]} is refused`,
+    );
 
   await node.must(`rm ${POOL_DIR}/filler`);
   const savedLarge = await waitForRescue("vda", large);
@@ -68,4 +83,8 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
   await roost("vm start web --wait");
   await roost("trash empty --yes");
   t.equal(await node.must(`cat ${small} && test ! -e ${large}`), "replacement\n", "the old paths were left alone");
+
+  // A pool that is only unmounted has lost nothing, and the user can still end QEMU.
+  await node.must(`umount --lazy ${POOL_DIR}`);
+  await cluster.mustAcceptingLoss(["vm", "stop", "web", "--force", "--wait"]);
 });

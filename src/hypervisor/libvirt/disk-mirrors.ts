@@ -53,10 +53,13 @@ async function queryNvmeSizes(
 export async function startMirror(
   context: LibvirtDriverContext,
   dom: NonnullDomain,
+  ref: DomainRef,
   target: string,
   to: DiskAttachment["source"],
 ): Promise<void> {
   const { client } = context;
+  const { address } = await readDisk(client, dom, target);
+  if ((await isOpen(ref, address)) === false) await holdFile(client, dom, target, address);
   await endCurrentBackup(context, dom);
   await defineSecrets(client, [to]);
   // libvirt reads only the source and the format. The rest, including the cache mode, stays as it is.
@@ -78,7 +81,10 @@ export async function endMirror(
   for (;;) {
     const { address, aio, mirror } = await readDisk(client, dom, target);
     // libvirt's records must agree with the files that QEMU has open.
-    if (mirror === null && (copy === null || copy === address || (await isOpen(ref, copy)) !== true)) return address;
+    if (mirror === null && (copy === null || copy === address || (await isOpen(ref, copy)) !== true)) {
+      await releaseFile(client, dom, target);
+      return address;
+    }
     if (performance.now() > deadlineMs) throw unavailable("mirror-running", `the mirror of disk ${target} is still running`);
     if (mirror === null || mirror.state === "pivot" || mirror.state === "abort") {
       await sleep(POLL_MS);
@@ -98,13 +104,47 @@ export async function endMirror(
 }
 
 /**
+ * When a mirror ends, a raw source has no writer for a moment, and `auto-read-only` makes QEMU open it again by its path. If the file was deleted,
+ * the pivot then fails. If it was replaced, an abort closes the only copy and gives the guest the replacement. An idle `copy-on-read` filter
+ * counts as a writer without conflicting with the guest, so QEMU keeps its descriptor.
+ */
+async function holdFile(client: Calls["client"], dom: NonnullDomain, target: string, path: string): Promise<void> {
+  const nodes = (await listBlockNodes(client, dom)).filter(({ file }) => file === path);
+  const file = nodes.find(({ drv }) => drv === "file")?.["node-name"];
+  // A qcow2 node is always a writer. Newer versions of libvirt add no raw node, and do not use the option then.
+  if (file === undefined || !nodes.some(({ drv }) => drv === "raw")) return;
+  const name = formatHoldPrefix(target) + file;
+  if (nodes.some((node) => node["node-name"] === name)) return;
+  await runQmp({ client }, dom, "blockdev-add", { driver: "copy-on-read", "node-name": name, file });
+}
+
+/** After a pivot, it also closes the old file, which libvirt could not. */
+async function releaseFile(client: Calls["client"], dom: NonnullDomain, target: string): Promise<void> {
+  const prefix = formatHoldPrefix(target);
+  const hold = (await listBlockNodes(client, dom)).find((node) => node["node-name"].startsWith(prefix))?.["node-name"];
+  if (hold === undefined) return;
+  await runQmp({ client }, dom, "blockdev-del", { "node-name": hold });
+  // QEMU refuses this while the guest still uses the file.
+  await runQmp({ client }, dom, "blockdev-del", { "node-name": hold.slice(prefix.length) }).catch(ignore("hypervisor-failed"));
+}
+
+/** The name of the file's node follows. QEMU allows 31 characters in all. */
+function formatHoldPrefix(target: string): string {
+  return `hold-${target}-`;
+}
+
+async function listBlockNodes(client: Calls["client"], dom: NonnullDomain): Promise<BlockNode[]> {
+  return (await runQmp({ client }, dom, "query-named-block-nodes", { flat: true })) as BlockNode[];
+}
+
+/**
  * A copy inherits the cache mode of its source, but a cached write to a full or unreachable device fails too late to be repeated. Reopening a
  * device also flushes it. Returns false if that fails.
  * @param aio its I/O mode, which cannot change
  */
 async function bypassPageCache(client: Calls["client"], dom: NonnullDomain, path: string, aio: string | undefined): Promise<boolean> {
   if (!isDevicePath(path)) return true;
-  const nodes = (await runQmp({ client }, dom, "query-named-block-nodes", { flat: true })) as BlockNode[];
+  const nodes = await listBlockNodes(client, dom);
   const node = nodes.find(({ drv, file, cache }) => drv === "host_device" && file === path && !cache.direct);
   if (node === undefined) return true;
   const same = { driver: node.drv, "node-name": node["node-name"], filename: path, aio, "detect-zeroes": node.detect_zeroes };

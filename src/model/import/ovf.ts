@@ -234,6 +234,7 @@ function readOs(guestType: string, cimId: number): Pick<ForeignVm, "os" | "isOld
 /** Sorted by address within each kind of controller. The kind that has the first listed disk comes first. */
 function readDisks(items: readonly XmlNode[], envelope: Envelope): FoundDisk[] {
   const byId = new Map(items.filter((item) => getType(item) !== RESOURCE.disk).map((item) => [getId(item) ?? "", item]));
+  const taken = new Set<string>();
   const found = items
     .filter((item) => getType(item) === RESOURCE.disk || getType(item) === 31)
     .map((item, i) => {
@@ -244,8 +245,11 @@ function readDisks(items: readonly XmlNode[], envelope: Envelope): FoundDisk[] {
       const parentKind = readController(parent, described);
       const controller = CONTROLLERS.find(([, name]) => name === getText(item, "Model"))?.[1] ?? parentKind;
       const kind = /scsi|lsi|buslogic/.test(parentKind) ? "scsi" : parentKind;
-      const bus = parseCount(getText(parent, "Address") ?? getText(parent, "BusNumber")) ?? 0;
       const unit = parseCount(getText(item, "AddressOnParent")) ?? i;
+      // A controller need not have an address, but the import finds each disk's data by it.
+      let bus = parseCount(getText(parent, "Address") ?? getText(parent, "BusNumber")) ?? 0;
+      while (taken.has(`${kind}${bus}:${unit}`)) bus += 1;
+      taken.add(`${kind}${bus}:${unit}`);
       const blank = (): DiskData => ({
         file: null,
         sizeBytes: toBytes(getText(item, "VirtualQuantity"), getText(item, "AllocationUnits") ?? "byte"),

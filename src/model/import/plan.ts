@@ -67,6 +67,10 @@ export function planImport(vm: ForeignVm, options: ImportOptions): ImportPlan {
   const machine = planMachine(options.newIdentity ? { ...vm, smbiosUuid: null } : vm, note);
   if (options.newIdentity && vm.smbiosUuid !== null) note("changed", "SMBIOS UUID", "The VM gets a new one, as requested.");
   if (vm.disks.length > MAX_DISKS) note("blockers", "Disks", `The VM has ${vm.disks.length} disks, and the limit is ${MAX_DISKS}.`);
+  // The data of each disk is found by its address.
+  for (const [address, same] of Map.groupBy(vm.disks, (disk) => disk.address))
+    if (same.length > 1)
+      note("blockers", `Disk ${address}`, `${same.length} disks have this address. Give each its own in the description.`);
   if (vm.nics.length > VM_LIMITS.nics) note("blockers", "NICs", `The VM has ${vm.nics.length} NICs, and the limit is ${VM_LIMITS.nics}.`);
   const nics = vm.nics.slice(0, VM_LIMITS.nics).flatMap((nic, i) => planNic(vm, nic, `NIC ${i + 1}`, options, note));
   for (const { subject, detail } of vm.refused ?? []) note("blockers", subject, detail);

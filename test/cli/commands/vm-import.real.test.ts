@@ -238,3 +238,22 @@ t.test("disks on two datastores, whose files have the same names", async (test) 
   await rename(join(dir, "two/data.vmdk"), join(dir, "data.vmdk"));
   await refuse("db.vmx", /db-flat.vmdk already holds the data of disk sata0:0/, "--name", "mixed", "--disk", `sata0:1=${dir}/data.vmdk`);
 });
+
+t.test("disks that a description gives the same address", async (test) => {
+  const { dir, write, expect, refuse } = await setUp(test);
+  const other = Buffer.alloc(FIRST.length, "B");
+  await Promise.all([writeVmdk(dir, "a.vmdk", FIRST), writeVmdk(dir, "b.vmdk", other)]);
+  const files = ["a.vmdk", "b.vmdk"];
+  const ovf = formatOvf([{ name: "twins", disks: files.map((file) => ({ file, bytes: FIRST.length })) }]);
+  // As on two controllers that have no address.
+  await write("twins.ovf", ovf.replace("<rasd:AddressOnParent>1", "<rasd:AddressOnParent>0"));
+  await expect("twins.ovf", [], [FIRST, other]);
+
+  await Promise.all([write("a.raw", FIRST), write("b.raw", other)]);
+  const disks = ["a", "b"].map((name) => `<disk><source file="/${name}.raw"/><target dev="vda"/></disk>`).join("");
+  await write(
+    "x.xml",
+    `<domain type="kvm"><name>x</name><memory>262144</memory><os><type>hvm</type></os><devices>${disks}</devices></domain>`,
+  );
+  await refuse("x.xml", /Disk vda: 2 disks have this address/);
+});

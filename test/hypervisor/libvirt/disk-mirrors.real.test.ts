@@ -118,13 +118,30 @@ t.test("a running guest's disk is copied", { timeout: 180_000 }, async (t) => {
   t.same(readBlocks(read(first)).missing, [], "while the guest is paused, both files are equal and complete");
   await session.resume(spec);
 
+  // QEMU opens a raw file again by its path whenever a mirror ends.
+  const raw = { kind: "file", path: join(root, "disk.raw"), format: "raw" } as const;
+  execFileSync("truncate", [`--size=${SCATTERED_WRITER_DISK_BYTES}`, raw.path]);
   rmSync(second.path);
+  await mirror(raw);
+  t.equal(await session.endMirror(spec, "vda", "pivot"), raw.path, "a deleted qcow2 file is rescued");
+  rmSync(raw.path);
+  execFileSync("install", ["--mode=666", join(root, "guest.raw"), raw.path]);
+  await mirror(create("aborted.qcow2"));
+  await session.endMirror(spec, "vda", "abort");
+  await keepsWriting();
+  t.ok(
+    readFileSync(raw.path).equals(readFileSync(join(root, "guest.raw"))),
+    "the guest does not switch to a file that has replaced its own",
+  );
+  rmSync(raw.path);
   t.match(await driver.detachedDisks(spec), [{ target: "vda" }]);
   const rescued = create("rescued.qcow2");
   await mirror(rescued);
   await session.pause(spec);
   t.equal(await session.endMirror(spec, "vda", "pivot"), rescued.path);
   t.same(await driver.detachedDisks(spec), [], "a deleted disk is rescued");
+  const [qemu] = await findProcesses({ uuid: spec.vmId, processMark: processMark(spec) });
+  t.equal(execFileSync("find", [`/proc/${qemu!.pid}/fd`, "-lname", `${raw.path}*`], { encoding: "utf8" }), "", "and its space is freed");
   await session.resume(spec);
   await keepsWriting();
   await session.destroy(spec);

@@ -4,7 +4,17 @@ import { type DiskContents, formatFilesystem, planGuestTree } from "../../../src
 import type { VmConfig } from "../../../src/model/snapshot/snapshot.ts";
 
 const disk = (target: string, more = {}) => ({ target, bus: "virtio", device: "disk", ...more });
-const filesystem = (device: string, more = {}) => ({ device, type: "ext4", label: "", sizeBytes: 1, uuid: "", partitionUuid: "", partitionLabel: "", lvUuid: "", ...more });
+const filesystem = (device: string, more = {}) => ({
+  device,
+  type: "ext4",
+  label: "",
+  sizeBytes: 1,
+  uuid: "",
+  partitionUuid: "",
+  partitionLabel: "",
+  lvUuid: "",
+  ...more,
+});
 
 /** The backup lacks the swap disk vdb. */
 const DISKS = [disk("vda"), disk("vdb", { type: "swap" }), disk("vdc"), disk("vdd", { serial: "logs" })];
@@ -26,7 +36,8 @@ function plan(systems: DiskContents["systems"], config: object = {}) {
 }
 
 const resolve = (source: string, options = "defaults", config = {}) =>
-  plan([{ device: "/dev/sda1", fstab: `# comment\n/dev/vdb none swap sw\ntmpfs /tmp tmpfs\n${source} /data/ auto ${options}` }], config).mounts[1];
+  plan([{ device: "/dev/sda1", fstab: `# comment\n/dev/vdb none swap sw\ntmpfs /tmp tmpfs\n${source} /data/ auto ${options}` }], config)
+    .mounts[1];
 
 t.test("each way to name a file system", async (t) => {
   const expected = {

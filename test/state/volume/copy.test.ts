@@ -428,21 +428,24 @@ t.test("a running VM is not stopped for a rollback if it could not start again",
 });
 
 for (const isTaken of [false, true])
-  t.test(`an undo ${isTaken ? "does without a volume that is no longer free" : "attaches the volume again that a rollback detached"}`, async (t) => {
-    const log = cluster("shared");
-    stop(log);
-    run(log, snapshot("s"));
-    run(log, { type: "snapshot.copy", snapshotId: "s", name: "data" });
-    const { id: volumeId } = [...log.state.volumes.values()].find(({ name }) => name === "data")!;
-    log.ok({ type: "volume.attach", volumeId, vmId: "v", bus: "virtio", readonly: false });
-    run(log, rollback("s"));
-    t.equal(log.state.volumes.get(volumeId)?.vmId, null);
-    const undo = request(log, rollback([...log.state.snapshots.values()].find(({ inTrash }) => inTrash === true)!.id));
-    dispatch(log, undo);
-    if (isTaken) log.ok({ type: "volume.trash", volumeId });
-    answer(log, undo);
-    t.same(
-      [task(log, undo).state, log.state.volumes.get(volumeId)?.vmId, log.vm("v").definition.disks[1]?.volumeId],
-      isTaken ? ["done", null, undefined] : ["done", "v", volumeId],
-    );
-  });
+  t.test(
+    `an undo ${isTaken ? "does without a volume that is no longer free" : "attaches the volume again that a rollback detached"}`,
+    async (t) => {
+      const log = cluster("shared");
+      stop(log);
+      run(log, snapshot("s"));
+      run(log, { type: "snapshot.copy", snapshotId: "s", name: "data" });
+      const { id: volumeId } = [...log.state.volumes.values()].find(({ name }) => name === "data")!;
+      log.ok({ type: "volume.attach", volumeId, vmId: "v", bus: "virtio", readonly: false });
+      run(log, rollback("s"));
+      t.equal(log.state.volumes.get(volumeId)?.vmId, null);
+      const undo = request(log, rollback([...log.state.snapshots.values()].find(({ inTrash }) => inTrash === true)!.id));
+      dispatch(log, undo);
+      if (isTaken) log.ok({ type: "volume.trash", volumeId });
+      answer(log, undo);
+      t.same(
+        [task(log, undo).state, log.state.volumes.get(volumeId)?.vmId, log.vm("v").definition.disks[1]?.volumeId],
+        isTaken ? ["done", null, undefined] : ["done", "v", volumeId],
+      );
+    },
+  );

@@ -9,7 +9,14 @@ function setUp() {
   const log = CommandLog.withNodes(1);
   log.ok(pool("shared", true));
   log.running("v", "n1", { disks: ["vda", "vdb"].map((target) => ({ ...diskIn("shared"), target })) });
-  const host = { nowMs: 0, isMounted: true, isUnreadable: false, freeBytes: 900, searches: 0, inodes: { vda: "1", vdb: "1" } as Record<string, string | null> };
+  const host = {
+    nowMs: 0,
+    isMounted: true,
+    isUnreadable: false,
+    freeBytes: 900,
+    searches: 0,
+    inodes: { vda: "1", vdb: "1" } as Record<string, string | null>,
+  };
   const requests: { target: string; atMs: number }[] = [];
   const storage = {
     pool: log.state.pools.get("p-shared"),
@@ -75,5 +82,8 @@ t.test("a copy that fails is repeated less and less often", async (t) => {
   host.inodes["vda"] = null;
   await pass(60);
   // Confirmed after 2 s. Each failure is seen 1 s later, and is followed by 5, 10 and 20 s.
-  t.same(requests.map(({ atMs }) => atMs / 1_000), [2, 8, 19, 40]);
+  t.same(
+    requests.map(({ atMs }) => atMs / 1_000),
+    [2, 8, 19, 40],
+  );
 });
