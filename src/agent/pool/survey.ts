@@ -10,7 +10,8 @@ import { locateKnownFiles } from "../../model/health/doctor.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
-import { findContinuedDisk, findSurvey, MAX_NEWER_FILES, type PoolSurvey, predatesRecovery } from "../../model/volume/newer-data.ts";
+import { MAX_NEWER_FILES, type PoolSurvey } from "../../model/pool/survey.ts";
+import { findContinuedDisk, findSurvey, predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { type Pools, vmOwner } from "../vm/disks/disks.ts";
 

@@ -2,7 +2,7 @@
 import { flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { type RoostError, wrongNode } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import type { PoolSurvey } from "../volume/newer-data.ts";
+import type { PoolSurvey } from "../pool/survey.ts";
 import type { Message } from "../messages/message.ts";
 import { nodeCephSchema } from "../ceph/node-info.ts";
 import { deviceGroupSchema } from "./host-hardware.ts";

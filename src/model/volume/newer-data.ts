@@ -2,7 +2,7 @@
  * A restored or recovered state is older than the pools. Whatever it does not know, or takes for deleted, may have been in use since. So such
  * data is offered back, and only an operator deletes it. Pure.
  */
-import { type Infer, list, object, text, wholeNumber } from "../../base/schema.ts";
+import type { PoolSurvey } from "../pool/survey.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
@@ -10,17 +10,6 @@ import { isSuccessorFile } from "./names.ts";
 import { diskVolumeId, findAttachedVolume } from "./volume.ts";
 import { listDataDisks } from "./written-disks.ts";
 import { isOmittedDisk } from "./own-disk.ts";
-
-export const MAX_NEWER_FILES = 1_000;
-
-/** What a node has found in a pool that the state does not know. */
-export type PoolSurvey = Infer<typeof poolSurveySchema>;
-export const poolSurveySchema = object({
-  poolId: text,
-  unknownCount: wholeNumber,
-  /** In a local pool: those of the files that may continue a VM's disk. */
-  newerFiles: list(text),
-});
 
 /** Undefined until the node has searched its pools since the last recovery. A pool that it could not list is absent. */
 export function findSurvey({ cluster, nodes }: Pick<View, "cluster" | "nodes">, nodeId: string): PoolSurvey[] | undefined {

@@ -3,7 +3,7 @@ import { either, flag, type Infer, list, nullable, number, object, oneOf, option
 import { fenceDeviceSchema } from "../../model/ha/fencing.ts";
 import { expiryProofSchema, operatorProofSchema } from "../../model/ha/proof.ts";
 import { drainBlockSchema, nodeInfoSchema } from "../../model/node/node.ts";
-import { poolSurveySchema } from "../../model/volume/newer-data.ts";
+import { poolSurveySchema } from "../../model/pool/survey.ts";
 import { command } from "../define-command.ts";
 
 /** What a node reports about itself when it joins. */

@@ -12,7 +12,8 @@ import { chooseFormat } from "../../model/pool/pool.ts";
 import { locateKnownFiles } from "../../model/health/doctor.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { Loss } from "../../model/volume/data-loss.ts";
-import { findSurvey, MAX_NEWER_FILES, predatesRecovery, recoveredVolumeName } from "../../model/volume/newer-data.ts";
+import { MAX_NEWER_FILES } from "../../model/pool/survey.ts";
+import { findSurvey, predatesRecovery, recoveredVolumeName } from "../../model/volume/newer-data.ts";
 
 export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: Command<"volume.adopt-orphan">): CommandResult {
   // The name was reported by a node.

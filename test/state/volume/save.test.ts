@@ -228,8 +228,8 @@ t.test("the source of a disk that was added after a migration is on the later no
   log.place("v", "n2");
   while (log.sent("v") !== "power-on") log.answer("v");
   const { id: taskId, jobs } = log.head("v");
-  const { path, attempt, generation } = jobs.find(({ name }) => name === "power-on")!;
-  log.ok({ type: "task.begin", taskId, path, attempt, nodeId: "n2", generation, run: "1" }, { origin: "n2" });
+  const { path, attempt } = jobs.find(({ name }) => name === "power-on")!;
+  log.ok({ type: "task.begin", taskId, path, attempt, nodeId: "n2", run: "1" }, { origin: "n2" });
   log.answer("v");
   const check = (nodeId: string) => checkSave(log.state, log.vm("v"), log.vm("v").definition.disks[1]!, nodeId)?.message;
   t.equal(check("n2"), undefined);
