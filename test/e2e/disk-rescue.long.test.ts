@@ -26,6 +26,7 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
   await roost(`pool create small --path ${POOL_DIR}`);
   await roost("vm create -f - --node n2 --wait", DEFINITION);
   await roost("vdc set default --max-disk 65MiB --yes");
+  const { generation } = await cluster.vm("web");
   const domain = (await node.must("virsh list --name")).trim();
   const locate = async (target: string): Promise<string> =>
     (await node.must(`virsh domblklist ${domain} | awk '$1 == "${target}" { print $2 }'`)).trim();
@@ -70,7 +71,7 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
   const savedLarge = await waitForRescue("vda", large);
   await write(0, "write -P 68 17M 1M");
   await write(1, "write -P 69 1M 1M");
-  t.match(await cluster.vm("web"), { state: "running", generation: 1 }, "the guest was never stopped");
+  t.match(await cluster.vm("web"), { state: "running", generation }, "the guest was never stopped");
   t.notMatch((await cluster.roost(["doctor"])).stdout, /only current copy/);
 
   // roost has no part in this poweroff.

@@ -26,7 +26,12 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
       ["agent/vm/disks/only-copy.ts", "if (loss === undefined) return;", "return;"],
     ],
     causes: "data loss",
-    seed: 104,
+    script: "rollback-drops-a-lost-disk.txt",
+  },
+  "nothing saves a disk that only QEMU holds": {
+    edits: [["agent/vm/disks/rescue.ts", "if (found !== undefined) return !found.isUnreadable;", ""]],
+    causes: "stuck",
+    script: "disk-that-only-qemu-holds.txt",
   },
   "a missing TPM file becomes a new TPM": {
     edits: [["agent/vm/disks/disks.ts", "(isNvram(step.disk) && !isTpmState(step.disk))", "isNvram(step.disk)"]],
