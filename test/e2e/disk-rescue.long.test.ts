@@ -76,7 +76,8 @@ t.test("disk rescue", { skip: await labSkipReason() }, async (t) => {
 
   // roost has no part in this poweroff.
   await node.must(`virsh shutdown ${domain}`);
-  await cluster.until("stopped", ["web"], ({ state }) => state === "stopped");
+  await cluster.until("started again", ["web"], (vm) => vm.state === "running" && vm.generation > generation);
+  await roost("vm stop web --force --wait");
   const read = (format: string, path: string, ...ranges: string[]) =>
     node.must(["qemu-io", "-r", "-f", format, ...ranges.flatMap((range) => ["-c", `read -q -P ${range}`]), path]);
   t.equal(await read("raw", savedLarge, "65 0 16M", "67 16M 1M", "68 17M 1M", "0 18M 14M"), "");
