@@ -61,7 +61,7 @@ t.test("files", { skip: isInstalled ? await labSkipReason() : "needs libguestfs-
   const { base, sharedDir } = cluster.lab;
   const large = randomBytes(12 * 2 ** 20);
   await writeFile(join(sharedDir, "large"), large);
-  execFileSync("guestfish", { cwd: sharedDir, input: CREATE_DISKS });
+  execFileSync("guestfish", { cwd: sharedDir, input: CREATE_DISKS, env: { ...process.env, LIBGUESTFS_BACKEND_SETTINGS: "force_tcg" } });
   const tryRun = (line: string, input = "") => cluster.roost(line.split(" "), { input, timeoutMs: 300_000 });
   const run = (line: string, input = "") => cluster.must(line.split(" "), { input, timeoutMs: 300_000 });
   const list = async (words: string) => JSON.parse(await run(`backup files web ${words} -o json`)) as ListFilesResponse__Output;
