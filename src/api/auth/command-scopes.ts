@@ -212,6 +212,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "node.join-abort": CLUSTER,
   "node.join-confirm": CLUSTER,
   "node.park": CLUSTER,
+  "node.survey": CLUSTER,
   "node.readdress": CLUSTER,
   "node.readmit": CLUSTER,
   "node.reboot-report": CLUSTER,
@@ -274,6 +275,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "vm.report": CLUSTER,
   "vm.retry": CLUSTER,
   "vm.unplugs": CLUSTER,
+  "vm.rescue-disk": CLUSTER,
   "volume.adopt-orphan": CLUSTER,
   "zone.set": CLUSTER,
 };
