@@ -15,6 +15,7 @@ interface Fault {
 const pickNode = (pick: Picker): string[] => [pick.busyNode()];
 /** A node's own disk, or one of the file server's exports. */
 const pickFilesystem = (pick: Picker): string[] => [pick.oneOf("shared", "backups", pick.node())];
+const pickStore = (pick: Picker): string[] => [pick.name(pick.view.backupStores)];
 
 const TABLE = {
   "kill-agent": { weight: 6, isInstant: true, pickArguments: pickNode },
@@ -27,6 +28,8 @@ const TABLE = {
   "fail-disk": { weight: 1, pickArguments: pickNode },
   "delete-file": { weight: 6, isInstant: true, pickArguments: (pick) => pick.vmDisk({ withTpm: true }) },
   "damage-chunk": { weight: 2, isInstant: true, pickArguments: (pick) => [pick.oneOf("flip", "delete"), pick.below(100)] },
+  "hide-store": { weight: 2, pickArguments: pickStore },
+  "hide-manifests": { weight: 2, pickArguments: (pick) => [...pickStore(pick), pick.oneOf("moved", "unlisted")] },
 } satisfies Record<string, Fault>;
 
 export type FaultName = keyof typeof TABLE;

@@ -19,6 +19,8 @@ const NEW_METHODS_WEIGHT = 1_500;
 const AFTERMATH_OPERATIONS = 3;
 /** A planned step is skipped if nothing fits this often. */
 const MAX_ATTEMPTS = 30;
+/** What meets a store that hides its contents. */
+const STORE_WORK: readonly Method[] = ["CollectBackupGarbage", "ScanBackupStore", "CreateBackup", "RestoreBackup", "RunBackupSchedule"];
 const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 
 /** The method that gives this one something to work on. */
@@ -118,7 +120,18 @@ export class Generator {
     const line = [name, ...FAULTS[name].pickArguments(pick)].join(" ");
     if (name === "delete-file" || name === "fail-disk")
       this.#plan = Array<Choose>(AFTERMATH_OPERATIONS).fill(() => this.#chooseOperation());
+    if (name === "hide-store" || name === "hide-manifests")
+      this.#plan = [...this.#planBackupWork(STORE_WORK), () => [pick.oneOf("repair", "wait 35000")]];
     return [line];
+  }
+
+  /** A few of these operations, each of which ends before the next. */
+  #planBackupWork(methods: readonly Method[]): Choose[] {
+    const pick = this.#createPicker("root");
+    return Array<Choose>(2 + pick.below(4)).fill(() => {
+      this.#focus.isPinned = false;
+      return this.#toLines(pick, OPERATIONS[pick.oneOf(...methods)]![1](pick), [WAIT]);
+    });
   }
 
   #chooseStorageStep(pick: Picker): string[] {

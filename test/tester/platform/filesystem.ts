@@ -47,6 +47,8 @@ export class Filesystem {
 
 export class Inode {
   isExecutable = false;
+  /** A fault of a directory. Its files can still be opened. */
+  listsNothing = false;
   readonly filesystem: Filesystem;
   readonly kind: "file" | "directory" | "socket" | "device";
   readonly number: number;

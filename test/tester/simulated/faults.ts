@@ -9,12 +9,14 @@ import { PATHS } from "../testbed.ts";
 import { listDevices } from "./block-stores.ts";
 import type { SimulatedCluster } from "./cluster.ts";
 import type { Guests } from "./guests.ts";
+import type { StoreFaults } from "./store-faults.ts";
 
 export interface FaultTarget {
   cluster: SimulatedCluster;
   view: View;
   model: DataModel;
   guests: Guests;
+  stores: StoreFaults;
 }
 
 function findFilesystem({ cluster }: FaultTarget, name: string): Filesystem {
@@ -56,6 +58,9 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
     guests.destroyed.add(`${place.machine.name} ${volumeReference(volume!)}`);
   },
 
+  "hide-store": ({ stores }, name) => stores.hideStore(name),
+  "hide-manifests": ({ stores }, name, how) => stores.hideManifests(name, how),
+
   "damage-chunk"({ cluster }, how, index) {
     const { mounts } = cluster.machines[0]!;
     const chunks = listFiles(mounts.get(PATHS.backups)).filter((file) => file.includes("chunks/"));
@@ -66,7 +71,8 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
   },
 };
 
-export function repair({ cluster }: FaultTarget): void {
+export function repair({ cluster, stores }: FaultTarget): void {
+  stores.repair();
   cluster.simulation.heal();
   for (const machine of cluster.machines) {
     machine.clockErrorMs = 0;

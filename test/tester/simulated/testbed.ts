@@ -7,6 +7,7 @@ import { SimulatedCluster } from "./cluster.ts";
 import { INJECTORS, repair } from "./faults.ts";
 import { DATA_DIR, Guests } from "./guests.ts";
 import { DRIVER_PAIRS, getPoolFlags } from "./pools.ts";
+import { StoreFaults } from "./store-faults.ts";
 import { listVsphereGuests, watchVsphere } from "./vsphere.ts";
 
 /** Consecutive seeds go through all pairs of drivers. */
@@ -25,7 +26,7 @@ export const openSimulation: OpenTestbed = async (seed, judge, drivers = { local
   });
   const { simulation } = cluster;
   const guests: Guests = new Guests(simulation, judge);
-  const target = { cluster, guests, view: judge.view, model: judge.model };
+  const target = { cluster, guests, view: judge.view, model: judge.model, stores: new StoreFaults(cluster, judge.view) };
   watchVsphere(simulation, judge);
   await cluster.create();
   return {

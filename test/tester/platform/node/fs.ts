@@ -62,7 +62,8 @@ export function readFileSync(path: string, options?: BufferEncoding | { encoding
 }
 
 export function readdirSync(path: string, { withFileTypes = false } = {}): unknown[] {
-  return [...getInode(path).children].map(([name, inode]) => (withFileTypes ? { name, ...describeKind(inode) } : name));
+  const { children, listsNothing } = getInode(path);
+  return (listsNothing ? [] : [...children]).map(([name, inode]) => (withFileTypes ? { name, ...describeKind(inode) } : name));
 }
 
 export function existsSync(path: string): boolean {

@@ -1,0 +1,62 @@
+/** Hides parts of a backup store's directory until the repair. Nothing is destroyed, so every backup must restore afterwards. */
+import type { View } from "../../../src/model/view.ts";
+import { HEADER_KEY } from "../../../src/storage/backup/backends/backend.ts";
+import type { Inode } from "../platform/filesystem.ts";
+import type { SimulatedCluster } from "./cluster.ts";
+
+const MANIFESTS = "backups";
+
+export class StoreFaults {
+  readonly #cluster: SimulatedCluster;
+  readonly #view: View;
+  #repairs: (() => void)[] = [];
+
+  constructor(cluster: SimulatedCluster, view: View) {
+    this.#cluster = cluster;
+    this.#view = view;
+  }
+
+  /** Like a share that is not mounted: its directory is empty. */
+  hideStore(name: string): void {
+    const root = this.#findRoot(name);
+    if (root !== undefined) this.#moveAway(root, [...root.children.keys()]);
+  }
+
+  /** @param how `moved`: the directory of the manifests is gone. `unlisted`: it lists nothing, but its files can be opened. */
+  hideManifests(name: string, how: string): void {
+    const root = this.#findRoot(name);
+    const directory = root?.children.get(MANIFESTS);
+    if (root === undefined || directory === undefined) return;
+    if (how === "moved") return this.#moveAway(root, [MANIFESTS]);
+    directory.listsNothing = true;
+    this.#repairs.push(() => (directory.listsNothing = false));
+  }
+
+  repair(): void {
+    for (const repair of this.#repairs.toReversed()) repair();
+    this.#repairs = [];
+  }
+
+  #findRoot(name: string): Inode | undefined {
+    const address = [...this.#view.backupStores.values()].find((store) => store.name === name)?.address;
+    return address?.kind === "dir" ? this.#cluster.machines[0]!.mounts.find(address.path) : undefined;
+  }
+
+  #moveAway(root: Inode, names: readonly string[]): void {
+    const hidden = new Map([...root.children].filter(([name]) => names.includes(name)));
+    for (const name of names) root.children.delete(name);
+    this.#repairs.push(() => {
+      const hasNewStore = hidden.has(HEADER_KEY) && root.children.has(HEADER_KEY);
+      if (!hasNewStore) merge(hidden, root);
+    });
+  }
+}
+
+/** Keeps what was written meanwhile. */
+function merge(entries: ReadonlyMap<string, Inode>, directory: Inode): void {
+  for (const [name, inode] of entries) {
+    const present = directory.children.get(name);
+    if (present === undefined) directory.children.set(name, inode);
+    else merge(inode.children, present);
+  }
+}
