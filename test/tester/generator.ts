@@ -21,6 +21,16 @@ const AFTERMATH_OPERATIONS = 3;
 const MAX_ATTEMPTS = 30;
 /** What meets a store that hides its contents. */
 const STORE_WORK: readonly Method[] = ["CollectBackupGarbage", "ScanBackupStore", "CreateBackup", "RestoreBackup", "RunBackupSchedule"];
+/** What a restored state does not know of. */
+const BACKUP_CHANGES: readonly Method[] = [
+  "CreateBackup",
+  "CreateBackup",
+  "DeleteBackups",
+  "CreateBackupSchedule",
+  "UpdateBackupSchedule",
+  "RunBackupSchedule",
+  "DeleteBackupSchedule",
+];
 const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 
 /** The method that gives this one something to work on. */
@@ -101,6 +111,7 @@ export class Generator {
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
     if (hasFaults) return this.#chooseOperation();
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
+    if (view.vmBackups.size > 0 && pick.chance(1)) return this.#startStateStory(pick);
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);
@@ -153,6 +164,12 @@ export class Generator {
       return [[choice, ...FAULTS[choice].pickArguments(pick)].join(" ")];
     });
     return ["wait 200"];
+  }
+
+  /** The state is saved, the backups change, and the state goes back. */
+  #startStateStory(pick: Picker): string[] {
+    this.#plan = [...this.#planBackupWork(BACKUP_CHANGES), () => [`restore-saved-state ${pick.node()}`]];
+    return [`save-state ${pick.node()}`];
   }
 
   #chooseReversible(pick: Picker): string[] {

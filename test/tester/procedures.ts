@@ -4,26 +4,28 @@
  */
 import { EXIT } from "../../src/cli/exit.ts";
 import { getBootIds } from "../../src/model/cluster/shutdown.ts";
+import type { View } from "../../src/model/view.ts";
 import type { Run } from "./run.ts";
 import { HOME, type Hosts, NODES } from "./testbed.ts";
 
 const IDLE_LIMIT_MS = 10_000;
 const RETURN_LIMIT_MS = 3 * 60_000;
 
+const SAVED_STATES = new WeakMap<Run, { file: string; disks: string }>();
+
 type Procedure = (run: Run, hosts: Hosts, node: string) => Promise<void>;
 
 const PROCEDURES = {
-  /** docs/how-to/state-backups.md. The backup is current, because the model cannot go back in time. */
+  /** docs/how-to/state-backups.md, with a backup that is current. */
   async "restore-state"(run, hosts, node) {
-    const { index } = run.view;
-    const file = `${HOME}/state-${index}.backup`;
-    await run.require(`state backup ${file}`, node);
-    if (run.view.index !== index) return;
-    await rebuildFrom(run, hosts, node, () => {
-      hosts.deleteDataDirectory(node);
-      return `state restore ${file} --node ${node}`;
-    });
+    await saveState(run, node);
+    await restoreSavedState(run, hosts, node);
   },
+
+  "save-state": (run, _hosts, node) => saveState(run, node),
+
+  /** Goes back to the last `save-state`. Backups, their stores and schedules may have changed since. */
+  "restore-saved-state": restoreSavedState,
 
   /** docs/how-to/quorum-loss.md */
   recover: (run, hosts, node) => rebuildFrom(run, hosts, node, () => "cluster recover"),
@@ -76,6 +78,31 @@ export async function runProcedure(run: Run, name: ProcedureName, node: string):
   if (hosts === null || !(await run.waitUntil(() => run.isHealthy, IDLE_LIMIT_MS))) return;
   run.checked.add(name);
   await PROCEDURES[name](run, hosts, node);
+}
+
+async function saveState(run: Run, node: string): Promise<void> {
+  const saved = { file: `${HOME}/state-${run.view.index}.backup`, disks: describeDisks(run.view) };
+  await run.require(`state backup ${saved.file}`, node);
+  SAVED_STATES.set(run, saved);
+}
+
+async function restoreSavedState(run: Run, hosts: Hosts, node: string): Promise<void> {
+  const saved = SAVED_STATES.get(run);
+  if (saved?.disks !== describeDisks(run.view)) return;
+  await rebuildFrom(run, hosts, node, () => {
+    hosts.deleteDataDirectory(node);
+    return `state restore ${saved.file} --node ${node}`;
+  });
+}
+
+/** The model of the disks cannot go back in time, so a state is restored only while this is the same. */
+function describeDisks({ cluster, nodes, vms, volumes, snapshots, trash }: View): string {
+  return JSON.stringify([
+    [cluster?.generation, cluster?.caCertificate],
+    [...nodes.keys(), ...snapshots.keys(), ...trash.keys()],
+    [...vms.values()].map(({ id, definition, generation, state }) => [id, definition, generation, state]),
+    [...volumes.values()].map(({ id, pool, file, state, vmId, backing }) => [id, pool, file, state, vmId, backing]),
+  ]);
 }
 
 /** All hosts lose power. One continues alone, and the others rejoin it. */

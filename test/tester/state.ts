@@ -6,8 +6,10 @@ import { consensusPort } from "../../src/cluster/consensus/thread/port.ts";
 import type { CommittedEntry } from "../../src/cluster/consensus/thread/protocol.ts";
 import { rebuild } from "../../src/cluster/persistence/rebuild.ts";
 import { initialMembership } from "../../src/model/cluster/membership.ts";
+import { isDeepEqual } from "../../src/model/vm/validate.ts";
 import type { Envelope } from "../../src/state/commands.ts";
-import { type Position, State } from "../../src/state/state.ts";
+import { EventRing } from "../../src/state/events.ts";
+import { type Position, type RowChange, State } from "../../src/state/state.ts";
 import { applyReversed } from "../support/checkers/row-order.ts";
 
 export interface Accepted extends Pick<AppliedBatch, "changes" | "events"> {
@@ -18,7 +20,14 @@ export interface Accepted extends Pick<AppliedBatch, "changes" | "events"> {
 /** Is called before each command is applied. What it returns is called afterwards, if the command was accepted. */
 export type Watcher = (envelope: Envelope) => ((accepted: Accepted) => void) | void;
 
-export type Rebuild = Parameters<typeof rebuild> extends [State, ...infer Rest] ? Rest : never;
+/** The state that a restore or recovery continues from. It may be older than the tester's. */
+interface Survivor {
+  rows: readonly RowChange[];
+  index: number;
+  term: number;
+}
+
+export type Rebuild = Parameters<typeof rebuild> extends [State, ...infer Rest] ? [Survivor, ...Rest] : never;
 
 export class WatchedState {
   readonly view = new State();
@@ -41,8 +50,20 @@ export class WatchedState {
     this.#receive(message);
   }
 
-  rebuild(...args: Rebuild): void {
+  rebuild(...[survivor, ...args]: Rebuild): void {
+    this.#rewind(survivor);
     this.#position = rebuild(this.view, ...args).position;
+  }
+
+  /** Rows that stay keep their order, by which a script refers to them. */
+  #rewind({ rows, index, term }: Survivor): void {
+    const { view } = this;
+    // A ring of events cannot go back, and need not: only the newest are read.
+    const canRewind = ({ table }: RowChange): boolean => !(view.table(table) instanceof EventRing);
+    const kept = new Set(rows.map(({ table, key }) => `${table} ${key}`));
+    for (const old of [...view.rows()].filter(canRewind)) if (!kept.has(`${old.table} ${old.key}`)) view.write({ ...old, row: null });
+    for (const change of rows.filter(canRewind)) if (!isDeepEqual(view.table(change.table).get(change.key), change.row)) view.write(change);
+    view.setPosition({ index, term });
   }
 
   #apply(entry: CommittedEntry): void {

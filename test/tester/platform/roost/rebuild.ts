@@ -3,7 +3,8 @@ import * as real from "../../../../src/cluster/persistence/rebuild.ts";
 import { currentProcess } from "../kernel.ts";
 
 export const rebuild: typeof real.rebuild = (state, ...args) => {
+  const from = { rows: [...state.rows()], index: state.index, term: state.term };
   const result = real.rebuild(state, ...args);
-  currentProcess().simulation.observer.onRebuild(...args);
+  currentProcess().simulation.observer.onRebuild(from, ...args);
   return result;
 };
