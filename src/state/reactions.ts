@@ -16,6 +16,7 @@ import { expireOldSnapshots } from "./snapshot/retention.ts";
 import { followSnapshotVolume, followVmRename, followVolumeRename } from "./snapshot/snapshots.ts";
 import { moveBackgroundJobs } from "./task/background.ts";
 import { abandonNodeTasks, endTask, followTask } from "./task/hooks.ts";
+import { releaseNodeSlots } from "./task/slots.ts";
 import { discardStaleImage } from "./vm/suspend.ts";
 import { collectDeletedVm } from "./vm/trash.ts";
 import { deleteUnusedUserData, releaseUserData } from "./vm/user-data.ts";
@@ -24,7 +25,7 @@ import { advanceSwitches } from "./volume/switch.ts";
 
 export const REACTIONS: Reactions = {
   tasks: { followTask, endTask, expireConsent, recordScheduledTask },
-  nodes: { abandonNodeTasks, followStorageNode, updateNodeReplicas, restartRetention },
+  nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
     endDiskTransfers,

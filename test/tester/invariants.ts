@@ -4,6 +4,7 @@ import { isInternalVolume } from "../../src/model/volume/volume.ts";
 import type { View } from "../../src/model/view.ts";
 import type { State } from "../../src/state/state.ts";
 import { TABLE_NAMES, type TableName, TABLES } from "../../src/state/tables.ts";
+import { watchSlots } from "./slots.ts";
 import type { Watcher } from "./state.ts";
 
 type Fail = (violation: string) => void;
@@ -153,4 +154,4 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
-export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses];
+export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses, watchSlots];

@@ -10,10 +10,11 @@ import { MUTATIONS } from "./mutations.ts";
 const TESTER = join(import.meta.dirname, "../../scripts/tester.ts");
 const MAX_RUNS = 60;
 
-for (const [name, { causes, seed }] of Object.entries(MUTATIONS))
+for (const [name, { causes, seed, script }] of Object.entries(MUTATIONS))
   await t.test(name, async (t) => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tester-"));
-    const args = [TESTER, "--only-dir", `--seed=${seed}`, `--seeds=${MAX_RUNS}`, `--out=${dir.path}`, `--until=${causes}`];
+    const runs = script === undefined ? [`--seed=${seed}`, `--seeds=${MAX_RUNS}`] : [join(import.meta.dirname, "regressions", script)];
+    const args = [TESTER, "--only-dir", ...runs, `--out=${dir.path}`, `--until=${causes}`];
     const output = await new Promise<string>((resolve) => {
       execFile(process.execPath, args, { env: { ...process.env, TESTER_MUTATION: name } }, (_error, stdout) => resolve(stdout));
     });

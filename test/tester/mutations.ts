@@ -121,6 +121,16 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "needless refusal",
     seed: 101,
   },
+  "a failed node keeps the slots of its jobs": {
+    edits: [["state/reactions.ts", "abandonNodeTasks, releaseNodeSlots, ", "abandonNodeTasks, "]],
+    causes: "slot",
+    script: "slots-of-a-failed-node.txt",
+  },
+  "a cancelled job keeps its slot": {
+    edits: [["state/task/reduce.ts", "onCancelled(withoutSlots(task), ", "onCancelled(task, "]],
+    causes: "slot",
+    script: "slots-of-cancelled-backups.txt",
+  },
 };
 
 export function applyMutation(path: string, source: string): string {

@@ -33,7 +33,7 @@ async function exploreSafely(t: Test, seed: number, missing?: ReadonlySet<string
 }
 
 await t.test("the seeds that find the mutations find nothing without them", async (t) => {
-  const seeds = new Set(Object.values(MUTATIONS).map(({ seed }) => seed));
+  const seeds = new Set(Object.values(MUTATIONS).flatMap(({ seed }) => seed ?? []));
   for (const seed of [...seeds].slice(0, MUTATION_SEEDS)) await exploreSafely(t, seed);
 });
 

@@ -7,6 +7,7 @@ import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
 import { isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
 import { listScheduledVms } from "../../model/backup/schedule.ts";
+import { isResponsive } from "../../model/node/node.ts";
 import { FINISHED_STATES } from "../../model/task/task.ts";
 import { backgroundQueue } from "../../model/task/conflicts.ts";
 import type { View } from "../../model/view.ts";
@@ -56,7 +57,9 @@ export function createRestoreController({ store, planTest, clock, log }: Restore
         await propose({ type: "restore.fail-test", backupId, taskId, message: describeStuckTest(view, taskId) });
 
       for (const id of tried.keys()) if (!view.vmBackups.has(id)) tried.delete(id);
-      const backup = open.length < MAX_CONCURRENT_TESTS ? findDueTest(view, tried, new Set(tests.map(({ backupId }) => backupId))) : null;
+      const running = open.filter(({ taskId }) => !isOnFailedNode(view, taskId));
+      const backup =
+        running.length < MAX_CONCURRENT_TESTS ? findDueTest(view, tried, new Set(tests.map(({ backupId }) => backupId))) : null;
       if (backup === null) return;
       try {
         await propose(await planTest(backup.id));
@@ -77,6 +80,12 @@ function listRestoringVms({ volumes, vms }: View): Set<string> {
     if (vm !== undefined && vm.restoreTest === undefined && !vm.desired.deleted) ids.add(vm.id);
   }
   return ids;
+}
+
+/** Such a test ends only at its deadline, and must not hold up the others until then. */
+function isOnFailedNode({ tasks, vms, nodes }: View, taskId: string): boolean {
+  const node = nodes.get(vms.get(tasks.get(taskId)?.object.id ?? "")?.claim?.nodeId ?? "");
+  return node !== undefined && !isResponsive(node);
 }
 
 function describeStuckTest({ tasks, vms }: View, taskId: string): string {

@@ -2,7 +2,7 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Store } from "../../cluster/store.ts";
-import { type BackupStoreRow, hasSeenStore, listTaskNodes } from "../../model/backup/store.ts";
+import { type BackupStoreRow, hasSeenStore, listTakeoverNodes, listTaskNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
 import { findInStoreTrash, MAX_BATCH } from "../../model/backup/backup.ts";
 import { listUncopied } from "../../model/backup/retention.ts";
@@ -42,7 +42,7 @@ export function createBackupStoreController(store: Store, { clock }: { clock: Cl
     async reconcile({ term }, row) {
       const view = store.view();
       const task = view.tasks.get(view.tasksByObject.get(row.id)?.[0] ?? "");
-      const nodes = listTaskNodes(view, row, task?.uses);
+      const nodes = listTakeoverNodes(view, row, task?.uses);
       if (!nodes.some((node) => hasSeenStore(row, node))) return;
       if (task === undefined) {
         const command = findDueCommand(view, row, clock.wallMs());

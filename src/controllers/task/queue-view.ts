@@ -126,12 +126,13 @@ export function explainLimits(view: View, task: Task, atMs: number): JobLimit[] 
     if (FINISHED_STATES.has(task.state)) return { ...base, why: `the task is ${task.state}` };
     if (node === undefined) return { ...base, why: "its node and slot pool are unknown until the VM is placed" };
     const connection = findJobConnection(view, task, job, node);
-    if (connection === null || (JOBS[job.name].device !== undefined && task.state === "rolling-back"))
+    if (connection === null || (JOBS[job.name].pool !== "compute" && task.state === "rolling-back"))
       return { ...base, why: "it does not need a slot" };
     const slot = getJobSlot(view.cluster, task, job, connection);
     if (slot === null || slot.size === null) return { ...base, why: "it does not need a slot (openSession.faststatechanges)" };
     const pool = pools.find(({ key }) => key === slot.key) ?? poolView(view, connection, task.vdc);
-    if (isDispatched(job)) return { ...base, pool, why: "it holds a slot" };
+    if (isDispatched(job))
+      return { ...base, pool, why: job.slot === null ? "its slot was freed by a cancellation or a node failure" : "it holds a slot" };
     const place = pool.waiting.findIndex((one) => one.taskId === task.id && one.path === job.path) + 1;
     if (place === 0) return { ...base, pool, why: "it is waiting for earlier jobs in the task" };
     const free = isSlotFree(slot, (key) => view.slots.get(key) ?? 0);

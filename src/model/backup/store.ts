@@ -114,6 +114,12 @@ export function listTaskNodes(view: View, store: BackupStoreSpec, backups: reado
   return listStoreNodes(view, store).filter((node) => sources.every((source) => checkStoreOnNode(source, node) === null));
 }
 
+/** Where a queued task of the store may run. If no node can read its backups, it fails on any, instead of blocking the queue from a failed node. */
+export function listTakeoverNodes(view: View, store: BackupStoreSpec, backups: readonly { id: string }[] = []): Node[] {
+  const nodes = listTaskNodes(view, store, backups);
+  return nodes.length > 0 ? nodes : listStoreNodes(view, store);
+}
+
 export function getLockMs({ address }: BackupStoreSpec): number {
   return address.kind === "s3" ? (address.lockMs ?? 0) : 0;
 }

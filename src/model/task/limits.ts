@@ -90,11 +90,11 @@ export function computeConnection(view: View, node: Executor): Connection {
   return { pool: "compute", id: node.id, driver: info?.driver ?? "", sessions, vdcs };
 }
 
-/** The slot that a job holds from dispatch until its result; null if it needs none. */
+/** The slot that a job holds from dispatch until its result, its cancellation or the failure of its node; null if it needs none. */
 export function getJobSlot(cluster: Cluster | null, task: Task, job: Job, connection: Connection): Slot | null {
-  const { takes, device, pool } = JOBS[job.name];
-  // A rollback frees the VM for its next task, so it must not queue behind connections that are being drained.
-  if (takes === "none" || ((device !== undefined || pool === "conversion") && task.state === "rolling-back")) return null;
+  const { takes, pool } = JOBS[job.name];
+  // A rollback frees the VM for its next task, so it must not queue behind connections that are being drained, or behind long copies.
+  if (takes === "none" || (pool !== "compute" && task.state === "rolling-back")) return null;
   const { key, size, fast } = getSlotPool(cluster, connection, task.vdc);
   const deploys = `${key}/deploys`;
   const isDeploy = findPlaceJob(task) !== undefined;
@@ -120,6 +120,11 @@ export function getSlotPool(
     byVdc,
     fast: pool === "compute" && limitSetting(cluster, pool, driver, "faststatechanges") === "true",
   };
+}
+
+/** True if only this node's jobs use the slot pool, because its key names the node. */
+export function isOwnSlot(key: string, nodeId: string): boolean {
+  return key.split("/").includes(nodeId);
 }
 
 /** True if the slot is free. @param used slots in use by key */

@@ -19,6 +19,7 @@ import {
   type BackupStoreRow,
   extendFreeHistory,
   getLockMs,
+  listTakeoverNodes,
   listTaskNodes,
   needsStore,
   type StoreAction,
@@ -112,8 +113,8 @@ export function verify(tx: Transaction, { storeId, backupIds }: Command<"vm-back
 
 export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reassign">): CommandResult {
   const task = requireTask(tx, taskId);
-  const targetNodeId = chooseNode(tx, requireStore(tx, task.object.id), task.uses);
-  if (FINISHED_STATES.has(task.state) || targetNodeId === task.targetNodeId) return {};
+  const targetNodeId = listTakeoverNodes(tx.state, requireStore(tx, task.object.id), task.uses)[0]?.id;
+  if (FINISHED_STATES.has(task.state) || targetNodeId === undefined || targetNodeId === task.targetNodeId) return {};
   const recalled = task.jobs.filter(isDispatched).reduce((row, { path }) => updateTask(tx, row, { kind: "recalled", path }), task);
   tx.put("tasks", taskId, { ...recalled, targetNodeId });
   return { taskIds: [taskId] };

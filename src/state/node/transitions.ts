@@ -1,11 +1,10 @@
 /** Node transitions shared by several commands. */
 import { conflict, denied } from "../../base/errors.ts";
-import { isResponsive, type Node, type NodeState, type NotReadyReason } from "../../model/node/node.ts";
+import type { Node, NodeState, NotReadyReason } from "../../model/node/node.ts";
 import type { Proof } from "../../model/ha/proof.ts";
 import { listNodeEdges } from "../../model/edge/edge.ts";
 import { type Message, msg } from "../../model/messages/message.ts";
 import { endEdgeClaim } from "../edge/claims.ts";
-import { releaseConversionSlots } from "../task/conversion-slots.ts";
 import type { Transaction } from "../transaction.ts";
 import { endIncoming } from "../vm/migration.ts";
 import { releaseVm, markVmUnknown, reassignCleanup } from "../vm/transitions.ts";
@@ -13,7 +12,6 @@ import { releaseVm, markVmUnknown, reassignCleanup } from "../vm/transitions.ts"
 export function transitionNode(tx: Transaction, node: Node, to: NodeState, why: Message): Node {
   if (node.state === to) return { ...node, stateWhy: why };
   tx.emitTransition("node.state", node, to, why);
-  if (!isResponsive({ ...node, state: to })) releaseConversionSlots(tx, node.id);
   return { ...node, state: to, stateSinceMs: tx.atMs, stateWhy: why };
 }
 

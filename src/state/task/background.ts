@@ -5,6 +5,7 @@ import { backgroundQueue, isCaptureTask } from "../../model/task/conflicts.ts";
 import { isDispatched, type Task } from "../../model/task/task.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
+import { isNodeLost } from "../node/transitions.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { abandonTask, tryUpdateTask, updateTask } from "./queue.ts";
@@ -14,6 +15,13 @@ export function moveBackgroundJobs(tx: Transaction, { key, after }: Change<Vm>):
     if (after === undefined) abandonTask(tx, task, msg("vm-was-deleted"));
     else followVm(tx, task, after);
   }
+}
+
+/** For a cancelled task whose undo only tidies up. Waiting for a node that may never return would keep its store and its schedule's run busy. */
+export function skipUndoOnLostNode(tx: Transaction, task: Task): void {
+  const node = tx.get("nodes", task.jobs.find(isDispatched)?.nodeId ?? "");
+  if (task.cancel !== null && node !== undefined && isNodeLost(node))
+    abandonTask(tx, task, msg("node-in-state", { node: node.name, state: node.state }));
 }
 
 function followVm(tx: Transaction, task: Task, vm: Vm): void {

@@ -23,6 +23,7 @@ import { abandonCopy, onCopyChanged, onCopyEnded } from "../volume/copy-result.t
 import { beginDiskSwitch, onColdMigrationEnded, onDiskMoveEnded, onStoppedMoveEnded } from "../volume/disk-transfer.ts";
 import { abandonSave, keepUnsavedVm, recordSaves } from "../volume/save.ts";
 import { advanceSwitches } from "../volume/switch.ts";
+import { skipUndoOnLostNode } from "./background.ts";
 import { failDoneTask, findEndedTask } from "./queue.ts";
 import { onVolumeCreationEnded, onVolumeDeletionEnded } from "./volumes.ts";
 
@@ -79,7 +80,7 @@ export const TASK_HOOKS: Partial<Record<TaskAction, TaskHooks>> = {
   "snapshot-instance": { onEnd: onInstanceSnapshotEnded },
   "roll-back-instance": { onEnd: onInstanceSnapshotEnded },
   "delete-snapshot": { onEnd: onInstanceSnapshotDeleted },
-  backup: { onEnd: onBackupEnded },
+  backup: { onEnd: onBackupEnded, onChange: skipUndoOnLostNode, onNodeLost: skipUndoOnLostNode },
   "scan-backups": STORE,
   "copy-backups": STORE,
   "verify-backups": STORE,

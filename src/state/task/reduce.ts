@@ -74,7 +74,8 @@ export function reduce(task: Task, event: TaskEvent, at: EventTime): ReduceResul
     case "answered":
       return onResult(task, event, at);
     case "cancel":
-      return onCancelled(task, event.by, at);
+      // A job that is still running may never answer, so others must not wait for it.
+      return onCancelled(withoutSlots(task), event.by, at);
     case "recalled":
       return onRecalled(task, event.path, at);
     case "stalled":
@@ -211,7 +212,7 @@ function onCancelled(task: Task, by: Text, at: EventTime): ReduceResult {
     const rule = JOBS[job.name];
     // A job that has started something irreversible is not cancelled; its result decides.
     const recallable = rule.undo === null && (rule.repeatable || job.begunBy === null);
-    return recallable ? { ...job, state: "failed", slot: null, progress: null, endedAtMs: at.atMs, error } : job;
+    return recallable ? { ...job, state: "failed", progress: null, endedAtMs: at.atMs, error } : job;
   });
   return finishIfDone(startRollback({ ...task, jobs, cancel: { by, atMs: at.atMs }, error: task.error ?? error }, at), at);
 }
@@ -334,6 +335,12 @@ function finishIfDone(task: Task, at: EventTime): ReduceResult {
         : "cancelled";
   const error = state === "done" ? null : task.error;
   return { ok: true, task: { ...task, state, error, endedAtMs: at.atMs, endedRevision: at.revision } };
+}
+
+/** Returns the same row if none of these jobs holds a slot. */
+export function withoutSlots(task: Task, isMeant: (job: Job, slot: string) => boolean = () => true): Task {
+  const holders = task.jobs.filter((job) => job.slot !== null && isMeant(job, job.slot));
+  return holders.reduce((row, job) => replaceJob(row, { ...job, slot: null }), task);
 }
 
 function markStarted(task: Task, at: EventTime): Task {
