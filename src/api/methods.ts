@@ -231,6 +231,7 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   BackupService: {
     ListBackups: inVdc(view("backup", "GET /backups")),
     GetBackup: inVdc(view("backup", "GET /backups/{backup}")),
+    GetBackupChoices: inVdc(view("backup", "GET /backup-choices")),
     CreateBackup: inVdc(operate("backup", "POST /vms/{vm}/backups")),
     CopyBackups: operate("backup", "POST /backups/copy"),
     DeleteBackups: inVdc(operate("backup", "POST /backups/delete")),

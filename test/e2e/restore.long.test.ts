@@ -87,7 +87,7 @@ t.test("restores", { skip: await labSkipReason() }, async (t) => {
   await t.test("damaged data can be skipped", async (t) => {
     await rename(chunk, aside);
     t.match(await tryRun("restore web --name plain --wait"), /chunk/, "a plain restore fails");
-    t.match(await tryRun("restore web --name lossy --live --wait"), /--resume --skip-damaged/);
+    t.match(await tryRun(`restore web --backup ${backupId} --name lossy --live --wait`), /--resume --skip-damaged/);
     const before = await cluster.waitForMarks(node, "lossy");
     await run("vm stop lossy --force --wait");
     await run("restore lossy --resume --skip-damaged --yes --wait");

@@ -28,6 +28,8 @@ const TABLE = {
   "fail-disk": { weight: 1, pickArguments: pickNode },
   "delete-file": { weight: 6, isInstant: true, pickArguments: (pick) => pick.vmDisk({ withTpm: true }) },
   "damage-chunk": { weight: 2, isInstant: true, pickArguments: (pick) => [pick.oneOf("flip", "delete"), pick.below(100)] },
+  /** Another cluster backs up a VM with the same name to the same store. */
+  "foreign-backup": { weight: 1, isInstant: true, pickArguments: (pick) => [pick.backup().id] },
   "hide-store": { weight: 2, pickArguments: pickStore },
   "hide-manifests": { weight: 2, pickArguments: (pick) => [...pickStore(pick), pick.oneOf("moved", "unlisted")] },
 } satisfies Record<string, Fault>;

@@ -131,6 +131,7 @@ export class Generator {
     const line = [name, ...FAULTS[name].pickArguments(pick)].join(" ");
     if (name === "delete-file" || name === "fail-disk")
       this.#plan = Array<Choose>(AFTERMATH_OPERATIONS).fill(() => this.#chooseOperation());
+    if (name === "foreign-backup") this.#plan = this.#planBackupWork(["ScanBackupStore", "DeleteVm", "RestoreBackup"]);
     if (name === "hide-store" || name === "hide-manifests")
       this.#plan = [...this.#planBackupWork(STORE_WORK), () => [pick.oneOf("repair", "wait 35000")]];
     return [line];
@@ -168,7 +169,8 @@ export class Generator {
 
   /** The state is saved, the backups change, and the state goes back. */
   #startStateStory(pick: Picker): string[] {
-    this.#plan = [...this.#planBackupWork(BACKUP_CHANGES), () => [`restore-saved-state ${pick.node()}`]];
+    const afterwards = this.#planBackupWork(["RestoreBackup"]).slice(0, 1);
+    this.#plan = [...this.#planBackupWork(BACKUP_CHANGES), () => [`restore-saved-state ${pick.node()}`], ...afterwards];
     return [`save-state ${pick.node()}`];
   }
 

@@ -121,6 +121,21 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "needless refusal",
     seed: 101,
   },
+  "a restore takes another cluster's VM with the same name": {
+    edits: [["model/backup/choose.ts", "if (ids.size === 1) return null;", "return null;"]],
+    causes: "wrong backup",
+    script: "restore-with-two-clusters.txt",
+  },
+  "a restored state is trusted to list the newest backup": {
+    edits: [["state/cluster/recovery.ts", "  forgetScans(tx);\n", ""]],
+    causes: "wrong backup",
+    script: "restore-after-a-state-restore.txt",
+  },
+  "a restore ignores the copy of a backup whose store is gone": {
+    edits: [["model/backup/choose.ts", "(reason === null ? backup : [])", "(reason === null && !isCopy(backup) ? backup : [])"]],
+    causes: "wrong backup",
+    script: "restore-from-the-second-store.txt",
+  },
   "a failed node keeps the slots of its jobs": {
     edits: [["state/reactions.ts", "abandonNodeTasks, releaseNodeSlots, ", "abandonNodeTasks, "]],
     causes: "slot",

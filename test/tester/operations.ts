@@ -137,7 +137,8 @@ function restoreBackup(pick: Picker): string {
     () => `${vmName} --name ${pick.newVmName()} --start ${pick.maybe("--live")} ${pick.maybe(`--pool ${pick.pool()}`)}`,
     () => `${vmName} --disk ${target} --name ${pick.newName("vol")}`,
   );
-  return `restore ${into()} --backup ${id}`;
+  if (pick.chance(10)) return `restore --all --skip-missing ${WAIT}`;
+  return `restore ${into()} ${pick.maybe(`--backup ${id}`, 65)}`;
 }
 
 function failOverVm(pick: Picker): string[] {

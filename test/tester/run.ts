@@ -16,6 +16,7 @@ import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
+import { RestoreChoices } from "./restore-choice.ts";
 import { type CommandLine, parseCommand, parseRedirections, resolveIds, splitWords } from "./script.ts";
 import { WatchedState } from "./state.ts";
 import {
@@ -115,6 +116,7 @@ export class Run {
     (violation) => this.fail(violation),
     () => this.#nowMs,
   );
+  readonly #restoreChoices = new RestoreChoices(this.#state.view, (violation) => this.fail(violation));
   /** The agents whose hello the cluster has accepted. */
   readonly #registeredAgents = new WeakSet<object>();
   #background: RunningCommand[] = [];
@@ -148,7 +150,7 @@ export class Run {
     this.seed = seed;
     this.view = view;
     this.#state.watchers.push(this.foreignDisks.watch, ...INVARIANTS.map((watch) => watch(view, fail)));
-    this.#state.watchers.push(this.retention.watch);
+    this.#state.watchers.push(this.retention.watch, this.#restoreChoices.watch);
     this.#state.watchers.push(({ command, actor }) => ({ changes, events }) => {
       const agent = command.type === "node.hello" && this.testbed?.findAgent(view.nodes.get(command.nodeId)!.name);
       if (agent) this.#registeredAgents.add(agent);
@@ -187,6 +189,7 @@ export class Run {
     else if (isFault(name)) {
       await this.testbed.inject(name, args);
       if (name === "fail-disk") this.foreignDisks.destroy(args[0]!);
+      if (FAULTS[name].isInstant !== true) this.#restoreChoices.noteFault(name, args);
       this.#hasHadFaults = true;
       this.retention.hasDamage ||= name === "damage-chunk";
       this.hasFaults ||= FAULTS[name].isInstant !== true;
@@ -272,6 +275,7 @@ export class Run {
   async #repair(): Promise<void> {
     await this.testbed.repair();
     this.hasFaults = false;
+    this.#restoreChoices.noteRepair();
     this.#lastTaskChangeMs = this.#nowMs;
   }
 
@@ -294,7 +298,8 @@ export class Run {
       ({ state, info }) => state === "removed" || (state === "ready" && info?.pools.every(({ available }) => available)),
     );
     const hasDamage = this.testbed.hasLostFiles || [...vmBackups.values()].some(({ damaged }) => damaged);
-    return this.isIdle && areNodesFine && !hasDamage && isStorageClean(this.view);
+    const areStoresScanned = [...this.view.backupStores.values()].every(({ scannedAtMs }) => scannedAtMs !== undefined);
+    return this.isIdle && areNodesFine && !hasDamage && areStoresScanned && isStorageClean(this.view);
   }
 
   async #checkUndo(change: Invocation, undo: Invocation): Promise<void> {
@@ -322,10 +327,12 @@ export class Run {
   #start({ user, node, words }: Invocation): RunningCommand {
     const context = isTenant(user) ? [`--context=${HOME}/${user}.yaml`] : [];
     const { argv, input, outputPath } = parseRedirections(words);
+    const judgeRestore = this.#restoreChoices.follow(user, argv);
     return this.testbed.start(node, { words: [...argv, ...context], input }, ({ code, out, err }) => {
       if (outputPath !== undefined && code === EXIT.ok && !argv.includes("--dry-run")) this.testbed.writeFile(outputPath, out);
       const output = out + err;
       this.#log(`${output.trimEnd()}${code === EXIT.ok ? "" : ` [exit ${code}]`}`.replaceAll(/^/gm, "  | "));
+      judgeRestore({ code, out, err });
       this.hints = listHints(output);
       const [, lossCode] = /`--accept-loss (\w+)`/.exec(err) ?? [];
       if (lossCode !== undefined) this.hints = [...this.hints, `${words.join(" ")} --accept-loss $LOSS`];

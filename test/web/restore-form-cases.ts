@@ -26,6 +26,20 @@ export function listRestoreCases(cluster: AutoCluster): Record<string, Case> {
       fill: { name: "revived", power: "stopped" },
       would: /revived/,
     },
+    restoreNewestBackup: {
+      async before() {
+        const [storeId = ""] = state.backupStores.keys();
+        const deleted = { ...getVm("shop1"), id: "deleted", definition: { ...getVm("shop1").definition, name: "gone" } };
+        const manifest = storeBackup(state, deleted, { id: "d0d0d0d0d0d0", atMs: store.nowMs - 2, storeId });
+        storeBackup(state, deleted, { id: "d1d1d1d1d1d1", atMs: store.nowMs - 1, storeId, damaged: ["vda"] });
+        const { readManifest } = server.hooks.backupStores;
+        server.hooks.backupStores.readManifest = async (id) => (id === manifest.id ? manifest : await readManifest(id));
+        fixId(3);
+      },
+      at: "/vms/gone?tab=recovery",
+      press: ["Restore newest backup"],
+      would: /d0d0d0d0d0d0/,
+    },
     testBackup: {
       before: async () => fixId(2),
       at: "/backups",

@@ -157,7 +157,7 @@ function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined
     vdc: getVdcName(config.definition),
     ...(schedule !== null && { schedule }),
     ...(description !== "" && { description }),
-    ...(clusterId !== ownClusterId && { foreign: true }),
+    ...(clusterId !== ownClusterId && { foreign: true, foreignClusterId: clusterId.replaceAll(/[^\w-]/g, "").slice(0, 64) || "unknown" }),
     ...(wasDeleted && { wasDeleted }),
   };
 }

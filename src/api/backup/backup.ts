@@ -1,7 +1,7 @@
 /** Backups of VMs. */
-import { denied, invalid, notFound } from "../../base/errors.ts";
+import { denied, getErrorCode, invalid, notFound } from "../../base/errors.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
-import type { Backup, Backup__Output } from "../../gen/roost/v1/backup.ts";
+import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
 import {
   getOriginalId,
   indexBackupUses,
@@ -12,6 +12,7 @@ import {
   type TrashedBackup,
   type VmBackup,
 } from "../../model/backup/backup.ts";
+import { checkScanned, getClusterId, groupBackupsByName, listBackupsOfName } from "../../model/backup/choose.ts";
 import { needsStore } from "../../model/backup/store.ts";
 import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
@@ -19,7 +20,8 @@ import type { Command } from "../../state/commands.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, type CallContext, proposeOnce, readState, serveRead } from "../context.ts";
 import { findVm, MAX_PAGE_SIZE, paginateByKey, type Purpose } from "../lookup.ts";
-import { findBackup, listBackupsOfName } from "./lookup.ts";
+import { BackupChooser, findBackupToInspect, findBackupToUse, toSkippedMessages } from "./choice.ts";
+import { findBackupById } from "./lookup.ts";
 import { restoreMethods } from "./restore.ts";
 import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
 import { formatText } from "../../model/messages/format.ts";
@@ -47,6 +49,7 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     sizeBytes,
     addedBytes,
     foreign: backup.foreign === true,
+    clusterId: getClusterId(view, backup),
     verifiedAtMs,
     damagedDisks: damaged ?? [],
     test: backup.test === undefined ? null : { ...backup.test, message: formatText(backup.test.message) },
@@ -78,18 +81,49 @@ function paginateBackups(backups: readonly VmBackup[], request: { pageSize: numb
   return paginateByKey(candidates, ({ atMs, id }) => `${END_OF_TIME_MS - atMs} ${id}`, request);
 }
 
-function findBackups(texts: readonly string[], find: (text: string) => VmBackup): VmBackup[] {
+function requireBatch(texts: readonly string[]): readonly string[] {
   if (texts.length === 0 || texts.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
-  return [...new Set(texts.map(find))];
+  return texts;
+}
+
+function findBackups(texts: readonly string[], find: (text: string) => VmBackup): VmBackup[] {
+  return [...new Set(requireBatch(texts).map(find))];
 }
 
 function findEvenInTrash(view: View, text: string, purpose: Purpose): VmBackup {
-  return findTrashedBackup(view, text, purpose)?.backup ?? findBackup(view, text, purpose);
+  return (
+    findTrashedBackup(view, text, purpose)?.backup ??
+    (purpose === "use" ? findBackupToInspect(view, text) : findBackupById(view, text, purpose))
+  );
 }
 
 function listRequested(view: View, { vm, trash }: { vm: string; trash: boolean }): VmBackup[] {
   if (trash) return listBackupsInTrash(view, vm);
   return vm === "" ? [...view.vmBackups.values()] : listBackupsOfName(view, vm);
+}
+
+async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRequest__Output, context: CallContext) {
+  const options = { cluster, ...(store !== "" && { storeId: chooseStore(view, store).id }) };
+  const chooser = new BackupChooser(context, view, options);
+  const groups = vm === "" ? groupBackupsByName(chooser.view, options) : new Map([[vm, listBackupsOfName(view, vm)]]);
+  // A store that has not been scanned may hold VMs that are not listed at all.
+  const unscanned = checkScanned(chooser.view, options);
+  if (unscanned !== null && vm === "") throw unscanned;
+  if (unscanned === null && groups.get(vm)?.length === 0) throw notFound("backed-up VM", vm, "list the backups with `roost backup list`");
+  const uses = indexBackupUses(view);
+  const choices: BackupChoice[] = [];
+  for (const name of [...groups.keys()].toSorted()) {
+    const choice = await chooser.choose(name, groups.get(name)!);
+    const { backup, refusal } = choice;
+    choices.push({
+      vm: name,
+      vmExists: view.vmIdByName.has(name) || view.vms.has(name),
+      backup: backup && toBackup(view, backup, uses),
+      skipped: toSkippedMessages(chooser.view, choice),
+      refusal: refusal && { code: getErrorCode(refusal.fault), message: refusal.message, hint: refusal.hint ?? "" },
+    });
+  }
+  return { choices };
 }
 
 function maintainStore(
@@ -113,6 +147,8 @@ export const backupService: ApiHandlers<"BackupService"> = {
 
   GetBackup: serveRead((view, request) => ({ backup: toBackup(view, findEvenInTrash(view, request.backup, "use")) })),
 
+  GetBackupChoices: serveRead(getChoices),
+
   async CreateBackup({ vm, store, description, requestId }, context) {
     const { id: backupId, taskId } = await proposeOnce(context, requestId, (view) => ({
       type: "vm-backup.create",
@@ -126,12 +162,19 @@ export const backupService: ApiHandlers<"BackupService"> = {
     return { backupId, taskId, warnings: source === undefined ? [] : describeOmittedDisks(source.definition) };
   },
 
-  CopyBackups: ({ backups, store, requestId }, context) =>
-    proposeOnce(context, requestId, (view) => ({
-      type: "vm-backup.copy",
-      backupIds: findBackups(backups, (text) => findBackup(view, text)).map(({ id }) => id),
-      storeId: chooseStore(view, store).id,
-    })),
+  async CopyBackups({ backups, store, requestId }, context) {
+    const warnings: string[] = [];
+    const { taskId } = await proposeOnce(context, requestId, async (view) => {
+      const backupIds = new Set<string>();
+      for (const text of requireBatch(backups)) {
+        const found = await findBackupToUse(context, view, text);
+        backupIds.add(found.backup.id);
+        warnings.push(...found.warnings);
+      }
+      return { type: "vm-backup.copy", backupIds: [...backupIds], storeId: chooseStore(view, store).id };
+    });
+    return { taskId, warnings };
+  },
 
   async DeleteBackups({ backups, now, ifInTrash, requestId }, context) {
     const { ids, taskIds } = await proposeOnce(context, requestId, (view) => ({
@@ -156,7 +199,7 @@ export const backupService: ApiHandlers<"BackupService"> = {
   VerifyBackups: ({ backups, store, requestId }, context) =>
     proposeOnce(context, requestId, (view) => {
       if (backups.length === 0) return { type: "vm-backup.verify", storeId: chooseStore(view, store).id };
-      const found = findBackups(backups, (text) => findBackup(view, text));
+      const found = findBackups(backups, (text) => findBackupToInspect(view, text));
       const { storeId } = found[0]!;
       if (found.some((backup) => backup.storeId !== storeId)) throw invalid("backups", "expected backups from a single store");
       return { type: "vm-backup.verify", storeId, backupIds: found.map(({ id }) => id) };

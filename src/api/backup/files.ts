@@ -13,20 +13,19 @@ import { requireRole } from "../auth/authorize.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, type CallContext, nodeCaller, readState } from "../context.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
-import { findBackup, listBackupsOfName } from "./lookup.ts";
-import { checkChosenByName } from "../../model/backup/backup.ts";
+import { findBackupToUse } from "./choice.ts";
 
 const LIST_TIMEOUT_MS = 300_000;
 
 export const fileMethods: ApiHandlers<"BackupService", "ListFiles" | "DownloadFile"> = {
   async ListFiles(request, context) {
     const { hooks, signal } = context;
-    const { source, atMs, at, node, forwarded } = await route("ListFiles", request, context);
+    const { source, atMs, warnings, at, node, forwarded } = await route("ListFiles", request, context);
     const listing =
       node.id === context.nodeId
         ? await hooks.files.list(source, at)
         : await nodeCaller(hooks, node)("BackupService", "ListFiles", forwarded, { timeoutMs: LIST_TIMEOUT_MS, signal });
-    return { ...listing, sourceId: source.id, sourceAtMs: atMs };
+    return { ...listing, warnings: [...warnings, ...listing.warnings], sourceId: source.id, sourceAtMs: atMs };
   },
 
   async *DownloadFile(request, context) {
@@ -44,7 +43,12 @@ async function route(action: string, { backup, snapshot, filesystem, path }: Lis
   if ((backup === "") === (snapshot === "")) throw invalid("backup", "expected either a backup or a snapshot");
   const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
   const kind = backup === "" ? "snapshot" : "backup";
-  const { source, atMs, nodes } = kind === "backup" ? locateBackup(view, backup) : locateSnapshot(view, snapshot);
+  const {
+    source,
+    atMs,
+    nodes,
+    warnings = [],
+  } = kind === "backup" ? await locateBackup(context, view, backup) : locateSnapshot(view, snapshot);
   const what = `${kind} ${source.id}`;
   if (identity.kind !== "node") requireRole(identity, view, { right: "operator", scope: source.vdc, what: `reading the files of ${what}` });
   // A call is forwarded only once.
@@ -54,7 +58,7 @@ async function route(action: string, { backup, snapshot, filesystem, path }: Lis
     throw voterRequiredError(view, nodeId, `it cannot read ${what}`);
   const at = { filesystem, path: toGuestPath(path) };
   await auditOutcome(context, { action, subject: `${what}: ${at.path}` }, Promise.resolve());
-  return { source, atMs, at, node, forwarded: { ...at, [kind]: source.id } };
+  return { source, atMs, warnings, at, node, forwarded: { ...at, [kind]: source.id } };
 }
 
 /** Also accepts a path on the system drive as Windows writes it. */
@@ -62,22 +66,23 @@ function toGuestPath(path: string): string {
   return (/^c:[\\/]/i.test(path) ? path.slice(2).replaceAll("\\", "/") : path).replace(/^\/*/, "/");
 }
 
-function locateBackup(view: View, reference: string): { source: FileSource; atMs: number; nodes: Node[] } {
-  const { id, vdc, foreign, storeId, atMs } = findBackup(view, reference);
-  if (
-    !id.startsWith(reference) &&
-    checkChosenByName(reference, view.vmBackups.get(id)!, listBackupsOfName(view, reference), view.vmIdByName.get(reference)) !== null
-  ) {
-    const hint = `choose one by its ID; list them with \`roost backup list ${reference}\``;
-    throw precondition("ambiguous-backup", `the newest backup of ${reference} may be of another VM with that name`, hint);
-  }
+interface Located {
+  source: FileSource;
+  atMs: number;
+  nodes: Node[];
+  warnings?: string[];
+}
+
+async function locateBackup(context: CallContext, view: View, reference: string): Promise<Located> {
+  const { backup, warnings } = await findBackupToUse(context, view, reference);
+  const { id, vdc, foreign, storeId, atMs } = backup;
   const all = unfiltered(view);
   // Other nodes get a store's secrets only for a task.
   const nodes = listStoreNodes(all, all.backupStores.get(storeId)!).filter(({ role }) => role === "voter");
-  return { source: { table: "vmBackups", id, vdc: foreign === true ? null : vdc }, atMs, nodes };
+  return { source: { table: "vmBackups", id, vdc: foreign === true ? null : vdc }, atMs, nodes, warnings };
 }
 
-function locateSnapshot(view: View, reference: string): { source: FileSource; atMs: number; nodes: Node[] } {
+function locateSnapshot(view: View, reference: string): Located {
   const { id, name, vdc, state, disks, createdAtMs } = findSnapshot(view, reference);
   if (state !== "ready") throw precondition("snapshot-not-ready", `snapshot ${name} is still being created`);
   const all = unfiltered(view);

@@ -1,7 +1,7 @@
 /** Finds backups, and reads their manifests. */
 import { invalid, notFound, precondition, unavailable } from "../../base/errors.ts";
 import { findRow, rejectShortPrefix } from "../../base/ids.ts";
-import { compareBackups, isCopy, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { isCopy, type VmBackup } from "../../model/backup/backup.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
@@ -11,28 +11,9 @@ import type { Purpose } from "../lookup.ts";
 
 const LIST_HINT = "list them with `roost backup list`";
 
-/** Returns the backups of the VM with this name or id, and of deleted and foreign VMs that had the name, newest first. */
-export function listBackupsOfName(view: View, vm: string): VmBackup[] {
-  const vmId = view.vmIdByName.get(vm) ?? vm;
-  return [...view.vmBackups.values()]
-    .filter((backup) => backup.vmId === vmId || (backup.vmName === vm && !view.vms.has(backup.vmId)))
-    .toSorted(compareBackups);
-}
-
-/**
- * Finds a backup by its id or a prefix of it. Unless it is to be deleted, the name of a VM stands for that VM's newest intact backup. A VM that
- * exists takes precedence over earlier ones of the same name.
- */
-export function findBackup(view: View, text: string, purpose: Purpose = "use"): VmBackup {
+/** Finds a backup by its id or a prefix of it. For the name of a VM, see choice.ts. */
+export function findBackupById(view: View, text: string, purpose: Purpose = "use"): VmBackup {
   if (text === "") throw invalid("backup", "expected the ID of a backup");
-  if (purpose === "use" && !view.vmBackups.has(text)) {
-    const own = listVmBackups(view, view.vmIdByName.get(text) ?? text);
-    const backups = own.length > 0 ? own : listBackupsOfName(view, text);
-    const newest = backups.find(isIntact) ?? backups[0];
-    if (newest !== undefined) return newest;
-    if (view.vmIdByName.has(text))
-      throw notFound("backup", text, `VM ${text} has no backup; create one with \`roost backup create ${text}\``);
-  }
   const exact = view.vmBackups.get(text);
   if (exact !== undefined) return exact;
   if (view.backupTrash.has(text))

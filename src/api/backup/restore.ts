@@ -4,7 +4,7 @@ import { isPrintable } from "../../base/text/sanitize.ts";
 import { formatDuration } from "../../base/units.ts";
 import type { RestoreBackupRequest__Output, TestBackupRequest__Output } from "../../gen/roost/v1/backup.ts";
 import { hasRole } from "../../model/access/rbac.ts";
-import { checkChosenByName, type VmBackup } from "../../model/backup/backup.ts";
+import type { VmBackup } from "../../model/backup/backup.ts";
 import { BOOT_TIMEOUT_MS, MAX_PATTERN_LENGTH, TEST_PATTERN_LABEL } from "../../model/backup/boot-test.ts";
 import { guestDiskPath } from "../../model/volume/disk.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
@@ -17,7 +17,8 @@ import type { RestoreTarget } from "../../state/backup/commands.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
 import { type ApiHandlers, type CallContext, proposeOnce } from "../context.ts";
 import { findNode, findVm } from "../lookup.ts";
-import { findBackup, listBackupsOfName, readBackupManifest } from "./lookup.ts";
+import { findBackupToUse, readManifestOrNameCopy } from "./choice.ts";
+import { findBackupById } from "./lookup.ts";
 import { adaptConfig } from "./restore-config.ts";
 import type { VmConfig } from "../../model/snapshot/snapshot.ts";
 import { findPoolByName, hasFiles } from "../../model/pool/pool.ts";
@@ -43,21 +44,28 @@ export const restoreMethods: ApiHandlers<"BackupService", Methods> = {
   },
 
   async TestBackup(request, context) {
-    const { ids, taskId } = await proposeOnce(context, request.requestId, (view) => planTest(context, view, request));
-    return { task: taskId, backupId: ids[1] ?? "" };
+    const warnings: string[] = [];
+    const { ids, taskId } = await proposeOnce(context, request.requestId, async (view) => {
+      const found = await findBackupToUse(context, view, request.backup);
+      warnings.push(...found.warnings);
+      return await planTest(context, view, found.backup, request);
+    });
+    return { task: taskId, backupId: ids[1] ?? "", warnings };
   },
 
   async AttachBackup(request, context) {
+    const warnings: string[] = [];
     const { ids, taskIds } = await proposeOnce(context, request.requestId, async (view) => {
-      const backup = findBackup(view, request.backup);
+      const { backup, warnings: skipped } = await findBackupToUse(context, view, request.backup);
+      warnings.push(...skipped);
       const vm = findVm(view, request.vm);
-      const disks = listDataDisks(await readBackupManifest(context, backup));
+      const disks = listDataDisks(await readManifestOrNameCopy(context, view, backup));
       const disk = request.disk || (disks[0] ?? "");
       if (!disks.includes(disk)) throw invalid("disk", `backup ${backup.id} has no disk ${disk}`, `choose from ${disks.join(", ")}`);
       return { type: "restore.attach", backupId: backup.id, disk, vmId: vm.id };
     });
     const target = ids[1] ?? "";
-    return { target, guestPath: guestDiskPath({ target }), task: taskIds.at(-1) ?? "" };
+    return { target, guestPath: guestDiskPath({ target }), task: taskIds.at(-1) ?? "", warnings };
   },
 
   async DetachBackup({ vm, targets, requestId }, context) {
@@ -107,16 +115,11 @@ async function planRestore(
   view: View,
   request: RestoreBackupRequest__Output,
 ): Promise<{ command: Command<"restore.start">; warnings: string[] }> {
-  const backup = findBackup(view, request.backup);
+  const { backup, warnings: skipped } = await findBackupToUse(context, view, request.backup);
   const into = chooseTarget(context, view, backup, request);
-  const named = listBackupsOfName(view, request.backup);
-  const doubt = named.includes(backup)
-    ? checkChosenByName(request.backup, backup, named, into.kind === "vm" ? into.vmId : undefined)
-    : null;
-  if (doubt !== null) throw doubt;
   const placement = findPlacement(view, request);
   for (const pool of Object.values(request.poolMap)) requirePoolExists(view, "pool_map", pool);
-  const manifest = await readBackupManifest(context, backup);
+  const manifest = await readManifestOrNameCopy(context, view, backup);
   const targets = request.disks;
   const { config, warnings } = adaptConfig(view, {
     ...request,
@@ -130,8 +133,6 @@ async function planRestore(
     ...(targets.length > 0 && { isIsolated: true, edit: (definition) => withOnlyDisks(definition, manifest) }),
   });
   const { live } = request;
-  const skipped = named.includes(backup) ? named.find((one) => one.damaged !== undefined && one.atMs > backup.atMs) : undefined;
-  if (skipped !== undefined) warnings.push(`the newer backup ${skipped.id} is damaged, so an older one is used`);
   if (live) warnings.push(...warnOfFullRestore(view, into.kind === "vm" ? view.vms.get(into.vmId) : undefined, config, placement.pool));
   const command: Command<"restore.start"> = {
     type: "restore.start",
@@ -143,7 +144,7 @@ async function planRestore(
     start: request.start || live,
     live,
   };
-  return { command, warnings };
+  return { command, warnings: [...skipped, ...warnings] };
 }
 
 /** @param vm the VM whose disks are replaced. They stay in their pools, unless the request names one. */
@@ -169,16 +170,16 @@ function withOnlyDisks(definition: VmDefinition, { disks }: BackupManifest): VmD
 async function planTest(
   context: CallContext,
   view: View,
-  request: Omit<TestBackupRequest__Output, "requestId">,
+  backup: VmBackup,
+  request: Omit<TestBackupRequest__Output, "backup" | "requestId">,
   isScheduled = false,
 ): Promise<Command<"restore.start">> {
-  const backup = findBackup(view, request.backup);
   const placement = findPlacement(view, request);
   const timeoutMs = request.bootTimeoutMs || BOOT_TIMEOUT_MS.usual;
   const { least, most } = BOOT_TIMEOUT_MS;
   if (timeoutMs < least || timeoutMs > most)
     throw invalid("boot_timeout_ms", `expected ${formatDuration(least)} to ${formatDuration(most)}`);
-  const manifest = await readBackupManifest(context, backup);
+  const manifest = await readManifestOrNameCopy(context, view, backup);
   const original = view.vms.get(backup.vmId)?.definition;
   const pattern = request.pattern || (original ?? manifest.config.definition).labels[TEST_PATTERN_LABEL];
   if (pattern !== undefined && (pattern.trim() === "" || pattern.length > MAX_PATTERN_LENGTH || !isPrintable(pattern)))
@@ -235,6 +236,7 @@ function toDisks({ disks }: BackupManifest): Command<"restore.start">["disks"] {
   return disks.map(({ target, volumeId, sizeBytes }) => ({ target, volumeId, sizeBytes }));
 }
 
-export function planScheduledTest(context: CallContext, backupId: string): Promise<Command> {
-  return planTest(context, context.store.view(), { backup: backupId, pattern: "", bootTimeoutMs: 0, pool: "", node: "" }, true);
+export async function planScheduledTest(context: CallContext, backupId: string): Promise<Command> {
+  const view = context.store.view();
+  return await planTest(context, view, findBackupById(view, backupId), { pattern: "", bootTimeoutMs: 0, pool: "", node: "" }, true);
 }

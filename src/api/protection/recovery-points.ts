@@ -2,10 +2,10 @@
 import { isInRange } from "../../base/time-range.ts";
 import type { ListRecoveryPointsRequest__Output, ListRecoveryPointsResponse, RecoveryPoint } from "../../gen/roost/v1/protection.ts";
 import { indexBackupUses, isCopy } from "../../model/backup/backup.ts";
+import { listBackupsOfName } from "../../model/backup/choose.ts";
 import type { View } from "../../model/view.ts";
 import { isInternalVolume, volumeName } from "../../model/volume/volume.ts";
 import { END_OF_TIME_MS, toBackup } from "../backup/backup.ts";
-import { listBackupsOfName } from "../backup/lookup.ts";
 import type { CallContext } from "../context.ts";
 import { paginateByKey } from "../lookup.ts";
 import { listSourceSnapshots, toSnapshot } from "../snapshot/snapshot.ts";

@@ -1,5 +1,4 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/backups.md). Pure. */
-import { precondition, type RoostError } from "../../base/errors.ts";
 import { type FieldSchemas, oneOf, optional, text } from "../../base/schema.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
 import type { Text } from "../messages/message.ts";
@@ -32,6 +31,8 @@ export interface IndexEntry extends BackupSummary {
   description?: string;
   /** Another cluster created it. Its vdc and schedule have nothing to do with those of the same name here. */
   foreign?: true;
+  /** Which one, because several may share a store. */
+  foreignClusterId?: string;
   /** The store has a record of its deletion, and yet has its manifest. */
   wasDeleted?: true;
 }
@@ -94,6 +95,7 @@ export const indexEntryFields = {
   schedule: optional(text),
   description: optional(text),
   foreign: optional(oneOf(true)),
+  foreignClusterId: optional(text),
   wasDeleted: optional(oneOf(true)),
 } satisfies FieldSchemas<IndexEntry>;
 
@@ -117,6 +119,7 @@ export function isValidIndexEntry({
   vmId,
   vmName,
   vdc,
+  foreignClusterId = "none",
   schedule = "none",
   description = "",
   atMs,
@@ -124,7 +127,7 @@ export function isValidIndexEntry({
   addedBytes,
 }: IndexEntry): boolean {
   return (
-    [id, vmId].every((one) => ID_PATTERN.test(one)) &&
+    [id, vmId, foreignClusterId].every((one) => ID_PATTERN.test(one)) &&
     [vmName, vdc, schedule].every((name) => typeof name === "string" && isValidName(name)) &&
     description.length <= MAX_DESCRIPTION_LENGTH &&
     [atMs, sizeBytes, addedBytes].every((value) => Number.isSafeInteger(value) && value >= 0) &&
@@ -200,27 +203,6 @@ export function listStoredBackups(view: View, storeId: string): VmBackup[] {
 /** Returns a VM's backups in all stores, newest first. */
 export function listVmBackups(view: Pick<View, "vmBackups" | "vmBackupsByVm">, vmId: string): VmBackup[] {
   return [...(view.vmBackupsByVm.get(vmId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []).toSorted(compareBackups);
-}
-
-/**
- * Returns why a restore must not take this backup from a VM's name alone, or null. Names are reused, and clusters that share a store can have
- * VMs with the same name.
- * @param all the backups that go by the name
- * @param replacedVmId the VM that the restore would replace
- */
-export function checkChosenByName(
-  name: string,
-  chosen: { id: string; vmId: string; foreign?: boolean },
-  all: readonly { id: string; foreign?: boolean }[],
-  replacedVmId: string | undefined,
-): RoostError | null {
-  const hint = `list the backups with \`roost backup list ${name}\`, and choose one with \`--backup\``;
-  const owner = chosen.foreign === true ? "another cluster's VM" : "an earlier VM";
-  if (replacedVmId !== undefined && replacedVmId !== chosen.vmId)
-    return precondition("backup-of-other-vm", `backup ${chosen.id} is not of the current VM ${name}, but of ${owner} with that name`, hint);
-  if (chosen.foreign === true && all.some(({ foreign }) => foreign !== true))
-    return precondition("ambiguous-backup", `both this cluster and another one have backed up a VM named ${name}`, hint);
-  return null;
 }
 
 /** The times of a VM's newest intact backup and of its last restore test that passed; null if there is none. */

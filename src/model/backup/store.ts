@@ -40,6 +40,7 @@ export interface BackupStoreSpec {
 }
 
 export interface BackupStoreRow extends BackupStoreSpec {
+  /** Absent until the first scan after it was added, or after the cluster was recovered. */
   scannedAtMs?: number;
   /** The number of manifests that the last scan could not read. */
   unreadable?: number;

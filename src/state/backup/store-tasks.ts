@@ -166,9 +166,9 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
   }
   for (const entry of entries.filter(isValidIndexEntry)) {
-    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
+    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
     if (isKnownBackup(tx, id)) continue;
-    const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
+    const options = { ...(schedule && { schedule }), ...(description && { description }), ...pickOrigin(entry) };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
     if (orderMs !== undefined) row.orderMs = orderMs;
@@ -193,13 +193,13 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
   if (existing !== undefined) return recordRepair(tx, store, existing, copied.addedBytes);
   const id = toCopyId(copied.id, store);
   if (isKnownBackup(tx, id)) return;
-  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description, foreign } = original;
+  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description } = original;
   const addedBytes = Math.max(0, copied.addedBytes);
   const options = {
     ...params,
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
-    ...(foreign && { foreign }),
+    ...pickOrigin(original),
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
@@ -212,6 +212,10 @@ function recordRepair(tx: Transaction, store: BackupStoreRow, before: VmBackup, 
   const { damaged: _damaged, missing: _missing, ...backup } = before;
   emitBackupEvent(tx, "backup.repaired", backup, msg("backup-repaired"));
   recordBackup(tx, store, { ...backup, verifiedAtMs: tx.atMs }, Math.max(0, addedBytes));
+}
+
+function pickOrigin({ foreign, foreignClusterId }: IndexEntry): Pick<IndexEntry, "foreign" | "foreignClusterId"> {
+  return foreign === true ? { foreign, ...(foreignClusterId !== undefined && { foreignClusterId }) } : {};
 }
 
 /** For one that has just been written. */

@@ -72,6 +72,7 @@ export function recover(tx: Transaction, command: Command<"cluster.recover">): C
   // The attempt belongs to the old generation, and no node is working on it.
   for (const { nodeId } of tx.rows("fencing")) cancelFenceAttempt(tx, nodeId, msg("interrupted-by-recovery", { why }));
   forgetReports(tx, why);
+  forgetScans(tx);
   holdDeletion(tx, { kind: "recovery" });
   raiseVolumeGenerations(tx, generation * GENERATIONS_PER_CLUSTER_GENERATION);
   if (isNew) tx.putNode({ ...newNode(tx, joining, cluster.nextPeerId, null), role: "voter" });
@@ -92,6 +93,11 @@ function forgetReports(tx: Transaction, why: string): void {
   if (!ceph?.status) return;
   const status = { ...ceph.status, spareNodes: [], problem: msg("silent-since-recovery", { why }) };
   tx.put("ceph", "self", { ...ceph, status, revision: tx.index });
+}
+
+/** The stores may hold newer backups than this state lists. Each is scanned at once, and until then no name stands for a backup. */
+function forgetScans(tx: Transaction): void {
+  for (const { scannedAtMs: _scanned, abortedAtMs: _aborted, ...store } of tx.rows("backupStores")) tx.put("backupStores", store.id, store);
 }
 
 /** This host's clock may be behind, and everything in the state must count as older than the recovery. */

@@ -85,7 +85,7 @@ const WITHOUT_VERBS = /^(explain|network paths|restore|docs|what-if|protection|v
 const NEEDS_SHELL = / (--(help|host|fix|components|stale|address|voter|include-held|skip-damaged)|-o)\b|^roost restore --all/;
 /** Options of a node's agent or of the CLI itself, and those that no form has. */
 const SHELL_FLAGS =
-  /^--(advertise|backup-to|block-devices|boot-timeout|context|driver|guardian|listen|map-|no-voter|raft-|rerun|timeout|[\w-]+-file\b)/;
+  /^--(advertise|backup-to|block-devices|boot-timeout|context|driver|from-cluster|guardian|listen|map-|no-voter|raft-|rerun|timeout|[\w-]+-file\b)/;
 
 export interface HintLink {
   text: string;

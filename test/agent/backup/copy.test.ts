@@ -18,7 +18,7 @@ import { openBackupStore } from "../../../src/storage/backup/store.ts";
 import { createPattern, createTempDir, MIB, restore, serveBuffer } from "../../storage/backup/support.ts";
 import { testCluster } from "../../support/api/cluster.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
-import { findBackup } from "../../../src/api/backup/lookup.ts";
+import { findBackupById } from "../../../src/api/backup/lookup.ts";
 import { sleep } from "../../../src/base/async/timeout.ts";
 
 const keepLast = (last: number) => ({ last, daily: 0, weekly: 0, monthly: 0 });
@@ -95,7 +95,10 @@ t.test("a schedule copies what has changed, and each store has its own retention
   t.same(days("nas"), [5, 4]);
   t.same(days("far"), [5, 4, 3]);
   t.equal(state.vdcUsage("default").backupBytes, 4 * data.length, "the trash counts against the quota, but copies do not");
-  t.throws(() => findBackup(state, getOriginalId(list("far")[2]!.id), "destroy"), "the ID of a deleted original does not find its copy");
+  t.throws(
+    () => findBackupById(state, getOriginalId(list("far")[2]!.id), "destroy"),
+    "the ID of a deleted original does not find its copy",
+  );
   const { id } = list("far")[0]!;
   t.equal((await stores.readManifest(id)).readBytes, 2 * MIB);
 

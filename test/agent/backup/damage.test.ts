@@ -4,7 +4,7 @@ import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
-import { findBackup } from "../../../src/api/backup/lookup.ts";
+import { findBackupToInspect } from "../../../src/api/backup/choice.ts";
 import type { Logger } from "../../../src/base/log.ts";
 import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import { PREFIX, toChunkKey } from "../../../src/storage/backup/format.ts";
@@ -52,7 +52,7 @@ t.test("a read of a disk marks the backups that share the damage, and the next r
     await t.rejects(readExport(disk.location as NbdAddress));
     await disk[ending]();
     t.same(listDamage(), [null, ["vda"], ["vda"]], ending);
-    t.equal(findBackup(log.state, "v").id, "b1");
+    t.equal(findBackupToInspect(log.state, "v").id, "b1");
     await disk.close();
   }
 });

@@ -30,7 +30,7 @@ t.test("restore", async (t) => {
     const disks = [{ ...disk!, pool: "fast" }, iso, ...more];
     const nics = [{ network: "lan", ip: "10.9.0.5", mac: `02:00:00:00:00:${id.slice(0, 2)}`, bridge: "roost7", model: "virtio" }];
     const definition = { ...web.definition, name, vdc: "shop", disks, nics } as typeof web.definition;
-    return storeBackup(state, { ...web, id: `vm-${id}`, definition }, { id, atMs, foreign: true });
+    return storeBackup(state, { ...web, id: `vm-${id}`, definition }, { id, atMs, foreign: true, foreignClusterId: "0ld5ite" });
   };
   const manifests = [
     storeBackup(state, web, { id: "aaaaaaaaaaaa", atMs: 100_000 }),

@@ -13,7 +13,8 @@ const STORE_ID = "store-1";
 /** Adds a backup of the VM as it is now to the store `nas`, and returns its manifest. */
 export function storeBackup(state: State, vm: Vm, row: Partial<VmBackup> & { id: string; atMs: number }): BackupManifest {
   const store = { id: STORE_ID, name: "nas", address: { kind: "dir" as const, path: "/mnt/nas" }, secrets: {}, vdcs: [], markerId: "m" };
-  if (state.backupStores.size === 0) state.write({ table: "backupStores", key: STORE_ID, row: { ...store, createdAtMs: 0, revision: 1 } });
+  if (state.backupStores.size === 0)
+    state.write({ table: "backupStores", key: STORE_ID, row: { ...store, scannedAtMs: 0, createdAtMs: 0, revision: 1 } });
   const { definition } = vm;
   const disks = [...definition.disks.filter(isOwnDisk), ...listNvramDisks(definition)].map(({ target, volumeId = "", sizeBytes }) => ({
     target,

@@ -58,6 +58,7 @@ export const INJECTORS: Readonly<Record<FaultName, (target: FaultTarget, ...args
     guests.destroyed.add(`${place.machine.name} ${volumeReference(volume!)}`);
   },
 
+  "foreign-backup": ({ stores }, backupId) => stores.addForeignBackup(backupId),
   "hide-store": ({ stores }, name) => stores.hideStore(name),
   "hide-manifests": ({ stores }, name, how) => stores.hideManifests(name, how),
 

@@ -1,6 +1,8 @@
-/** Hides parts of a backup store's directory until the repair. Nothing is destroyed, so every backup must restore afterwards. */
+/** What happens to a backup store's directory. Nothing is destroyed, so every backup must restore after the repair. */
 import type { View } from "../../../src/model/view.ts";
 import { HEADER_KEY } from "../../../src/storage/backup/backends/backend.ts";
+import { Codec } from "../../../src/storage/backup/codec.ts";
+import type { StoredManifest } from "../../../src/storage/backup/format.ts";
 import type { Inode } from "../platform/filesystem.ts";
 import type { SimulatedCluster } from "./cluster.ts";
 
@@ -10,6 +12,7 @@ export class StoreFaults {
   readonly #cluster: SimulatedCluster;
   readonly #view: View;
   #repairs: (() => void)[] = [];
+  #foreignBackups = 0;
 
   constructor(cluster: SimulatedCluster, view: View) {
     this.#cluster = cluster;
@@ -30,6 +33,21 @@ export class StoreFaults {
     if (how === "moved") return this.#moveAway(root, [MANIFESTS]);
     directory.listsNothing = true;
     this.#repairs.push(() => (directory.listsNothing = false));
+  }
+
+  /** Writes a twin of a backup's manifest, dated now, as another cluster would. Does nothing in an encrypted store. */
+  addForeignBackup(backupId: string): void {
+    const { mounts, simulation } = this.#cluster.machines[0]!;
+    const store = this.#view.backupStores.get(this.#view.vmBackups.get(backupId)?.storeId ?? "");
+    if (store?.address.kind !== "dir" || store.secrets.key !== undefined) return;
+    const { path } = store.address;
+    const file = mounts.findFilesystem(path).fault === null ? mounts.find(`${path}/${MANIFESTS}/${backupId}`) : undefined;
+    if (file === undefined) return;
+    const codec = new Codec(null);
+    const manifest = codec.decodeDocument(`${MANIFESTS}/${backupId}`, file.read()) as StoredManifest;
+    const id = `f${String(++this.#foreignBackups).padStart(11, "0")}`;
+    const twin = { ...manifest, id, clusterId: "elsewhere", vmId: `elsewhere-${manifest.vmId.slice(-12)}`, atMs: simulation.wallMs };
+    mounts.create(`${path}/${MANIFESTS}/${id}`, "file").write(0, Buffer.concat(codec.encodeDocument(`${MANIFESTS}/${id}`, twin)));
   }
 
   repair(): void {

@@ -79,6 +79,7 @@ export function addBackupCommands(program: RoostCommand, io: Io): void {
     .option(...WAIT)
     .sessionAction(async (session, backups: string[], { store, wait = false }: { store: string; wait?: boolean }) => {
       const response = await session.call("BackupService", "CopyBackups", { backups, store });
+      printWarnings(io, response.warnings);
       const outcome = await followStoreTask(session, { id: response.taskId, name: store }, wait);
       await session.printResult("CopyBackupsResponse", response, `${store}: ${outcome}\n`);
     });
@@ -200,6 +201,7 @@ function formatBackup(io: Io, backup: Backup__Output): string {
     ["Consistency", CONSISTENCY[backup.consistency]],
     ["Size", `${formatBytes(backup.sizeBytes)}; it added ${formatBytes(backup.addedBytes)} to the store`],
     ["Store", backup.store],
+    ["Cluster", backup.foreign ? backup.clusterId : ""],
     ["Copy of", backup.copyOf],
     ["Locked until", formatTime(backup.lockedUntilMs)],
     ["Retention", describeRetention(backup)],

@@ -1,10 +1,9 @@
 /** `roost restore`. */
 import { invalid, notFound, precondition } from "../../../base/errors.ts";
-import { settled } from "../../../base/failures.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import type { Backup__Output, RestoreBackupRequest, RestoreBackupResponse__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
-import { checkChosenByName } from "../../../model/backup/backup.ts";
+import { describeSkipped } from "../../../model/backup/skipped.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { listObjects } from "../../client/objects.ts";
 import { forEachRow, type Session } from "../../client/session.ts";
@@ -12,7 +11,8 @@ import type { RoostCommand } from "../../command.ts";
 import { confirm, YES } from "../../input/confirm.ts";
 import { isDryRun, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
-import { findVm, listAllVms } from "../vm/select.ts";
+import { findVm } from "../vm/select.ts";
+import { fetchChoices, followOpenTasks, requireChosen } from "./choices.ts";
 import { describeRestart, printUndo } from "../snapshot/snapshot.ts";
 import { confirmCall } from "../../client/consent.ts";
 import { type OptionValues, parseKeyValues } from "../../../base/text/option-values.ts";
@@ -31,6 +31,7 @@ const OPTIONS = [
   ["--skip-missing", "Leave out disks that the backup does not contain"],
   ["--all", "Restore every VM in the store that does not exist, and wait"],
   ["--store <store>", "Use only the backups in this store"],
+  ["--from-cluster <id>", "Use only the backups of this cluster, if several share a store", "cluster"],
   ["--resume", "Retry fetching the data of a live restore now"],
   ["--skip-damaged", "With --resume, use zeros in place of damaged data"],
   YES,
@@ -86,38 +87,32 @@ function toRequest(options: Options): RestoreBackupRequest {
   };
 }
 
-/** A VM's own backups come before those of earlier VMs with its name, and intact ones before damaged ones. */
-function chooseNewest(backups: readonly Backup__Output[]): Backup__Output | undefined {
-  const usable = backups.filter(({ state }) => state !== "deleting");
-  const own = usable.some(({ vmExists }) => vmExists) ? usable.filter(({ vmExists }) => vmExists) : usable;
-  return own.find(({ state }) => state === "ok") ?? own[0];
+async function findNamedBackup(session: Session, vm: string, id: string, store = ""): Promise<Backup__Output> {
+  const backups = await listObjects(session, "backup", { vm, store });
+  // The ID of a backup is a prefix of those of its copies.
+  const [backup, other] = backups.filter((one) => (one.copyOf === "" ? one.id.startsWith(id) : one.id === id));
+  if (other !== undefined) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
+  if (backup === undefined) throw notFound(`backup of VM ${vm}`, id, LIST_HINT);
+  return backup;
 }
 
-function chooseBackup(session: Session, vm: string, backups: readonly Backup__Output[], id: string | undefined): Backup__Output {
-  // The ID of a backup is a prefix of those of its copies.
-  const matches = backups.filter((backup) => id === undefined || (backup.copyOf === "" ? backup.id.startsWith(id) : backup.id === id));
-  if (id !== undefined && matches.length > 1) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
-  const backup = chooseNewest(matches);
-  if (backup === undefined)
-    throw id === undefined ? notFound("backed-up VM", vm, LIST_HINT) : notFound(`backup of VM ${vm}`, id, LIST_HINT);
-  const newer = matches.find(({ state, createdAtMs }) => state === "damaged" && createdAtMs > backup.createdAtMs);
-  if (newer !== undefined) printWarnings(session.io, [`the newer backup ${newer.id} is damaged, so an older one is used`]);
-  return backup;
+async function findBackup(session: Session, vm: string, options: Options): Promise<Backup__Output> {
+  if (options.backup !== undefined) return await findNamedBackup(session, vm, options.backup, options.store);
+  const [choice] = await fetchChoices(session, vm, options);
+  printWarnings(session.io, describeSkipped(choice!.skipped));
+  return requireChosen(choice!);
 }
 
 async function restoreOne(session: Session, text: string, options: Options): Promise<void> {
   const { io, call } = session;
   const { wait = false } = options;
-  const backups = await listObjects(session, "backup", { vm: text, store: options.store ?? "" });
-  const backup = chooseBackup(session, text, backups, options.backup);
+  const backup = await findBackup(session, text, options);
   const request = { ...toRequest(options), backup: backup.id };
   const newName = options.name;
   const name = newName ?? backup.vm;
   const existing = newName === undefined ? await findVm(session, backup.vmExists ? backup.vmId : name) : null;
   // A name that belongs to no VM can still be a prefix of another VM's id.
   const vm = existing?.name === name ? existing : null;
-  const doubt = options.backup === undefined ? checkChosenByName(name, backup, backups, vm?.id) : null;
-  if (doubt !== null) throw doubt;
   if (vm !== null) await confirmReplacement(session, vm, backup, options);
   const response = await call("BackupService", "RestoreBackup", { ...request, replace: vm !== null });
   printWarnings(io, response.warnings);
@@ -129,8 +124,8 @@ async function restoreOne(session: Session, text: string, options: Options): Pro
   if (vm !== null) await printUndo(session, { vm: name }, response.task, wait);
 }
 
-function describeBackup({ id, createdAtMs }: Backup__Output): string {
-  return `backup ${id} (${formatTime(createdAtMs)})`;
+function describeBackup({ id, createdAtMs, foreign, clusterId }: Backup__Output): string {
+  return `backup ${id} (${formatTime(createdAtMs)}${foreign ? `, by cluster ${clusterId.slice(0, 8)}` : ""})`;
 }
 
 async function confirmReplacement(session: Session, vm: Vm__Output, backup: Backup__Output, options: Options): Promise<void> {
@@ -174,30 +169,25 @@ async function resume(session: Session, vm: string, { skipDamaged = false, yes =
 
 /** Never replaces a VM, so repeating it continues where it stopped. */
 async function restoreAll(caller: Session, name: string | undefined, options: Options): Promise<void> {
-  const { store = "", yes = false } = options;
+  const { yes = false } = options;
   if ([name, options.backup, options.name, options.disk, options.resume].some((value) => value !== undefined))
     throw invalid("--all", "cannot be combined with a VM, `--backup`, `--name`, `--disk` or `--resume`");
   const session = { ...caller, waitMs: Math.max(caller.waitMs, ALL_WAIT_MS) };
   const { io, call } = session;
   // A store that was just added is still being scanned, and an interrupted run leaves restores behind.
-  for (const task of await listObjects(session, "task", { states: ["open"] }))
-    if (task.action === "restore" || task.action === "scan-backups") {
-      await settled(followTask(session, { id: task.id, name: task.objectName }));
-      io.signal.throwIfAborted();
-    }
-  const backups = await listObjects(session, "backup", { store });
-  if (backups.length === 0) throw precondition("no-backups", "no backups found", "list the stores with `roost backup store list`");
-  const taken = new Set((await listAllVms(session, {})).map((vm) => vm.name));
-  const newest = [...Map.groupBy(backups, ({ vmId }) => vmId).values()].flatMap((ofVm) => chooseNewest(ofVm) ?? []);
-  // Of several VMs that had the same name, only the last one is wanted.
-  const byName = Map.groupBy(newest, ({ vm }) => vm);
-  const wanted = [...byName].flatMap(([vm, [backup]]) => (backup === undefined || taken.has(vm) ? [] : { name: vm, backup }));
-  const rows = wanted.toSorted((a, b) => (a.name < b.name ? -1 : 1));
-  const plan = rows.map((row) => `VM ${row.name} in vdc ${row.backup.vdc}: ${describeBackup(row.backup)}`);
-  await confirm(io, plan, `Restore ${formatCount(rows.length, "VM")}?`, yes);
+  await followOpenTasks(session, ["restore", "scan-backups"]);
+  const choices = await fetchChoices(session, "", options);
+  if (choices.length === 0) throw precondition("no-backups", "no backups found", "list the stores with `roost backup store list`");
+  const rows = choices.filter(({ vmExists }) => !vmExists).map((choice) => ({ ...choice, name: choice.vm }));
+  for (const { vm, skipped } of rows) printWarnings(io, describeSkipped(skipped), vm);
+  const chosen = rows.flatMap(({ backup }) => backup ?? []);
+  const plan = chosen.map((backup) => `VM ${backup.vm} in vdc ${backup.vdc}: ${describeBackup(backup)}`);
+  const refused = rows.flatMap(({ vm, refusal }) => (refusal === null ? [] : `VM ${vm} is left out: ${refusal.message}`));
+  await confirm(io, chosen.length === 0 ? [] : [...plan, ...refused], `Restore ${formatCount(chosen.length, "VM")}?`, yes);
   const restored: object[] = [];
   try {
-    const restore = async ({ name, backup }: (typeof rows)[number]): Promise<void> => {
+    const restore = async ({ name, ...choice }: (typeof rows)[number]): Promise<void> => {
+      const backup = requireChosen(choice);
       const response = await call("BackupService", "RestoreBackup", { ...toRequest(options), backup: backup.id });
       printWarnings(
         io,
@@ -213,6 +203,6 @@ async function restoreAll(caller: Session, name: string | undefined, options: Op
     const failed = rows.length - restored.length;
     const rest = failed === 0 ? "" : ` ${failed} failed; run the command again to retry.`;
     if (session.isStructured) await session.print(restored);
-    else io.out(`Restored ${formatCount(restored.length, "VM")}; ${byName.size - rows.length} already existed.${rest}\n`);
+    else io.out(`Restored ${formatCount(restored.length, "VM")}; ${choices.length - rows.length} already existed.${rest}\n`);
   }
 }

@@ -4,7 +4,7 @@ import { BOOT_TIMEOUT_MS } from "../../../model/backup/boot-test.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { forEachItem, type Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 
 const TEST_OPTIONS = [
   ["--pattern <text>", "Wait for this text on the serial console instead"],
@@ -38,6 +38,7 @@ export function addTestAndAttach(backup: RoostCommand): void {
       const { io, call } = session;
       const response = await call("BackupService", "AttachBackup", { backup: id, disk: disk ?? "", vm });
       const { task, target, guestPath } = response;
+      printWarnings(io, response.warnings, id);
       if (wait && task !== "") await followTask(session, { id: task, name: vm });
       if (session.isStructured) return await session.print(session.json("AttachBackupResponse")(response));
       io.out(`${vm}: ${wait || task === "" ? "attached" : `attaching (task ${task})`} as ${target}; in the guest it is ${guestPath}\n`);
@@ -65,6 +66,7 @@ async function test(session: Session, names: string[], { pattern = "", bootTimeo
     await forEachItem(io, names, async (name) => {
       const response = await call("BackupService", "TestBackup", { backup: name, pattern, bootTimeoutMs, pool, node });
       const { task, backupId } = response;
+      printWarnings(io, response.warnings, name);
       responses.push(session.json("TestBackupResponse")(response));
       if (wait) await followTask({ ...session, waitMs: session.waitMs + bootTimeoutMs }, { id: task, name });
       if (session.isStructured || isDryRun(io)) return;

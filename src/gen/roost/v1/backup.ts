@@ -6,6 +6,8 @@ export interface BackupService {
   /** Lists backups, newest first. */
   ListBackups: Rpc<ListBackupsRequest__Output, ListBackupsResponse__Output>;
   GetBackup: Rpc<GetBackupRequest__Output, GetBackupResponse__Output>;
+  /** Returns the backup that a VM's name stands for, or that of every VM, and what was skipped. It reads from the stores to see that they work. */
+  GetBackupChoices: Rpc<GetBackupChoicesRequest__Output, GetBackupChoicesResponse__Output>;
   /** Starts a task that backs up a VM. A running VM keeps running. */
   CreateBackup: Rpc<CreateBackupRequest__Output, CreateBackupResponse__Output>;
   /** Starts a task that copies backups to another store. It sends only the data that the store lacks. */
@@ -82,6 +84,8 @@ export interface Backup__Output {
   deletedAtMs: number;
   /** For a backup in the trash: when it is deleted permanently; 0 if it does not expire. */
   expiresAtMs: number;
+  /** The cluster that created it. */
+  clusterId: string;
 }
 export type Backup = Sent<Backup__Output>;
 
@@ -116,7 +120,7 @@ export interface BackupStore__Output {
   backupCount: number;
   /** The space in use at the last garbage collection, plus what backups have added since. */
   usedBytes: number;
-  /** When the list of backups was last read from the store; 0 if never. */
+  /** When the list of backups was last read from the store; 0 if never, or not since the cluster was recovered. */
   scannedAtMs: number;
   /** What is wrong with the store, such as nodes that cannot see its directory. */
   problems: string[];
@@ -219,6 +223,56 @@ export interface GetBackupResponse__Output {
 }
 export type GetBackupResponse = Sent<GetBackupResponse__Output>;
 
+export interface GetBackupChoicesRequest__Output {
+  /** The name or id of a VM, which need not exist. Empty: every VM that has a backup. */
+  vm: string;
+  /** Only the backups in this store. */
+  store: string;
+  /** Only the backups of the cluster whose id begins with this. */
+  cluster: string;
+  consistency: Consistency;
+}
+export type GetBackupChoicesRequest = Sent<GetBackupChoicesRequest__Output>;
+
+export interface GetBackupChoicesResponse__Output {
+  /** By name. */
+  choices: BackupChoice__Output[];
+  read: ReadInfo__Output | null;
+}
+export type GetBackupChoicesResponse = Sent<GetBackupChoicesResponse__Output>;
+
+/** The newest backup of a VM that can be restored now. It has either `backup` or `refusal`. */
+export interface BackupChoice__Output {
+  vm: string;
+  /** A VM in this cluster has the name. */
+  vmExists: boolean;
+  backup: Backup__Output | null;
+  /** Up to 50 backups that would have been chosen otherwise, newest first. */
+  skipped: SkippedBackup__Output[];
+  refusal: BackupRefusal__Output | null;
+}
+export type BackupChoice = Sent<BackupChoice__Output>;
+
+export interface SkippedBackup__Output {
+  id: string;
+  store: string;
+  createdAtMs: number;
+  /** One of: damaged, missing, store-unreachable, store-failing, other-store, other-cluster, other-vm, renamed-vm, future-date. */
+  reason: "damaged" | "missing" | "store-unreachable" | "store-failing" | "other-store" | "other-cluster" | "other-vm" | "renamed-vm" | "future-date";
+  /** The error of a read that failed, or empty. */
+  detail: string;
+}
+export type SkippedBackup = Sent<SkippedBackup__Output>;
+
+/** Why you must choose a backup yourself. */
+export interface BackupRefusal__Output {
+  /** An error code, such as ambiguous-backup. */
+  code: string;
+  message: string;
+  hint: string;
+}
+export type BackupRefusal = Sent<BackupRefusal__Output>;
+
 export interface CreateBackupRequest__Output {
   vm: string;
   /** Defaults to the only store that the caller can use. */
@@ -248,6 +302,8 @@ export type CopyBackupsRequest = Sent<CopyBackupsRequest__Output>;
 
 export interface CopyBackupsResponse__Output {
   taskId: string;
+  /** The newer backups that a VM's name does not stand for, and why. */
+  warnings: string[];
 }
 export type CopyBackupsResponse = Sent<CopyBackupsResponse__Output>;
 
@@ -384,7 +440,7 @@ export interface RestoreBackupResponse__Output {
   /** The id of the VM or volume. */
   id: string;
   task: string;
-  /** What had to be changed for this cluster. */
+  /** The newer backups that were skipped, and what had to be changed for this cluster. */
   warnings: string[];
 }
 export type RestoreBackupResponse = Sent<RestoreBackupResponse__Output>;
@@ -420,6 +476,8 @@ export interface TestBackupResponse__Output {
   /** The task succeeds if the test passes. */
   task: string;
   backupId: string;
+  /** The newer backups that a VM's name does not stand for, and why. */
+  warnings: string[];
 }
 export type TestBackupResponse = Sent<TestBackupResponse__Output>;
 
@@ -441,6 +499,8 @@ export interface AttachBackupResponse__Output {
   guestPath: string;
   /** Empty if the VM is stopped. */
   task: string;
+  /** The newer backups that a VM's name does not stand for, and why. */
+  warnings: string[];
 }
 export type AttachBackupResponse = Sent<AttachBackupResponse__Output>;
 

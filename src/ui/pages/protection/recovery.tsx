@@ -17,21 +17,29 @@ export function RecoveryTimeline({ name, vm }: { name: string; vm?: Vm }): JSX.E
   const { value, error } = useLoader(path, ["snapshot", "backup", "volume", "vm.disk", "task.done", "task.failed"], () =>
     readAll(path, (page: ListRecoveryPointsResponse__Output) => page.points),
   ).value;
+  const newest = value?.rows.find(({ backup }) => backup !== null)?.backup ?? undefined;
   if (vm === undefined && value?.rows.length === 0) return null;
   return (
     <section class="stack">
       <div class="head">
         <p>{value !== null && <Summary name={name} points={value.rows.filter(({ state }) => state === "ready")} />}</p>
-        {vm !== undefined && (
-          <div class="acts">
-            <FormButton vdc={getVdcName(vm)} form={(forms) => forms.createSnapshot(vm)}>
-              Create snapshot
+        <div class="acts">
+          {newest !== undefined && (
+            <FormButton vdc={vm === undefined ? newest.vdc : getVdcName(vm)} form={(forms) => forms.restoreNewestBackup(name)}>
+              Restore newest backup
             </FormButton>
-            <FormButton vdc={getVdcName(vm)} form={(forms) => forms.createBackup(vm.name)}>
-              Create backup
-            </FormButton>
-          </div>
-        )}
+          )}
+          {vm !== undefined && (
+            <>
+              <FormButton vdc={getVdcName(vm)} form={(forms) => forms.createSnapshot(vm)}>
+                Create snapshot
+              </FormButton>
+              <FormButton vdc={getVdcName(vm)} form={(forms) => forms.createBackup(vm.name)}>
+                Create backup
+              </FormButton>
+            </>
+          )}
+        </div>
       </div>
       {vm !== undefined && <OpenTasks query={`&vm=${vm.id}`} />}
       <Table

@@ -1,0 +1,194 @@
+/**
+ * Chooses the backup that a VM's name stands for. Everything that takes "the newest backup" calls this. It prefers a question to a guess, because a
+ * restore of the wrong backup looks like a success (docs/design/backups.md). Pure.
+ */
+import { precondition, type RoostError } from "../../base/errors.ts";
+import { formatList } from "../../base/text/words.ts";
+import type { View } from "../view.ts";
+import { compareBackups, getOriginalId, isCopy, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import type { SkipReason } from "./skipped.ts";
+import { listStoreNodes } from "./store.ts";
+
+export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "vmBackupsByVm" | "backupStores">;
+
+export interface ChoiceOptions {
+  /** Only backups in this store. */
+  storeId?: string;
+  /** Only backups of the cluster whose id begins with this. */
+  cluster?: string;
+  /** What the caller has just failed to read, and why, by the id of the store or backup. A bucket shows its failure in no other way. */
+  readErrors?: ReadonlyMap<string, string>;
+}
+
+export interface SkippedBackup {
+  backup: VmBackup;
+  reason: SkipReason;
+  /** The error of a read that failed, or empty. */
+  detail: string;
+}
+
+export type BackupChoice = {
+  /** Those that would have been taken otherwise, newest first. */
+  skipped: SkippedBackup[];
+} & ({ backup: VmBackup; refusal: null } | { backup: null; refusal: RoostError });
+
+/** Returns the backups of the VM with this name or id, and of deleted and foreign VMs that had the name, newest first. */
+export function listBackupsOfName(view: Pick<View, "vms" | "vmIdByName" | "vmBackups">, vm: string): VmBackup[] {
+  const vmId = view.vmIdByName.get(vm) ?? vm;
+  return [...view.vmBackups.values()]
+    .filter((backup) => backup.vmId === vmId || (backup.vmName === vm && !view.vms.has(backup.vmId)))
+    .toSorted(compareBackups);
+}
+
+/** Returns the name of every VM that has a backup, with what `listBackupsOfName` returns for it. A deleted VM goes by its last name. */
+export function groupBackupsByName(view: ChoiceView, options: ChoiceOptions): Map<string, VmBackup[]> {
+  const getName = ({ vmId, vmName }: VmBackup): string => view.vms.get(vmId)?.definition.name ?? vmName;
+  const groups = Map.groupBy([...view.vmBackups.values()].toSorted(compareBackups), getName);
+  const isListed = (backup: VmBackup): boolean => isInScope(view, backup, options) && !isRenamed(view, backup);
+  return new Map([...groups].filter(([, backups]) => backups.some(isListed)));
+}
+
+/**
+ * @param name the name or id of a VM, which need not exist
+ * @param backups what `listBackupsOfName` returns for it
+ */
+export function chooseBackup(view: ChoiceView, name: string, backups: readonly VmBackup[], options: ChoiceOptions = {}): BackupChoice {
+  const inScope = backups.filter((backup) => isInScope(view, backup, options));
+  const owner = findOwner(view, name, inScope, options);
+  const verdicts = backups.map((backup) => ({
+    backup,
+    reason: checkOwner(view, backup, owner) ?? checkReadable(view, backup, options),
+    detail: options.readErrors?.get(backup.id) ?? options.readErrors?.get(backup.storeId) ?? "",
+  }));
+  const usable = verdicts.flatMap(({ backup, reason }) => (reason === null ? backup : []));
+  const best = chooseAmongCopies(view, usable);
+  const skipped = verdicts.flatMap(({ backup, reason, detail }): SkippedBackup | [] => {
+    const isSame = best !== undefined && isSameBackup(backup, best);
+    if (isSame && (reason === null || reason === "other-store")) return [];
+    if (reason === null) return isDateInDoubt(backup) ? { backup, reason: "future-date", detail } : [];
+    return best === undefined || isSame || compareBackups(backup, best) < 0 ? { backup, reason, detail } : [];
+  });
+  const refusal =
+    checkScanned(view, options) ??
+    checkOneCluster(view, name, inScope, owner) ??
+    (best === undefined ? null : (checkDate(name, best, inScope) ?? checkNewerInReach(view, name, best, skipped)));
+  if (refusal === null && best !== undefined) return { backup: best, skipped, refusal };
+  return { backup: null, skipped, refusal: refusal ?? explainNoBackup(view, name, skipped) };
+}
+
+/** The VM whose backups are wanted. */
+interface Owner {
+  vmId: string;
+  clusterId: string;
+  /** Then no other VM that had its name can be meant. */
+  exists: boolean;
+}
+
+function findOwner(view: ChoiceView, name: string, inScope: readonly VmBackup[], { cluster = "" }: ChoiceOptions): Owner | undefined {
+  const ownId = view.cluster?.id ?? "";
+  const current = view.vms.get(view.vmIdByName.get(name) ?? name);
+  if (current !== undefined && ownId.startsWith(cluster)) return { vmId: current.id, clusterId: ownId, exists: true };
+  // If its backups are all damaged, those of a VM that had the name before it are still not wanted.
+  const newest = inScope.find((backup) => backup.vmId === name || !isRenamed(view, backup));
+  return newest && { vmId: newest.vmId, clusterId: getClusterId(view, newest), exists: false };
+}
+
+export function getClusterId({ cluster }: Pick<View, "cluster">, { foreign, foreignClusterId = "unknown" }: VmBackup): string {
+  return foreign === true ? foreignClusterId : (cluster?.id ?? "");
+}
+
+function isInScope(view: ChoiceView, backup: VmBackup, { storeId = backup.storeId, cluster = "" }: ChoiceOptions): boolean {
+  return backup.storeId === storeId && getClusterId(view, backup).startsWith(cluster);
+}
+
+/** True if its VM no longer exists, and was last backed up under another name. */
+function isRenamed(view: ChoiceView, { vmId, vmName }: VmBackup): boolean {
+  return !view.vms.has(vmId) && listVmBackups(view, vmId)[0]?.vmName !== vmName;
+}
+
+function isSameBackup(a: VmBackup, b: VmBackup): boolean {
+  return getOriginalId(a.id) === getOriginalId(b.id);
+}
+
+function checkOwner(view: ChoiceView, backup: VmBackup, owner: Owner | undefined): SkipReason | null {
+  if (owner !== undefined && getClusterId(view, backup) !== owner.clusterId) return "other-cluster";
+  if (backup.vmId === owner?.vmId) return null;
+  return isRenamed(view, backup) ? "renamed-vm" : "other-vm";
+}
+
+function checkReadable(view: ChoiceView, backup: VmBackup, { storeId = backup.storeId, readErrors }: ChoiceOptions): SkipReason | null {
+  if (backup.storeId !== storeId) return "other-store";
+  if (backup.damaged !== undefined) return "damaged";
+  if (!isIntact(backup) || readErrors?.has(backup.id) === true) return "missing";
+  const store = view.backupStores.get(storeId);
+  if (store === undefined || listStoreNodes(view, store).length === 0) return "store-unreachable";
+  return readErrors?.has(storeId) === true ? "store-failing" : null;
+}
+
+/** Of the newest backup, the original, unless its store's last task has failed. */
+function chooseAmongCopies({ backupStores }: ChoiceView, usable: readonly VmBackup[]): VmBackup | undefined {
+  const rank = (backup: VmBackup): number => (backupStores.get(backup.storeId)?.failure === undefined ? 0 : 2) + Number(isCopy(backup));
+  return usable.filter((backup) => isSameBackup(backup, usable[0]!)).toSorted((a, b) => rank(a) - rank(b))[0];
+}
+
+function toHint(name: string): string {
+  return `list the backups with \`roost backup list ${name}\`, and choose one by its ID`;
+}
+
+/** Any store may hold a newer backup of any VM. A state restore or a recovery makes each count as never scanned. */
+export function checkScanned({ backupStores }: ChoiceView, { storeId }: ChoiceOptions): RoostError | null {
+  const stale = [...backupStores.values()].filter(({ id, scannedAtMs }) => scannedAtMs === undefined && (storeId ?? id) === id);
+  const [first] = stale.map(({ name }) => name).toSorted();
+  if (first === undefined) return null;
+  return precondition(
+    "store-not-scanned",
+    `backup store ${first} has not been scanned since it was added or the cluster was recovered, so it may hold newer backups than are listed`,
+    `run \`roost backup store scan ${first} --wait\`; if the store is lost, choose a backup from \`roost backup list\` by its ID`,
+  );
+}
+
+/** If this cluster made the newest backup, it is the one that is meant, as after it has taken over another's VMs. */
+function checkOneCluster(view: ChoiceView, name: string, inScope: readonly VmBackup[], owner: Owner | undefined): RoostError | null {
+  if (owner === undefined || owner.exists || owner.clusterId === view.cluster?.id) return null;
+  const ids = new Set(inScope.filter((backup) => !isRenamed(view, backup)).map((backup) => getClusterId(view, backup)));
+  if (ids.size === 1) return null;
+  const clusters = [...ids].map((id) => `${id.slice(0, 8)}${id === view.cluster?.id ? " (this one)" : ""}`);
+  return precondition("ambiguous-backup", `several clusters have backed up a VM named ${name}: ${formatList(clusters)}`, toHint(name));
+}
+
+function checkDate(name: string, best: VmBackup, inScope: readonly VmBackup[]): RoostError | null {
+  if (!isDateInDoubt(best) || inScope.every((backup) => isSameBackup(backup, best))) return null;
+  const reason = `backup ${best.id} of VM ${name} was dated in the future, so it is unknown whether it is the newest`;
+  return precondition("backup-date-untrusted", reason, toHint(name));
+}
+
+/** A store may come back, so only the user can decide to go further back in time. */
+function checkNewerInReach(view: ChoiceView, name: string, best: VmBackup, skipped: readonly SkippedBackup[]): RoostError | null {
+  const newer = skipped.find((one) => isOutOfReach(one) && !isSameBackup(one.backup, best));
+  return newer === undefined ? null : toUnreachableError(view, name, newer, `for an older one, ${toHint(name)}`);
+}
+
+function isOutOfReach({ reason }: SkippedBackup): boolean {
+  return reason === "store-unreachable" || reason === "store-failing";
+}
+
+function toUnreachableError(view: ChoiceView, name: string, { backup, detail }: SkippedBackup, otherwise?: string): RoostError {
+  const store = view.backupStores.get(backup.storeId)?.name ?? "";
+  return precondition(
+    "newest-backup-unreachable",
+    `the newest backup of VM ${name}, ${backup.id}, is only in backup store ${store}, which ${detail === "" ? "no node can reach" : `cannot be read: ${detail}`}`,
+    [`see why with \`roost backup store show ${store}\``, otherwise].filter(Boolean).join("; "),
+  );
+}
+
+function explainNoBackup(view: ChoiceView, name: string, skipped: readonly SkippedBackup[]): RoostError {
+  const unreachable = skipped.find(isOutOfReach);
+  if (unreachable !== undefined) return toUnreachableError(view, name, unreachable);
+  const [newest] = skipped;
+  const isOfOtherVm = ({ reason }: SkippedBackup): boolean => ["other-cluster", "other-vm", "renamed-vm"].includes(reason);
+  if (newest === undefined || !skipped.every(isOfOtherVm) || !view.vmIdByName.has(name))
+    return precondition("no-intact-backup", `there is no intact backup of VM ${name} to choose`, toHint(name));
+  const owner = newest.reason === "other-cluster" ? "another cluster's VM" : "an earlier VM";
+  const reason = `backup ${newest.backup.id} is not of the current VM ${name}, but of ${owner} with that name`;
+  return precondition("backup-of-other-vm", reason, toHint(name));
+}
