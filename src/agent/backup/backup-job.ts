@@ -2,7 +2,7 @@
 import { asRoostError, precondition } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import { formatBytes } from "../../base/units.ts";
-import { type BackupSummary, isCopy, isIntact, listVmBackups } from "../../model/backup/backup.ts";
+import { type BackupSummary, isCopy, isIntact, listVmBackups, pickFreezeError } from "../../model/backup/backup.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { diskVolumeId } from "../../model/volume/volume.ts";
@@ -39,9 +39,10 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
   },
 };
 
-export function summarizeManifest({ atMs, consistency, disks, addedBytes, lockedUntilMs }: BackupManifest): BackupSummary {
+export function summarizeManifest(manifest: BackupManifest): BackupSummary {
+  const { atMs, consistency, disks, addedBytes, lockedUntilMs } = manifest;
   const sizeBytes = disks.reduce((sum, disk) => sum + disk.sizeBytes, 0);
-  return { atMs, consistency, sizeBytes, addedBytes, ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
+  return { atMs, consistency, sizeBytes, addedBytes, ...pickFreezeError(manifest), ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
 }
 
 async function writeBackup(context: JobContext, store: BackupStore, params: JobParams<"perform-backup">): Promise<BackupManifest> {
@@ -60,7 +61,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
   const request = { vmId: vm.id, withoutSwap: true, checkpoint, signal, step };
   let pending: PendingBackup | undefined;
   try {
-    const { config, consistency, atMs } = await context.captureVm(request, async (capture) => {
+    const captured = await context.captureVm(request, async (capture) => {
       // Its disks may have been removed while the backup was queued. A backup of nothing would look like protection.
       if (capture.disks.every(({ disk }) => isNvram(disk)))
         throw precondition("no-disks", `VM ${vm.definition.name} no longer has a disk to back up`);
@@ -73,6 +74,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       });
       return { ...capture, config: standalone };
     });
+    const { config, consistency, atMs } = captured;
     await context.confirmAttempt();
     return await pending!.commit({
       id,
@@ -82,6 +84,7 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       atMs: Math.round(atMs),
       startedAtMs,
       consistency,
+      ...pickFreezeError(captured),
       schedule,
       description,
     });

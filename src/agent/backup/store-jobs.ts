@@ -35,7 +35,12 @@ export const scanBackupsJob: JobHandler<"scan-backups"> = {
       const added = entries.filter(isValidIndexEntry);
       await updateIndex(context, added, (batch) => ({ added: batch }));
       step("store scanned", `${formatCount(backups.length, "backup")}, ${added.length} imported, ${missing.length} missing`);
-      return { added: added.length, removed: removed.length, unreadable: unreadable.length + entries.length - added.length };
+      return {
+        added: added.length,
+        removed: removed.length,
+        unreadable: unreadable.length + entries.length - added.length,
+        ...((await store.keepsDeletedData()) && { keepsDeletedData: true }),
+      };
     }),
   undo: null,
 };

@@ -47,7 +47,7 @@ export interface CaptureContext extends CaptureDeps {
 }
 
 /** Disks as they were at one instant, in any form. */
-export interface Instant extends Pick<Capture, "atMs" | "consistency"> {
+export interface Instant extends Pick<Capture, "atMs" | "consistency" | "freezeError"> {
   disks: InstantDisk[];
 }
 

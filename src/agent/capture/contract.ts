@@ -38,6 +38,8 @@ export interface Capture {
   /** Wall clock of this node, ms. */
   atMs: number;
   consistency: CopyConsistency;
+  /** Why it is crash-consistent although the guest has an agent. */
+  freezeError?: string;
   config: VmConfig;
   /** NVRAM that was never created is left out. A disk that was never created has the content of its image, or zeros. A lost disk is an error. */
   disks: CapturedDisk[];

@@ -228,8 +228,8 @@ export class RunningCapture {
     if (guests === null || request.quiesce === false) return { atMs: await run(), consistency: "crash" };
     const { value: atMs, problem } = await guests.get(vm).whileQuiesced(run);
     const consistency: CopyConsistency = problem === null ? "quiesced" : "crash";
-    request.step(problem === null ? "file systems quiesced" : "file systems not quiesced", problem ?? "");
-    return { atMs, consistency };
+    request.step(problem === null ? "file systems quiesced" : "file systems not quiesced", problem?.reason ?? "");
+    return { atMs, consistency, ...(problem?.isFailure === true && { freezeError: problem.reason }) };
   }
 
   async #withHold<T>(signal: AbortSignal, work: (hold: VmHold) => Promise<T>): Promise<T> {

@@ -1,7 +1,7 @@
 /** Manages the guest agent of one running VM. Calls to the guest agent are serialized. */
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import type { Clock } from "../../base/clock.ts";
-import { asRoostError, exhausted, precondition, type RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, exhausted, getErrorCode, precondition, type RoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { DomainRef } from "../../hypervisor/driver.ts";
 import { GuestAgentError, type GuestAgents } from "../../hypervisor/guest-agents.ts";
@@ -37,6 +37,12 @@ interface QuiesceHold {
   index: number;
   endsMs: number;
   outcome: "unknown" | "quiesced" | "failed";
+}
+
+export interface QuiesceProblem {
+  reason: string;
+  /** False if no guest agent could be asked, so that nobody expects a freeze. */
+  isFailure: boolean;
 }
 
 /** All times are monotonic. */
@@ -133,21 +139,20 @@ export class Guest {
     });
   }
 
-  /** Runs `work` in any case. `problem` says why the file systems were not frozen for all of that time, or is null if they were. */
-  async whileQuiesced<T>(work: () => Promise<T>): Promise<{ value: T; problem: string | null }> {
-    const toProblem = (thrown: unknown): string => asRoostError(thrown).message;
+  /** Runs `work` in any case. `problem` is null if the file systems were frozen for all of that time. */
+  async whileQuiesced<T>(work: () => Promise<T>): Promise<{ value: T; problem: QuiesceProblem | null }> {
     try {
       await this.#enqueue((vm) => this.#requestQuiesce(vm));
       await this.quiesce();
     } catch (thrown) {
-      return { value: await work(), problem: toProblem(thrown) };
+      return { value: await work(), problem: toQuiesceProblem(thrown) };
     }
     let value: T;
-    let problem: string | null;
+    let problem: QuiesceProblem | null;
     try {
       value = await work();
     } finally {
-      problem = await this.unquiesce().then(() => null, toProblem);
+      problem = await this.unquiesce().then(() => null, toQuiesceProblem);
     }
     return { value, problem };
   }
@@ -248,6 +253,15 @@ export class Guest {
   async #reportThaw({ index }: QuiesceHold, why: Command<"guest.unquiesced">["why"]): Promise<void> {
     await this.#deps.propose({ type: "guest.unquiesced", ...this.ref, index, why });
   }
+}
+
+function toQuiesceProblem(thrown: unknown): QuiesceProblem {
+  const { fault, message } = asRoostError(thrown);
+  const trouble = thrown instanceof GuestAgentError ? thrown.trouble : null;
+  const code = getErrorCode(fault);
+  if (trouble === "silent") return { reason: "the guest agent did not respond in time; a freeze hook may be too slow", isFailure: true };
+  if (code === "not-quiesced") return { reason: "they were thawed before the disks had been captured", isFailure: true };
+  return { reason: message, isFailure: trouble !== "absent" && code !== "guest-not-running" };
 }
 
 function isRefusal(thrown: unknown): boolean {

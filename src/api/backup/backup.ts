@@ -44,6 +44,7 @@ export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(vi
     createdAtMs: backup.atMs,
     state: getState(backup, trashed),
     consistency,
+    freezeError: backup.freezeError ?? "",
     schedule,
     description,
     sizeBytes,

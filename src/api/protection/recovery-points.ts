@@ -3,6 +3,7 @@ import { isInRange } from "../../base/time-range.ts";
 import type { ListRecoveryPointsRequest__Output, ListRecoveryPointsResponse, RecoveryPoint } from "../../gen/roost/v1/protection.ts";
 import { indexBackupUses, isCopy } from "../../model/backup/backup.ts";
 import { listBackupsOfName } from "../../model/backup/choose.ts";
+import { describeFreezeError } from "../../model/backup/freeze.ts";
 import type { View } from "../../model/view.ts";
 import { isInternalVolume, volumeName } from "../../model/volume/volume.ts";
 import { END_OF_TIME_MS, toBackup } from "../backup/backup.ts";
@@ -44,7 +45,8 @@ export function listRecoveryPoints(
     const backup = toBackup(view, row, uses);
     const origin = row.foreign === true ? "from another cluster" : schedule && `by schedule ${schedule}`;
     const tested = test && `restore test ${test.passed ? "passed" : "failed"}`;
-    const description = describe(row.vmId, `${isCopy(row) ? "copied to" : "in"} ${backup.store}`, origin, row.description, tested);
+    const flaw = row.freezeError && describeFreezeError(row.freezeError);
+    const description = describe(row.vmId, `${isCopy(row) ? "copied to" : "in"} ${backup.store}`, origin, row.description, tested, flaw);
     return {
       id,
       atMs,

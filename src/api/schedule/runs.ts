@@ -1,10 +1,10 @@
 /** The runs of backup schedules and scheduled actions. */
 import { isInRange } from "../../base/time-range.ts";
-import type { ListScheduleRunsRequest__Output, ListScheduleRunsResponse } from "../../gen/roost/v1/schedule.ts";
+import type { ListScheduleRunsRequest__Output, ListScheduleRunsResponse, ScheduleRunFailure } from "../../gen/roost/v1/schedule.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { listResources, resourceKey } from "../../model/resource.ts";
 import { findKind } from "../../model/resources.ts";
-import { getRunResult, type ScheduleKind } from "../../model/schedule/run.ts";
+import { getRunResult, type RunFailure, type ScheduleKind } from "../../model/schedule/run.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, proposeOnce, serveRead } from "../context.ts";
 import { findResource } from "../lookup.ts";
@@ -25,10 +25,14 @@ function listRuns(view: View, kind: ScheduleKind, request: ListScheduleRunsReque
       const { id, action, pending, succeeded, failed } = run;
       const result = getRunResult(run);
       const times = { startedAtMs: run.atMs, endedAtMs: result === "running" ? 0 : run.updatedAtMs };
-      const failures = run.failures.map(({ target, message, taskId = "" }) => ({ target, message: formatText(message), taskId }));
-      return { id, action, result, ...times, startedBy: resolveNodeNames(view, run.startedBy ?? ""), pending, succeeded, failed, failures };
+      const notes = { failures: run.failures.map(toFailureMessage), warnings: (run.warnings ?? []).map(toFailureMessage) };
+      return { id, action, result, ...times, startedBy: resolveNodeNames(view, run.startedBy ?? ""), pending, succeeded, failed, ...notes };
     });
   return { runs };
+}
+
+function toFailureMessage({ target, message, taskId = "" }: RunFailure): ScheduleRunFailure {
+  return { target, message: formatText(message), taskId };
 }
 
 function triggerRun(kind: ScheduleKind): ApiHandlers<"ScheduleService">["RunSchedule"] {

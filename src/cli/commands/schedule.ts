@@ -9,7 +9,7 @@ import { WAIT } from "../client/follow-task.ts";
 import type { Session } from "../client/session.ts";
 import type { RoostCommand } from "../command.ts";
 import { EXIT, Exit } from "../exit.ts";
-import { type Io, isDryRun, statePainter } from "../io.ts";
+import { type Io, isDryRun, printWarnings, statePainter } from "../io.ts";
 import { formatTime, parseTimeRange, TIME_RANGE, type TimeRangeOptions } from "../output/time.ts";
 import { confirmCall } from "../client/consent.ts";
 import { YES } from "../input/confirm.ts";
@@ -43,6 +43,7 @@ export function addScheduleVerbs(group: RoostCommand, io: Io, kind: ResourceKind
       if (!wait || isDryRun(io)) return await session.printResult(`Run${type}Response`, { id }, `${name}: started; ${follow}\n`);
       const run = await waitForRun(session, async () => (await listRuns(session, name)).find((one) => one.id === id), follow);
       await session.printResult("ScheduleRun", run, `${name}: ${formatRunCounts(run)}\n${formatFailures(run)}`);
+      printWarnings(io, run.warnings.map(formatRunFailure));
       if (run.result !== "ok") throw new Exit(EXIT.goal);
     });
 
@@ -62,6 +63,8 @@ export function addScheduleVerbs(group: RoostCommand, io: Io, kind: ResourceKind
       ]);
       if (session.isStructured) return;
       for (const run of runs) if (run.failed > 0) io.out(`\nFailures at ${formatTime(run.startedAtMs)}:\n${formatFailures(run)}`);
+      for (const { startedAtMs, warnings } of runs.filter((run) => run.warnings.length > 0))
+        io.out(`\nWarnings at ${formatTime(startedAtMs)}:\n${warnings.map((one) => `  ${formatRunFailure(one)}\n`).join("")}`);
     });
 }
 

@@ -1,5 +1,6 @@
 /** The cluster's index of VM backups. The stores hold the truth, including each VM's configuration (docs/design/backups.md). Pure. */
 import { type FieldSchemas, oneOf, optional, text } from "../../base/schema.ts";
+import { sanitize } from "../../base/text/sanitize.ts";
 import type { CopyConsistency } from "../volume/copy.ts";
 import type { Text } from "../messages/message.ts";
 import { indexBackupUsers } from "./dependencies.ts";
@@ -12,6 +13,8 @@ export interface BackupSummary {
   /** When the disks were captured, by the clock of the VM's node. */
   atMs: number;
   consistency: CopyConsistency;
+  /** Why it is crash-consistent although the guest had an agent. */
+  freezeError?: string;
   /** The total size of its disks. */
   sizeBytes: number;
   addedBytes: number;
@@ -133,6 +136,11 @@ export function isValidIndexEntry({
     [atMs, sizeBytes, addedBytes].every((value) => Number.isSafeInteger(value) && value >= 0) &&
     atMs <= MAX_TIMESTAMP_MS
   );
+}
+
+/** The text comes from a guest, so it is shortened and made printable. */
+export function pickFreezeError({ freezeError }: { freezeError?: string | undefined }): Pick<BackupSummary, "freezeError"> {
+  return freezeError === undefined ? {} : { freezeError: sanitize(freezeError).slice(0, MAX_DESCRIPTION_LENGTH).toWellFormed() };
 }
 
 /** Short enough to type. Its 48 bits come from the random start of a version 4 UUID. */

@@ -44,6 +44,8 @@ export interface BackupStoreRow extends BackupStoreSpec {
   scannedAtMs?: number;
   /** The number of manifests that the last scan could not read. */
   unreadable?: number;
+  /** The last scan found that the bucket keeps the old versions of deleted objects for good. */
+  keepsDeletedData?: boolean;
   /** Measured by the last garbage collection, plus what backups have added since. */
   usedBytes?: number;
   collectedAtMs?: number;

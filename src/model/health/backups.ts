@@ -5,7 +5,7 @@ import { compareBackups, isIntact, listStoredBackups, listVmBackups, MAX_CLOCK_S
 import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../backup/schedule.ts";
 import { type BackupStoreRow, forecastFull } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
-import { formatDaysLeft, listStoreProblems } from "../resources/backup-store.ts";
+import { formatDaysLeft, listStoreProblems, NEVER_SHRINKS } from "../resources/backup-store.ts";
 import { isOmittedDisk } from "../volume/own-disk.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
@@ -37,6 +37,7 @@ export function backupFindings(view: View, nowMs: number, listPastTicks: ListPas
     ...stores.flatMap((store) => futureFindings(view, store, nowMs)),
     ...storeFindings(view),
     ...stores.flatMap((store) => spaceFindings(store, nowMs)),
+    ...stores.flatMap(versioningFindings),
     ...restoreFindings(view),
     ...stores.flatMap((store) => failureFindings(view, store, nowMs)),
     ...schedules.flatMap((schedule) => overdueFindings(view, schedule, nowMs, listPastTicks)),
@@ -148,6 +149,13 @@ function spaceFindings(store: BackupStoreRow, nowMs: number): Finding[] {
   const what = `at its recent rate, it will be full in ${formatDaysLeft(leftMs)}`;
   const todo = `add space, keep fewer backups, or purge those that \`roost backup list --trash\` shows; then run \`roost backup store scan ${store.name}\``;
   return [{ code: "backup-store-filling", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+}
+
+function versioningFindings({ name, keepsDeletedData }: BackupStoreRow): Finding[] {
+  if (keepsDeletedData !== true) return [];
+  const { what } = NEVER_SHRINKS;
+  const todo = `${NEVER_SHRINKS.todo}; then run \`roost backup store scan ${name}\``;
+  return [{ code: "backup-store-versioned", severity: "warning", where: "cluster", subject: `backup store ${name}`, what, do: todo }];
 }
 
 /** Such as `2 backups of db, web`. */

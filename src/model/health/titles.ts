@@ -27,6 +27,7 @@ const TITLES = {
   "backup-missing": ({ subject }) => `Backups are missing from ${subject}`,
   "backup-overdue": ({ subject }) => `Backups of ${subject.replace("backup ", "")} are overdue`,
   "backup-store-filling": ({ subject }) => `${capitalize(subject)} is filling up`,
+  "backup-store-versioned": ({ subject }) => `${capitalize(subject)} never shrinks`,
   "backup-store": ({ subject }) => `${capitalize(subject)} needs attention`,
   "bridge-netfilter": ({ where }) => `br_netfilter slows down the traffic of VMs on ${where}`,
   "broken-bitmap": ({ name }) => `Change tracking of VM ${name} is broken`,

@@ -1,12 +1,14 @@
 /** Messages about backups and restores. */
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
+import { describeFreezeError } from "../backup/freeze.ts";
 
 export const BACKUP_MESSAGES = {
   "by-schedule": (v: { schedule: string }) => `schedule ${v.schedule}`,
   "after-deleted-backups": () => "deleted backups",
   "backup-added": (v: { addedBytes: number; store: string }) => `added ${formatBytes(v.addedBytes)} to store ${v.store}`,
   "backup-copied": (v: { addedBytes: number; store: string }) => `copied to store ${v.store}, adding ${formatBytes(v.addedBytes)}`,
+  "backup-not-frozen": (v: { why: string }) => `the backup is ${describeFreezeError(v.why)}`,
   "after-possible-repair": () => "a new backup may have repaired damage",
   "backup-run-started": (v: { kind: string }) => `started a ${v.kind} run`,
   "backups-expired": (v: { count: number; backups: string }) => `${formatCount(v.count, "backup")} expired: ${v.backups}`,

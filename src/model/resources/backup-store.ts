@@ -34,6 +34,11 @@ const NFS_MOUNT_DIR = "/mnt/roost-backups";
 /** A mistyped lock cannot be undone. */
 const MAX_LOCK_DAYS = 3_650;
 
+export const NEVER_SHRINKS = {
+  what: "the bucket has versioning, and no lifecycle rule for old versions was found, so deleting backups frees no space",
+  todo: "add a rule that expires noncurrent versions, and let the access key read it, or suspend versioning",
+};
+
 export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, BackupStoreSpec> = {
   name: "backup-store",
   plural: "backup-stores",
@@ -136,6 +141,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       freeBytes: findFreeBytes(view, store) ?? -1,
       fullAtMs: forecastFull(store) ?? 0,
       scannedAtMs,
+      keepsDeletedData: store.keepsDeletedData === true,
       problems: listStoreProblems(view, store),
     };
     return {
@@ -153,8 +159,9 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
       revision,
     };
   },
-  warnings: ({ problems, scannedAtMs }) => [
+  warnings: ({ problems, scannedAtMs, keepsDeletedData }) => [
     ...problems,
+    ...(keepsDeletedData ? [`${NEVER_SHRINKS.what}; ${NEVER_SHRINKS.todo}`] : []),
     ...(scannedAtMs === 0 ? ["if the store already holds backups, they are listed once its first scan has finished"] : []),
   ],
   shownOnce: ({ name, key }) =>

@@ -30,6 +30,8 @@ export interface ScheduleRun {
   failed: number;
   /** The first `RUN_LIMITS.failures` of them. */
   failures: RunFailure[];
+  /** As many of the targets that succeeded with a flaw. */
+  warnings?: RunFailure[];
   /** The VMs for which no backup task was started, with the first names. Unlike the others, they cannot be counted by their tasks. */
   skipped?: { vdc: string; count: number; names: string[] }[];
 }

@@ -47,6 +47,7 @@ const CONVERTS = { pool: "conversion", takes: "configure" } as const;
 export const backupSummaryFields = {
   atMs: wholeNumber,
   consistency: oneOf("stopped", "quiesced", "crash"),
+  freezeError: optional(text),
   sizeBytes: wholeNumber,
   addedBytes: wholeNumber,
   lockedUntilMs: optional(wholeNumber),
@@ -119,7 +120,7 @@ export const WORKER_JOBS = {
   "scan-backups": {
     ...DEFAULTS,
     limit: "backup.timeoutMs",
-    result: object({ added: wholeNumber, removed: wholeNumber, unreadable: wholeNumber }),
+    result: object({ added: wholeNumber, removed: wholeNumber, unreadable: wholeNumber, keepsDeletedData: optional(oneOf(true)) }),
     task: { labels: ["scan backup store", "Scanning backup store", "Scanned backup store"], retry: "backup store scan {name}" },
   },
   "collect-garbage": {

@@ -7,6 +7,7 @@ import {
   listVmBackups,
   MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
+  pickFreezeError,
   type VmBackup,
 } from "../../model/backup/backup.ts";
 import { hasIntactCopy } from "../../model/backup/retention.ts";
@@ -100,7 +101,7 @@ function addBackup(
   { object, vdc, createdAtMs }: Task,
   store: BackupStoreRow,
   { backupId: id, ...options }: JobParams<"perform-backup">,
-  { atMs: capturedAtMs, consistency, sizeBytes, addedBytes, lockedUntilMs }: JobResult<"perform-backup">,
+  { atMs: capturedAtMs, consistency, freezeError, sizeBytes, addedBytes, lockedUntilMs }: JobResult<"perform-backup">,
 ): void {
   const atMs = Math.round(Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs)));
   const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
@@ -109,5 +110,5 @@ function addBackup(
   const previousMs = previous?.orderMs ?? previous?.atMs ?? -Infinity;
   if (previousMs >= atMs) backup.orderMs = previousMs + 1;
   emitBackupEvent(tx, "backup.created", backup, msg("backup-added", { addedBytes, store: store.name }));
-  recordBackup(tx, store, { ...backup, ...limitLock(tx, store, lockedUntilMs) });
+  recordBackup(tx, store, { ...backup, ...pickFreezeError({ freezeError }), ...limitLock(tx, store, lockedUntilMs) });
 }

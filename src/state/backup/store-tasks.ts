@@ -12,6 +12,7 @@ import {
   MAX_BATCH,
   MAX_CLOCK_SKEW_MS,
   MAX_INDEXED_BACKUPS,
+  pickFreezeError,
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
@@ -168,7 +169,7 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
   for (const entry of entries.filter(isValidIndexEntry)) {
     const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
     if (isKnownBackup(tx, id)) continue;
-    const options = { ...(schedule && { schedule }), ...(description && { description }), ...pickOrigin(entry) };
+    const options = { ...(schedule && { schedule }), ...(description && { description }), ...pickOrigin(entry), ...pickFreezeError(entry) };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
     if (orderMs !== undefined) row.orderMs = orderMs;
@@ -200,6 +201,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
     ...pickOrigin(original),
+    ...pickFreezeError(original),
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
@@ -316,7 +318,8 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
   else if (state !== "cancelled" && store.failure?.action === action) delete store.failure;
   if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
   if (state === "done" && action === "scan-backups") {
-    const { unreadable = 0 } = getJobResult(task, action);
+    const { unreadable = 0, keepsDeletedData = false } = getJobResult(task, action);
+    store.keepsDeletedData = keepsDeletedData;
     Object.assign(store, { scannedAtMs: tx.atMs, unreadable, freeHistory: extendFreeHistory(tx.state, store, tx.atMs) });
     // There may be nothing left to copy, so no copy would ever clear it.
     if (store.failure?.action === "copy-backups") delete store.failure;

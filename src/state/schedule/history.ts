@@ -1,8 +1,10 @@
 /** Records what each run of a schedule has achieved. A target counts as succeeded only once its task has. */
 import { precondition } from "../../base/errors.ts";
+import { pickFreezeError } from "../../model/backup/backup.ts";
 import { msg, truncateText } from "../../model/messages/message.ts";
 import { RUN_LIMITS, type RunFailure, type ScheduleRun } from "../../model/schedule/run.ts";
 import type { Task } from "../../model/task/task.ts";
+import { getJobResult } from "../../model/task/worker-jobs.ts";
 import type { Change } from "../settle.ts";
 import { findEndedTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
@@ -74,10 +76,17 @@ export function recordScheduledTask(tx: Transaction, change: Change<Task>): void
   if (task?.scheduleRunId === undefined) return;
   const { id: taskId, scheduleRunId: runId, state, object, error } = task;
   updateRun(tx, runId, ({ pending, succeeded }) => ({ pending: pending - 1, succeeded: succeeded + Number(state === "done") }));
-  if (state === "done") return;
+  if (state === "done") return recordWarning(tx, runId, task);
   const why =
     state === "cancelled" ? ({ message: msg("run-task-cancelled"), isCancelled: true } as const) : { message: error?.message ?? "" };
   recordFailure(tx, runId, { target: object.name, taskId, ...why });
+}
+
+function recordWarning(tx: Transaction, runId: string, task: Task): void {
+  const { freezeError } = pickFreezeError(getJobResult(task, "perform-backup"));
+  if (freezeError === undefined) return;
+  const warning = { target: task.object.name, taskId: task.id, message: msg("backup-not-frozen", { why: freezeError }) };
+  updateRun(tx, runId, ({ warnings = [] }) => ({ warnings: [...warnings, warning].slice(0, RUN_LIMITS.failures) }));
 }
 
 export function forgetRuns(tx: Transaction, { key, after }: Change<object>): void {

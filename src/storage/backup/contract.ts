@@ -35,6 +35,8 @@ export interface BackupManifest {
   /** When its job began, which may have had to wait for the VM. Older backups have that in `atMs`. */
   startedAtMs?: number;
   consistency: CopyConsistency;
+  /** Why it is crash-consistent although the guest had an agent. */
+  freezeError?: string;
   /** The schedule that created it, whose retention applies. Null for a manual backup. */
   schedule: string | null;
   description: string;
@@ -87,6 +89,8 @@ export interface BackupStore {
   write(disks: readonly DiskToStore[], call: StoreCall): Promise<PendingBackup>;
   /** Unreadable manifests are listed by id, so that one does not hide the others. */
   list(call?: CallOptions): Promise<{ backups: BackupManifest[]; unreadable: string[] }>;
+  /** True for a bucket that keeps the old versions of deleted objects, unless a lifecycle rule is known to expire them. */
+  keepsDeletedData(): Promise<boolean>;
   /** Null if there is no such backup. */
   read(backupId: string): Promise<BackupManifest | null>;
   /**

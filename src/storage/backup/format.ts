@@ -73,6 +73,7 @@ export const manifestSchema = objectSchema<StoredManifest>({
   atMs: number,
   startedAtMs: optional(number),
   consistency: oneOf("stopped", "quiesced", "crash"),
+  freezeError: optional(text),
   schedule: nullable(text),
   description: text,
   disks: list(objectSchema<StoredDisk>({ target: text, volumeId: text, sizeBytes: wholeNumber, index: text })),

@@ -34,6 +34,7 @@ export class Repository {
 
   static async open(backend: Backend, key: string | null, options: { nodeId: string; mayInitialize: boolean }): Promise<Repository> {
     const codec = new Codec(key);
+    if (options.mayInitialize) await rejectHiddenStore(backend);
     const isNew = options.mayInitialize && (await backend.get(HEADER_KEY, MAX_HEADER_BYTES)) === null;
     if (isNew && key !== null && key.length < MIN_KEY_LENGTH)
       throw invalid("key", `must be at least ${MIN_KEY_LENGTH} characters long`, "use a random key, or let roost generate one");
@@ -188,9 +189,20 @@ async function initialize(backend: Backend, { keyCheck }: Codec): Promise<void> 
   await backend.sync();
 }
 
+/** Taking an attacked bucket for a new store would tell its owner that the backups are gone. */
+async function rejectHiddenStore(backend: Backend): Promise<void> {
+  if ((await backend.hasHiddenStore?.()) !== true) return;
+  throw precondition(
+    "store-hidden",
+    `${backend.description} was emptied or overwritten, but the bucket still has the old versions of a store`,
+    "if that store was locked, add it with `--lock` to get its backups back; otherwise remove the bucket's delete markers; for a new store, use another prefix",
+  );
+}
+
 async function readHeader(backend: Backend): Promise<StoreHeader> {
   const stored = await backend.get(HEADER_KEY, MAX_HEADER_BYTES);
   if (stored === null) {
+    await rejectHiddenStore(backend);
     const hint = "check the location, and that its file system is mounted";
     throw unavailable("store-missing", `${backend.description} is missing its ${HEADER_KEY}`, hint);
   }

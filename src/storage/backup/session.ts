@@ -66,6 +66,10 @@ export class Session {
     return { backups: manifests.map(toBackupManifest), unreadable };
   }
 
+  async keepsDeletedData(_call: StoreCall) {
+    return (await (await this.#connect()).backend.keepsDeletedData?.()) ?? false;
+  }
+
   async read(_call: StoreCall, backupId: string) {
     const manifest = await (await this.#connect()).readManifest(backupId);
     return manifest && toBackupManifest(manifest);

@@ -139,6 +139,7 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
       };
     },
     list: (call = {}) => run("list", call),
+    keepsDeletedData: () => run("keepsDeletedData", {}),
     read: (backupId) => run("read", {}, backupId),
     async serve(backupId, target, socketPath) {
       const { handle, sizeBytes } = await run("serve", {}, backupId, target, socketPath);

@@ -48,11 +48,11 @@ export function ScheduleRuns({ kind, schedule }: ScheduleProps): JSX.Element {
 }
 
 function renderResult(run: ScheduleRun__Output): JSX.Element {
-  const { result, failed, failures } = run;
+  const { result, failed, failures, warnings } = run;
   return (
     <>
       <StatusBadge shape={SHAPES[result]}>{result === "missed" ? result : formatRunCounts(run)}</StatusBadge>
-      {failures.map(({ target, message, taskId }, i) => (
+      {[...failures, ...warnings].map(({ target, message, taskId }, i) => (
         <div key={i} class="soft">
           {target !== "" && <b>{target}: </b>}
           <Prose text={message} /> {taskId !== "" && <a href={`/tasks/${taskId}`}>Open task {taskId}</a>}

@@ -234,7 +234,12 @@ t.test("a guest is quiesced for a capture, and thawed before the disks are read"
   const captures = new Captures({ ...node.deps, guests });
   const vm = await runningVm();
   const run = (): Promise<string> =>
-    vm.capture({}, ({ consistency }) => Promise.resolve(`${calls.splice(0).join(" ")}: ${consistency}`), captures);
+    vm.capture(
+      {},
+      async ({ consistency, freezeError }) =>
+        [calls.splice(0).join(" "), consistency, ...(freezeError === undefined ? [] : [freezeError])].join(": "),
+      captures,
+    );
 
   t.equal(await run(), "addresses freeze thaw: quiesced", "thawed before anything is read");
   t.equal(vm.row().guest?.quiesced, undefined);
@@ -243,7 +248,7 @@ t.test("a guest is quiesced for a capture, and thawed before the disks are read"
   t.equal(await run(), "addresses: crash");
   t.equal(vm.row().revision, revision, "a guest without an agent causes no write");
   failing = "freeze";
-  t.equal(await run(), "addresses freeze: crash");
+  t.match(await run(), /^addresses freeze: crash: .* did not respond in time/);
   t.match(vm.row().guest?.quiesced, { owner: "node:n1" }, "the row makes the node thaw a guest that answers late");
-  t.equal(await run(), ": crash", "somebody else's freeze is left alone");
+  t.match(await run(), /^: crash: .* already quiesced/, "somebody else's freeze is left alone");
 });

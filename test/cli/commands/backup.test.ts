@@ -76,3 +76,30 @@ t.test("a disk that is used in place is not left out silently", async (t) => {
   await settle();
   t.match(await host.run(["backup", "create", "web"]), { code: 0, err: /disk vdb is not included, .* default\/data.raw in place/ });
 });
+
+t.test("a failed freeze and a bucket that never shrinks are reported", async (t) => {
+  const host = await cliHost();
+  t.teardown(() => host.close());
+  const { createVm, createStore, contents, faults, lead } = await startBackups(t, host.cluster);
+  const run = (line: string): Promise<string> => transcript(host, [line]);
+  await createVm("web");
+  contents.keepsDeletedData = true;
+  await createStore();
+  t.match(await run("doctor"), /never shrinks[^]*noncurrent versions/);
+  contents.keepsDeletedData = false;
+  await run("backup store scan nas --wait");
+  t.notMatch(await run("doctor"), /never shrinks/);
+
+  t.notMatch(await run("backup create web --wait"), /crash/, "a guest without an agent is no surprise");
+  host.cluster.store.nowMs += 1_000;
+  faults.freezeError = "too slow";
+  const warning = /only crash-consistent, because the file systems could not be frozen: too slow/;
+  t.match(await run("backup create web --wait"), warning);
+  await run("backup schedule create nightly --cron @daily --all");
+  await run("backup schedule run nightly --yes");
+  await lead();
+  t.match(await run("backup schedule runs nightly"), warning);
+  for (const line of ["backup schedule delete nightly --yes", "backup store delete nas --yes"]) await run(line);
+  await createStore();
+  t.match(await run("backup show web"), warning, "the manifest records it");
+});

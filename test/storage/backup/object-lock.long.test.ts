@@ -63,6 +63,9 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
         const forged = Buffer.concat(await new Codec(KEY).encodeChunk(getHash(basename(key)), createPattern("forged")));
         t.ok((await send(method, `/${key}`, method === "PUT" ? { body: forged } : {})).ok);
       }
+      const withoutLock = { ...server.location, bucket: "locked", prefix: "attacked" };
+      const forgetful = openBackupStore({ location: withoutLock, key: KEY }, { nodeId: "n1", mayInitialize: true });
+      await t.rejects(forgetful, { name: "RoostError", hint: /add it with `--lock`/ }, `${method}: it is not taken for a new store`);
       const rescued = await open(t, "attacked", DAY_MS);
       await rescued.delete("b3");
       await rescued.collectGarbage([], {});
@@ -74,6 +77,17 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     t.teardown(() => paged.close());
     t.equal((await listAll(paged, "backups/")).length, 2);
     await t.resolves(backUp(await open(t, "attacked", SHORT_LOCK_MS), "b4", disk), "a shorter lock leaves the longer ones alone");
+  });
+
+  await t.test("without a lock, the bucket keeps what is deleted until a rule expires it", async (t) => {
+    const location = { ...server.location, bucket: "locked", prefix: "versioned" };
+    const store = await openBackupStore({ location, key: KEY }, { nodeId: "n1", mayInitialize: true });
+    t.teardown(() => store.close());
+    t.same([await store.keepsDeletedData(), await (await open(t, "other", DAY_MS)).keepsDeletedData()], [true, false]);
+    const expire = "<NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays></NoncurrentVersionExpiration>";
+    const rule = `<Rule><ID>old</ID><Status>Enabled</Status><Filter><Prefix>versioned/</Prefix></Filter>${expire}</Rule>`;
+    t.ok((await send("PUT", "?lifecycle", { body: `<LifecycleConfiguration>${rule}</LifecycleConfiguration>` })).ok);
+    t.equal(await store.keepsDeletedData(), false);
   });
 
   await t.test("once its lock has ended, a backup leaves no versions behind", { timeout: 120_000 }, async (t) => {

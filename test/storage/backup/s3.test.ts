@@ -89,3 +89,32 @@ t.test("requests are signed with the server's time if ours is wrong", async (t) 
     );
   t.equal(String(await (await connect(t, [check])).get("key", 9)), "data");
 });
+
+t.test("only a lifecycle rule that covers all chunks lets a versioned bucket shrink", async (t) => {
+  const versioned = respond(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>");
+  const expire = "<NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays></NoncurrentVersionExpiration>";
+  const rule = (body: string, status = "Enabled") =>
+    respond(200, `<LifecycleConfiguration><Rule><Status>${status}</Status>${body}</Rule></LifecycleConfiguration>`);
+  const cases: [string, RequestListener[], boolean][] = [
+    ["no versioning", [respond(200, "<VersioningConfiguration/>")], false],
+    ["a server without versioning", [fail(501, "NotImplemented")], false],
+    ["no rule", [versioned, fail(404, "NoSuchLifecycleConfiguration")], true],
+    ["the rules cannot be read", [versioned, fail(403, "AccessDenied")], true],
+    ["the whole bucket", [versioned, rule(`<Filter/>${expire}`)], false],
+    ["the store's prefix", [versioned, rule(`<Filter><Prefix>p/</Prefix></Filter>${expire}`)], false],
+    ["another prefix", [versioned, rule(`<Prefix>logs/</Prefix>${expire}`)], true],
+    ["tagged objects", [versioned, rule(`<Filter><Tag><Key>a</Key></Tag></Filter>${expire}`)], true],
+    ["a disabled rule", [versioned, rule(expire, "Disabled")], true],
+    ["current versions", [versioned, rule("<Expiration><Days>7</Days></Expiration>")], true],
+  ];
+  for (const [name, script, expected] of cases) t.equal(await (await connect(t, script)).keepsDeletedData(), expected, name);
+});
+
+t.test("a header behind a delete marker is a hidden store", async (t) => {
+  const entry = "<Key>p/roost-store.json</Key><Size>9</Size><LastModified>2027-01-01T00:00:00Z</LastModified>";
+  const list = (entries: string) => respond(200, `<ListVersionsResult><IsTruncated>false</IsTruncated>${entries}</ListVersionsResult>`);
+  const emptied = list(`<DeleteMarker>${entry}</DeleteMarker><Version>${entry}</Version>`);
+  t.equal(await (await connect(t, [emptied, respond(404)])).hasHiddenStore(), true);
+  t.equal(await (await connect(t, [list("")])).hasHiddenStore(), false);
+  t.equal(await (await connect(t, [fail(501, "NotImplemented")])).hasHiddenStore(), false);
+});

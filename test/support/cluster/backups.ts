@@ -5,6 +5,7 @@ import { JobWorker } from "../../../src/agent/jobs/worker.ts";
 import type { Clock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { createControllers, reconcileAll } from "./controllers.ts";
+import { pickFreezeError } from "../../../src/model/backup/backup.ts";
 import { toVmConfig } from "../../../src/model/snapshot/snapshot.ts";
 import { isHypervisorJob } from "../../../src/model/task/definitions.ts";
 import type { VmDefinition } from "../../../src/model/vm/vm.ts";
@@ -26,7 +27,7 @@ export async function startBackups(
   const [nodeId = ""] = cluster.nodeIds;
   const contents = new MemoryBackupStore();
   const captures: CaptureRequest[] = [];
-  const faults: { gate: StoreGate | undefined; capture?: Error | undefined } = { gate: undefined };
+  const faults: { gate: StoreGate | undefined; capture?: Error | undefined; freezeError?: string } = { gate: undefined };
   const pools = new Map<string, StoragePool>();
   // No timer ever fires, so a job that hangs neither times out nor keeps the process alive.
   const clock: Clock = { after: () => () => {}, wallMs: () => store.nowMs, monotonicMs: () => store.nowMs };
@@ -42,7 +43,14 @@ export async function startBackups(
     const location = { kind: "nbd", socketPath: "", exportName: "", format: "raw" } as const;
     const changedContext = request.checkpoint?.since ? "changed" : null;
     const disks = vm.definition.disks.map((disk) => ({ disk, location, sizeBytes: 2 ** 30, changedContext }));
-    return use({ atMs: store.nowMs, consistency: "crash", config: toVmConfig(vm), disks, signal: request.signal });
+    return use({
+      atMs: store.nowMs,
+      consistency: "crash",
+      ...pickFreezeError(faults),
+      config: toVmConfig(vm),
+      disks,
+      signal: request.signal,
+    });
   };
   const services: Partial<NodeServices> = {
     captureVm,

@@ -13,6 +13,7 @@ export class MemoryBackupStore {
   /** The disks of each call of `write`. */
   readonly writes: (readonly DiskToStore[])[] = [];
   collections = 0;
+  keepsDeletedData = false;
 
   open(call: StoreGate = async (_operation, change) => change()): BackupStore {
     return {
@@ -23,6 +24,7 @@ export class MemoryBackupStore {
           return { commit: (description) => call("commit", () => this.#commit(description, disks)), abort: () => Promise.resolve() };
         }),
       list: () => call("list", () => ({ backups: [...this.manifests.values()], unreadable: [] })),
+      keepsDeletedData: () => Promise.resolve(this.keepsDeletedData),
       read: (id) => call("read", () => this.manifests.get(id) ?? null),
       serve: () => Promise.reject(new Error("this store has no data")),
       listChanges: () => Promise.resolve(null),

@@ -3,6 +3,7 @@ import { invalid, precondition } from "../../../base/errors.ts";
 import { formatBytes, formatDuration } from "../../../base/units.ts";
 import type { Backup__Output } from "../../../gen/roost/v1/backup.ts";
 import type { Vm__Output } from "../../../gen/roost/v1/vm.ts";
+import { describeFreezeError } from "../../../model/backup/freeze.ts";
 import { followTask, WAIT } from "../../client/follow-task.ts";
 import { getObject, listObjects, showObjects } from "../../client/objects.ts";
 import { forEachItem, forEachRow, type Session } from "../../client/session.ts";
@@ -130,10 +131,12 @@ async function create(
       const { backupId, taskId, warnings } = await session.call("BackupService", "CreateBackup", { vm: id, store, description });
       printWarnings(io, warnings, name);
       if (wait) await followTask(session, { id: taskId, name });
-      started.push({ vm: name, backupId, taskId, warnings });
+      const backup = wait && !isDryRun(io) ? await getObject(session, "backup", backupId) : null;
+      const flaws = backup?.freezeError ? [`the backup is ${describeFreezeError(backup.freezeError)}`] : [];
+      printWarnings(io, flaws, name);
+      started.push({ vm: name, backupId, taskId, warnings: [...warnings, ...flaws] });
       if (session.isStructured) return;
-      if (!wait || isDryRun(io)) return io.out(`${name}: creating backup ${backupId}; follow it with \`roost task watch ${taskId}\`\n`);
-      const backup = await getObject(session, "backup", backupId);
+      if (backup === null) return io.out(`${name}: creating backup ${backupId}; follow it with \`roost task watch ${taskId}\`\n`);
       io.out(
         `${name}: created backup ${backupId} (${formatBytes(backup.sizeBytes)}, ${formatBytes(backup.addedBytes)} added to ${backup.store})\n`,
       );
@@ -198,7 +201,7 @@ function formatBackup(io: Io, backup: Backup__Output): string {
     ["Description", backup.description],
     ["State", colorState(io, state)],
     ["Damaged disks", damagedDisks.join(", ")],
-    ["Consistency", CONSISTENCY[backup.consistency]],
+    ["Consistency", backup.freezeError === "" ? CONSISTENCY[backup.consistency] : describeFreezeError(backup.freezeError)],
     ["Size", `${formatBytes(backup.sizeBytes)}; it added ${formatBytes(backup.addedBytes)} to the store`],
     ["Store", backup.store],
     ["Cluster", backup.foreign ? backup.clusterId : ""],

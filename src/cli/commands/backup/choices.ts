@@ -14,12 +14,12 @@ export async function fetchChoices(
   { store = "", fromCluster: cluster = "" }: { store?: string; fromCluster?: string },
 ): Promise<BackupChoice__Output[]> {
   const { client, io, waitMs } = session;
-  const fetch = async (): Promise<BackupChoice__Output[]> =>
+  const ask = async (): Promise<BackupChoice__Output[]> =>
     (await client.call("BackupService", "GetBackupChoices", { vm, store, cluster }, { timeoutMs: waitMs, signal: io.signal })).choices;
-  let choices = await fetch();
+  let choices = await ask();
   if (choices.some(({ refusal }) => refusal?.code === "store-not-scanned")) {
     await followOpenTasks(session, ["scan-backups"]);
-    choices = await fetch();
+    choices = await ask();
   }
   // This cluster learns of another one's backups only by a scan, and the last one may be a day old.
   const wanted = choices.filter(({ vmExists }) => vm !== "" || !vmExists);
@@ -29,7 +29,7 @@ export async function fetchChoices(
     const { taskId } = await session.call("BackupService", "ScanBackupStore", { store: name });
     await followTask(session, { id: taskId, name });
   }
-  return await fetch();
+  return await ask();
 }
 
 /** Waits until they have ended, whatever their result. */

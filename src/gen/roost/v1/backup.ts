@@ -86,6 +86,8 @@ export interface Backup__Output {
   expiresAtMs: number;
   /** The cluster that created it. */
   clusterId: string;
+  /** Why it is crash-consistent although the guest had an agent. Otherwise empty. */
+  freezeError: string;
 }
 export type Backup = Sent<Backup__Output>;
 
@@ -136,6 +138,8 @@ export interface BackupStore__Output {
   freeBytes: number;
   /** When it will be full at the rate of the last two weeks. 0 if it is not filling up, or if that is not known yet. */
   fullAtMs: number;
+  /** The bucket has versioning, and the last scan found no lifecycle rule that expires noncurrent versions. So deleting backups frees no space. */
+  keepsDeletedData: boolean;
 }
 export type BackupStore = Sent<BackupStore__Output>;
 

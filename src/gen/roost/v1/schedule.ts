@@ -77,6 +77,8 @@ export interface ScheduleRun__Output {
   failed: number;
   /** The first 20 failures. */
   failures: ScheduleRunFailure__Output[];
+  /** The first 20 targets that succeeded with a flaw, such as a backup whose file systems could not be frozen. */
+  warnings: ScheduleRunFailure__Output[];
 }
 export type ScheduleRun = Sent<ScheduleRun__Output>;
 

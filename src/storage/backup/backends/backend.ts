@@ -42,6 +42,10 @@ export interface Backend {
   /** Makes durable all that `put` and `remove` did, and the objects that `has` found. */
   sync(): Promise<void>;
   close?(): void;
+  /** True if the location has no header, or another one than at first, but an old version of it remains. False if that cannot be checked. */
+  hasHiddenStore?(): Promise<boolean>;
+  /** True if deleting an object frees no space. */
+  keepsDeletedData?(): Promise<boolean>;
   /** Absent unless the storage itself can keep objects from being deleted. */
   readonly locks?: ObjectLocks;
 }

@@ -41,6 +41,16 @@ export class LockedS3Backend extends S3Backend {
       throw precondition("store-not-lockable", `${this.description} cannot lock objects`, "use a bucket that was created with object lock");
   }
 
+  /** It reads the header's first version, so nothing can hide that. */
+  override async hasHiddenStore(): Promise<boolean> {
+    return false;
+  }
+
+  /** It deletes the versions themselves. */
+  override async keepsDeletedData(): Promise<boolean> {
+    return false;
+  }
+
   override async get(key: string, maxBytes: number): Promise<Buffer | null> {
     if (!isWrittenOnce(key)) return await super.get(key, maxBytes);
     const first = await this.#readVersions(key, maxBytes).next();

@@ -6,10 +6,11 @@ import aws4 from "aws4";
 import { XMLParser } from "fast-xml-parser";
 import { sleep } from "../../../base/async/timeout.ts";
 import { damaged, denied, exhausted, invalid, RoostError, unavailable } from "../../../base/errors.ts";
-import { ANY_ERROR, ignoring } from "../../../base/failures.ts";
+import { ANY_ERROR, ignore, ignoring } from "../../../base/failures.ts";
 import { describeHttpFailure, HttpClient, readBody } from "../../../base/http.ts";
 import type { StoreLocation } from "../contract.ts";
-import type { Backend, Content, ObjectInfo } from "./backend.ts";
+import { PREFIX } from "../format.ts";
+import { type Backend, type Content, HEADER_KEY, type ObjectInfo } from "./backend.ts";
 
 export type S3Location = StoreLocation & { kind: "s3" };
 
@@ -45,6 +46,7 @@ type Entry = Partial<Record<"Key" | "Size" | "LastModified" | "ETag" | "VersionI
 type Listing = Record<string, unknown> & Partial<Record<"Contents" | "Version" | "DeleteMarker", Entry[]>>;
 
 interface ObjectVersion extends ObjectInfo {
+  etag: string;
   versionId: string;
   isDeleteMarker: boolean;
 }
@@ -119,6 +121,28 @@ export class S3Backend implements Backend {
     return this.listEntries("ListBucketResult", prefix);
   }
 
+  async hasHiddenStore(): Promise<boolean> {
+    const all = await Array.fromAsync(this.listEntries("ListVersionsResult", HEADER_KEY)).catch(ignore("RoostError", []));
+    const versions = all.filter(({ key, isDeleteMarker }) => key === HEADER_KEY && !isDeleteMarker);
+    if (versions.length === 0) return false;
+    if (!(await this.has(HEADER_KEY))) return true;
+    // Without a lock, the bucket's owner may have emptied and reused it.
+    const isReplaced = new Set(versions.map(({ etag }) => etag)).size > 1;
+    return isReplaced && (await this.#readConfiguration("object-lock", "ObjectLockConfiguration"))?.["ObjectLockEnabled"] === "Enabled";
+  }
+
+  async keepsDeletedData(): Promise<boolean> {
+    if ((await this.#readConfiguration("versioning", "VersioningConfiguration"))?.["Status"] !== "Enabled") return false;
+    const lifecycle = await this.#readConfiguration("lifecycle", "LifecycleConfiguration");
+    return !expiresOldVersions(lifecycle?.["Rule"], this.#prefix + PREFIX.chunks);
+  }
+
+  /** Undefined if the bucket has none, the server lacks the feature, or the credentials may not read it. */
+  async #readConfiguration(query: string, root: string): Promise<Record<string, unknown> | undefined> {
+    const reply = await this.request("GET", `${this.bucketUrl}?${query}=`).catch(ignore("RoostError", null));
+    return parseXml(reply?.body ?? null, root);
+  }
+
   protected async *listEntries(kind: keyof typeof LISTINGS, prefix: string): AsyncGenerator<ObjectVersion> {
     const { query, next } = LISTINGS[kind];
     const url = `${this.bucketUrl}?${query}&max-keys=${this.#tuning.pageKeys}&prefix=${encodeURIComponent(this.#prefix + prefix)}`;
@@ -133,7 +157,8 @@ export class S3Backend implements Backend {
           const [sizeBytes, modifiedMs] = [isDeleteMarker ? 0 : Number(Size), Date.parse(String(LastModified))];
           if (typeof Key !== "string" || !Key.startsWith(this.#prefix + prefix) || Number.isNaN(sizeBytes + modifiedMs)) throw toError();
           const version = `${String(ETag)}-${modifiedMs}`;
-          yield { key: Key.slice(this.#prefix.length), sizeBytes, modifiedMs, version, versionId: String(VersionId), isDeleteMarker };
+          const ids = { version, etag: String(ETag), versionId: String(VersionId) };
+          yield { key: Key.slice(this.#prefix.length), sizeBytes, modifiedMs, ...ids, isDeleteMarker };
         }
       if (listing["IsTruncated"] === "false") return;
       const parameters = Object.entries(next).map(([element, name]) => {
@@ -198,7 +223,8 @@ export class S3Backend implements Backend {
   #rejectPermanent({ status, code }: Reply, failure: string): void {
     if (status === 507 || FULL_CODES.test(code))
       throw exhausted("store-full", `${this.description} is full`, "raise the bucket's quota, or delete backups");
-    if (status >= 500 || status === 408 || status === 429 || code === "RequestTimeout") return;
+    // 501 is a feature that the server lacks.
+    if ((status >= 500 && status !== 501) || status === 408 || status === 429 || code === "RequestTimeout") return;
     if (status === 401 || status === 403) {
       const hint = "check the access key, the secret key and the bucket's policy";
       throw denied("store-denied", `${this.description} denied access: ${failure}`, hint);
@@ -234,6 +260,22 @@ export class S3Backend implements Backend {
     const code = status < 300 ? undefined : parseXml<{ Code?: unknown }>(body, "Error")?.Code;
     return { status, message, body, code: typeof code === "string" && /^[\w.]{1,64}$/.test(code) ? code : "" };
   }
+}
+
+interface LifecycleRule {
+  Status?: unknown;
+  Prefix?: unknown;
+  Filter?: "" | Record<string, unknown>;
+  NoncurrentVersionExpiration?: { NewerNoncurrentVersions?: unknown };
+}
+
+/** A rule that selects by tag or size, or keeps some versions of each object, would leave chunks behind: each has only one version. */
+function expiresOldVersions(rules: unknown, prefix: string): boolean {
+  return ([rules ?? []].flat() as LifecycleRule[]).some(({ Status, Prefix, Filter, NoncurrentVersionExpiration: expiration }) => {
+    const { Prefix: selected = Prefix ?? "", ...conditions } = Filter || {};
+    const isComplete = expiration !== undefined && !Number(expiration.NewerNoncurrentVersions) && Object.keys(conditions).length === 0;
+    return Status === "Enabled" && isComplete && typeof selected === "string" && prefix.startsWith(selected);
+  });
 }
 
 /** Undefined unless the body is a complete document with this root element. */

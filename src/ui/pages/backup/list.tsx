@@ -1,9 +1,11 @@
 /** The list of backups. */
 import type { JSX } from "preact";
+import { capitalize } from "../../../base/text/words.ts";
 import { formatBytes } from "../../../base/units.ts";
 import type { Backup__Output, ListBackupsResponse__Output } from "../../../gen/roost/v1/backup.ts";
 import type { ListBackupStoresResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { ListTasksResponse__Output } from "../../../gen/roost/v1/task.ts";
+import { describeFreezeError } from "../../../model/backup/freeze.ts";
 import { hasRoleAnywhere, PERIODIC, useQuery, vms } from "../../client/store.ts";
 import { Action, DocsLink, type Shape, StatusBadge } from "../../components/basics.tsx";
 import { DeleteButton, FormButton, showForm } from "../../components/form/button.tsx";
@@ -100,7 +102,7 @@ function BackupTable(): JSX.Element {
         columns={[
           ["VM", renderVm, "clip"],
           ["Created", ({ createdAtMs }) => <Timestamp ms={createdAtMs} />],
-          ["State", ({ state }) => <StatusBadge shape={BADGES[state][0]}>{BADGES[state][1]}</StatusBadge>],
+          ["State", renderState],
           ["Restore test", renderTest, "lo"],
           ["Store", ({ store, lockedUntilMs }) => (lockedUntilMs > Date.now() ? `${store} (locked)` : store), "lo"],
           ["Source", ({ schedule, description }) => (schedule === "" ? description || "manual" : `schedule ${schedule}`), "text lo"],
@@ -167,6 +169,20 @@ function renderVm({ vm, vmExists, foreign }: Backup__Output): JSX.Element {
     <>
       <a href={`/vms/${encodeURIComponent(vm)}?tab=recovery`}>{vm}</a>
       {!vmExists && <span class="soft"> ({foreign ? "other cluster" : "deleted"})</span>}
+    </>
+  );
+}
+
+function renderState({ state, freezeError }: Backup__Output): JSX.Element {
+  return (
+    <>
+      <StatusBadge shape={BADGES[state][0]}>{BADGES[state][1]}</StatusBadge>
+      {freezeError !== "" && (
+        <span class="soft" title={capitalize(describeFreezeError(freezeError))}>
+          {" "}
+          freeze failed
+        </span>
+      )}
     </>
   );
 }

@@ -17,7 +17,7 @@ export function RecoveryTimeline({ name, vm }: { name: string; vm?: Vm }): JSX.E
   const { value, error } = useLoader(path, ["snapshot", "backup", "volume", "vm.disk", "task.done", "task.failed"], () =>
     readAll(path, (page: ListRecoveryPointsResponse__Output) => page.points),
   ).value;
-  const newest = value?.rows.find(({ backup }) => backup !== null)?.backup ?? undefined;
+  const newest = value?.rows.find(({ kind }) => kind === "backup")?.backup ?? undefined;
   if (vm === undefined && value?.rows.length === 0) return null;
   return (
     <section class="stack">
