@@ -72,7 +72,8 @@ t.test("`backup get` downloads from the backup that it names, even if a newer on
   const { store, server } = host.cluster;
   const vm = testVm("v", {});
   const read: string[] = [];
-  storeBackup(store.state, vm, { id: "older", atMs: 1_000 });
+  const manifest = storeBackup(store.state, vm, { id: "older", atMs: 1_000 });
+  server.hooks.backupStores.readManifest = async () => manifest;
   server.hooks.files = {
     async list() {
       storeBackup(store.state, vm, { id: "newer", atMs: 2_000 });
