@@ -1,5 +1,5 @@
 /** Backups of VMs. */
-import { denied, getErrorCode, invalid, notFound } from "../../base/errors.ts";
+import { denied, getErrorCode, invalid, notFound, RoostError } from "../../base/errors.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
 import {
@@ -109,7 +109,7 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
   const groups = vm === "" ? groupBackupsByName(chooser.view, options) : new Map([[vm, listBackupsOfName(view, vm)]]);
   // A store that has not been scanned may hold VMs that are not listed at all.
   const unscanned = checkScanned(chooser.view, options);
-  if (unscanned !== null && vm === "") throw unscanned;
+  if (unscanned !== null && vm === "") throw new RoostError(unscanned.fault, `${unscanned.hint}, or name another store with \`--store\``);
   if (unscanned === null && groups.get(vm)?.length === 0) throw notFound("backed-up VM", vm, "list the backups with `roost backup list`");
   const uses = indexBackupUses(view);
   const choices: BackupChoice[] = [];

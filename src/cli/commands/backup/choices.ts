@@ -7,6 +7,14 @@ import { listObjects } from "../../client/objects.ts";
 import type { Session } from "../../client/session.ts";
 import { isDryRun } from "../../io.ts";
 
+const ANOTHER_STORE = ", or choose another store with `--store`";
+/** By the code of a refusal. */
+const OTHER_ANSWERS: Readonly<Record<string, string>> = {
+  "ambiguous-backup": ", or choose a cluster with `--from-cluster`",
+  "newest-backup-unreachable": ANOTHER_STORE,
+  "store-not-scanned": ANOTHER_STORE,
+};
+
 /** @param vm empty for all VMs */
 export async function fetchChoices(
   session: Session,
@@ -45,6 +53,6 @@ export async function followOpenTasks(session: Session, actions: readonly string
 export function requireChosen({ backup, refusal }: Pick<BackupChoice__Output, "backup" | "refusal">): Backup__Output {
   if (refusal === null) return backup!;
   const { code, message, hint } = refusal;
-  const flags = code === "ambiguous-backup" ? " with `--backup`, or choose a cluster with `--from-cluster`" : " with `--backup`";
+  const flags = ` with \`--backup\`${OTHER_ANSWERS[code] ?? ""}`;
   throw new RoostError({ kind: "precondition", code, reason: message }, hint.endsWith("by its ID") ? hint + flags : hint);
 }
