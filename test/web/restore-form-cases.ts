@@ -29,6 +29,8 @@ export function listRestoreCases(cluster: AutoCluster): Record<string, Case> {
     restoreNewestBackup: {
       async before() {
         const [storeId = ""] = state.backupStores.keys();
+        for (const row of state.backupStores.values())
+          state.write({ table: "backupStores", key: row.id, row: { scannedAtMs: store.nowMs, ...row } });
         const deleted = { ...getVm("shop1"), id: "deleted", definition: { ...getVm("shop1").definition, name: "gone" } };
         const manifest = storeBackup(state, deleted, { id: "d0d0d0d0d0d0", atMs: store.nowMs - 2, storeId });
         storeBackup(state, deleted, { id: "d1d1d1d1d1d1", atMs: store.nowMs - 1, storeId, damaged: ["vda"] });

@@ -22,7 +22,8 @@ import { changeCpus, changeMemory } from "./vm-hardware.ts";
 import { changeVm, moveDisks, replaceDisk } from "./vm.ts";
 import { confirmBackupStoreKey, confirmRecoveryKey, showBackupStoreKey } from "./keys.ts";
 import { copyBackup, createBackup, releaseDeletionHold } from "./backup.ts";
-import { testNewestBackup } from "./restore.ts";
+import { testBackup } from "./restore.ts";
+import { withNewestBackup } from "../client/newest-backup.ts";
 
 function required<Thing>(thing: Thing | null | undefined): Thing {
   if (thing === null || thing === undefined) throw new ApiError(404, "This object no longer exists.", {});
@@ -87,7 +88,7 @@ const OPENERS: Readonly<Record<RemedyCommand, Opener>> = {
     return await replaceStorageDisk(required(storage?.disks.find(({ id, osd }) => name === osd || name === id)));
   },
   "backup create": createBackup,
-  "backup test": testNewestBackup,
+  "backup test": (vm) => withNewestBackup(vm, testBackup),
   "backup copy": async (id, { options }) => prefill(await copyBackup(await fetchBackup(id)), options),
   "backup schedule create": (name, { options }) => createResource("backup-schedule", { name, ...toValues(options) }),
   "backup schedule set": (name, { options }) => editBackupSchedule(name, options),

@@ -1,22 +1,11 @@
 /** Forms that restore, test and attach backups. */
-import type { Backup__Output, GetBackupChoicesResponse__Output } from "../../gen/roost/v1/backup.ts";
-import { capitalize } from "../../base/text/words.ts";
-import { describeSkipped } from "../../model/backup/skipped.ts";
-import { ApiError, read } from "../client/api.ts";
+import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
+import { withNewestBackup } from "../client/newest-backup.ts";
 import { getVdcName, type Vm, vmsByName } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatTime } from "../format/text.ts";
 import { choices, confirmForm, form, type Form, parsePairs, post, splitPairs } from "./form.ts";
 import { splitList } from "../../base/text/option-values.ts";
-
-/** Returns the form for the backup that the cluster chooses, and says in it what was skipped. */
-async function withNewestBackup(vm: string, toForm: (backup: Backup__Output) => Form): Promise<Form> {
-  const { choices: found } = await read<GetBackupChoicesResponse__Output>(`/backup-choices?vm=${encodeURIComponent(vm)}`);
-  const { backup, skipped, refusal } = found[0]!;
-  if (refusal !== null) throw new ApiError(0, `${capitalize(refusal.message)}.`, { hint: refusal.hint });
-  const { about, ...rest } = toForm(backup!);
-  return { ...rest, about: [about, ...describeSkipped(skipped).map((line) => `${capitalize(line)}.`)].join(" ") };
-}
 
 /** @param mode `back`: replaces the VM, or creates it again if it was deleted. `copy`: creates another VM. */
 export function restoreBackup(backup: Backup__Output, mode: "back" | "copy"): Form {
@@ -94,10 +83,6 @@ export function testBackup(backup: Backup__Output): Form {
     call: ({ pattern }) => post(`/backups/${backup.id}/test`, { pattern }),
     command: ({ pattern }) => formatCommand(["backup", "test", backup.id], { pattern: pattern || false }),
   });
-}
-
-export function testNewestBackup(vm: string): Promise<Form> {
-  return withNewestBackup(vm, testBackup);
 }
 
 export function attachBackup(backup: Backup__Output): Form {
