@@ -19,6 +19,18 @@ const NEW_METHODS_WEIGHT = 1_500;
 const AFTERMATH_OPERATIONS = 3;
 /** A planned step is skipped if nothing fits this often. */
 const MAX_ATTEMPTS = 30;
+/** What meets a store that hides its contents. */
+const STORE_WORK: readonly Method[] = ["CollectBackupGarbage", "ScanBackupStore", "CreateBackup", "RestoreBackup", "RunBackupSchedule"];
+/** What a restored state does not know of. */
+const BACKUP_CHANGES: readonly Method[] = [
+  "CreateBackup",
+  "CreateBackup",
+  "DeleteBackups",
+  "CreateBackupSchedule",
+  "UpdateBackupSchedule",
+  "RunBackupSchedule",
+  "DeleteBackupSchedule",
+];
 const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 
 /** The method that gives this one something to work on. */
@@ -99,6 +111,7 @@ export class Generator {
     if (pick.chance(3)) return [this.#toLine(this.#createPicker(pick.oneOf(...TENANTS)), pick.oneOf(...READS))];
     if (hasFaults) return this.#chooseOperation();
     if (this.#step > 20 && pick.below(200) === 0) return [`${pick.oneOf("restore-state", "recover")} ${pick.node()}`];
+    if (view.vmBackups.size > 0 && pick.chance(1)) return this.#startStateStory(pick);
     if (this.#faultPercent > 0 && pick.chance(1)) return [`fail-over ${pick.busyNode()}`];
     if (pick.chance(this.#storyPercent)) return this.#startStory(pick);
     if (pick.chance(10)) return this.#chooseReversible(pick);
@@ -118,7 +131,19 @@ export class Generator {
     const line = [name, ...FAULTS[name].pickArguments(pick)].join(" ");
     if (name === "delete-file" || name === "fail-disk")
       this.#plan = Array<Choose>(AFTERMATH_OPERATIONS).fill(() => this.#chooseOperation());
+    if (name === "foreign-backup") this.#plan = this.#planBackupWork(["ScanBackupStore", "DeleteVm", "RestoreBackup"]);
+    if (name === "hide-store" || name === "hide-manifests")
+      this.#plan = [...this.#planBackupWork(STORE_WORK), () => [pick.oneOf("repair", "wait 35000")]];
     return [line];
+  }
+
+  /** A few of these operations, each of which ends before the next. */
+  #planBackupWork(methods: readonly Method[]): Choose[] {
+    const pick = this.#createPicker("root");
+    return Array<Choose>(2 + pick.below(4)).fill(() => {
+      this.#focus.isPinned = false;
+      return this.#toLines(pick, OPERATIONS[pick.oneOf(...methods)]![1](pick), [WAIT]);
+    });
   }
 
   #chooseStorageStep(pick: Picker): string[] {
@@ -140,6 +165,13 @@ export class Generator {
       return [[choice, ...FAULTS[choice].pickArguments(pick)].join(" ")];
     });
     return ["wait 200"];
+  }
+
+  /** The state is saved, the backups change, and the state goes back. */
+  #startStateStory(pick: Picker): string[] {
+    const afterwards = this.#planBackupWork(["RestoreBackup"]).slice(0, 1);
+    this.#plan = [...this.#planBackupWork(BACKUP_CHANGES), () => [`restore-saved-state ${pick.node()}`], ...afterwards];
+    return [`save-state ${pick.node()}`];
   }
 
   #chooseReversible(pick: Picker): string[] {

@@ -35,7 +35,12 @@ export const scanBackupsJob: JobHandler<"scan-backups"> = {
       const added = entries.filter(isValidIndexEntry);
       await updateIndex(context, added, (batch) => ({ added: batch }));
       step("store scanned", `${formatCount(backups.length, "backup")}, ${added.length} imported, ${missing.length} missing`);
-      return { added: added.length, removed: removed.length, unreadable: unreadable.length + entries.length - added.length };
+      return {
+        added: added.length,
+        removed: removed.length,
+        unreadable: unreadable.length + entries.length - added.length,
+        ...((await store.keepsDeletedData()) && { keepsDeletedData: true }),
+      };
     }),
   undo: null,
 };
@@ -157,7 +162,7 @@ function toIndexEntry(manifest: BackupManifest, ownClusterId: string | undefined
     vdc: getVdcName(config.definition),
     ...(schedule !== null && { schedule }),
     ...(description !== "" && { description }),
-    ...(clusterId !== ownClusterId && { foreign: true }),
+    ...(clusterId !== ownClusterId && { foreign: true, foreignClusterId: clusterId.replaceAll(/[^\w-]/g, "").slice(0, 64) || "unknown" }),
     ...(wasDeleted && { wasDeleted }),
   };
 }

@@ -40,9 +40,12 @@ export interface BackupStoreSpec {
 }
 
 export interface BackupStoreRow extends BackupStoreSpec {
+  /** Absent until the first scan after it was added, or after the cluster was recovered. */
   scannedAtMs?: number;
   /** The number of manifests that the last scan could not read. */
   unreadable?: number;
+  /** The last scan found that the bucket keeps the old versions of deleted objects for good. */
+  keepsDeletedData?: boolean;
   /** Measured by the last garbage collection, plus what backups have added since. */
   usedBytes?: number;
   collectedAtMs?: number;
@@ -112,6 +115,12 @@ export function listStoreNodes({ nodes }: Pick<View, "nodes">, store: BackupStor
 export function listTaskNodes(view: View, store: BackupStoreSpec, backups: readonly { id: string }[] = []): Node[] {
   const sources = [...new Set(backups.flatMap(({ id }) => view.backupStores.get(view.vmBackups.get(id)?.storeId ?? "") ?? []))];
   return listStoreNodes(view, store).filter((node) => sources.every((source) => checkStoreOnNode(source, node) === null));
+}
+
+/** Where a queued task of the store may run. If no node can read its backups, it fails on any, instead of blocking the queue from a failed node. */
+export function listTakeoverNodes(view: View, store: BackupStoreSpec, backups: readonly { id: string }[] = []): Node[] {
+  const nodes = listTaskNodes(view, store, backups);
+  return nodes.length > 0 ? nodes : listStoreNodes(view, store);
 }
 
 export function getLockMs({ address }: BackupStoreSpec): number {

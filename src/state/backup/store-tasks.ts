@@ -12,6 +12,7 @@ import {
   MAX_BATCH,
   MAX_CLOCK_SKEW_MS,
   MAX_INDEXED_BACKUPS,
+  pickFreezeError,
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
@@ -19,6 +20,7 @@ import {
   type BackupStoreRow,
   extendFreeHistory,
   getLockMs,
+  listTakeoverNodes,
   listTaskNodes,
   needsStore,
   type StoreAction,
@@ -112,8 +114,8 @@ export function verify(tx: Transaction, { storeId, backupIds }: Command<"vm-back
 
 export function reassign(tx: Transaction, { taskId }: Command<"backup-store.reassign">): CommandResult {
   const task = requireTask(tx, taskId);
-  const targetNodeId = chooseNode(tx, requireStore(tx, task.object.id), task.uses);
-  if (FINISHED_STATES.has(task.state) || targetNodeId === task.targetNodeId) return {};
+  const targetNodeId = listTakeoverNodes(tx.state, requireStore(tx, task.object.id), task.uses)[0]?.id;
+  if (FINISHED_STATES.has(task.state) || targetNodeId === undefined || targetNodeId === task.targetNodeId) return {};
   const recalled = task.jobs.filter(isDispatched).reduce((row, { path }) => updateTask(tx, row, { kind: "recalled", path }), task);
   tx.put("tasks", taskId, { ...recalled, targetNodeId });
   return { taskIds: [taskId] };
@@ -165,9 +167,9 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
     throw exhausted("too-many-backups", `the cluster cannot list more than ${MAX_INDEXED_BACKUPS} backups`, hint);
   }
   for (const entry of entries.filter(isValidIndexEntry)) {
-    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description, foreign } = entry;
+    const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
     if (isKnownBackup(tx, id)) continue;
-    const options = { ...(schedule && { schedule }), ...(description && { description }), ...(foreign && { foreign }) };
+    const options = { ...(schedule && { schedule }), ...(description && { description }), ...pickOrigin(entry), ...pickFreezeError(entry) };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
     if (orderMs !== undefined) row.orderMs = orderMs;
@@ -192,13 +194,14 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
   if (existing !== undefined) return recordRepair(tx, store, existing, copied.addedBytes);
   const id = toCopyId(copied.id, store);
   if (isKnownBackup(tx, id)) return;
-  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description, foreign } = original;
+  const { vmId, vmName, vdc, atMs, orderMs, consistency, sizeBytes, description } = original;
   const addedBytes = Math.max(0, copied.addedBytes);
   const options = {
     ...params,
     ...(orderMs !== undefined && { orderMs }),
     ...(description && { description }),
-    ...(foreign && { foreign }),
+    ...pickOrigin(original),
+    ...pickFreezeError(original),
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
@@ -211,6 +214,10 @@ function recordRepair(tx: Transaction, store: BackupStoreRow, before: VmBackup, 
   const { damaged: _damaged, missing: _missing, ...backup } = before;
   emitBackupEvent(tx, "backup.repaired", backup, msg("backup-repaired"));
   recordBackup(tx, store, { ...backup, verifiedAtMs: tx.atMs }, Math.max(0, addedBytes));
+}
+
+function pickOrigin({ foreign, foreignClusterId }: IndexEntry): Pick<IndexEntry, "foreign" | "foreignClusterId"> {
+  return foreign === true ? { foreign, ...(foreignClusterId !== undefined && { foreignClusterId }) } : {};
 }
 
 /** For one that has just been written. */
@@ -311,7 +318,8 @@ export function onStoreTaskEnded(tx: Transaction, task: Task): void {
   else if (state !== "cancelled" && store.failure?.action === action) delete store.failure;
   if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
   if (state === "done" && action === "scan-backups") {
-    const { unreadable = 0 } = getJobResult(task, action);
+    const { unreadable = 0, keepsDeletedData = false } = getJobResult(task, action);
+    store.keepsDeletedData = keepsDeletedData;
     Object.assign(store, { scannedAtMs: tx.atMs, unreadable, freeHistory: extendFreeHistory(tx.state, store, tx.atMs) });
     // There may be nothing left to copy, so no copy would ever clear it.
     if (store.failure?.action === "copy-backups") delete store.failure;

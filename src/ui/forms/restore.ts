@@ -1,5 +1,6 @@
 /** Forms that restore, test and attach backups. */
 import type { Backup__Output } from "../../gen/roost/v1/backup.ts";
+import { withNewestBackup } from "../client/newest-backup.ts";
 import { getVdcName, type Vm, vmsByName } from "../client/store.ts";
 import { formatCommand } from "../format/shell-commands.ts";
 import { formatTime } from "../format/text.ts";
@@ -61,6 +62,10 @@ export function restoreBackup(backup: Backup__Output, mode: "back" | "copy"): Fo
         skipMissing: skipMissing === "true",
       }),
   });
+}
+
+export function restoreNewestBackup(vm: string): Promise<Form> {
+  return withNewestBackup(vm, (backup) => restoreBackup(backup, "back"));
 }
 
 export function testBackup(backup: Backup__Output): Form {
