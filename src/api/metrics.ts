@@ -2,7 +2,7 @@
 import { Counter, Gauge, Registry } from "prom-client";
 import { VERSION } from "../base/version.ts";
 import type { Leadership } from "../cluster/store.ts";
-import { getBackupTimes } from "../model/backup/backup.ts";
+import { getBackupTimes } from "../model/backup/evidence.ts";
 import { latestStateBackup } from "../model/cluster/state-backup.ts";
 import { assessStorage } from "../model/health/ceph.ts";
 import type { Counters } from "../model/health/usage.ts";
@@ -334,8 +334,16 @@ function backupMetrics(view: View): Metric[] {
     return { labels: { store: name }, count: ids.length, damaged, usedBytes };
   });
   return [
-    gauge("roost_vm_backup_timestamp_seconds{vm,vdc}", "Time of the VM's newest intact backup.", times("backupAtMs")),
-    gauge("roost_vm_backup_test_timestamp_seconds{vm,vdc}", "Time of the VM's last restore test that passed.", times("provenAtMs")),
+    gauge(
+      "roost_vm_backup_timestamp_seconds{vm,vdc}",
+      "Time of the VM's newest intact backup in a store that can be read.",
+      times("backupAtMs"),
+    ),
+    gauge(
+      "roost_vm_backup_test_timestamp_seconds{vm,vdc}",
+      "Time of the restore test that one of the VM's backups has passed. Absent if a later backup has failed one.",
+      times("provenAtMs"),
+    ),
     gauge("roost_backup_store_backups{store}", "Number of backups in the store.", toSamples(stores, "count")),
     gauge(
       "roost_backup_store_damaged_backups{store}",

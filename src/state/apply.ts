@@ -93,6 +93,7 @@ import * as backupTrash from "./backup/trash.ts";
 import * as hold from "./retention/hold.ts";
 import * as trashExpiry from "./retention/trash.ts";
 import * as snapshotRetention from "./snapshot/retention.ts";
+import { reportFailure } from "./backup/store-failures.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -261,6 +262,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm-backup.index": backupStore.updateIndex,
   "vm-backup.report-damage": backupStore.reportDamage,
   "backup-store.maintain": backupStore.maintain,
+  "backup-store.report-failure": reportFailure,
   "backup-store.reassign": backupStore.reassign,
   "backup-schedule.run": backupSchedule.run,
   "backup-schedule.trigger": backupSchedule.trigger,

@@ -31,6 +31,7 @@ const NODE_REPORTS: ReadonlySet<CommandType> = new Set<CommandType>([
   "task.answer",
   "vm-backup.index",
   "vm-backup.report-damage",
+  "backup-store.report-failure",
   "replica.report",
   "replica.promote",
   "edge.report",

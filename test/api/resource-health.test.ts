@@ -77,7 +77,8 @@ const FAILURES: Record<CheckedTable, (state: State) => void> = {
     putEdge(state, "vpn", {});
   },
   services: (state) => put(state, "services", { power: "on", counts: { web: 1 }, roles: [{ name: "web", after: [] }], refusal: "quota" }),
-  backupStores: (state) => put(state, "backupStores", { address: { kind: "s3" }, secrets: {}, failure: { taskId: "t1", message: "no" } }),
+  backupStores: (state) =>
+    put(state, "backupStores", { address: { kind: "s3" }, secrets: {}, failures: { read: { message: "no", hint: "" } } }),
   backupSchedules(state) {
     const vm = state.vms.get("vm0")!;
     state.vms.set("vm0", { ...vm, homeNodeId: "n1", definition: { ...vm.definition, disks: [diskIn("vms")] } });

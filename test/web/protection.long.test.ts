@@ -3,7 +3,7 @@ import "../support/real/private-network.ts";
 import t from "tap";
 import { diskIn } from "../state/log.ts";
 import { testCluster } from "../support/api/cluster.ts";
-import { startBackups } from "../support/cluster/backups.ts";
+import { reportHealthyNodes, startBackups } from "../support/cluster/backups.ts";
 import { serveSite, submitForm } from "../support/web/browser.ts";
 import { toCopyId } from "../../src/model/backup/backup.ts";
 import type { Locator } from "playwright-core";
@@ -16,6 +16,7 @@ store.nowMs = Date.now();
 for (const [key, node] of store.state.nodes) store.state.write({ table: "nodes", key, row: { ...node, role: "voter" } });
 const { ask, createVm, contents, lead, fakeAllJobs } = await startBackups(t, cluster);
 server.hooks.backupStores.readManifest = async (id) => contents.manifests.get(id)!;
+reportHealthyNodes(cluster);
 for (const name of ["app", "db", "web"]) await createVm(name);
 await createVm("old", { disks: [{ ...diskIn("default"), source: "default/old.raw", clone: false, sizeBytes: null }] });
 const site = await serveSite(t, cluster);
@@ -67,8 +68,8 @@ await t.test("a restore test", async (t) => {
 });
 
 await t.test("disks and failover", async (t) => {
-  await press(cell("old", "Disks left out"), "Take over a disk");
-  t.match(await cell("old", "Disks left out").innerText(), "none");
+  await press(cell("old", "Disks"), "Take over a disk");
+  t.match(await cell("old", "Disks").innerText(), "seen by");
   const gap = cell("old", "Survives its node");
   await ask(createPool({ id: "vms", name: "vms", path: "/mnt/vms", shared: true }));
   await press(gap, "Move the disks");

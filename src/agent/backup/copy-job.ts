@@ -1,5 +1,5 @@
 /** Copies backups into another store. A copy is written like any backup, with the original as its disks, so the stores need not share a key. */
-import { asRoostError, damaged, notFound, precondition } from "../../base/errors.ts";
+import { asRoostError, damaged, precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -81,8 +81,8 @@ async function writeCopy(
   { original, target, id, schedule }: Copy,
   { base, current = null }: SendOptions,
 ): Promise<BackupManifest> {
-  const manifest = await source.read(original.id);
-  if (manifest === null) throw notFound("backup", original.id, "it is no longer in its store; scan that store");
+  // The second attempt records that the original is gone, and throws.
+  const manifest = (await source.read(original.id)) ?? (await context.backupStores.readManifest(original.id));
   const { disks, lockedUntilMs: _, ...description } = manifest;
   await using stack = new AsyncDisposableStack();
   const exports: BackupDiskExport[] = [];

@@ -46,10 +46,20 @@ export class BackupStores {
   /** The manifest comes from outside the cluster, so validate its VM definition before you use it. */
   async readManifest(backupId: string): Promise<BackupManifest> {
     const storeId = this.#getStoreId(backupId);
-    const manifest = await this.use(storeId, (store) => store.read(backupId));
-    if (manifest !== null) return manifest;
-    await this.#reportDamage(storeId, Promise.resolve([{ backupId, targets: [] }]));
-    throw notFound("backup", backupId, "it is no longer in its store; update the list with `roost backup store scan`");
+    return await this.use(storeId, (store) => this.#requireManifest(storeId, store, backupId));
+  }
+
+  async #requireManifest(storeId: string, store: BackupStore, backupId: string): Promise<BackupManifest> {
+    try {
+      const manifest = await store.read(backupId);
+      if (manifest !== null) return manifest;
+      throw notFound("backup", backupId, "it is no longer in its store; update the list with `roost backup store scan`");
+    } catch (thrown) {
+      const { kind } = asRoostError(thrown).fault;
+      if (kind === "not-found" || kind === "damaged") await this.#reportDamage(storeId, Promise.resolve([{ backupId, targets: [] }]));
+      else await this.#reportFailure(storeId, thrown);
+      throw thrown;
+    }
   }
 
   /** Serves one disk of a backup read-only over NBD, until it is closed. `lastError` also reports the damage that the reads have found. */
@@ -57,12 +67,20 @@ export class BackupStores {
     const storeId = this.#getStoreId(backupId);
     const store = await this.#openById(storeId);
     try {
+      await this.#requireManifest(storeId, store, backupId);
       const disk = await store.serve(backupId, target, socketPath ?? (await this.#options.newSocketPath()));
       const { location, sizeBytes } = disk;
       let reporting: Promise<void> | undefined;
+      // The export keeps its last error after the store has recovered.
+      let reportedMessage = "";
       const lastError = async (): Promise<Error | null> => {
         await (reporting ??= this.#reportDamage(storeId, store.traceDamage()).finally(() => (reporting = undefined)));
-        return await disk.lastError();
+        const error = await disk.lastError();
+        if (error !== null && error.message !== reportedMessage && asRoostError(error).fault.kind === "unavailable") {
+          reportedMessage = error.message;
+          await this.#reportFailure(storeId, error);
+        }
+        return error;
       };
       let closed: Promise<void> | undefined;
       return { location, sizeBytes, lastError, close: () => (closed ??= disk.close().then(() => this.#close(storeId, store))) };
@@ -126,7 +144,23 @@ export class BackupStores {
   async #openById(storeId: string): Promise<BackupStore> {
     const row = this.#options.view().backupStores.get(storeId);
     if (row === undefined) throw notFound("backup store", storeId);
-    return await this.#open(row, await this.#options.readSecrets(row));
+    const secrets = await this.#options.readSecrets(row);
+    try {
+      return await this.#open(row, secrets);
+    } catch (thrown) {
+      await this.#reportFailure(storeId, thrown);
+      throw thrown;
+    }
+  }
+
+  /** Otherwise a store that is gone would count as protection until its next scan. Never rejects, like `#reportDamage`. */
+  async #reportFailure(storeId: string, thrown: unknown): Promise<void> {
+    const { nodeId, view, report, log } = this.#options;
+    if (view().backupStores.get(storeId)?.failures?.read !== undefined) return;
+    const { message, hint = "" } = asRoostError(thrown);
+    await report({ type: "backup-store.report-failure", nodeId, storeId, message, hint }).catch(
+      logFailure(log, "failed to record that a backup store cannot be read; run `roost backup store scan`", { storeId }),
+    );
   }
 
   async #open(

@@ -146,6 +146,7 @@ export const COMMAND_SCOPES: { readonly [T in CommandType]: CommandScope<Command
   "backup-schedule.trigger": CLUSTER,
   "backup-store.maintain": CLUSTER,
   "vm-backup.copy": CLUSTER,
+  "backup-store.report-failure": CLUSTER,
   "backup-store.reassign": CLUSTER,
   "backup.report": CLUSTER,
   "bench.put": CLUSTER,

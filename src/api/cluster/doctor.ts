@@ -29,9 +29,11 @@ import { storageFindings } from "../../model/health/ceph.ts";
 import { rebootFindings } from "../../model/cluster/reboot.ts";
 import { keyHints, recoveryKeyFindings } from "../../model/health/keys.ts";
 import { agentFindings } from "../../model/health/component.ts";
-import { type Finding, findingKey, findingSubject } from "../../model/health/finding.ts";
+import { type Finding, findingKey, findingSubject, toScope } from "../../model/health/finding.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
+import type { Consistency } from "../../gen/roost/v1/common.ts";
+import { unfiltered } from "../auth/vdc-scope.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -49,38 +51,53 @@ interface ClusterInspection {
   clocks: NodeClock[];
 }
 
+interface InspectOptions {
+  consistency?: Consistency;
+  isAsked?: (node: Node) => boolean;
+}
+
 export function toFinding(view: View, problem: Problem): FindingMessage & Pick<Problem, "severity"> {
   const { code, severity, where, subject, what, do: hint, about = findResourceRef(problem) } = problem;
   const title = formatProblemTitle(view, problem);
   return { code, severity, location: where, subject, title, message: what, hint, object: about, remedies: listRemedies(view, problem) };
 }
 
+/** Inspects the nodes, and returns the findings that need a second look to be sure. */
+export async function confirmFindings(
+  context: CallContext,
+  options: InspectOptions = {},
+  isWanted: (finding: Finding) => boolean = () => true,
+): Promise<{ look: ClusterInspection; findings: Finding[] }> {
+  let look = await inspectCluster(context, options);
+  const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
+    // Comes first, because a wrong clock makes other things look wrong.
+    ...clockFindings(clocks),
+    ...diagnose(view, inspections),
+    ...leftoverFindings(view, inspections),
+    ...downFindings(view),
+    ...storageFindings(view, context.nowMs()),
+    ...guardianFindings(view),
+    ...cpuShareFindings(view),
+    ...failedFindings(view),
+    ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
+    ...secretsFindings(view),
+    ...commandFindings(context.store.eventsSince(0)),
+  ];
+  let findings = findingsOf(look).filter(isWanted);
+  // Nodes and state are not read atomically, so report only what consecutive inspections agree on.
+  for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
+    await sleep(RECHECK_MS, context.signal);
+    if (context.signal.aborted) break;
+    look = await inspectCluster(context, options);
+    const before = new Set(findings.map(findingKey));
+    findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
+  }
+  return { look, findings };
+}
+
 export const doctorService: ApiHandlers<"DoctorService"> = {
   async Diagnose(_request, context) {
-    let look = await inspectCluster(context);
-    const findingsOf = ({ view, inspections, clocks }: ClusterInspection): Finding[] => [
-      // Comes first, because a wrong clock makes other things look wrong.
-      ...clockFindings(clocks),
-      ...diagnose(view, inspections),
-      ...leftoverFindings(view, inspections),
-      ...downFindings(view),
-      ...storageFindings(view, context.nowMs()),
-      ...guardianFindings(view),
-      ...cpuShareFindings(view),
-      ...failedFindings(view),
-      ...certificateFindings(view, context.nowMs() + medianOffsetMs(clocks)),
-      ...secretsFindings(view),
-      ...commandFindings(context.store.eventsSince(0)),
-    ];
-    let findings = findingsOf(look);
-    // Nodes and state are not read atomically, so report only what consecutive inspections agree on.
-    for (let i = 1; i < MAX_ROUNDS && findings.length > 0; i++) {
-      await sleep(RECHECK_MS, context.signal);
-      if (context.signal.aborted) break;
-      look = await inspectCluster(context);
-      const before = new Set(findings.map(findingKey));
-      findings = findingsOf(look).filter((finding: Finding) => before.has(findingKey(finding)));
-    }
+    const { look, findings } = await confirmFindings(context);
     // These come from the state alone and need no confirmation.
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...ignoredLimitFindings(look.view));
     findings.push(...listResourceFindings(look.view, context.nowMs()).filter(({ code }) => !CONFIRMED_CODES.test(code)));
@@ -176,11 +193,12 @@ function commandFindings(events: readonly Event[]): Finding[] {
   return [...found.values()];
 }
 
-async function inspectCluster(context: CallContext): Promise<ClusterInspection> {
-  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+async function inspectCluster(context: CallContext, options: InspectOptions = {}): Promise<ClusterInspection> {
+  const { consistency = "CONSISTENCY_LINEARIZABLE", isAsked = () => true } = options;
+  const { view } = await readState(context, consistency);
   const inspections: Inspection[] = [];
   const unasked: ClusterInspection["unasked"] = [];
-  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining");
+  const nodes = [...view.nodes.values()].filter((node) => node.state !== "removed" && node.state !== "joining" && isAsked(node));
   const clocks: NodeClock[] = [];
   await fanOut(nodes, async (node) => {
     const [clock, found] = await Promise.allSettled([readNodeClock(context, node), inspect(context, node)]);
@@ -194,7 +212,7 @@ async function inspectCluster(context: CallContext): Promise<ClusterInspection> 
   inspections.sort((a, b) => order(a.nodeId) - order(b.nodeId));
   unasked.sort((a, b) => (a.node < b.node ? -1 : 1));
   // The inspections are newer than the view, so read it again.
-  return { view: context.store.view(), inspections, unasked, clocks };
+  return { view: unfiltered(context.store.view()), inspections, unasked, clocks };
 }
 
 async function readNodeClock(context: CallContext, node: Node): Promise<NodeClock> {
@@ -211,7 +229,8 @@ export function downFindings(view: View): Finding[] {
   const vmsByNode = Map.groupBy(wanted, ({ claim, homeNodeId }) => claim?.nodeId ?? homeNodeId);
   return [...view.nodes.values()].flatMap((node): Finding[] => {
     if (node.state !== "unreachable" && node.state !== "fenced") return [];
-    const names = (vmsByNode.get(node.id) ?? []).map(({ definition }) => definition.name);
+    const vms = vmsByNode.get(node.id) ?? [];
+    const names = vms.map(({ definition }) => definition.name);
     if (names.length === 0) return [];
     const subject = names.length === 1 ? "vm" : "VMs";
     const what = `node ${node.name} is ${node.state}`;
@@ -227,6 +246,7 @@ export function downFindings(view: View): Finding[] {
         about: { kind: "node", name: node.name },
         what,
         do: todo,
+        scope: toScope(vms),
       },
     ];
   });

@@ -3,7 +3,7 @@ import { asRoostError, invalid, notFound } from "../../base/errors.ts";
 import { formatCount, spellKind } from "../../base/text/words.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import type { Component__Output, PoolUsage__Output, StateCount__Output } from "../../gen/roost/v1/status.ts";
-import type { Alert } from "../../model/health/alert.ts";
+import { type Alert, listOpenAlerts } from "../../model/health/alert.ts";
 import { assessStorage, type StorageHealth } from "../../model/health/ceph.ts";
 import type { Node } from "../../model/node/node.ts";
 import { isNodeDown } from "../../model/placement/tolerance.ts";
@@ -11,7 +11,7 @@ import { CLUSTER_POOL } from "../../model/ceph/ceph.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { evaluateClusterHa } from "../../controllers/ha/verdict.ts";
-import { visibleVdcs } from "../auth/vdc-scope.ts";
+import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, type CallContext, type ReadResult, readState, serveRead, timeLeftMs } from "../context.ts";
 import { nodeName } from "../messages/convert.ts";
 import { toTask } from "../messages/task.ts";
@@ -78,13 +78,13 @@ export const statusService: ApiHandlers<"StatusService"> = {
       const nodes = vdcs === null ? members : [];
       const vms = [...view.vms.values()].filter(({ state }) => state !== "deleted");
       const pools = listPoolUsage(view, members);
-      const alerts = [...view.alerts.values()]
-        .filter(({ endedAtMs }) => endedAtMs === undefined)
-        .toSorted((a, b) => Number(b.severity === "error") - Number(a.severity === "error") || b.beganAtMs - a.beganAtMs);
+      const alerts = listOpenAlerts(view).toSorted(
+        (a, b) => Number(b.severity === "error") - Number(a.severity === "error") || b.beganAtMs - a.beganAtMs,
+      );
       const tasks = [...view.tasks.values()].filter(({ endedAtMs }) => endedAtMs === null).toSorted((a, b) => a.number - b.number);
       const { voters, silent, mayFail } = getQuorumStatus(view);
       const leader = hasQuorum ? nodeName(view, context.store.leadership().leaderNodeId) : "";
-      const ha = evaluateClusterHa(view);
+      const ha = evaluateClusterHa(view, listOpenAlerts(unfiltered(view)));
       const storage = vdcs === null && hasQuorum ? assessStorage(view, context.nowMs()) : null;
       // Pools and networks are counted by node. A tenant sees too little of the rest to judge it.
       const resources = listResourceHealth(view, context.nowMs()).filter(

@@ -33,6 +33,7 @@ import { findNode } from "../lookup.ts";
 import { runPacedOnce } from "../time-slicing.ts";
 import { describeNodeWait, describeVmWait } from "../messages/wait-reasons.ts";
 import { computeOutageTolerance } from "../../model/ha/timing.ts";
+import { inspectData } from "../protection/inspection.ts";
 
 const MAX_NODES = 3;
 const MAX_LISTED = 1_000;
@@ -40,6 +41,7 @@ const MAX_LISTED = 1_000;
 export const haService: ApiHandlers<"HaService"> = {
   async GetHa(request, context) {
     const { view: now, info } = await readState(context, request.consistency);
+    const inspection = request.inspect ? await inspectData(context, 0) : undefined;
     return await runPacedOnce(context, () => {
       const settings = getSettings(now);
       const set = getToleranceGoal(settings);
@@ -62,7 +64,7 @@ export const haService: ApiHandlers<"HaService"> = {
       const quorum = getQuorumStatus(view);
       const haEnabled = [...view.vms.values()].filter((vm) => vm.underHa && vm.claim !== null);
       const failovers = [...view.vms.values()].flatMap((vm) => toFailover(view, vm, settings) ?? []);
-      const { status, summary, running, unprotected } = evaluateClusterHa(view);
+      const { status, summary, running, unprotected } = evaluateClusterHa(view, inspection?.problems);
       const slow = findSlowdown(now).nodes.map(({ name }) => name);
       const listed = (vms: typeof unprotected): HaVm[] =>
         vms.slice(0, MAX_LISTED).map(({ vm, code, reason }) => ({

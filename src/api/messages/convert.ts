@@ -35,7 +35,7 @@ import type { Failover as FailoverMessage, Setting as SettingMessage, Token as T
 import type { Node as NodeMessage } from "../../gen/roost/v1/node.ts";
 import type { Ha as HaMessage, HistoryEntry as HistoryEntryMessage, Vm as VmMessage, CloudInstance } from "../../gen/roost/v1/vm.ts";
 import { formatDurationExact } from "../../base/units.ts";
-import { getBackupTimes } from "../../model/backup/backup.ts";
+import { getBackupTimes } from "../../model/backup/evidence.ts";
 import { findFailedPull, listRestoringDisks } from "../../model/backup/dependencies.ts";
 import { checkStorageCanSpare, checkStorageDrained } from "../../model/ceph/safety.ts";
 import { findCopyBlocker } from "../../model/volume/disk-transfer.ts";
@@ -50,6 +50,7 @@ import { formatPendingReasons, formatText } from "../../model/messages/format.ts
 import type { Text } from "../../model/messages/message.ts";
 import { describeBaseline } from "../../model/placement/cpu-baseline.ts";
 import { formatCpuModel } from "../../model/vm/cpu-model.ts";
+import { unfiltered } from "../auth/vdc-scope.ts";
 
 /** A node's name, or its id if it is no longer known. Empty for null. */
 export function nodeName(view: View, nodeId: string | null): string {
@@ -132,7 +133,7 @@ export function toCloudInstance(view: View, { instance }: Vm): CloudInstance | n
 export function toVm(view: View, vm: Vm, reader: Identity): VmMessage {
   const { vdc = DEFAULT_VDC } = vm.definition;
   const isOperator = reader.kind === "user" && hasRole(reader.grants, "operator", vdc);
-  const { backupAtMs, provenAtMs } = getBackupTimes(view, vm.id);
+  const { backupAtMs, provenAtMs } = getBackupTimes(unfiltered(view), vm.id);
   return {
     id: vm.id,
     number: vm.number,

@@ -7,10 +7,15 @@ import { createHaEvaluator, findHaRegressions } from "../../controllers/ha/verdi
 import type { CallContext } from "../context.ts";
 import { runPacedOnce } from "../time-slicing.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
+import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 
 /** A tenant's view lacks the VMs of other vdcs, which may hold the host devices that a failover needs. */
-export function createScopedHaEvaluator(view: View): ReturnType<typeof createHaEvaluator> {
-  const [judge, judgeWithDevices] = [createHaEvaluator(view), createHaEvaluator(unfiltered(view))];
+export function createScopedHaEvaluator(
+  view: View,
+  problems: readonly Problem[] = listOpenAlerts(unfiltered(view)),
+): ReturnType<typeof createHaEvaluator> {
+  const judge = createHaEvaluator(view, problems);
+  const judgeWithDevices = createHaEvaluator(unfiltered(view), problems);
   return (vm) => (vm.definition.hostDevices === undefined ? judge : judgeWithDevices)(vm);
 }
 

@@ -1,190 +1,246 @@
-/** Checks what a VM would survive, and finds what closes each gap (docs/how-to/protection.md). What is not known to work is a gap. */
+/**
+ * Checks what a VM would survive, and finds what closes each gap (docs/how-to/protection.md). What is not known to work is a gap.
+ *
+ * It has no answers of its own. Failover is the HA verdict, backups and tests come from model/backup/evidence.ts, and every finding of
+ * `roost doctor` about a VM's data turns one of its checks into a gap.
+ */
 import { DAY_MS } from "../../base/units.ts";
 import type { VmVerdict } from "../../controllers/ha/verdict.ts";
 import { listPastTicks } from "../../controllers/schedule/cron.ts";
-import { getBackupTimes, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { type BackupEvidence, getBackupEvidence } from "../../model/backup/evidence.ts";
 import { type BackupSchedule, canBackUp, listScheduledVms } from "../../model/backup/schedule.ts";
-import { listStoreNodes } from "../../model/backup/store.ts";
 import { countHosts } from "../../model/ceph/capacity.ts";
 import { isExempt, listOverdueVms } from "../../model/health/backups.ts";
-import { remedy, type Remedy, SCHEDULE_ALL_VMS, sharedStorageRemedies } from "../../model/health/remedy.ts";
+import { remedy, type Remedy, sharedStorageRemedies } from "../../model/health/remedy.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { nodeName } from "../../model/placement/constraints.ts";
 import type { Aspect } from "../../model/protection/aspects.ts";
+import type { Evidence } from "../../model/protection/evidence.ts";
 import { checkReplicable } from "../../model/replica/replica.ts";
 import { sortedRows } from "../../model/resource.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { isOmittedDisk } from "../../model/volume/own-disk.ts";
+import { canTakeOver } from "../../model/volume/disk-move.ts";
+import { isOmittedDisk, isOwnDisk } from "../../model/volume/own-disk.ts";
+import { findAttachedVolume } from "../../model/volume/volume.ts";
+import { listProblems } from "../alert-sources.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { createScopedHaEvaluator } from "../messages/ha-verdicts.ts";
-import { canTakeOver } from "../../model/volume/disk-move.ts";
+import { dedupeFindings } from "../resource-health.ts";
+import { type Check, type Gap, gap, skipped } from "./check.ts";
+import { addFinding, indexFindings } from "./findings.ts";
+import type { DataInspection } from "./inspection.ts";
+import { createScheduleRemedies, type ScheduleRemedies } from "./schedule-remedies.ts";
 
 /** After this, a restore test says little about what the guest has become. */
 const MAX_TEST_AGE_DAYS = 90;
 /** How long a new backup may take to reach the second store. */
 const MAX_COPY_DELAY_MS = DAY_MS;
 
-/** As `ProtectionCheck` in proto/. */
-export interface Check {
-  state: "ok" | "warning" | "error" | "skipped";
-  label?: string;
-  atMs?: number;
-  reason?: string;
-  detail?: string;
-  remedies?: Remedy[];
-}
-
-interface Subject {
+interface Subject extends BackupEvidence {
   /** What the caller may see. Remedies name nothing else. */
   view: View;
   nowMs: number;
   vm: Vm;
   name: string;
-  /** Its intact backups, newest first. */
+  /** Its intact backups, newest first, whether or not their stores can be read. */
   backups: VmBackup[];
   /** The enabled schedules that apply to it. */
   schedules: BackupSchedule[];
   isOverdue: boolean;
-  /** Those of `backups` whose stores can be read. */
-  readable: VmBackup[];
   /** The last scheduled time whose backup should have been copied by now. */
   copyDueMs: number;
+  suggest: ScheduleRemedies;
 }
 
-const skipped = (label: string, reason: string): Check => ({ state: "skipped", label, reason });
-const warning = (label: string, reason: string, ...remedies: Remedy[]): Check => ({ state: "warning", label, reason, remedies });
-const error = (...parts: Parameters<typeof warning>): Check => ({ ...warning(...parts), state: "error" });
-
 /** Returns a function that checks the VMs of this view. */
-export function createProtectionChecker(view: View, nowMs: number): (vm: Vm) => Record<Aspect, Check> {
-  const judge = createScopedHaEvaluator(view);
-  // Tenants do not see the schedules that back up their VMs.
-  const enabled = sortedRows(unfiltered(view).backupSchedules).filter(({ paused }) => paused !== true);
+export function createProtectionChecker(
+  view: View,
+  nowMs: number,
+  inspection: DataInspection,
+  suggest = createScheduleRemedies(view),
+): (vm: Vm) => Record<Aspect, Check> {
+  // Tenants see neither the schedules that back up their VMs, nor all stores.
+  const state = unfiltered(view);
+  const problems = dedupeFindings([...listProblems(state, nowMs, null), ...inspection.problems]);
+  const findings = indexFindings(state, problems);
+  const judge = createScopedHaEvaluator(view, problems);
+  const enabled = sortedRows(state.backupSchedules).filter(({ paused }) => paused !== true);
   const members = new Map(enabled.map((schedule) => [schedule, new Set(listScheduledVms(view, schedule))]));
   const overdue = new Set(enabled.flatMap((schedule) => listOverdueVms(view, schedule, nowMs, listPastTicks)));
   const copyTicks = new Map(enabled.map((one) => [one, listPastTicks(one.crons.backup, one.timeZone, nowMs - MAX_COPY_DELAY_MS, 1)]));
-  const stores = sortedRows(unfiltered(view).backupStores).filter(
-    (one) => one.failure?.action !== "scan-backups" && listStoreNodes(unfiltered(view), one).length > 0,
-  );
   return (vm) => {
     const backups = listVmBackups(view, vm.id).filter(isIntact);
     const schedules = enabled.filter((schedule) => members.get(schedule)!.has(vm));
-    const readable = backups.filter(({ storeId }) => stores.some(({ id }) => id === storeId));
     const copyDueMs = Math.max(0, ...schedules.flatMap((schedule) => copyTicks.get(schedule)!));
-    const subject = { view, nowMs, vm, name: vm.definition.name, backups, schedules, isOverdue: overdue.has(vm), readable, copyDueMs };
+    const schedule = { schedules, isOverdue: overdue.has(vm), copyDueMs };
+    const subject = { view, nowMs, vm, name: vm.definition.name, backups, ...getBackupEvidence(state, vm.id), ...schedule, suggest };
     const backup = { ...checkBackup(subject), atMs: backups[0]?.atMs ?? 0 };
     const withoutBackup = backup.state === "skipped" || backups.length === 0 ? skipped("", "") : null;
-    return {
+    const checks: Record<Aspect, Check> = {
       failover: checkFailover(subject, judge(vm)),
       backup,
       test: withoutBackup ?? checkRestoreTest(subject),
       copy: withoutBackup ?? checkCopy(subject),
-      disks: checkDisks(subject),
+      disks: checkDisks(subject, inspection),
     };
+    const firstStoreIds = [backups[0]?.storeId, ...schedules.map(({ storeId }) => storeId)];
+    for (const finding of findings.get(vm.id) ?? []) {
+      const isOfCopy = backups.length > 0 && finding.storeId !== undefined && !firstStoreIds.includes(finding.storeId);
+      const aspects = new Set<Aspect>([isOfCopy ? "copy" : finding.aspect]);
+      // A store can be both the one that a schedule writes to, and the one with the second copy.
+      if (finding.storeId !== undefined && finding.storeId === findSecondCopy(subject)?.storeId) aspects.add("copy");
+      for (const aspect of aspects) checks[aspect] = addFinding(view, checks[aspect], finding);
+    }
+    return checks;
   };
 }
 
-function checkFailover({ view, vm, name }: Subject, { code, reason }: VmVerdict): Check {
-  const gap = (...remedies: Remedy[]): Check => ({ ...warning("no", "it would not restart on another node", ...remedies), detail: reason });
+function checkFailover({ view, nowMs, vm, name }: Subject, { code, reason }: VmVerdict): Check {
+  const no = (...remedies: Remedy[]): Gap => ({
+    ...gap("no-failover", "no", "it would not restart on another node", ...remedies),
+    detail: reason,
+  });
   const addNode = remedy("token create", []);
   switch (code) {
-    case "protected":
-      return { state: "ok", label: "yes", detail: reason };
+    case "protected": {
+      const evidence: Evidence = { kind: "failover-planned", atMs: nowMs, nodes: [nodeName(view, vm.claim?.nodeId ?? "")] };
+      return { state: "ok", label: "yes", detail: reason, evidence };
+    }
     case "not-running":
       return skipped("not running", reason);
     case "ha-off":
       if (vm.instance !== undefined) return skipped("in a cloud", reason);
-      return (vm.nextDefinition ?? vm.definition).ha.enabled === false ? skipped("HA is off", reason) : gap(remedy("vm stop", [name]));
+      return (vm.nextDefinition ?? vm.definition).ha.enabled === false ? skipped("HA is off", reason) : no(remedy("vm stop", [name]));
     case "local-disk": {
-      if (countHosts(view) < 2) return gap(addNode);
+      if (countHosts(view) < 2) return no(addNode);
       const replicate = checkReplicable(view, vm.definition) === null ? [remedy("vm set", [name], { "max-loss": "5m" })] : [];
-      return gap(...sharedStorageRemedies(view, [name]), ...replicate);
+      return no(...sharedStorageRemedies(view, [name]), ...replicate);
     }
     case "quorum":
     case "placement":
-      return gap(addNode);
+      return no(addNode);
     case "unproven":
-      return { ...warning("unknown", "it may not restart on another node", addNode), detail: reason };
-    // The hosts need attention, or only time helps.
+      return { ...gap("no-failover", "unknown", "it may not restart on another node", addNode), detail: reason };
     case "replica":
+      return { ...no(), restates: ["replica"] };
+    // The hosts need attention, or only time helps.
+    case "disk-lost":
     case "image":
     case "storage":
     case "no-proof":
     case "locked":
     case "unreachable":
-      return gap();
+      return no();
   }
 }
 
 function checkBackup(subject: Subject): Check {
-  const { view, vm, name, backups, schedules, isOverdue } = subject;
+  const { view, vm, name, backups, restorable, schedules, isOverdue, suggest } = subject;
   if (isExempt(vm)) return skipped("not needed", "it has the label backup=none");
-  if (vm.instance !== undefined) return warning("none", "roost cannot back up a VM in a cloud");
+  if (vm.instance !== undefined) return gap("unscheduled", "none", "roost cannot back up a VM in a cloud");
   if (!canBackUp(vm))
     return vm.definition.disks.some(isOmittedDisk)
-      ? error("none", "it has no disk that can be backed up", ...listTakeOvers(subject))
+      ? gap("no-backup", "none", "it has no disk that can be backed up", ...listTakeOvers(subject))
       : skipped("no data", "it has no disks with data yet");
-  const backUp = remedy("backup create", [name]);
-  const schedule = schedules.length === 0 ? [chooseSchedule(subject)] : [];
-  const remedies = view.backupStores.size === 0 ? [remedy("backup store create", [])] : [...schedule, backUp];
+  const schedule = schedules.length === 0 ? [suggest.schedule(vm)] : [];
+  const remedies = view.backupStores.size === 0 ? [remedy("backup store create", [])] : [...schedule, remedy("backup create", [name])];
+  const lacking = (label: string, reason: string, ...restates: NonNullable<Gap["restates"]>): Gap => ({
+    ...gap("no-backup", label, reason, ...remedies),
+    restates,
+  });
   const newestMs = backups[0]?.atMs ?? 0;
   const failure = Object.values(view.vmBackupStatus.get(vm.id)?.failures ?? {}).find(({ atMs }) => atMs >= newestMs);
-  if (failure !== undefined) return { ...error("failed", "its last backup failed", ...remedies), detail: formatText(failure.message) };
-  if (listVmBackups(view, vm.id).some(({ damaged, atMs }) => damaged !== undefined && atMs > newestMs))
-    return error("damaged", "its newest backup is damaged", ...remedies);
-  if (backups.length === 0) return error("none", "it has no backup", ...remedies);
-  if (subject.readable[0]?.atMs !== newestMs) return error("unreachable", "the store of its newest backup cannot be read");
-  if (isOverdue) return error("overdue", "it has missed a scheduled backup", ...remedies);
-  return schedules.length === 0 ? warning("no schedule", "no schedule backs it up", ...schedule) : { state: "ok" };
+  if (failure !== undefined)
+    return { ...lacking("failed", "its last backup failed", "backup-failed"), detail: formatText(failure.message) };
+  const lost = listVmBackups(view, vm.id).find(({ atMs }) => atMs > newestMs);
+  if (lost !== undefined) return lacking(lost.missing === true ? "missing" : "damaged", "its newest backup cannot be restored");
+  if (backups.length === 0) return lacking("none", "it has no backup", "no-backup");
+  const [newest] = restorable;
+  if (newest?.atMs !== newestMs) return gap("no-backup", "unreachable", "the store of its newest backup cannot be read");
+  if (isOverdue) return lacking("overdue", "it has missed a scheduled backup", "backup-overdue");
+  if (schedules.length === 0)
+    return { ...gap("unscheduled", "no schedule", "no schedule backs it up", ...schedule), restates: ["backup-unscheduled"] };
+  return proveBy(view, newest, toStoredEvidence(view, newest));
 }
 
-/** Prefers an existing schedule to a new one. */
-function chooseSchedule({ view, vm, name }: Subject): Remedy {
-  const schedules = sortedRows(view.backupSchedules);
-  const disabled = schedules.find((schedule) => listScheduledVms({ vms: new Map([[vm.id, vm]]) }, schedule).length > 0);
-  if (disabled !== undefined) return remedy("backup schedule enable", [disabled.name]);
-  const other = schedules.find(({ paused }) => paused !== true);
-  return other === undefined ? SCHEDULE_ALL_VMS : remedy("backup schedule set", [other.name], { "add-vms": name });
+function checkRestoreTest({ view, nowMs, name, test, restorable }: Subject): Check {
+  const again = remedy("backup test", [name]);
+  if (test?.passed === false) {
+    const failed = gap("test-failed", "failed", "a restore test failed, and no backup that is as new has passed one", again);
+    return { ...failed, detail: formatText(test.message), restates: ["backup-test"] };
+  }
+  const backup = restorable.find(({ id }) => id === test?.backupId);
+  if (test === undefined || backup === undefined) return gap("untested", "none", "none of its backups has passed a restore test", again);
+  const { atMs } = test;
+  // A date in the future must not keep a test young for ever.
+  if (Math.abs(nowMs - atMs) > MAX_TEST_AGE_DAYS * DAY_MS)
+    return { ...gap("untested", "outdated", `no restore has been tested for ${MAX_TEST_AGE_DAYS} days`, again), atMs };
+  return { ...proveBy(view, backup, { kind: "booted", atMs, ...describeBackup(view, backup) }), atMs };
 }
 
-function checkRestoreTest({ view, nowMs, vm, name }: Subject): Check {
-  const atMs = getBackupTimes(view, vm.id).provenAtMs ?? 0;
-  const test = remedy("backup test", [name]);
-  const failed = view.vmBackupStatus.get(vm.id)?.failedTest;
-  if (failed !== undefined) return { ...error("failed", "its last restore test failed", test), atMs, detail: formatText(failed.message) };
-  if (atMs === 0) return warning("never", "no restore has been tested", test);
-  if (nowMs - atMs <= MAX_TEST_AGE_DAYS * DAY_MS) return { state: "ok", atMs };
-  return { ...warning("outdated", `no restore has been tested for ${MAX_TEST_AGE_DAYS} days`, test), atMs };
+function findSecondCopy({ restorable }: Subject): VmBackup | undefined {
+  return restorable.find(({ storeId }) => storeId !== restorable[0]!.storeId);
 }
 
-function checkCopy({ view, nowMs, backups, readable, copyDueMs, schedules: [schedule] }: Subject): Check {
-  const atMs = readable.find(({ storeId }) => storeId !== readable[0]!.storeId)?.atMs ?? 0;
-  if (atMs === 0 && readable.length < backups.length) return warning("unreachable", "a store with its backups cannot be read");
+function checkCopy(subject: Subject): Check {
+  const { view, nowMs, backups, restorable, copyDueMs, schedules, suggest } = subject;
+  const copy = findSecondCopy(subject);
+  if (copy === undefined && restorable.length < backups.length)
+    return gap("no-copy", "unreachable", "a store with its backups cannot be read");
+  const [schedule] = schedules;
   const second =
     view.backupStores.get(schedule?.copy?.storeId ?? "") ??
     sortedRows(view.backupStores).find(({ id }) => id !== (schedule ?? backups[0]!).storeId);
-  const canSchedule = schedule !== undefined && schedule.copy === undefined && view.backupSchedules.has(schedule.id);
   const fix =
     second === undefined
       ? remedy("backup store create", [])
-      : canSchedule
-        ? remedy("backup schedule set", [schedule.name], { "copy-to": second.name, "copy-keep-daily": "30" })
-        : remedy("backup copy", [backups[0]!.id], { store: second.name });
-  if (atMs === 0) return warning("none", "all its backups are in one store", fix);
+      : ((schedule && suggest.copyTo(schedule, second)) ?? remedy("backup copy", [backups[0]!.id], { store: second.name }));
+  if (copy === undefined) return gap("no-copy", "none", "all its backups are in one store", fix);
+  const { atMs } = copy;
   // Retention may have deleted the backups that were never copied, so the schedule counts too.
   const isBehind = backups.some((backup) => backup.atMs > atMs && (atMs < copyDueMs || nowMs - backup.atMs > MAX_COPY_DELAY_MS));
-  return isBehind ? { ...warning("behind", "its newer backups are in only one store", fix), atMs } : { state: "ok", atMs };
+  if (isBehind) return { ...gap("no-copy", "behind", "its newer backups are in only one store", fix), atMs };
+  return { ...proveBy(view, copy, toStoredEvidence(view, copy)), atMs };
 }
 
-function checkDisks(subject: Subject): Check {
-  const { vm } = subject;
-  const targets = vm.definition.disks
-    .filter(isOmittedDisk)
-    .map(({ target }) => target)
-    .join(", ");
-  if (targets === "") return { state: "ok", label: "none" };
-  const reason = `backups leave out ${targets}, which it uses in place`;
-  return isExempt(vm) ? skipped(targets, reason) : error(targets, reason, ...listTakeOvers(subject));
+/** A restored state lists the backups that existed at its time, so only a scan shows whether they still do. */
+function proveBy(view: View, { storeId, atMs }: VmBackup, evidence: Evidence): Check {
+  const { cluster, backupStores } = unfiltered(view);
+  const observedAtMs = Math.max(atMs, evidence.atMs, backupStores.get(storeId)?.scannedAtMs ?? 0);
+  if (observedAtMs >= (cluster?.recoveredAtMs ?? 0)) return { state: "ok", evidence };
+  return gap("backups-in-doubt", "not scanned", "its store has not been scanned since the cluster was recovered");
+}
+
+function toStoredEvidence(view: View, backup: VmBackup): Evidence {
+  const { atMs, verifiedAtMs } = backup;
+  return { kind: verifiedAtMs === undefined ? "stored" : "verified", atMs: verifiedAtMs ?? atMs, ...describeBackup(view, backup) };
+}
+
+function describeBackup(view: View, { id, storeId }: VmBackup): { backup: string; store: string } {
+  return { backup: id, store: view.backupStores.get(storeId)?.name ?? "" };
+}
+
+function checkDisks(subject: Subject, { atMs, seenBy }: DataInspection): Check {
+  const { view, vm } = subject;
+  const { disks } = vm.definition;
+  const omitted = disks.filter(isOmittedDisk).map(({ target }) => target);
+  if (omitted.length > 0) {
+    const label = `${omitted.join(", ")} left out`;
+    const reason = `backups leave out ${omitted.join(", ")}, which it uses in place`;
+    if (isExempt(vm)) return skipped(label, reason);
+    return { ...gap("disks-left-out", label, reason, ...listTakeOvers(subject)), restates: ["backup-incomplete"] };
+  }
+  if (vm.instance !== undefined) return skipped("in a cloud", "its disks are in a cloud");
+  // The next start recreates those that were given up.
+  const kept = disks.filter((disk) => isOwnDisk(disk) && vm.givenUp?.includes(disk.target) !== true);
+  const volumes = kept.flatMap((disk) => findAttachedVolume(view, vm.id, disk) ?? []).filter(({ state }) => state === "ready");
+  if (volumes.length === 0) return skipped("no data", "it has no disks with data yet");
+  const nodeIds = volumes.flatMap(({ id }) => seenBy.get(id) ?? []);
+  if (nodeIds.length < volumes.length) return gap("disks-in-doubt", "not seen", "the last inspection did not find all of its disks");
+  const nodes = [...new Set(nodeIds)].map((id) => nodeName(view, id));
+  return { state: "ok", label: "ok", evidence: { kind: "disks-seen", atMs, nodes } };
 }
 
 /** At most one, because a VM has one move at a time. */

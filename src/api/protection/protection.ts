@@ -3,39 +3,39 @@ import { formatCount, formatList } from "../../base/text/words.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { type Aspect, ASPECTS, isGap } from "../../model/protection/aspects.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { type ApiHandlers, serveRead } from "../context.ts";
+import { type ApiHandlers, readState, serveRead } from "../context.ts";
 import { paginateByKey } from "../lookup.ts";
 import { runPacedOnce } from "../time-slicing.ts";
-import { type Check, createProtectionChecker } from "./checks.ts";
+import { type Check, GAP_KINDS, type GapKind, GAPS } from "./check.ts";
+import { createProtectionChecker } from "./checks.ts";
+import { inspectData } from "./inspection.ts";
 import { listRecoveryPoints } from "./recovery-points.ts";
+import { createScheduleRemedies } from "./schedule-remedies.ts";
+import { visibleVdcs } from "../auth/vdc-scope.ts";
 
 interface Row {
   vm: Vm;
   checks: Record<Aspect, Check>;
 }
 
-/** The gaps, most serious first: lost data, then downtime, then doubt. `%` stands for the VMs. */
-const GAPS: readonly (readonly [Aspect, Check["state"], summary: string])[] = [
-  ["backup", "error", "There is no current backup of %."],
-  ["disks", "error", "Backups leave out disks of %."],
-  ["test", "error", "The last restore test of % failed."],
-  ["backup", "warning", "No schedule backs up %."],
-  ["failover", "warning", "A node failure would take down %."],
-  ["copy", "warning", "There is no second copy of the backups of %."],
-  ["test", "warning", "No restore of % has been tested recently."],
-];
-
 const MAX_NAMES = 3;
+/** An inspection lists every pool on every node, so tenants cannot demand one with each call. */
+const TENANT_INSPECTION_AGE_MS = 30_000;
 
-function toSortKey({ vm, checks }: Row): string {
-  return `${GAPS.map(([aspect, state]) => (checks[aspect].state === state ? 0 : 1)).join("")} ${vm.definition.name}`;
+function hasGap({ checks }: Row, kind: GapKind): boolean {
+  return Object.values(checks).some((check) => "kind" in check && check.kind === kind);
+}
+
+function toSortKey(row: Row): string {
+  return `${GAP_KINDS.map((kind) => (hasGap(row, kind) ? 0 : 1)).join("")} ${row.vm.definition.name}`;
 }
 
 function summarize(rows: readonly Row[]): string {
   if (rows.length === 0) return "There are no VMs to protect.";
   const exposed = rows.filter(({ checks }) => Object.values(checks).some(isGap)).length;
-  for (const [aspect, state, summary] of GAPS) {
-    const names = rows.filter(({ checks }) => checks[aspect].state === state).map(({ vm }) => vm.definition.name);
+  for (const kind of GAP_KINDS) {
+    const { summary } = GAPS[kind];
+    const names = rows.filter((row) => hasGap(row, kind)).map(({ vm }) => vm.definition.name);
     if (names.length === 0) continue;
     const others = exposed - names.length;
     const first = summary.replace("%", names.length > MAX_NAMES ? formatCount(names.length, "VM") : formatList(names.toSorted()));
@@ -46,9 +46,14 @@ function summarize(rows: readonly Row[]): string {
 }
 
 export const protectionService: ApiHandlers<"ProtectionService"> = {
-  ListProtection: serveRead((view, request, context) =>
-    runPacedOnce(context, () => {
-      const check = createProtectionChecker(view, context.nowMs());
+  async ListProtection(request, context) {
+    const leastAgeMs = visibleVdcs(context.identity) === null ? 0 : TENANT_INSPECTION_AGE_MS;
+    const { info } = await readState(context, request.consistency);
+    const inspection = await inspectData(context, Math.max(request.maxInspectionAgeMs, leastAgeMs));
+    return await runPacedOnce(context, () => {
+      const view = context.store.view();
+      const suggest = createScheduleRemedies(view);
+      const check = createProtectionChecker(view, context.nowMs(), inspection, suggest);
       const all = [...view.vms.values()]
         .filter(({ desired, restoreTest, isCanary }) => !desired.deleted && restoreTest === undefined && isCanary !== true)
         .map((vm) => ({ vm, checks: check(vm) }));
@@ -59,9 +64,9 @@ export const protectionService: ApiHandlers<"ProtectionService"> = {
         vdc: getVdcName(definition),
         checks: (Object.keys(ASPECTS) as Aspect[]).map((aspect) => ({ aspect, ...checks[aspect] })),
       }));
-      return { summary: summarize(all), vms, nextPageToken };
-    }),
-  ),
+      return { summary: summarize(all), vms, nextPageToken, scheduleAll: suggest.scheduleAll, read: info };
+    });
+  },
 
   ListRecoveryPoints: serveRead(listRecoveryPoints),
 };

@@ -10,15 +10,29 @@ import { getObject } from "../client/objects.ts";
 import type { RoostCommand } from "../command.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime, parseTimeRange, TIME_RANGE, type TimeRangeOptions } from "../output/time.ts";
+import { describeEvidence } from "../../model/protection/evidence.ts";
+
+/** All pages share the inspection that the first one asks for. */
+const LATER_PAGES_MS = 60_000;
 
 export function addProtectionCommand(program: RoostCommand, io: Io): void {
   program
     .command("protection [text]")
-    .description("Show what each VM would survive, worst first, and how to close each gap. With a text, only VMs whose names contain it.")
+    .description(
+      "Show what each VM would survive, worst first, and how to close each gap. With a text, only VMs whose names contain it. For a single VM, it also shows the evidence.",
+    )
     .sessionAction(async (session, search: string | undefined) => {
       let summary = "";
       const vms = await fetchAllPages(
-        (pageToken) => session.call("ProtectionService", "ListProtection", { search, pageToken, consistency: session.consistency }),
+        (pageToken) => {
+          const maxInspectionAgeMs = pageToken ? LATER_PAGES_MS : 0;
+          return session.call("ProtectionService", "ListProtection", {
+            search,
+            pageToken,
+            maxInspectionAgeMs,
+            consistency: session.consistency,
+          });
+        },
         (page) => {
           ({ summary } = page);
           return page.vms;
@@ -33,19 +47,50 @@ export function addProtectionCommand(program: RoostCommand, io: Io): void {
         })),
         { header: "VDC", cell: ({ vdc }) => vdc, wide: true },
       ]);
-      if (!session.isStructured) io.out(formatGaps(vms));
+      if (!session.isStructured) io.out(`${vms.length === 1 ? formatEvidence(io, vms[0]!) : ""}${formatGaps(vms)}${formatFindings(vms)}`);
     });
 }
 
 function formatCheck(io: Io, check: ProtectionCheck__Output): string {
   const { state, label, atMs } = check;
-  const text = [atMs !== 0 && `${formatDuration(Math.max(0, io.nowMs() - atMs))} ago`, label].filter(Boolean).join(", ");
+  const text = [atMs !== 0 && formatAgo(io, atMs), label].filter(Boolean).join(", ");
   return isGap(check) ? colorize(io, state === "error" ? "red" : "yellow", text) : text;
+}
+
+function formatAgo(io: Io, atMs: number): string {
+  return `${formatDuration(Math.max(0, io.nowMs() - atMs))} ago`;
+}
+
+function formatEvidence(io: Io, { checks }: VmProtection__Output): string {
+  const lines = checks.flatMap(({ aspect, evidence }) =>
+    evidence === null ? [] : `  ${ASPECTS[aspect]}: ${describeEvidence(evidence)} ${formatAgo(io, evidence.atMs)}\n`,
+  );
+  return lines.length === 0 ? "" : `\nEvidence:\n${lines.join("")}`;
+}
+
+/** One paragraph for each finding. Its advice can involve a choice between losses, so that is left to `roost doctor`. */
+function formatFindings(vms: readonly VmProtection__Output[]): string {
+  const found = vms.flatMap(({ vm, checks }) =>
+    checks.flatMap(({ findings, reason, remedies }) =>
+      findings.map((finding) => ({ vm, ...finding, remedies: reason === "" && findings.length === 1 ? remedies : [] })),
+    ),
+  );
+  const paragraphs = [...Map.groupBy(found, ({ label, title, message }) => (title === "" ? label : `${title}: ${message}`))].map(
+    ([text, group]) => {
+      const { title, remedies } = group[0]!;
+      const fixes =
+        remedies.map(formatRemedy).join(", or ") || `${title === "" ? "ask an admin to" : "for the steps,"} run \`roost doctor\``;
+      return `\n${formatList([...new Set(group.map(({ vm }) => vm))])}: ${text}\n  Fix: ${fixes}\n`;
+    },
+  );
+  return paragraphs.join("");
 }
 
 /** One paragraph for each reason, with the commands for the first VM that it applies to. */
 function formatGaps(vms: readonly VmProtection__Output[]): string {
-  const gaps = vms.flatMap(({ vm, checks }) => checks.filter(isGap).map((check) => ({ vm, ...check })));
+  const gaps = vms.flatMap(({ vm, checks }) =>
+    checks.filter((check) => isGap(check) && check.reason !== "").map((check) => ({ vm, ...check })),
+  );
   const paragraphs = [...Map.groupBy(gaps, ({ reason, detail }) => (detail === "" ? reason : `${reason}: ${detail}`))].map(
     ([reason, group]) => {
       const fixes = group[0]!.remedies.map(formatRemedy).join(", or ") || "see `roost docs protection`";

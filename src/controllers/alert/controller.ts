@@ -7,10 +7,10 @@ import type { Controller } from "../../cluster/controller.ts";
 import type { Vault } from "../../cluster/secrets/vault.ts";
 import type { Store } from "../../cluster/store.ts";
 import {
-  type Alert,
   ALERT_LIMITS,
   hasNotifications,
   getPendingNotifications,
+  listOpenAlerts,
   type Problem,
   problemKey,
   type Receiver,
@@ -131,8 +131,4 @@ export function createAlertController(deps: AlertDeps): Controller {
       await Promise.all([...store.view().receivers.values()].map((receiver) => tell(receiver, term)));
     },
   };
-}
-
-function listOpenAlerts(view: View): Alert[] {
-  return [...view.alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
 }

@@ -30,7 +30,7 @@ export function createBackupStoreController(store: Store, { clock }: { clock: Cl
     const action = findDueAction(view, row, nowMs);
     const maintenance = action && ({ type: "backup-store.maintain", storeId: row.id, action } as const);
     // Maintenance that keeps failing must not hold up the copies.
-    if ((action !== null && action !== row.failure?.action) || isRecent(checkedAtMs.get(row.id), COPY_CHECK_MS)) return maintenance;
+    if ((action !== null && row.failures?.[action] === undefined) || isRecent(checkedAtMs.get(row.id), COPY_CHECK_MS)) return maintenance;
     checkedAtMs.set(row.id, nowMs);
     return findDueCopy(view, row) ?? maintenance;
   };
@@ -54,7 +54,9 @@ export function createBackupStoreController(store: Store, { clock }: { clock: Cl
 }
 
 function findDueAction(view: View, row: BackupStoreRow, nowMs: number): Command<"backup-store.maintain">["action"] | null {
-  const { scannedAtMs, collectedAtMs = row.createdAtMs } = row;
+  const { scannedAtMs, collectedAtMs = row.createdAtMs, failures = {} } = row;
+  // Only a scan shows whether a store that could not be read is back, with all its backups.
+  if ((failures.read ?? failures["scan-backups"]) !== undefined) return "scan-backups";
   if (scannedAtMs === undefined || Math.abs(nowMs - scannedAtMs) >= SCAN_INTERVAL_MS) return "scan-backups";
   const sinceCollectionMs = Math.abs(nowMs - collectedAtMs);
   if (view.backupsPurging.has(row.id)) {

@@ -9,11 +9,14 @@ import type { Vm } from "../../model/vm/vm.ts";
 import { RiskModel, type Headroom } from "../../scheduler/tolerance/risk.ts";
 import { definitionObstacle, failoverObstacles, forecastFailure, type Obstacle } from "./forecast.ts";
 import { listSingleNodePools } from "../../model/pool/backing.ts";
+import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
+import type { FindingCode } from "../../model/health/titles.ts";
 
 export const VERDICT_CODES = [
   "protected",
   "ha-off",
   "local-disk",
+  "disk-lost",
   "replica",
   "image",
   "quorum",
@@ -52,8 +55,15 @@ const UNPROVEN: VmVerdict = {
   reason: "the cluster is too large and too heavily loaded for roost to check every possible node failure",
 };
 
-/** Returns a function that judges VMs of `view`. It caches its work per node, so discard it when the view changes. */
-export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
+const DISK_LOST: VmVerdict = { code: "disk-lost", reason: "one of its disks is missing or unreadable, so no other node could open it" };
+const LOST_DISK_CODES: ReadonlySet<string> = new Set<FindingCode>(["detached-disk", "lost-volume", "unreadable-disk"]);
+
+/**
+ * Returns a function that judges VMs of `view`. It caches its work per node, so discard it when the view changes.
+ * @param problems only the nodes can see that a disk is gone. The state has that in its alerts, which lag behind an inspection.
+ */
+export function createHaEvaluator(view: View, problems: readonly Problem[] = listOpenAlerts(view)): (vm: Vm) => VmVerdict {
+  const withLostDisks = new Set(problems.flatMap(({ code, about }) => (LOST_DISK_CODES.has(code) ? (about?.name ?? []) : [])));
   const obstacles = new Map<string, (vm: Vm) => Obstacle | null>();
   const placements = new Map<string, (vm: Vm) => VmVerdict>();
   const work = { left: CAPACITY_BUDGET };
@@ -85,6 +95,8 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
   const findObstacles = failoverObstacles(view, checkExpirable);
   return (vm) => {
     const node = view.nodes.get(vm.claim?.nodeId ?? "");
+    // A failover to a replica does not need the lost file.
+    if (isRunning(vm) && withLostDisks.has(vm.definition.name) && !view.diskReplicas.has(vm.id)) return DISK_LOST;
     const obstacle = definitionObstacle(view, vm);
     if (obstacle !== null) return { code: obstacle.code, reason: obstacle.why };
     // It would fail over from any other node, but it stops wherever it runs if the storage node fails.
@@ -99,8 +111,8 @@ export function createHaEvaluator(view: View): (vm: Vm) => VmVerdict {
 }
 
 /** The verdict over all VMs that are running on hosts, including those for which HA is turned off. */
-export function evaluateClusterHa(view: View): ClusterVerdict {
-  const judge = createHaEvaluator(view);
+export function evaluateClusterHa(view: View, problems?: readonly Problem[]): ClusterVerdict {
+  const judge = createHaEvaluator(view, problems);
   const all = [...view.vms.values()].filter(isRunning);
   const vms = all.filter((vm) => vm.instance === undefined).toSorted((a, b) => a.number - b.number);
   const unprotected = vms.map((vm) => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");

@@ -73,10 +73,8 @@ export interface BackupTest {
 
 /** What must be remembered about a VM's backups after their rows and tasks are gone. It is deleted with the VM. */
 export interface VmBackupStatus {
-  /** When a restore test last passed. */
-  provenAtMs?: number;
-  /** The last restore test, if it failed. */
-  failedTest?: BackupTest;
+  /** The newest backup that has failed its restore test. Deleting it does not make the later ones boot (./evidence.ts). */
+  failedTest?: BackupTest & { backupId: string; backupAtMs: number };
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
@@ -217,18 +215,6 @@ export function checkChosenByName(
   if (chosen.foreign === true && all.some(({ foreign }) => foreign !== true))
     return precondition("ambiguous-backup", `both this cluster and another one have backed up a VM named ${name}`, hint);
   return null;
-}
-
-/** The times of a VM's newest intact backup and of its last restore test that passed; null if there is none. */
-export function getBackupTimes(view: View, vmId: string): { backupAtMs: number | null; provenAtMs: number | null } {
-  let backupAtMs = 0;
-  let provenAtMs = view.vmBackupStatus.get(vmId)?.provenAtMs ?? 0;
-  for (const id of view.vmBackupsByVm.get(vmId) ?? []) {
-    const backup = view.vmBackups.get(id);
-    if (backup !== undefined && isIntact(backup)) backupAtMs = Math.max(backupAtMs, backup.atMs);
-    if (backup?.test?.passed === true) provenAtMs = Math.max(provenAtMs, backup.test.atMs);
-  }
-  return { backupAtMs: backupAtMs || null, provenAtMs: provenAtMs || null };
 }
 
 /** The unfinished tasks and the VMs that read each backup, by its id: `task t12`, `VM web1`. Such a backup cannot be deleted or pruned. */

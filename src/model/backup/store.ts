@@ -1,5 +1,5 @@
 /** A backup store as the cluster knows it. src/storage/backup reads and writes its contents. Pure. */
-import type { Node } from "../node/node.ts";
+import { isResponsive, type Node } from "../node/node.ts";
 import { listNodes } from "../node/choose.ts";
 import { listBackupsServedBy } from "./dependencies.ts";
 import type { Task } from "../task/task.ts";
@@ -50,10 +50,36 @@ export interface BackupStoreRow extends BackupStoreSpec {
   freeHistory?: { atMs: number; freeBytes: number }[];
   /** When a scan, copy or garbage collection last failed or was cancelled. */
   abortedAtMs?: number;
-  /** The last task that failed, until one with the same action succeeds. */
-  failure?: { action: string; taskId: string; message: Text; hint: Text };
+  failures?: StoreFailures;
   createdAtMs: number;
   revision: number;
+}
+
+/** The last failure of each action, until that action succeeds. `read`: a node could not open or read the store, whatever it wanted there. */
+export type StoreFailures = Partial<Record<StoreAction | "read", StoreFailure>>;
+
+export interface StoreFailure {
+  /** Absent for `read`. */
+  taskId?: string;
+  message: Text;
+  hint: Text;
+  /** The parameters of a verification that clears it, besides one of all backups. */
+  selection?: object;
+}
+
+/** In the same order on every replica, and the most basic first. */
+export function listStoreFailures({ failures = {} }: BackupStoreRow): (StoreFailure & { action: keyof StoreFailures })[] {
+  const actions = ["scan-backups", "verify-backups", "collect-garbage", "copy-backups", "read"] as const;
+  return actions.flatMap((action) => (failures[action] === undefined ? [] : { ...failures[action], action }));
+}
+
+/** A copy or a garbage collection also fails in a store that is only full. If it could not open the store, that is recorded as `read`. */
+export function isStoreReadable({ backupStores, nodes }: Pick<View, "backupStores" | "nodes">, id: string): boolean {
+  const store = backupStores.get(id);
+  const { read, "scan-backups": scan, "verify-backups": verification } = store?.failures ?? {};
+  if (store === undefined || (read ?? scan ?? verification) !== undefined) return false;
+  for (const node of nodes.values()) if (isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null) return true;
+  return false;
 }
 
 /** The directory, or the URL of the bucket. */

@@ -10,7 +10,7 @@ import type { View } from "../view.ts";
 export type Severity = Finding["severity"];
 
 /** A finding as stored. The code is open-ended, because newer versions may add codes. */
-export interface Problem extends Omit<Finding, "code"> {
+export interface Problem extends Omit<Finding, "code" | "scope"> {
   code: string;
 }
 
@@ -96,6 +96,10 @@ export function validateReceiver({ name, by, repeatMs }: Pick<Receiver, "name" |
 
 function isEmailAddress(address: string): boolean {
   return /^[^\s@<>,;:"()[\]\\]+@[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$/.test(address);
+}
+
+export function listOpenAlerts({ alerts }: Pick<View, "alerts">): Alert[] {
+  return [...alerts.values()].filter(({ endedAtMs }) => endedAtMs === undefined);
 }
 
 /** The same for a problem and for the alert that it became. */

@@ -3,7 +3,7 @@ import { formatCount, formatList } from "../../base/text/words.ts";
 import { DAY_MS, formatDuration, HOUR_MS } from "../../base/units.ts";
 import { compareBackups, isIntact, listStoredBackups, listVmBackups, MAX_CLOCK_SKEW_MS, type VmBackup } from "../backup/backup.ts";
 import { type BackupSchedule, canBackUp, isScheduledBy, listScheduledVms } from "../backup/schedule.ts";
-import { type BackupStoreRow, forecastFull } from "../backup/store.ts";
+import { type BackupStoreRow, forecastFull, listStoreFailures, type StoreFailures } from "../backup/store.ts";
 import { sortedRows } from "../resource.ts";
 import { formatDaysLeft, listStoreProblems } from "../resources/backup-store.ts";
 import { isOmittedDisk } from "../volume/own-disk.ts";
@@ -11,7 +11,7 @@ import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
 import { formatText } from "../messages/format.ts";
 import { restoreFindings } from "./restores.ts";
-import type { Finding } from "./finding.ts";
+import { type Finding, toScope } from "./finding.ts";
 
 /** After this, a scheduled backup is overdue instead, and nobody is going to retry a manual one. */
 const FAILURE_SHOWN_MS = 2 * DAY_MS;
@@ -62,7 +62,7 @@ function unscheduledFindings(view: View, nowMs: number): Finding[] {
   if (vms.length === 0) return [];
   const what = `no backup schedule applies to ${formatVms(vms)} any longer`;
   const todo = "compare their labels with `roost backup schedule list`; give VMs that need no backup the label backup=none";
-  return [{ code: "backup-unscheduled", severity: "warning", where: "cluster", subject: "backups", what, do: todo }];
+  return [{ code: "backup-unscheduled", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
 /** Schedules skip these disks without an error. All disks of an adopted VM are like this. */
@@ -71,7 +71,7 @@ function inPlaceFindings(view: View): Finding[] {
   if (vms.length === 0) return [];
   const what = `backups leave out the disks of ${formatVms(vms)} that are used in place (\`clone: false\`)`;
   const todo = "take the disks over (see `roost protection`), or back them up with another tool and give the VMs the label backup=none";
-  return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo }];
+  return [{ code: "backup-incomplete", severity: "warning", where: "cluster", subject: "backups", what, do: todo, scope: toScope(vms) }];
 }
 
 /** The VMs without a backup, while that is not a warning yet. It raises no alert, and does not affect the cluster's health. */
@@ -103,6 +103,7 @@ function noBackupFindings(view: View, vms: readonly Vm[]): Finding[] {
       subject: "backups",
       what: `there is no backup of ${formatVms(vms)}`,
       do: todo,
+      scope: toScope(vms),
     },
   ];
 }
@@ -127,7 +128,8 @@ function overdueFindings(view: View, schedule: BackupSchedule, nowMs: number, li
   if (vms.length === 0) return [];
   const what = `${formatVms(vms)} missed a scheduled ${missed.length > 0 ? "backup" : "copy to the second store"}`;
   const todo = `see why with \`roost backup schedule runs ${name}\` or \`roost task list\`; if many backups are waiting, raise the setting \`backup.openSession\``;
-  return [{ code: "backup-overdue", severity: "warning", where: "cluster", subject: `backup schedule ${name}`, what, do: todo }];
+  const scope = { ...toScope(vms), storeId: missed.length > 0 ? schedule.storeId : copy!.storeId };
+  return [{ code: "backup-overdue", severity: "warning", where: "cluster", subject: `backup schedule ${name}`, what, do: todo, scope }];
 }
 
 function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
@@ -139,7 +141,8 @@ function failureFindings(view: View, store: BackupStoreRow, nowMs: number): Find
   if (latest === undefined) return [];
   const what = `the last backup of ${formatVms([...new Set(failures.map(({ vm }) => vm))])} failed: ${formatText(latest.message)}`;
   const todo = `see \`roost task show ${latest.taskId}\`; fix the cause, then run \`roost backup create ${latest.vm.definition.name}\``;
-  return [{ code: "backup-failed", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+  const scope = toScope(failures);
+  return [{ code: "backup-failed", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo, scope }];
 }
 
 function spaceFindings(store: BackupStoreRow, nowMs: number): Finding[] {
@@ -164,7 +167,8 @@ function damageFindings(view: View, store: BackupStoreRow): Finding[] {
   const what = `${formatBackups(view, damaged)} cannot be restored in full`;
   const todo =
     "list them with `roost backup list --damaged`; if another store has an intact copy, send it again with `roost backup copy`, which a schedule does by itself; otherwise back up the VMs again, which repairs the data that they still have; delete the backups that stay damaged";
-  return [{ code: "backup-damaged", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+  const scope = { vmIds: damaged.map(({ vmId }) => vmId) };
+  return [{ code: "backup-damaged", severity: "error", where: "cluster", subject: `backup store ${store.name}`, what, do: todo, scope }];
 }
 
 function missingFindings(view: View, { id, name }: BackupStoreRow): Finding[] {
@@ -185,7 +189,8 @@ function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Findi
 }
 
 /** A store's failure stands until the same kind of task succeeds. A scan clears that of a copy, which its schedule then repeats. */
-const RETRY_COMMANDS: Readonly<Record<string, string>> = {
+const RETRY_COMMANDS: Readonly<Record<keyof StoreFailures, string>> = {
+  read: "store scan",
   "scan-backups": "store scan",
   "copy-backups": "store scan",
   "collect-garbage": "store gc",
@@ -195,9 +200,11 @@ const RETRY_COMMANDS: Readonly<Record<string, string>> = {
 function storeFindings(view: View): Finding[] {
   return sortedRows(view.backupStores).flatMap((store): Finding[] => {
     const what = listStoreProblems(view, store).join("; ");
-    const retry = RETRY_COMMANDS[store.failure?.action ?? "scan-backups"];
-    const cause = formatText(store.failure?.hint ?? "") || "make sure that every node can reach the store";
-    const todo = `${cause}; then run \`roost backup ${retry} ${store.name}\``;
+    const failures = listStoreFailures(store);
+    const retries = new Set(failures.length === 0 ? [RETRY_COMMANDS.read] : failures.map(({ action }) => RETRY_COMMANDS[action]));
+    const causes = new Set(failures.map(({ hint }) => formatText(hint)).filter((hint) => hint !== ""));
+    const cause = [...causes].join("; ") || "make sure that every node can reach the store";
+    const todo = `${cause}; then run ${[...retries].map((retry) => `\`roost backup ${retry} ${store.name}\``).join(" and ")}`;
     return what === ""
       ? []
       : [{ code: "backup-store", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];

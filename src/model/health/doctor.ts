@@ -240,7 +240,7 @@ function nodeFindings(view: View, inspection: Inspection): Finding[] {
     add(
       "orphan-domain",
       "error",
-      `domain ${name}`,
+      { subject: `domain ${name}`, about: { kind: "node", name: where }, scope: { vmIds: [vmId] } },
       `it is ${state}, but ${whose}`,
       `the agent should destroy it within seconds; if this persists, check \`roost log\` on ${where}`,
     );

@@ -12,6 +12,18 @@ export interface Finding {
   do: string;
   /** The object concerned. Absent if it is the whole cluster, or several objects. */
   about?: FindingSubject;
+  /** Narrows down whose data it concerns. Without it, that is every VM that depends on its subject (../protection/impact.ts). */
+  scope?: FindingScope;
+}
+
+export interface FindingScope {
+  vmIds: string[];
+  /** The backup store, unless that is the subject. */
+  storeId?: string;
+}
+
+export function toScope(vms: readonly { id: string }[]): FindingScope {
+  return { vmIds: vms.map(({ id }) => id) };
 }
 
 export interface FindingSubject {
@@ -20,7 +32,7 @@ export interface FindingSubject {
   name: string;
 }
 
-export type Subject = Required<Pick<Finding, "subject" | "about">>;
+export type Subject = Required<Pick<Finding, "subject" | "about">> & Pick<Finding, "scope">;
 
 export function findingSubject(kind: FindingSubject["kind"], name: string): Subject {
   return { subject: `${kind} ${name}`, about: { kind, name } };

@@ -21,7 +21,8 @@ export function recoveryKeyFindings(view: View): Finding[] {
   if (isRecoveryKeyConfirmed(cluster)) return [];
   const what = "nobody has proved that they saved it; without it, a state backup cannot be restored on new hosts";
   const todo = `enter your saved copy with \`roost cluster recovery-key confirm\`; if you have none, ${CREATE_RECOVERY_KEY}`;
-  return [report("key-unconfirmed", "recovery key", what, todo)];
+  // No backup of a VM needs it.
+  return [{ ...report("key-unconfirmed", "recovery key", what, todo), scope: { vmIds: [] } }];
 }
 
 /** A cluster that was created in the foreground has none, because it would have been printed to a log. */

@@ -9,12 +9,12 @@ import { listTrashedBackups } from "../backup/backup.ts";
 import { findSnapshotEntryTime } from "../retention/trash.ts";
 
 /** What replaces the finding about an orphaned file, in a cluster that has been recovered. */
-export function describeNewerFile(view: View, file: string, where: string): Pick<Finding, "code" | "severity" | "what" | "do"> {
+export function describeNewerFile(view: View, file: string, where: string): Pick<Finding, "code" | "severity" | "what" | "do" | "scope"> {
   for (const vm of view.vms.values()) {
     const disk = findContinuedDisk(view, vm, file);
     if (disk === undefined) continue;
     const what = `the file in ${where} belongs to disk ${disk.target} of VM ${vm.definition.name}; if that disk was rolled back, moved or failed over after the time of the restored state, this file has its newer data`;
-    return { code: "newer-data", severity: "error", what, do: describeSwitch(vm, disk, file) };
+    return { code: "newer-data", severity: "error", what, do: describeSwitch(vm, disk, file), scope: { vmIds: [vm.id] } };
   }
   const what = `the file is in ${where}, but the restored state does not know it; it may belong to a volume, snapshot or VM that was created later`;
   return {
@@ -22,6 +22,7 @@ export function describeNewerFile(view: View, file: string, where: string): Pick
     severity: "warning",
     what,
     do: `register it as volume ${recoveredVolumeName(file)} with \`roost doctor --fix\``,
+    scope: { vmIds: [] },
   };
 }
 

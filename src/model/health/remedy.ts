@@ -41,8 +41,6 @@ export function remedy(command: RemedyCommand, words: string[], options: Record<
   return { command, arguments: words, options };
 }
 
-export const SCHEDULE_ALL_VMS = remedy("backup schedule create", ["all-vms"], { cron: "0 2 * * *", all: "true", "keep-daily": "7" });
-
 /** Beyond this, per-VM remedies are too many to be useful. */
 const MAX_PER_VM_REMEDIES = 3;
 

@@ -1,6 +1,6 @@
 /** Findings about disk replicas. Pure. */
 import { formatList } from "../../base/text/words.ts";
-import type { Finding } from "./finding.ts";
+import { type Finding, toScope } from "./finding.ts";
 import { checkLossAllowed, checkReplicable, type DiskReplica, findLostPool } from "../replica/replica.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
@@ -37,14 +37,14 @@ function listReplicationProblems(view: View): Finding[] {
   const problems = [...view.diskReplicas.values()].flatMap((replica) => {
     const vm = replica.sourceLost === undefined ? view.vms.get(replica.vmId) : undefined;
     const problem = vm === undefined ? null : findProblem(view, vm, replica);
-    return vm === undefined || problem === null ? [] : { name: vm.definition.name, problem };
+    return vm === undefined || problem === null ? [] : { id: vm.id, name: vm.definition.name, problem };
   });
   const [first] = problems.sort((a, b) => (a.name < b.name ? -1 : 1));
   if (first === undefined) return [];
   const names = formatList(problems.map(({ name }) => name));
   const what = `${names} cannot fail over automatically${problems.length > 1 ? `; for ${first.name}` : ""}: ${first.problem}`;
   const todo = `check the replica and its node with \`roost vm show ${first.name}\`; if syncs take too long, raise \`--max-loss\`; see \`roost docs replicas\``;
-  return [{ code: "replica", severity: "warning", where: "cluster", subject: "disk replicas", what, do: todo }];
+  return [{ code: "replica", severity: "warning", where: "cluster", subject: "disk replicas", what, do: todo, scope: toScope(problems) }];
 }
 
 function findProblem(view: View, vm: Vm, replica: DiskReplica): string | null {

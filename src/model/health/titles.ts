@@ -5,7 +5,8 @@ import { formatCheckTitle } from "./ceph-checks.ts";
 /** Problems that only the alert service reports. */
 type AlertCode = "alarm" | "backup" | "no-leader" | "node" | "quorum" | "recovery" | "room" | "unasked";
 
-export type FindingCode = Exclude<keyof typeof TITLES, AlertCode>;
+export type ProblemCode = keyof typeof TITLES;
+export type FindingCode = Exclude<ProblemCode, AlertCode>;
 
 export interface TitleValues {
   subject: string;

@@ -4,7 +4,7 @@ export const ASPECTS = {
   backup: "Last backup",
   test: "Restore booted",
   copy: "Second copy",
-  disks: "Disks left out",
+  disks: "Disks",
 } as const;
 
 export type Aspect = keyof typeof ASPECTS;

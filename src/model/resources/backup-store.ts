@@ -16,6 +16,7 @@ import {
   formatStoreAddress,
   getLockMs,
   isStoreTask,
+  listStoreFailures,
   MIN_KEY_LENGTH,
   type StoreAddress,
   type StoreSecrets,
@@ -267,11 +268,15 @@ function overlaps(a: string | undefined, b: string | undefined): boolean {
 export function listStoreProblems(view: View, store: BackupStoreRow): string[] {
   const nodes = listNodes(view.nodes.values(), { state: "responsive" });
   const byProblem = Map.groupBy(nodes, (node) => checkStoreOnNode(store, node));
+  const byMessage = Map.groupBy(listStoreFailures(store), ({ message }) => formatText(message));
   return [
     ...[...byProblem].flatMap(([problem, affected]) =>
       problem === null ? [] : [`${formatList(affected.map(({ name }) => name))} cannot use it: ${problem}`],
     ),
-    ...(store.failure === undefined ? [] : [`task ${store.failure.taskId} failed: ${formatText(store.failure.message)}`]),
+    ...[...byMessage].map(([message, failures]) => {
+      const taskIds = failures.flatMap(({ taskId }) => taskId ?? []);
+      return taskIds.length === 0 ? message : `${taskIds.length === 1 ? "task" : "tasks"} ${formatList(taskIds)} failed: ${message}`;
+    }),
     ...(store.unreadable ? [`${formatCount(store.unreadable, "backup")} cannot be read`] : []),
   ];
 }

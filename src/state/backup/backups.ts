@@ -37,8 +37,12 @@ export function recordBackupTest(tx: Transaction, backupId: string, test: Backup
   if (backup === undefined) return;
   tx.put("vmBackups", backupId, { ...backup, test });
   if (tx.get("vms", backup.vmId) === undefined) return;
-  const { failedTest: _, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};
-  tx.put("vmBackupStatus", backup.vmId, { ...status, ...(test.passed ? { provenAtMs: test.atMs } : { failedTest: test }) });
+  const { failedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};
+  // The failed backup may have been deleted, and then only the newest one can be tested in its place.
+  const newestMs = listVmBackups(tx.state, backup.vmId)[0]?.atMs ?? 0;
+  if (backup.atMs < Math.min(failedTest?.backupAtMs ?? 0, newestMs)) return;
+  const failure = !test.passed && { failedTest: { ...test, backupId, backupAtMs: backup.atMs } };
+  tx.put("vmBackupStatus", backup.vmId, { ...status, ...failure });
 }
 
 export function create(tx: Transaction, { vmId, storeId, backupId, description }: Command<"vm-backup.create">): CommandResult {

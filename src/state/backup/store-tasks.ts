@@ -14,14 +14,7 @@ import {
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
-import {
-  type BackupStoreRow,
-  extendFreeHistory,
-  getLockMs,
-  listTaskNodes,
-  needsStore,
-  type StoreAction,
-} from "../../model/backup/store.ts";
+import { type BackupStoreRow, extendFreeHistory, getLockMs, listTaskNodes, type StoreAction } from "../../model/backup/store.ts";
 import { FINISHED_STATES, isDispatched, type Task } from "../../model/task/task.ts";
 import { getJobResult, type JobParams } from "../../model/task/worker-jobs.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
@@ -31,6 +24,7 @@ import { requireOwnNode } from "../node/transitions.ts";
 import type { CommandResult } from "../outcome.ts";
 import { enqueue, requireTask, updateTask } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
+import { requireStoreUser, updateFailures } from "./store-failures.ts";
 
 /** Half of a store's queue, so that these cannot keep deletions out of it. */
 const MAX_LONG_TASKS = 8;
@@ -210,10 +204,7 @@ export function limitLock(tx: Transaction, store: BackupStoreRow, claimedMs = 0)
 
 /** It only adds damage. A verification is what clears it. */
 export function reportDamage(tx: Transaction, { nodeId, storeId, damaged }: Command<"vm-backup.report-damage">): CommandResult {
-  const node = requireOwnNode(tx, nodeId);
-  const store = requireStore(tx, storeId);
-  if (node.role !== "voter" && !needsStore(tx.state, nodeId, store))
-    throw precondition("node-not-assigned", `node ${node.name} is not using backup store ${store.name}`);
+  requireStoreUser(tx, nodeId, requireStore(tx, storeId));
   if (damaged.length > MAX_BATCH) throw invalid("", `expected at most ${MAX_BATCH} backups`);
   for (const { id, targets } of damaged) {
     const backup = tx.get("vmBackups", id);
@@ -285,20 +276,14 @@ export function emitBackupEvent(
 }
 
 export function onStoreTaskEnded(tx: Transaction, task: Task): void {
-  const { id, action, object, state, error } = task;
+  const { action, object, state } = task;
   const row = tx.get("backupStores", object.id);
   if (row === undefined) return;
-  const store = { ...row };
-  // Damage that a verification or copy finds is recorded with the backups, and is no failure of the store.
-  const isFailure = state === "failed" && !(LONG_ACTIONS.has(action) && error?.code === "damaged");
-  if (isFailure) store.failure = { action, taskId: id, message: error?.message ?? "", hint: error?.hint ?? "" };
-  else if (state !== "cancelled" && store.failure?.action === action) delete store.failure;
+  const store = { ...row, failures: updateFailures(row, task) };
   if (state !== "done" && action !== "verify-backups") store.abortedAtMs = tx.atMs;
   if (state === "done" && action === "scan-backups") {
     const { unreadable = 0 } = getJobResult(task, action);
     Object.assign(store, { scannedAtMs: tx.atMs, unreadable, freeHistory: extendFreeHistory(tx.state, store, tx.atMs) });
-    // There may be nothing left to copy, so no copy would ever clear it.
-    if (store.failure?.action === "copy-backups") delete store.failure;
   }
   if (state === "done" && action === "collect-garbage") {
     const { usedBytes = 0 } = getJobResult(task, action);

@@ -1,11 +1,12 @@
 /** Whatever reads a backup store, the damage that it finds is recorded for every backup that shares it. */
 import { createHash } from "node:crypto";
-import { mkdir, rm, writeFile } from "node:fs/promises";
+import { mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
 import { findBackup } from "../../../src/api/backup/lookup.ts";
 import type { Logger } from "../../../src/base/log.ts";
+import { getBackupTimes } from "../../../src/model/backup/evidence.ts";
 import type { NbdAddress } from "../../../src/model/volume/disk.ts";
 import { PREFIX, toChunkKey } from "../../../src/storage/backup/format.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
@@ -63,4 +64,23 @@ t.test("a manifest that is unreadable or missing marks its backup", async (t) =>
   await rm(join(path, `${PREFIX.backups}b2`));
   for (const id of ["b3", "b2"]) await t.rejects(stores.readManifest(id));
   t.same(listDamage(), [null, [], []]);
+});
+
+t.test("so does one that is gone when a disk is opened", async (t) => {
+  const { stores, path, listDamage } = await setUp(t);
+  await rm(join(path, `${PREFIX.backups}b2`));
+  await t.rejects(stores.openDisk("b2", "vda"));
+  await t.rejects(stores.openDisk("b3", "vdz"));
+  t.same(listDamage(), [null, [], null], "asking for a disk that it never had is no damage");
+});
+
+t.test("a reader that finds the store gone records that, and its backups no longer count", async (t) => {
+  const { stores, log, path } = await setUp(t);
+  const [row] = log.state.backupStores.values();
+  log.state.write({ table: "backupStores", key: row!.id, row: { ...row!, markerId: await stores.use(row!.id, async ({ id }) => id) } });
+  t.equal(getBackupTimes(log.state, log.vm("v").id).backupAtMs, 2);
+  await rename(path, `${path}-gone`);
+  await t.rejects(stores.readManifest("b3"));
+  t.match([...log.state.backupStores.values()], [{ failures: { read: { message: /store/ } } }]);
+  t.equal(getBackupTimes(log.state, log.vm("v").id).backupAtMs, null);
 });

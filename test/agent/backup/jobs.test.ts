@@ -5,7 +5,7 @@ import { RoostError, unavailable } from "../../../src/base/errors.ts";
 import { listPastTicks } from "../../../src/controllers/schedule/cron.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { PoolStalledError } from "../../../src/storage/errors.ts";
-import { getBackupTimes, MAX_INDEXED_BACKUPS } from "../../../src/model/backup/backup.ts";
+import { MAX_INDEXED_BACKUPS } from "../../../src/model/backup/backup.ts";
 import { recordBackupTest } from "../../../src/state/backup/backups.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
 import { backupFindings, backupHints } from "../../../src/model/health/backups.ts";
@@ -15,6 +15,7 @@ import { startBackups } from "../../support/cluster/backups.ts";
 import { findStaleCheckpoints } from "../../../src/agent/capture/stale-checkpoints.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
 import { mentions } from "../../support/messages.ts";
+import { getBackupTimes } from "../../../src/model/backup/evidence.ts";
 
 const DAY_MS = 86_400_000;
 const NEVER = new Promise<never>(() => {});
@@ -165,7 +166,7 @@ t.test("verification marks every affected backup, and the next backup has the ma
   );
 });
 
-t.test("a deletion that fails is finished later, and a proven restore is remembered", async (t) => {
+t.test("a deletion that fails is finished later, and the proof of a restore ends with its backup", async (t) => {
   const { backUp, run, faults, contents, store, state, vmId, lead, rows, scan, findings } = await setUp(t);
   await backUp("one");
   const tx = new Transaction(state, { requestId: "", origin: "", atMs: 0, actor: "test", term: 1 }, state);
@@ -180,7 +181,7 @@ t.test("a deletion that fails is finished later, and a proven restore is remembe
   store.nowMs += 900_000;
   await lead();
   t.same([rows(), contents.manifests.size, contents.collections, findings()], [[], 0, 1, []]);
-  t.same(getBackupTimes(state, vmId), { backupAtMs: null, provenAtMs: 7 });
+  t.same(getBackupTimes(state, vmId), { backupAtMs: null, provenAtMs: null });
 });
 
 t.test("a backup outlives its VM, and cannot be deleted while something reads it", async (t) => {

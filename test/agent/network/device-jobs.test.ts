@@ -48,7 +48,7 @@ async function serve(settings: Record<string, string | number> = {}, errors: Job
       applyRules: (signal) => networks.applyRules(signal),
       pools: () => Promise.resolve(new Map()),
       hypervisor: { detachedDisks: async () => [], withSession: absent },
-      backupStores: { use: absent },
+      backupStores: { use: absent, readManifest: absent },
       restores: NO_RESTORES,
       captureVm: absent,
       openVolume: absent,

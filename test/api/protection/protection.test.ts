@@ -6,7 +6,7 @@ import { DAY_MS } from "../../../src/base/units.ts";
 import type { VmBackup } from "../../../src/model/backup/backup.ts";
 import { diskIn } from "../../state/log.ts";
 import { create, LIMITS, openTestApi } from "../../support/api/users.ts";
-import { startBackups } from "../../support/cluster/backups.ts";
+import { reportHealthyNodes, startBackups } from "../../support/cluster/backups.ts";
 import { listResourceHealth } from "../../../src/api/resource-health.ts";
 
 const { root, cluster, certified } = await openTestApi(t);
@@ -17,7 +17,8 @@ const vmId = await createVm("web1", { vdc: "web" });
 await createVm("db1", { vdc: "db" });
 const storeId = await createStore();
 
-const check = (afterMs = 0, id = vmId) => createProtectionChecker(state, store.nowMs + afterMs)(state.vms.get(id)!);
+const NO_INSPECTION = { atMs: 0, revision: 0, problems: [], seenBy: new Map() };
+const check = (afterMs = 0, id = vmId) => createProtectionChecker(state, store.nowMs + afterMs, NO_INSPECTION)(state.vms.get(id)!);
 const change = (id: string, changes: Partial<VmBackup>) =>
   state.write({ table: "vmBackups", key: id, row: { ...state.vmBackups.get(id)!, ...changes } });
 
@@ -32,7 +33,7 @@ await t.test("a backup counts only while it is scheduled, current and intact", a
   await backUp("first");
   t.match(check().backup, { state: "warning", label: "no schedule" });
   await root.call("ResourceService", "CreateBackupSchedule", { name: "nightly", cron: "@daily", vms: ["web1"] }, LIMITS);
-  t.match(check().backup, { state: "ok" });
+  t.match(check().backup, { state: "ok", evidence: { kind: "stored", backup: "first", store: "nas" } });
   t.match(check(3 * DAY_MS).backup, { state: "error", label: "overdue" });
   const { atMs } = state.vmBackups.get("first")!;
   change("first", { atMs: atMs + 365 * DAY_MS });
@@ -47,12 +48,15 @@ await t.test("a backup counts only while it is scheduled, current and intact", a
   t.match(check().backup, { state: "error", label: "damaged", atMs: state.vmBackups.get("first")!.atMs });
   t.equal(listResourceHealth(state, store.nowMs).find(({ name }) => name === "nas")?.health, "warning", "its store still works");
   await backUp("third");
+  change("second", { damaged: ["vda"] });
+  t.match(check().backup, { state: "error", findings: [{ code: "backup-damaged" }] }, "an older one is still damaged");
+  state.write({ table: "vmBackups", key: "second", row: null });
   await root.call("ResourceService", "UpdateBackupSchedule", { name: "nightly", enabled: false }, LIMITS);
   t.match(check().backup, { state: "warning", remedies: [{ command: "backup schedule enable" }] });
 });
 
 await t.test("a restore test ages, and a failed one counts even after its backup is gone", async (t) => {
-  t.match(check().test, { state: "warning", label: "never" });
+  t.match(check().test, { state: "warning", label: "none" });
   change("first", { test: { atMs: store.nowMs, passed: true, message: "" } });
   t.match([check().test, check(91 * DAY_MS).test], [{ state: "ok" }, { state: "warning" }]);
   await store.propose({ type: "restore.fail-test", backupId: "third", message: "no login prompt" }, { actor: "leader", term: store.term });
@@ -77,9 +81,9 @@ await t.test("an old copy is behind, even if retention leaves only backups that 
 
 await t.test("a backup in a store that cannot be read does not count", async (t) => {
   const offsite = state.backupStores.get(state.vmBackups.get("far")!.storeId)!;
-  const failure = { action: "scan-backups", taskId: "t1", message: "no such bucket", hint: "" };
-  state.write({ table: "backupStores", key: offsite.id, row: { ...offsite, failure } });
-  t.match(check(), { backup: { state: "ok" }, copy: { state: "warning", label: "unreachable" } });
+  const failures = { "scan-backups": { taskId: "t1", message: "no such bucket", hint: "" } };
+  state.write({ table: "backupStores", key: offsite.id, row: { ...offsite, failures } });
+  t.match(check(), { backup: { state: "ok" }, copy: { state: "warning", findings: [{ code: "backup-store" }] } });
   state.write({ table: "backupStores", key: offsite.id, row: offsite });
 
   const nodes = [...state.nodes.values()];
@@ -93,8 +97,9 @@ await t.test("the worst VM comes first, and a tenant sees only their own", async
   const legacy = await createVm("legacy", { disks: [{ ...diskIn("default"), source: "default/old.raw", clone: false }] });
   t.match(check(0, legacy), {
     backup: { state: "error" },
-    disks: { state: "error", label: "vda", remedies: [{ options: { disk: "vda" } }] },
+    disks: { state: "error", label: "vda left out", remedies: [{ options: { disk: "vda" } }] },
   });
+  reportHealthyNodes(cluster);
   const all = await root.call("ProtectionService", "ListProtection", {}, LIMITS);
   t.same(
     all.vms.map(({ vm }) => vm),

@@ -3,7 +3,7 @@ import t from "tap";
 import { precondition } from "../../../src/base/errors.ts";
 import { cliHost } from "../../support/api/cli.ts";
 import { golden, transcript } from "../../support/api/golden.ts";
-import { startBackups } from "../../support/cluster/backups.ts";
+import { reportHealthyNodes, startBackups } from "../../support/cluster/backups.ts";
 import { testVm } from "../../support/cluster/builders.ts";
 import { storeBackup } from "../../support/fakes/stored-backups.ts";
 
@@ -11,6 +11,7 @@ t.test("from no backup to a deleted VM's timeline", async (t) => {
   const host = await cliHost();
   t.teardown(() => host.close());
   const { createVm, createStore, lead, faults } = await startBackups(t, host.cluster);
+  reportHealthyNodes(host.cluster);
   let text = "";
   const run = async (...lines: string[]): Promise<void> => {
     for (const line of lines) {
@@ -24,7 +25,7 @@ t.test("from no backup to a deleted VM's timeline", async (t) => {
   await createVm("db");
   await createStore();
   await run("protection", "backup schedule create nightly --cron @daily --vms web --keep-last 3");
-  await run("backup schedule run nightly --dry-run", "backup schedule run nightly", "protection");
+  await run("backup schedule run nightly --dry-run", "backup schedule run nightly", "protection", "protection web");
   faults.capture = precondition("injected", "the disk is unreadable");
   await run(
     "backup schedule run nightly",

@@ -3,6 +3,7 @@ import type { CaptureRequest, CaptureVm } from "../../../src/agent/capture/contr
 import type { NodeServices } from "../../../src/agent/jobs/handler.ts";
 import { JobWorker } from "../../../src/agent/jobs/worker.ts";
 import type { Clock } from "../../../src/base/clock.ts";
+import { notFound } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { createControllers, reconcileAll } from "./controllers.ts";
 import { toVmConfig } from "../../../src/model/snapshot/snapshot.ts";
@@ -46,7 +47,10 @@ export async function startBackups(
   };
   const services: Partial<NodeServices> = {
     captureVm,
-    backupStores: { use: (_storeId, work) => work(contents.open(faults.gate)) },
+    backupStores: {
+      use: (_storeId, work) => work(contents.open(faults.gate)),
+      readManifest: (id) => Promise.reject(notFound("backup", id)),
+    },
     clock,
     log: silentLogger,
     ...overrides,
@@ -121,4 +125,28 @@ export async function startBackups(
       return spec.id;
     },
   };
+}
+
+/** From now on, every node reports what the state expects: its domains, and the file of each volume. */
+export function reportHealthyNodes({ store: { state }, nodeIds, inspections }: TestCluster): void {
+  for (const nodeId of nodeIds)
+    inspections.set(nodeId, {
+      nodeId,
+      get domains() {
+        const vms = [...state.vms.values()].filter(({ claim }) => claim?.nodeId === nodeId);
+        return vms.map(({ id, claim, definition: { name } }) => ({ vmId: id, generation: claim!.generation, name, state: "running" }));
+      },
+      get volumes() {
+        return [...state.volumes.values()].map(({ pool, file }) => ({
+          poolId: state.poolIdByName.get(pool)!,
+          name: file,
+          allocatedBytes: 0,
+        }));
+      },
+      hypervisorProblem: "",
+      registrations: [],
+      keeperProblem: "",
+      missingPools: [],
+      sessions: 0,
+    });
 }

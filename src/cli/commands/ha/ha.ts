@@ -42,7 +42,7 @@ function addShow(ha: RoostCommand, io: Io): void {
     .sessionAction(async (session, names: string[], options: { tolerate?: string; zones?: boolean; disable?: string }) => {
       const nodes = options.tolerate === undefined ? undefined : parseIntOption("--tolerate", options.tolerate, 0);
       const request = { nodes, zones: options.zones, disabled: splitList(options.disable), consistency: session.consistency };
-      const answer = await session.call("HaService", "GetHa", request);
+      const answer = await session.call("HaService", "GetHa", { ...request, inspect: names.length === 0 });
       const shown = answer.failovers.filter(
         (failover) => names.length === 0 || names.includes(failover.vmName) || names.includes(failover.vmId),
       );

@@ -20,6 +20,8 @@ export interface GetHaRequest__Output {
   /** Nodes to treat as disabled. */
   disabled: string[];
   consistency: Consistency;
+  /** Ask the nodes whether the VMs' disks still exist, which can take seconds. Otherwise a lost disk counts once it has raised an alert. */
+  inspect: boolean;
 }
 export type GetHaRequest = Sent<GetHaRequest__Output>;
 

@@ -19,6 +19,8 @@ export interface ListProtectionRequest__Output {
   consistency: Consistency;
   pageSize: number;
   pageToken: string;
+  /** The nodes are inspected as by DoctorService.Diagnose, unless that was done this recently. Tenants always accept 30 seconds. */
+  maxInspectionAgeMs: number;
 }
 export type ListProtectionRequest = Sent<ListProtectionRequest__Output>;
 
@@ -28,6 +30,8 @@ export interface ListProtectionResponse__Output {
   vms: VmProtection__Output[];
   nextPageToken: string;
   read: ReadInfo__Output | null;
+  /** Creates a backup schedule for all VMs, under a name that no existing backup has. */
+  scheduleAll: Remedy__Output | null;
 }
 export type ListProtectionResponse = Sent<ListProtectionResponse__Output>;
 
@@ -48,14 +52,43 @@ export interface ProtectionCheck__Output {
   label: string;
   /** The time of the newest backup, passed restore test or copy; 0 if there is none. */
   atMs: number;
-  /** What is wrong, or why it was skipped. */
+  /** What is wrong, or why it was skipped. Empty if `findings` says it all. */
   reason: string;
   /** What closes the gap, best first. */
   remedies: Remedy__Output[];
   /** The cause, such as the error of a backup, or what a failover would lose. */
   detail: string;
+  /** Set if and only if the state is `ok`. */
+  evidence: ProtectionEvidence__Output | null;
+  /** The open findings that concern this aspect of the VM, except those that `reason` says already. */
+  findings: ProtectionFinding__Output[];
 }
 export type ProtectionCheck = Sent<ProtectionCheck__Output>;
+
+/** The observation that a check rests on. */
+export interface ProtectionEvidence__Output {
+  /** One of: stored, verified, booted, failover-planned, disks-seen. `stored`: the backup is complete, but has not been read back. */
+  kind: "stored" | "verified" | "booted" | "failover-planned" | "disks-seen";
+  /** When it was observed. For `stored`, the time of the backup. */
+  atMs: number;
+  /** The backup's id, and its store if the caller may see that. */
+  backup: string;
+  store: string;
+  /** The node whose failure was planned for, or those that saw the disks. */
+  nodes: string[];
+}
+export type ProtectionEvidence = Sent<ProtectionEvidence__Output>;
+
+/** See Finding. */
+export interface ProtectionFinding__Output {
+  code: string;
+  /** A few words. */
+  label: string;
+  /** Both are empty for tenants. */
+  title: string;
+  message: string;
+}
+export type ProtectionFinding = Sent<ProtectionFinding__Output>;
 
 export interface ListRecoveryPointsRequest__Output {
   /** Required. A name or an id. A name also matches deleted VMs. */

@@ -427,8 +427,8 @@ export type BackupDisk = Sent<BackupDisk__Output>;
 
 /** Whether a VM would restart on another node, without an operator, if its node failed now. */
 export interface HaVerdict__Output {
-  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, replica, image, quorum, storage, no-proof, locked, unreachable, placement, unproven, not-running. */
-  code: "protected" | "ha-off" | "local-disk" | "replica" | "image" | "quorum" | "storage" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
+  /** Whether the VM is HA-protected, or why not. One of: protected, ha-off, local-disk, disk-lost, replica, image, quorum, storage, no-proof, locked, unreachable, placement, unproven, not-running. */
+  code: "protected" | "ha-off" | "local-disk" | "disk-lost" | "replica" | "image" | "quorum" | "storage" | "no-proof" | "locked" | "unreachable" | "placement" | "unproven" | "not-running";
   /** For an HA-protected VM, what a failover would lose, if anything. */
   reason: string;
 }

@@ -1,8 +1,8 @@
 /** What each VM would survive, worst first, with a button for each gap. */
 import type { JSX } from "preact";
 import type { ListProtectionResponse__Output, ProtectionCheck__Output, VmProtection__Output } from "../../../gen/roost/v1/protection.ts";
-import { SCHEDULE_ALL_VMS } from "../../../model/health/remedy.ts";
 import { ASPECTS, isGap } from "../../../model/protection/aspects.ts";
+import { describeEvidence } from "../../../model/protection/evidence.ts";
 import { canViewCluster, useQuery, vms } from "../../client/store.ts";
 import { DocsLink, Prose, Since, StatusBadge } from "../../components/basics.tsx";
 import { Filter, filter } from "../../components/filter.tsx";
@@ -10,11 +10,13 @@ import { RemedyButton } from "../../components/remedy.tsx";
 import { FILTER_THRESHOLD, Table } from "../../components/table.tsx";
 
 const REFRESH_ON = ["vm", "node", "pool", "backup", "alert", "task.done", "task.failed"];
+/** The page reloads with every event, and each inspection lists all pools on all nodes. */
+const MAX_INSPECTION_AGE_MS = 10_000;
 const SHAPES = { ok: "run", warning: "wait", error: "bad" } as const;
 
 export function Protection(): JSX.Element {
   const { value, error } = useQuery<ListProtectionResponse__Output>(
-    `/protection?search=${encodeURIComponent(filter.value.trim())}`,
+    `/protection?maxInspectionAgeMs=${MAX_INSPECTION_AGE_MS}&search=${encodeURIComponent(filter.value.trim())}`,
     REFRESH_ON,
   ).value;
   const unscheduled = (value?.vms ?? [])
@@ -30,7 +32,7 @@ export function Protection(): JSX.Element {
             <DocsLink page="how-to/protection" />
           </p>
         </div>
-        {unscheduled.length > 1 && <RemedyButton remedy={SCHEDULE_ALL_VMS} />}
+        {unscheduled.length > 1 && value?.scheduleAll && <RemedyButton remedy={value.scheduleAll} />}
       </div>
       <div class="stack protection">
         {(vms.value.size >= FILTER_THRESHOLD || filter.value !== "") && <Filter by="name" />}
@@ -55,7 +57,7 @@ export function Protection(): JSX.Element {
 }
 
 function CheckCell({ row, check }: { row: VmProtection__Output; check: ProtectionCheck__Output }): JSX.Element {
-  const { aspect, state, label, atMs, reason, detail, remedies } = check;
+  const { aspect, state, label, atMs, reason, detail, remedies, evidence, findings } = check;
   return (
     <div data-heading={ASPECTS[aspect]} title={reason}>
       {state === "skipped" ? (
@@ -75,6 +77,16 @@ function CheckCell({ row, check }: { row: VmProtection__Output; check: Protectio
           <Prose text={detail} />
         </span>
       )}
+      {evidence !== null && (
+        <span class="small soft">
+          {describeEvidence(evidence)} <Since ms={evidence.atMs} /> ago
+        </span>
+      )}
+      {findings.map((finding, i) => (
+        <span key={i} class="small" title={finding.message}>
+          {finding.title || (finding.label !== label && finding.label)}
+        </span>
+      ))}
       {remedies.map((remedy, i) => (
         <RemedyButton key={i} remedy={remedy} vm={row} />
       ))}
@@ -83,7 +95,7 @@ function CheckCell({ row, check }: { row: VmProtection__Output; check: Protectio
           Open HA checks
         </a>
       )}
-      {isGap(check) && remedies.length === 0 && aspect === "disks" && (
+      {isGap(check) && remedies.length === 0 && label.endsWith("left out") && (
         <DocsLink page="how-to/protection#disks-that-are-left-out">How to include them</DocsLink>
       )}
     </div>

@@ -1,0 +1,73 @@
+/** What only the nodes know about the VMs' data, such as a file that is gone. It is the inspection of `roost doctor`. */
+import { SerialQueue } from "../../base/async/concurrency.ts";
+import { findingSubject } from "../../model/health/finding.ts";
+import type { Inspection } from "../../model/health/doctor.ts";
+import { isResponsive } from "../../model/node/node.ts";
+import { findImpact, type ScopedProblem } from "../../model/protection/impact.ts";
+import type { View } from "../../model/view.ts";
+import { volumeNodeId } from "../../model/volume/volume.ts";
+import { confirmFindings } from "../cluster/doctor.ts";
+import type { CallContext } from "../context.ts";
+
+export interface DataInspection {
+  /** When it began. */
+  atMs: number;
+  revision: number;
+  problems: ScopedProblem[];
+  /** The id of a node that has listed each volume's file, by volume id. */
+  seenBy: ReadonlyMap<string, string>;
+}
+
+/** By server. Calls that arrive during an inspection share the next one. */
+const inspectors = new WeakMap<object, { queue: SerialQueue; last?: DataInspection }>();
+
+/** @param maxAgeMs how long ago an inspection may have begun */
+export function inspectData(context: CallContext, maxAgeMs: number): Promise<DataInspection> {
+  const inspector = inspectors.get(context.hooks) ?? { queue: new SerialQueue() };
+  inspectors.set(context.hooks, inspector);
+  const askedAtMs = context.nowMs();
+  const earlier = inspector.last;
+  return inspector.queue.run(async () => {
+    const { last } = inspector;
+    if (last !== undefined && ((last !== earlier && last.atMs >= askedAtMs) || isRecent(context, last, maxAgeMs))) return last;
+    inspector.last = await inspect(context);
+    return inspector.last;
+  });
+}
+
+/** A disk that is newer than the inspection would look as if it were missing. */
+function isRecent(context: CallContext, { atMs, revision }: DataInspection, maxAgeMs: number): boolean {
+  const ageMs = context.nowMs() - atMs;
+  return ageMs >= 0 && ageMs < maxAgeMs && [...context.store.view().volumes.values()].every((volume) => volume.revision <= revision);
+}
+
+async function inspect(context: CallContext): Promise<DataInspection> {
+  const atMs = context.nowMs();
+  const revision = context.store.view().index;
+  // A node that is known to be down has a finding already, and would only make the caller wait.
+  const options = { consistency: "CONSISTENCY_STALE", isAsked: isResponsive } as const;
+  const { look, findings } = await confirmFindings(context, options, (finding) => findImpact(finding) !== null);
+  // Nodes that were cut short must not look unreachable to the next caller.
+  context.signal.throwIfAborted();
+  const unasked = look.unasked.map(({ node, why }): ScopedProblem => {
+    const what = `inspecting it failed: ${why}`;
+    return { code: "unasked", severity: "warning", where: node, ...findingSubject("node", node), what, do: "run `roost doctor`" };
+  });
+  return { atMs, revision, problems: [...findings, ...unasked], seenBy: indexSeenVolumes(look.view, look.inspections) };
+}
+
+/** A VM's own node has the last word, because what the others see is of no use to a guest that has opened something else. */
+function indexSeenVolumes(view: View, inspections: readonly Inspection[]): Map<string, string> {
+  const listed = new Map(
+    inspections.map(({ nodeId, volumes }) => [nodeId, new Set(volumes.map(({ poolId, name }) => `${poolId}/${name}`))]),
+  );
+  const seenBy = new Map<string, string>();
+  for (const volume of view.volumes.values()) {
+    const poolId = view.poolIdByName.get(volume.pool) ?? "";
+    const runsOn = view.vms.get(volume.vmId ?? "")?.claim?.nodeId;
+    const holder = runsOn ?? (view.pools.get(poolId)?.shared === true ? null : volumeNodeId(view, volume));
+    const nodeId = (holder === null ? [...listed.keys()] : [holder]).find((id) => listed.get(id)?.has(`${poolId}/${volume.file}`));
+    if (nodeId !== undefined) seenBy.set(volume.id, nodeId);
+  }
+  return seenBy;
+}

@@ -1,0 +1,51 @@
+/**
+ * What is known about a VM's backups. `roost protection`, `roost doctor`, the VM lists and the metrics all read it here. It is derived from the
+ * backups that exist, so a proof ends with its backup. Pure.
+ */
+import type { View } from "../view.ts";
+import { type BackupTest, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import { isStoreReadable } from "./store.ts";
+
+export interface TestResult extends BackupTest {
+  backupId: string;
+  /** The instant that the backup shows. */
+  backupAtMs: number;
+}
+
+export interface BackupEvidence {
+  /** The backups that nothing speaks against, newest first. */
+  restorable: VmBackup[];
+  /**
+   * The restore test that counts. A failure stands until a backup that is at least as new passes, because an older one says nothing about what
+   * broke in between. A pass counts only while its backup is restorable.
+   */
+  test: TestResult | undefined;
+}
+
+/** @param view has all stores, which a tenant's view does not */
+export function getBackupEvidence(view: View, vmId: string): BackupEvidence {
+  const existing = listVmBackups(view, vmId);
+  const storeIds = [...new Set(existing.map(({ storeId }) => storeId))];
+  const readable = storeIds.filter((id) => isStoreReadable(view, id));
+  const restorable = existing.filter((backup) => isIntact(backup) && readable.includes(backup.storeId));
+
+  const results = listTestResults(existing);
+  const remembered = view.vmBackupStatus.get(vmId)?.failedTest;
+  const failures = [...results.filter(({ passed }) => !passed), ...(remembered === undefined ? [] : [remembered])];
+  const standing = failures.find((failure) => !results.some((result) => supersedes(result, failure)));
+  return { restorable, test: standing ?? listTestResults(restorable).find(({ passed }) => passed) };
+}
+
+function supersedes(result: TestResult, failure: TestResult): boolean {
+  return result.passed && result.backupAtMs >= failure.backupAtMs && result.atMs >= failure.atMs;
+}
+
+function listTestResults(backups: readonly VmBackup[]): TestResult[] {
+  return backups.flatMap(({ id, atMs, test }) => (test === undefined ? [] : { ...test, backupId: id, backupAtMs: atMs }));
+}
+
+/** The times of a VM's newest restorable backup, and of the restore test that proves one; null if there is none. */
+export function getBackupTimes(view: View, vmId: string): { backupAtMs: number | null; provenAtMs: number | null } {
+  const { restorable, test } = getBackupEvidence(view, vmId);
+  return { backupAtMs: restorable[0]?.atMs ?? null, provenAtMs: test?.passed === true ? test.atMs : null };
+}

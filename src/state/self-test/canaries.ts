@@ -1,0 +1,46 @@
+/** Passes the mark of a canary VM on to all that is created for it, whichever command does that (model/self-test/canaries.ts). */
+import { CANARY_TABLES, isCanary } from "../../model/self-test/canaries.ts";
+import { isCanaryName } from "../../model/self-test/self-test.ts";
+import type { Reaction } from "../settle.ts";
+import type { Rows } from "../tables.ts";
+import type { Transaction } from "../transaction.ts";
+
+type MarkedTable = Exclude<(typeof CANARY_TABLES)[number], "vms">;
+
+/** Whether a row belongs to a self-test. A mark is kept, because its owner may be deleted first. */
+const BELONGS: { readonly [T in MarkedTable]: (tx: Transaction, row: Rows[T]) => boolean } = {
+  volumes(tx, { role, vmId, image }) {
+    // Somebody else has attached it, and it will outlive the canary.
+    if (role.kind === "standalone") return false;
+    if (image !== undefined) return isCanaryName(tx.get("selfTests", "self"), image);
+    return isCanaryId(tx, "ownerId" in role ? role.ownerId : (vmId ?? ""));
+  },
+  snapshots: (tx, { kind, source }) => kind === "vm" && isCanaryId(tx, source.id),
+  // A scan can find a backup whose result was lost together with its VM.
+  vmBackups: (tx, { vmId, vmName }) =>
+    isCanaryId(tx, vmId) || (tx.get("vms", vmId) === undefined && isCanaryName(tx.get("selfTests", "self"), vmName)),
+  tasks: (tx, { object }) => isCanaryId(tx, object.id),
+  leases: (tx, { vmId }) => isCanaryId(tx, vmId),
+};
+
+export function markCanary<T extends MarkedTable>(table: T): Reaction<Rows[T]> {
+  return (tx, { key, before, after }) => {
+    if (after === undefined || isCanary(after) || tx.get("selfTests", "self") === undefined) return;
+    if (isCanary(before) || BELONGS[table](tx, after)) tx.put(table, key, { ...after, isCanary: true });
+  };
+}
+
+/** Call it when the command and its reactions have marked all rows. */
+export function markCanaryEvents(tx: Transaction): void {
+  if (tx.get("selfTests", "self") === undefined) return;
+  for (const event of tx.events) if (isCanaryId(tx, event.subjectId)) event.isCanary = true;
+}
+
+/** Also finds the rows that this command has deleted. */
+function isCanaryId(tx: Transaction, id: string): boolean {
+  if (id === "") return false;
+  const snapshot = tx.get("snapshots", id);
+  // Its own reaction may not have run yet.
+  if (snapshot?.kind === "vm" && isCanary(tx.get("vms", snapshot.source.id))) return true;
+  return CANARY_TABLES.some((table) => isCanary(tx.get(table, id) ?? tx.state.table(table).get(id)));
+}
