@@ -23,6 +23,7 @@ import { latencyRegistry } from "./latency.ts";
 import { getMaxLossMs } from "../model/vm/max-loss.ts";
 import { listResourceHealth } from "./resource-health.ts";
 import { isIntact } from "../model/backup/backup.ts";
+import { withoutCanaries } from "../model/self-test/canaries.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -85,7 +86,8 @@ function parseSignature(signature: string): { name: string; labelNames: string[]
 }
 
 function collectMetrics(measured: MetricsInput): Metric[] {
-  const { view, nodeId, leadership, process } = measured;
+  const { nodeId, leadership, process } = measured;
+  const view = withoutCanaries(measured.view);
   const node = view.nodes.get(nodeId);
   const one = (value: number, labels?: Record<string, string>): Sample[] => [labels === undefined ? { value } : { labels, value }];
   return [
@@ -114,13 +116,13 @@ function collectMetrics(measured: MetricsInput): Metric[] {
     ...(leadership.leading
       ? [
           ...clusterMetrics(view),
-          ...resourceMetrics(view, measured.nowMs),
-          ...haMetrics(view),
+          ...resourceMetrics(measured.view, measured.nowMs),
+          ...haMetrics(measured.view),
           ...storageMetrics(view, measured.nowMs),
           ...backupMetrics(view),
           ...replicaMetrics(view),
           ...serviceMetrics(measured),
-          ...schedulerMetrics(view),
+          ...schedulerMetrics(measured.view),
         ]
       : []),
     counter("process_cpu_seconds_total", "CPU time used by the agent.", one(process.cpuSeconds)),
@@ -329,7 +331,7 @@ function backupMetrics(view: View): Metric[] {
   const times = (field: "backupAtMs" | "provenAtMs") =>
     vms.flatMap(({ labels, [field]: atMs }) => (atMs === null ? [] : [{ labels, value: atMs / 1_000 }]));
   const stores = [...view.backupStores.values()].map(({ id, name, usedBytes = 0 }) => {
-    const ids = [...(view.vmBackupsByStore.get(id) ?? [])];
+    const ids = [...(view.vmBackupsByStore.get(id) ?? [])].filter((one) => view.vmBackups.has(one));
     const damaged = ids.filter((one) => !isIntact(view.vmBackups.get(one) ?? {})).length;
     return { labels: { store: name }, count: ids.length, damaged, usedBytes };
   });
@@ -426,7 +428,7 @@ function schedulerMetrics(view: View): Metric[] {
   const usage = computeUsage(view);
   const ofHosts = (mibOf: (node: Node) => number): Sample[] =>
     hosts.map((node) => ({ labels: { node: node.name }, value: mibOf(node) * 2 ** 20 }));
-  const refused = [...view.vms.values()].flatMap(({ pendingReasons }) => pendingReasons);
+  const refused = [...withoutCanaries(view).vms.values()].flatMap(({ pendingReasons }) => pendingReasons);
   return [
     gauge(
       "roost_cluster_node_memory_promised_bytes{node}",

@@ -94,6 +94,7 @@ import * as hold from "./retention/hold.ts";
 import * as trashExpiry from "./retention/trash.ts";
 import * as snapshotRetention from "./snapshot/retention.ts";
 import { reportFailure } from "./backup/store-failures.ts";
+import { markCanaryEvents } from "./self-test/canaries.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -361,6 +362,7 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     refuseHostOnlyCommand(tx, command);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, storeUserData(tx, command));
     settle(tx, REACTIONS);
+    markCanaryEvents(tx);
     recordLayouts(tx, { mayWeaken: isRefusable(type) });
     const [failure] = tx.failures;
     if (isRefusable(type)) {

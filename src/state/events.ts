@@ -24,7 +24,8 @@ const ROUTINE_KINDS = /^(job|task)\.|^(backup\.(created|purged)|vm\.placed|edge\
 const TRANSIENT_VM_STATES: ReadonlySet<string> = new Set(["pending", "prolog", "boot", "shutdown", "epilog", "migrating"]);
 
 /** One night of backups can push everything else out of `events`, so the table `activity` keeps these again, for people. */
-export function isNotable({ kind, transition, atMs }: Event): boolean {
+export function isNotable({ kind, transition, atMs, isCanary }: Event): boolean {
+  if (isCanary === true) return false;
   // Raft's configuration entries have no timestamp.
   return atMs !== 0 && !ROUTINE_KINDS.test(kind) && !TRANSIENT_VM_STATES.has(transition?.to ?? "");
 }

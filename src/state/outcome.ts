@@ -1,6 +1,7 @@
 /** The outcome of a command, and the events that it emits. */
 import type { ErrorInfo } from "../base/errors.ts";
 import type { ERROR_TEXT, Message } from "../model/messages/message.ts";
+import type { CanaryMark } from "../model/self-test/canaries.ts";
 
 export type Outcome = { ok: true; result: CommandResult } | { ok: false; fault: ErrorInfo; hint?: string };
 
@@ -23,7 +24,7 @@ export interface CommandResult {
 }
 
 /** Something that happened. Ordered by revision, then by position. */
-export interface Event {
+export interface Event extends CanaryMark {
   revision: number;
   /** Its place among the events of its revision, from 0. */
   position: number;

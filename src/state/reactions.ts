@@ -9,6 +9,7 @@ import { updateCloudGateways } from "./edge/cloud-gateways.ts";
 import { meterRow, meterVm, updateRates } from "./pricing/metering.ts";
 import { restartRetention, updateNodeReplicas, updateReplica } from "./replica/replicas.ts";
 import { forgetRuns, recordScheduledTask } from "./schedule/history.ts";
+import { markCanary } from "./self-test/canaries.ts";
 import type { Reactions } from "./settle.ts";
 import { checkCaptures } from "./snapshot/captures.ts";
 import { expireOldSnapshots } from "./snapshot/retention.ts";
@@ -22,7 +23,7 @@ import { endDiskTransfers } from "./volume/disk-transfer.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 
 export const REACTIONS: Reactions = {
-  tasks: { followTask, endTask, expireConsent, recordScheduledTask },
+  tasks: { markCanary: markCanary("tasks"), followTask, endTask, expireConsent, recordScheduledTask },
   nodes: { abandonNodeTasks, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
@@ -45,19 +46,21 @@ export const REACTIONS: Reactions = {
     releaseUserData: releaseUserData("trash"),
   },
   volumes: {
+    markCanary: markCanary("volumes"),
     discardStaleImage: (tx, { before }) => discardStaleImage(tx, findOwnerId(before, "memory") ?? before?.vmId ?? ""),
     followVolumeRename,
     followSnapshotVolume,
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },
-  snapshots: { expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
+  snapshots: { markCanary: markCanary("snapshots"), expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
   services: { releaseUserData: releaseUserData("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
   diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },
   schedules: { forgetRuns },
   backupSchedules: { forgetRuns },
   ceph: { advanceStorageTasks },
-  leases: { meter: (tx, { key }) => meterRow(tx, "leases", key) },
+  vmBackups: { markCanary: markCanary("vmBackups") },
+  leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
   cluster: { updateRates },
 };

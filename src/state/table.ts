@@ -1,5 +1,6 @@
 /** How a table keeps its rows in memory. Rows are never changed in place. */
 import { UsageByVdc } from "../model/access/vdc.ts";
+import { isCanary } from "../model/self-test/canaries.ts";
 
 export interface TableRows<Row> {
   readonly size: number;
@@ -72,9 +73,13 @@ export class Table<Row, IndexName extends string = never> extends Map<string, Ro
     return row === null ? [] : this.#options.indexes![index](row);
   }
 
-  /** Adds to `usage` what this write would change. */
+  /** Adds to `usage` what this write would change. The rows of a self-test count toward no quota. */
   count(usage: UsageByVdc, key: string, row: Row | null): void {
-    this.#options.count?.(usage, this.get(key) ?? null, row);
+    if (this.#options.count === undefined) return;
+    const toCounted = (one: Row | null): Row | null => (isCanary(one) ? null : one);
+    const before = toCounted(this.get(key) ?? null);
+    const after = toCounted(row);
+    if (before !== null || after !== null) this.#options.count(usage, before, after);
   }
 
   orderedKeys(): Iterable<string> {

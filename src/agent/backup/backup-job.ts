@@ -7,12 +7,13 @@ import { isNvram } from "../../model/volume/nvram.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { diskVolumeId } from "../../model/volume/volume.ts";
 import type { JobParams } from "../../model/task/worker-jobs.ts";
-import type { BackupManifest, BackupStore, DiskToStore, PendingBackup } from "../../storage/backup/contract.ts";
+import type { BackupManifest, BackupStore, DiskToStore, PendingBackup, StoreCall } from "../../storage/backup/contract.ts";
 import type { CapturedDisk } from "../capture/contract.ts";
 import { type JobContext, type JobHandler, requireVm } from "../jobs/handler.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { describeOmittedDisks } from "../../model/snapshot/snapshot.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 export const performBackupJob: JobHandler<"perform-backup"> = {
   run: (context, params) =>
@@ -67,10 +68,11 @@ async function writeBackup(context: JobContext, store: BackupStore, params: JobP
       const disks = capture.disks.map((disk) => toDiskToStore(vm.id, disk, base));
       // A backup depends on nothing in the cluster.
       const standalone = expandUserData(view(), capture.config);
-      pending = await store.write(disks, {
+      const call: StoreCall = {
         signal: capture.signal,
         progress: (done, total) => progress({ what: "backing up", done, total, unit: "bytes" }),
-      });
+      };
+      pending = await store.write(disks, call, { isScratch: isCanary(vm) });
       return { ...capture, config: standalone };
     });
     await context.confirmAttempt();

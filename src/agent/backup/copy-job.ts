@@ -9,6 +9,7 @@ import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { exportAddress } from "./exports.ts";
 import { toStoreCall } from "./store-jobs.ts";
 import type { BackupDiskExport } from "./stores.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 export const copyBackupsJob: JobHandler<"copy-backups"> = {
   run: (context, { schedule = null }) =>
@@ -94,7 +95,7 @@ async function writeCopy(
     inputs.push({ ...disk, address: exportAddress(served), base: changedRanges ? { backupId: base.copyId, changedRanges } : null });
   }
   const pending = await target
-    .write(inputs, toStoreCall(context, `copying a backup of ${original.vmName}`))
+    .write(inputs, toStoreCall(context, `copying a backup of ${original.vmName}`), { isScratch: isCanary(original) })
     .catch(async (error: unknown) => {
       // The writer sees only an I/O error.
       throw (await Promise.all(exports.map((one) => one.lastError()))).find((cause) => cause !== null) ?? error;

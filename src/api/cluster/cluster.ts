@@ -65,6 +65,7 @@ import { QUORUM_TIMEOUT_MS, listAlarms, listOutdatedNodes, stateMethods } from "
 import { nextUnackedRevision } from "./subscription.ts";
 import { VOTER_NAME } from "../../base/rpc/rpc.ts";
 import { formatProblemTitle } from "../../model/health/alert.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 const DEFAULT_TOKEN_MS = HOUR_MS;
 const MAX_TOKEN_MS = 7 * 24 * HOUR_MS;
@@ -183,7 +184,7 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
       term,
       voters: nodes.filter((node) => node.role === "voter").length,
       nodes: nodes.length,
-      vms: [...view.vms.values()].filter((vm) => vm.state !== "deleted").length,
+      vms: [...withoutCanaries(view).vms.values()].filter((vm) => vm.state !== "deleted").length,
       hasQuorum: info.linearizable === true || leading || (leaderNodeId !== null && silentMs < QUORUM_TIMEOUT_MS),
       read: info,
       level: clusterLevel(view),

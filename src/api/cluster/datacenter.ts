@@ -4,6 +4,7 @@ import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { type ApiHandlers, serveRead } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { statusService } from "./status.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 export const datacenterService: ApiHandlers<"DatacenterService"> = {
   ListDatacenters: serveRead(({ cluster, clouds }) => {
@@ -18,7 +19,7 @@ export const datacenterService: ApiHandlers<"DatacenterService"> = {
     const { health = "ok", problems = [], nodes = [] } = await statusService.GetStatus({ consistency }, context);
     const view = context.store.view();
     const datacenter = view.cluster?.name ?? "";
-    const vms = [...view.vms.values()]
+    const vms = [...withoutCanaries(view).vms.values()]
       .filter(({ state }) => state !== "deleted")
       .map((vm) => {
         const { name, vdc = DEFAULT_VDC, cpus, memoryMib, labels } = vm.definition;

@@ -27,6 +27,7 @@ import { getResourceVdc, qualifiedName, sortedRows } from "../../model/resource.
 import { findKind, RESOURCE_KINDS } from "../../model/resources.ts";
 import { listVisible } from "../resources.ts";
 import { toFinding } from "./doctor.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 const MAX_ROWS = 5;
 const MAX_NAMES = 3;
@@ -76,12 +77,13 @@ export const statusService: ApiHandlers<"StatusService"> = {
       const vdcs = visibleVdcs(context.identity);
       const members = [...view.nodes.values()].filter(({ state }) => state !== "removed");
       const nodes = vdcs === null ? members : [];
-      const vms = [...view.vms.values()].filter(({ state }) => state !== "deleted");
+      const work = withoutCanaries(view);
+      const vms = [...work.vms.values()].filter(({ state }) => state !== "deleted");
       const pools = listPoolUsage(view, members);
       const alerts = listOpenAlerts(view).toSorted(
         (a, b) => Number(b.severity === "error") - Number(a.severity === "error") || b.beganAtMs - a.beganAtMs,
       );
-      const tasks = [...view.tasks.values()].filter(({ endedAtMs }) => endedAtMs === null).toSorted((a, b) => a.number - b.number);
+      const tasks = [...work.tasks.values()].filter(({ endedAtMs }) => endedAtMs === null).toSorted((a, b) => a.number - b.number);
       const { voters, silent, mayFail } = getQuorumStatus(view);
       const leader = hasQuorum ? nodeName(view, context.store.leadership().leaderNodeId) : "";
       const ha = evaluateClusterHa(view, listOpenAlerts(unfiltered(view)));

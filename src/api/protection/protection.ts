@@ -12,6 +12,7 @@ import { inspectData } from "./inspection.ts";
 import { listRecoveryPoints } from "./recovery-points.ts";
 import { createScheduleRemedies } from "./schedule-remedies.ts";
 import { visibleVdcs } from "../auth/vdc-scope.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 interface Row {
   vm: Vm;
@@ -54,8 +55,8 @@ export const protectionService: ApiHandlers<"ProtectionService"> = {
       const view = context.store.view();
       const suggest = createScheduleRemedies(view);
       const check = createProtectionChecker(view, context.nowMs(), inspection, suggest);
-      const all = [...view.vms.values()]
-        .filter(({ desired, restoreTest, isCanary }) => !desired.deleted && restoreTest === undefined && isCanary !== true)
+      const all = [...withoutCanaries(view).vms.values()]
+        .filter(({ desired, restoreTest }) => !desired.deleted && restoreTest === undefined)
         .map((vm) => ({ vm, checks: check(vm) }));
       const found = all.filter(({ vm }) => vm.definition.name.includes(request.search));
       const { rows, nextPageToken } = paginateByKey(found, toSortKey, request);

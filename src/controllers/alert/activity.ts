@@ -5,6 +5,7 @@ import type { ActivityCount__Output } from "../../gen/roost/v1/activity.ts";
 import type { Task } from "../../model/task/task.ts";
 import type { Event } from "../../state/outcome.ts";
 import type { State } from "../../state/state.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 const MAX_AFFECTED = 100;
 
@@ -39,7 +40,7 @@ export function readActivity(state: State, range: TimeRange, vdcs: ReadonlySet<s
   const hasPrunedTasks = tasks.some(({ number }) => number > tasks.length);
   return {
     events: events.filter(({ atMs, vdc }) => isShown(atMs, vdc)),
-    tasks: tasks.filter(({ endedAtMs, vdc }) => isShown(endedAtMs, vdc)),
+    tasks: [...withoutCanaries(state).tasks.values()].filter(({ endedAtMs, vdc }) => isShown(endedAtMs, vdc)),
     skipped: [...state.scheduleRuns.values()].flatMap(({ atMs, skipped = [] }) => skipped.filter(({ vdc }) => isShown(atMs, vdc))),
     gaps: [
       ...(state.activity.from > 1 ? describeGap("Events, alerts and changes", events[0]?.atMs ?? 0) : []),

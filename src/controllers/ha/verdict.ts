@@ -11,6 +11,7 @@ import { definitionObstacle, failoverObstacles, forecastFailure, type Obstacle }
 import { listSingleNodePools } from "../../model/pool/backing.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 import type { FindingCode } from "../../model/health/titles.ts";
+import { withoutCanaries } from "../../model/self-test/canaries.ts";
 
 export const VERDICT_CODES = [
   "protected",
@@ -113,7 +114,7 @@ export function createHaEvaluator(view: View, problems: readonly Problem[] = lis
 /** The verdict over all VMs that are running on hosts, including those for which HA is turned off. */
 export function evaluateClusterHa(view: View, problems?: readonly Problem[]): ClusterVerdict {
   const judge = createHaEvaluator(view, problems);
-  const all = [...view.vms.values()].filter(isRunning);
+  const all = [...withoutCanaries(view).vms.values()].filter(isRunning);
   const vms = all.filter((vm) => vm.instance === undefined).toSorted((a, b) => a.number - b.number);
   const unprotected = vms.map((vm) => ({ vm, ...judge(vm) })).filter(({ code }) => code !== "protected");
   const running = vms.length;

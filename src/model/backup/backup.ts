@@ -7,6 +7,7 @@ import { indexBackupUsers } from "./dependencies.ts";
 import type { View } from "../view.ts";
 import { isValidName } from "../vm/validator.ts";
 import { backupSummaryFields } from "../task/worker-jobs.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 /** What the index takes from a manifest. */
 export interface BackupSummary {
@@ -37,7 +38,7 @@ export interface IndexEntry extends BackupSummary {
 }
 
 /** A cluster can have a few hundred thousand of these rows, so keep them small. */
-export interface VmBackup extends Omit<IndexEntry, "wasDeleted"> {
+export interface VmBackup extends Omit<IndexEntry, "wasDeleted">, CanaryMark {
   storeId: string;
   verifiedAtMs?: number;
   /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */

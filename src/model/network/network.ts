@@ -12,6 +12,7 @@ import { formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
 import { cidrRange, formatIp, type IpRange, rangesOverlap, parseIp } from "./ipv4.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 export function networkBridgeName({ number }: { number: number }): string {
   return `roost${number}`;
@@ -275,7 +276,7 @@ export interface LeaseHolder {
 }
 
 /** An address that is held by a VM or a resource, from its creation until its deletion. */
-export interface Lease {
+export interface Lease extends CanaryMark {
   /** Also the row's key, since no two networks overlap. */
   ip: string;
   mac: string;

@@ -28,6 +28,7 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { listTiers } from "../backup/schedule.ts";
 import { validateExport } from "../pool/nfs.ts";
+import { isCanary } from "../self-test/canaries.ts";
 
 const DEFAULT_REGION = "us-east-1";
 /** Apart from the mount points of pools, which may have the same names. */
@@ -132,7 +133,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
         ? { path: address.path, nfs: address.nfs ?? "", s3: "", region: "", accessKeyId: "" }
         : { path: "", nfs: "", s3: formatStoreAddress(address), region: address.region, accessKeyId: address.accessKeyId };
     const status = {
-      backupCount: view.vmBackupsByStore.get(id)?.size ?? 0,
+      backupCount: [...(view.vmBackupsByStore.get(id) ?? [])].filter((one) => !isCanary(view.vmBackups.get(one))).length,
       usedBytes,
       freeBytes: findFreeBytes(view, store) ?? -1,
       fullAtMs: forecastFull(store) ?? 0,

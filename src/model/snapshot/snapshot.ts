@@ -9,6 +9,7 @@ import { formatText } from "../messages/format.ts";
 import { type Message, msg, type Text } from "../messages/message.ts";
 import { type Machine, type NicDefinition, type Vm, type VmDefinition, vmDefinitionSchema } from "../vm/vm.ts";
 import { machineLayoutSchema, type VmInstance } from "../vm/records.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 /** Everything besides its disks that is needed to rebuild a VM. */
 export interface VmConfig extends Machine, Pick<Vm, "instanceId"> {
@@ -33,7 +34,7 @@ export interface SnapshotDisk {
   sourceVolumeId: string;
 }
 
-export interface Snapshot {
+export interface Snapshot extends CanaryMark {
   id: string;
   /** Unique for its source. A template's name is unique in the cluster. */
   name: string;

@@ -14,6 +14,7 @@ import type { StorageJob } from "./storage-tasks.ts";
 import type { WorkerJob } from "./worker-jobs.ts";
 import type { HYPERVISOR_JOBS, TASK_DEFINITIONS } from "./definitions.ts";
 import type { DeviceKind } from "./device-jobs.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 /** An operation requested by a user or by the cluster. Each has one definition. */
 export type TaskAction = keyof typeof TASK_DEFINITIONS;
@@ -148,7 +149,7 @@ export interface ResourceUse {
   access: "shared" | "exclusive";
 }
 
-export interface Task {
+export interface Task extends CanaryMark {
   /** `t` and its number. */
   id: string;
   number: number;

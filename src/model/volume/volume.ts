@@ -12,6 +12,7 @@ import { parseVmFileName, implicitVolumeId, newVolumeFileName, vmFileName } from
 import { isWritten } from "./written-disks.ts";
 import { findInPlaceFile, isOwnDisk } from "./own-disk.ts";
 import { isHostDisk } from "./host-disk.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 export interface BackupDiskRef {
   backupId: string;
@@ -40,7 +41,7 @@ export type VolumeRole =
   /** What a task has left behind, until it is deleted: the file of a failed attempt, or the `staged` uploads and downloads of an import. */
   | { kind: "leftover"; staged?: { id: string; source: string }[] };
 
-export interface Volume {
+export interface Volume extends CanaryMark {
   id: string;
   role: VolumeRole;
   /** A label that is unique among the volumes of its vdc that are not in the trash. It has no bearing on the file. */

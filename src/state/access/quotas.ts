@@ -15,6 +15,7 @@ import { hasDiskCaps } from "../../model/access/io-caps.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
 import { isUndoSnapshot } from "../../model/snapshot/snapshot.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 /** @throws RoostError `exhausted` with the amounts; `invalid` for an unknown vdc or a disk of unknown size */
 export function requireQuotas(tx: Transaction): void {
@@ -43,7 +44,9 @@ function requireVmAllowed(tx: Transaction, vm: Vm): void {
     throw invalid("disks", `vdc ${vdc} limits disk I/O, which QEMU cannot do for an NVMe disk`, "use the virtio or scsi bus");
 }
 
-function requireKnownSize(tx: Transaction, { id, vmId, sizeBytes, vdc, source }: Volume): void {
+function requireKnownSize(tx: Transaction, volume: Volume): void {
+  const { id, vmId, sizeBytes, vdc, source } = volume;
+  if (isCanary(volume)) return;
   if (tx.state.volumes.has(id) || vmId === null || sizeBytes !== null || tx.get("vdcs", vdc)?.quota.diskBytes === undefined) return;
   throw invalid("disks", `the size of ${formatText(source)} is unknown, and vdc ${vdc} has a disk quota`, "specify the disk's size");
 }
@@ -82,12 +85,12 @@ function countNvmeDisks(vm: Vm | null): number {
 /** A backup gets its row from a node's report, when it is too late to refuse it. Call this before one is queued. */
 export function requireBackupQuota(tx: Transaction, vm: Vm, isScheduled: boolean): void {
   const vdc = tx.get("vdcs", getVdcName(vm.definition));
-  if (vdc?.quota.backupBytes === undefined) return;
+  if (vdc?.quota.backupBytes === undefined || isCanary(vm)) return;
   // Retention deletes a backup only once there is a newer one, so a schedule that has reached the quota must get one more run. What it has given
   // up, or would give up but for a hold, must not stop it either.
   const isWithinQuota = tx.state.vmBackups.used.get(vdc.name).backupBytes <= vdc.quota.backupBytes;
   if (isScheduled && (isWithinQuota || !mayDelete(tx.cluster(), "expired backups"))) return;
-  const open = tx.rows("tasks", (task) => task.action === "backup" && task.vdc === vdc.name && task.endedAtMs === null);
+  const open = tx.rows("tasks", (task) => task.action === "backup" && task.vdc === vdc.name && task.endedAtMs === null && !isCanary(task));
   const disks = [vm.id, ...open.map(({ object }) => object.id)].flatMap((id) => tx.get("vms", id)?.definition.disks ?? []);
   const sizes = disks.map(({ device, volumeId = "" }) => (device === "disk" ? (tx.get("volumes", volumeId)?.sizeBytes ?? 0) : 0));
   requireQuota(vdc, { ...ZERO_USAGE, backupBytes: sizes.reduce((sum, size) => sum + size, 0) }, tx.state.vdcUsage(vdc.name));

@@ -23,6 +23,7 @@ import type { CommandResult } from "../outcome.ts";
 import type { Change } from "../settle.ts";
 import type { Transaction } from "../transaction.ts";
 import { countCpus, roundCpus } from "../../model/vm/cpu-share.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 /** Between two leaders, a longer time may be a wrong clock, so it is not charged. */
 const MAX_GAP_MS = DAY_MS;
@@ -100,7 +101,7 @@ function updateMeter(
 ): void {
   const meterKey = `${table}/${key}`;
   const meter = tx.get("meters", meterKey);
-  const reading: Reading | null = MEASURES[table](tx, key);
+  const reading: Reading | null = isCanary(tx.get(table, key)) ? null : MEASURES[table](tx, key);
   // Node clocks differ, and no span may be counted twice.
   const sinceMs = Math.max(nowMs, meter?.sinceMs ?? 0);
   if (meter === undefined ? reading === null : isDeepEqual(meter, { ...reading, sinceMs: meter.sinceMs })) return;

@@ -1,6 +1,7 @@
 /** Passes the mark of a canary VM on to all that is created for it, whichever command does that (model/self-test/canaries.ts). */
 import { CANARY_TABLES, isCanary } from "../../model/self-test/canaries.ts";
 import { isCanaryName } from "../../model/self-test/self-test.ts";
+import { volumeReference } from "../../model/volume/volume.ts";
 import type { Reaction } from "../settle.ts";
 import type { Rows } from "../tables.ts";
 import type { Transaction } from "../transaction.ts";
@@ -9,7 +10,10 @@ type MarkedTable = Exclude<(typeof CANARY_TABLES)[number], "vms">;
 
 /** Whether a row belongs to a self-test. A mark is kept, because its owner may be deleted first. */
 const BELONGS: { readonly [T in MarkedTable]: (tx: Transaction, row: Rows[T]) => boolean } = {
-  volumes(tx, { role, vmId, image }) {
+  volumes(tx, volume) {
+    const { role, vmId, image } = volume;
+    // It has no owner, but takes over the file of a row that had one.
+    if (role.kind === "leftover") return tx.state.volumes.find("byFile", volumeReference(volume)).some(isCanary);
     // Somebody else has attached it, and it will outlive the canary.
     if (role.kind === "standalone") return false;
     if (image !== undefined) return isCanaryName(tx.get("selfTests", "self"), image);

@@ -58,6 +58,11 @@ export interface StoreCall extends CallOptions {
   progress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
 }
 
+export interface WriteOptions {
+  /** It is about to be deleted again, so a store with locks does not lock it. */
+  isScratch?: boolean;
+}
+
 /** A backup whose chunks are stored, and are safe from garbage collection until one of the two functions is called. */
 export interface PendingBackup {
   /** Publishes the backup atomically. It never replaces one: an id that is in use is the error `exists`. */
@@ -84,7 +89,7 @@ export interface CollectResult {
 export interface BackupStore {
   /** Random, and recorded in the store when it is initialized. */
   readonly id: string;
-  write(disks: readonly DiskToStore[], call: StoreCall): Promise<PendingBackup>;
+  write(disks: readonly DiskToStore[], call: StoreCall, options?: WriteOptions): Promise<PendingBackup>;
   /** Unreadable manifests are listed by id, so that one does not hide the others. */
   list(call?: CallOptions): Promise<{ backups: BackupManifest[]; unreadable: string[] }>;
   /** Null if there is no such backup. */

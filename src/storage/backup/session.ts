@@ -4,7 +4,7 @@ import type { Backend } from "./backends/backend.ts";
 import { DirBackend } from "./backends/dir.ts";
 import { readManifests, traceDamage, verifyBackups } from "./verify.ts";
 import { collectGarbage } from "./collect.ts";
-import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation } from "./contract.ts";
+import type { DiskToStore, OpenBackupStore, PendingBackup, StoreCall, StoreLocation, WriteOptions } from "./contract.ts";
 import { toBackupManifest } from "./format.ts";
 import { nullIfDamaged, Repository } from "./repository.ts";
 import { type DiskExport, serveDisk } from "./serve.ts";
@@ -40,8 +40,8 @@ export class Session {
     return this.#repository.id;
   }
 
-  async write(call: StoreCall, disks: readonly DiskToStore[]) {
-    const pending = await writeBackup(await this.#connect(), disks, call);
+  async write(call: StoreCall, disks: readonly DiskToStore[], options: WriteOptions) {
+    const pending = await writeBackup(await this.#connect(), disks, call, options);
     if (call.signal?.aborted === true) await pending.abort();
     call.signal?.throwIfAborted();
     return this.#register(this.#pending, pending);

@@ -131,8 +131,8 @@ export const openBackupStore: OpenBackupStore = async (access, { nodeId, mayInit
   });
   return {
     id,
-    async write(disks, call) {
-      const handle = await run("write", call, disks);
+    async write(disks, call, options = {}) {
+      const handle = await run("write", call, disks, options);
       return {
         commit: (description) => run("commit", {}, handle, description),
         abort: () => run("abort", {}, handle).catch(ignore("RoostError")),

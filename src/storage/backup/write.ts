@@ -7,7 +7,7 @@ import { formatBytes } from "../../base/units.ts";
 import { NbdClient } from "../copy/nbd-client.ts";
 import { ALLOCATION, ALLOCATION_CONTEXT, DIRTY } from "../copy/nbd-protocol.ts";
 import { ChunkWriter } from "./chunk-writer.ts";
-import type { BackupManifest, DiskToStore, PendingBackup, StoreCall } from "./contract.ts";
+import type { BackupManifest, DiskToStore, PendingBackup, StoreCall, WriteOptions } from "./contract.ts";
 import { countChunks, countPageEntries, countPages, encodeIds, getChunkLength, readPage, readPageIds } from "./disk-index.ts";
 import {
   CHUNK_BYTES,
@@ -72,10 +72,15 @@ interface Pass {
   recheck?: { intact: DiskRoot | null };
 }
 
-export async function writeBackup(repository: Repository, disks: readonly DiskToStore[], call: StoreCall): Promise<PendingBackup> {
+export async function writeBackup(
+  repository: Repository,
+  disks: readonly DiskToStore[],
+  call: StoreCall,
+  options: WriteOptions = {},
+): Promise<PendingBackup> {
   const writer = new BackupWriter(repository, call);
   try {
-    return await writer.write(disks);
+    return await writer.write(disks, options);
   } catch (error) {
     call.signal?.throwIfAborted();
     throw error;
@@ -106,7 +111,7 @@ class BackupWriter {
     this.#lease = new Lease(repository, []);
   }
 
-  async write(disks: readonly DiskToStore[]): Promise<PendingBackup> {
+  async write(disks: readonly DiskToStore[], { isScratch = false }: WriteOptions): Promise<PendingBackup> {
     await this.#lease.announceWriter();
     await this.#chunks.refresh();
     const passes: Pass[] = [];
@@ -123,7 +128,7 @@ class BackupWriter {
         if (!(await this.#repair(passes, stored))) {
           this.#call.progress?.(this.#readBytes, this.#readBytes);
           const content = { disks: stored, readBytes: this.#readBytes, addedBytes: this.#chunks.addedBytes };
-          return toPendingBackup(this.#repository, pin, { ...content, ...(await this.#lock(disks, stored)) });
+          return toPendingBackup(this.#repository, pin, { ...content, ...(!isScratch && (await this.#lock(disks, stored))) });
         }
       } catch (error) {
         await pin.release();

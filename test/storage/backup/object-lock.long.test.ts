@@ -11,7 +11,7 @@ import { LockedS3Backend } from "../../../src/storage/backup/backends/locked-s3.
 import { Codec } from "../../../src/storage/backup/codec.ts";
 import { getHash } from "../../../src/storage/backup/format.ts";
 import { openBackupStore } from "../../../src/storage/backup/store.ts";
-import { backUp, createPattern, createTempDir, MIB, restore, serveBuffer } from "./support.ts";
+import { backUp, createPattern, createTempDir, describeBackup, MIB, restore, serveBuffer } from "./support.ts";
 
 const KEY = "k".repeat(32);
 const SHORT_LOCK_MS = 4_000;
@@ -74,6 +74,18 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     t.teardown(() => paged.close());
     t.equal((await listAll(paged, "backups/")).length, 2);
     await t.resolves(backUp(await open(t, "attacked", SHORT_LOCK_MS), "b4", disk), "a shorter lock leaves the longer ones alone");
+  });
+
+  await t.test("a scratch backup is not locked, but what a later backup shares with it is", { timeout: 120_000 }, async (t) => {
+    const store = await open(t, "scratch", DAY_MS);
+    const writeScratch = async () => await (await store.write([disk], {}, { isScratch: true })).commit(describeBackup("scratch"));
+    t.equal((await writeScratch()).lockedUntilMs, undefined);
+    await store.delete("scratch");
+    t.match(await store.collectGarbage({}), { usedBytes: 0 });
+    await writeScratch();
+    await backUp(store, "b1", disk);
+    for (const { key, id } of await listVersions("scratch")) await send("DELETE", `/${key}?versionId=${id}`);
+    t.ok((await restore(store, dir, "b1")).equals(data));
   });
 
   await t.test("once its lock has ended, a backup leaves no versions behind", { timeout: 120_000 }, async (t) => {

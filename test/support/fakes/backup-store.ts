@@ -1,6 +1,6 @@
 /** A backup store that keeps manifests in memory and reads no disks. */
 import { precondition, RoostError } from "../../../src/base/errors.ts";
-import type { BackupManifest, BackupStore, DiskToStore } from "../../../src/storage/backup/contract.ts";
+import type { BackupManifest, BackupStore, DiskToStore, WriteOptions } from "../../../src/storage/backup/contract.ts";
 
 /** Runs one call of the store, and may delay it or make it fail. */
 export type StoreGate = <T>(operation: string, change: () => T) => Promise<T>;
@@ -12,14 +12,16 @@ export class MemoryBackupStore {
   readonly damage = new Map<string, string[]>();
   /** The disks of each call of `write`. */
   readonly writes: (readonly DiskToStore[])[] = [];
+  readonly writeOptions: WriteOptions[] = [];
   collections = 0;
 
   open(call: StoreGate = async (_operation, change) => change()): BackupStore {
     return {
       id: "memory",
-      write: (disks) =>
+      write: (disks, _call, options = {}) =>
         call("write", () => {
           this.writes.push(disks);
+          this.writeOptions.push(options);
           return { commit: (description) => call("commit", () => this.#commit(description, disks)), abort: () => Promise.resolve() };
         }),
       list: () => call("list", () => ({ backups: [...this.manifests.values()], unreadable: [] })),
