@@ -13,6 +13,7 @@ import { NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
 import { isChange, listHints, tryFillHint } from "./hints.ts";
 import { Picker } from "./picker.ts";
+import { checkProtectionAtEnd, stageAnyDisaster } from "./protection.ts";
 import type { Run } from "./run.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
@@ -78,7 +79,17 @@ const MUST_BE_EMPTY = [
 ] as const;
 
 export async function endRun(run: Run): Promise<void> {
-  for (const phase of [endFaults, startStoppedVms, checkStoredBackups, restoreBackups, followRemedies, deleteEverything, checkLeftovers])
+  for (const phase of [
+    endFaults,
+    startStoppedVms,
+    checkProtectionAtEnd,
+    checkStoredBackups,
+    restoreBackups,
+    followRemedies,
+    stageAnyDisaster,
+    deleteEverything,
+    checkLeftovers,
+  ])
     if (run.violation === null) await phase(run);
 }
 

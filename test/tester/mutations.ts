@@ -119,6 +119,37 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "needless refusal",
     seed: 101,
   },
+  "a verification clears the failed scan of a store": {
+    edits: [["state/backup/store-failures.ts", 'if (action !== "scan-backups") return failures;', "if (true) return {};"]],
+    causes: "false green",
+    script: "green-in-a-failed-store.txt",
+  },
+  "a pass of an older backup hides a failed restore test": {
+    edits: [["model/backup/evidence.ts", " && result.backupAtMs >= failure.backupAtMs", ""]],
+    causes: "false green",
+    script: "green-by-an-older-test.txt",
+  },
+  "the proof of a restore test outlives its backup": {
+    edits: [
+      [
+        "api/protection/checks.ts",
+        "if (test === undefined || backup === undefined)",
+        'if (test === undefined && [...view.tasks.values()].some((task) => task.action === "test-backup" && task.state === "done")) return { state: "ok", evidence: { kind: "booted", atMs: nowMs, backup: restorable[0]!.id, store: "store" } }; if (test === undefined || backup === undefined)',
+      ],
+    ],
+    causes: "false green",
+    script: "green-by-an-older-test.txt",
+  },
+  "a VM survives its node although only QEMU holds its disk": {
+    edits: [["controllers/ha/verdict.ts", "return DISK_LOST;", "{}"]],
+    causes: "false green",
+    script: "green-with-a-lost-disk.txt",
+  },
+  "a copy counts although only the cluster has its key": {
+    edits: [["model/protection/impact.ts", 'backups("key not saved")', "NOT_DATA"]],
+    causes: "false green",
+    script: "green-without-a-key.txt",
+  },
 };
 
 export function applyMutation(path: string, source: string): string {

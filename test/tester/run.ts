@@ -16,6 +16,7 @@ import { ForeignDisks } from "./foreign-disks.ts";
 import { listHints } from "./hints.ts";
 import { findLeak, INVARIANTS, isTenant, TENANTS } from "./invariants.ts";
 import { isProcedure, runProcedure } from "./procedures.ts";
+import { checkProtection, stageDisaster } from "./protection.ts";
 import { type CommandLine, parseCommand, parseRedirections, resolveIds, splitWords } from "./script.ts";
 import { WatchedState } from "./state.ts";
 import {
@@ -82,7 +83,9 @@ interface Invocation {
 /** True for the first word of a step that is not a command. */
 export function isStep(word: string): boolean {
   return (
-    isFault(word) || isProcedure(word) || ["wait", "wait-steps", "write", "foreign-disk", "interrupt", "fail-over", "repair"].includes(word)
+    isFault(word) ||
+    isProcedure(word) ||
+    ["wait", "wait-steps", "write", "foreign-disk", "interrupt", "fail-over", "repair", "check-protection", "disaster"].includes(word)
   );
 }
 
@@ -182,6 +185,8 @@ export class Run {
       this.foreignDisks.create(this.testbed, { node: args[0]!, pool: args[1] === "fast" ? "local" : "shared" }, args[2]!);
     else if (name === "interrupt") for (const running of this.#background) running.interrupt();
     else if (name === "fail-over") await this.#checkFailover(args[0]!);
+    else if (name === "check-protection") await checkProtection(this);
+    else if (name === "disaster") await stageDisaster(this, args[0]!);
     else if (name === "repair") await this.#repair();
     else if (isProcedure(name)) await runProcedure(this, name, args[0]!);
     else if (isFault(name)) {

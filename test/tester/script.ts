@@ -10,6 +10,8 @@
  *     power-off n2                           a fault (faults.ts)
  *     restore-state n1                       a procedure that takes several hosts (procedures.ts)
  *     foreign-disk n1 fast vm-7-disk-0       another hypervisor has left a disk in a pool's storage (foreign-disks.ts)
+ *     check-protection                       no cell of `roost protection` may be green against what is known (protection.ts)
+ *     disaster node                          loses a node, a VM's `pool` or the first `store`, if a green cell claims to survive that
  *     wait 300                               lets this many ms pass
  *     wait-steps 3                           lets tasks take this many steps, so that the next fault hits between two of them
  *

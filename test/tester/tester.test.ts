@@ -16,7 +16,17 @@ const CLOUD_SEED = 1_000;
 /** The long tier runs all of them. */
 const MUTATION_SEEDS = Number(process.env["ROOST_SEEDS"] ?? 3);
 const MAX_COVERAGE_RUNS = 24;
-const CHECKS = ["dry run", "undo", "failover", "replace-node", "shut-down"];
+const CHECKS = [
+  "dry run",
+  "undo",
+  "failover",
+  "replace-node",
+  "shut-down",
+  "protection",
+  "disaster node",
+  "disaster pool",
+  "disaster store",
+];
 
 const accepted = new Set<string>();
 const checked = new Set<string>();

@@ -85,12 +85,21 @@ export class Guests {
       const twin = running.find((other) => other !== qemu && other.domain.vmId === qemu.domain.vmId);
       if (twin !== undefined) fail(`twice: VM ${qemu.domain.name} is running on ${qemu.machine.name} and ${twin.machine.name}`);
       if (!this.#known.has(qemu)) qemu.onExit(() => this.#checkClosedFiles(qemu));
+      if (!this.#known.has(qemu)) this.#printBootMessage(qemu);
       this.#known.add(qemu);
       for (const [target, drive] of qemu.drives)
         if (!drive.readonly && target !== "nvram") qemu.run(() => void this.#use(qemu, target, drive));
     }
     const addresses = simulation.machines.flatMap(listPorts).flatMap(({ address }) => address ?? []);
     if (new Set(addresses).size < addresses.length) fail(`twice: one of the addresses ${addresses.join(", ")} is up on two nodes`);
+  }
+
+  /** So a restore test passes with `--pattern booted`, and fails without. */
+  #printBootMessage({ machine: { mounts }, domain: { vmId } }: Qemu): void {
+    const vm = this.#deps.view.vms.get(vmId);
+    if (vm?.restoreTest === undefined || mounts.findFilesystem(DATA_DIR).fault !== null) return;
+    const path = `${DATA_DIR}/serial/${vm.definition.name}-${vmId}.log`;
+    (mounts.find(path) ?? mounts.create(path, "file")).write(0, Buffer.from("booted\n"));
   }
 
   async #use(qemu: Qemu, target: string, drive: Drive): Promise<void> {
