@@ -40,11 +40,11 @@ export function markCanaryEvents(tx: Transaction): void {
   for (const event of tx.events) if (isCanaryId(tx, event.subjectId)) event.isCanary = true;
 }
 
-/** Also finds the rows that this command has deleted. */
+/** Also for a row that this command has deleted, or whose own reaction has not run yet. */
 function isCanaryId(tx: Transaction, id: string): boolean {
-  if (id === "") return false;
-  const snapshot = tx.get("snapshots", id);
-  // Its own reaction may not have run yet.
-  if (snapshot?.kind === "vm" && isCanary(tx.get("vms", snapshot.source.id))) return true;
-  return CANARY_TABLES.some((table) => isCanary(tx.get(table, id) ?? tx.state.table(table).get(id)));
+  const belongs = <T extends MarkedTable>(table: T): boolean => {
+    const row = tx.get(table, id) ?? tx.state.table(table).get(id);
+    return row !== undefined && (isCanary(row) || BELONGS[table](tx, row));
+  };
+  return isCanary(tx.get("vms", id) ?? tx.state.vms.get(id)) || CANARY_TABLES.some((table) => table !== "vms" && belongs(table));
 }
