@@ -162,10 +162,11 @@ function checkBackup(subject: Subject): Check {
   if (isOverdue) return lacking("overdue", "it has missed a scheduled backup", "backup-overdue");
   if (schedules.length === 0)
     return { ...gap("unscheduled", "no schedule", "no schedule backs it up", ...schedule), restates: ["backup-unscheduled"] };
-  return proveBy(view, newest, toStoredEvidence(view, newest));
+  return proveBy(subject, newest, toStoredEvidence(view, newest));
 }
 
-function checkRestoreTest({ view, nowMs, name, test, restorable }: Subject): Check {
+function checkRestoreTest(subject: Subject): Check {
+  const { view, nowMs, name, test, restorable } = subject;
   const again = remedy("backup test", [name]);
   if (test?.passed === false) {
     const failed = gap("test-failed", "failed", "a restore test failed, and no backup that is as new has passed one", again);
@@ -177,7 +178,7 @@ function checkRestoreTest({ view, nowMs, name, test, restorable }: Subject): Che
   // A date in the future must not keep a test young for ever.
   if (Math.abs(nowMs - atMs) > MAX_TEST_AGE_DAYS * DAY_MS)
     return { ...gap("untested", "outdated", `no restore has been tested for ${MAX_TEST_AGE_DAYS} days`, again), atMs };
-  return { ...proveBy(view, backup, { kind: "booted", atMs, ...describeBackup(view, backup) }), atMs };
+  return { ...proveBy(subject, backup, { kind: "booted", atMs, ...describeBackup(view, backup) }), atMs };
 }
 
 function findSecondCopy({ restorable }: Subject): VmBackup | undefined {
@@ -202,14 +203,16 @@ function checkCopy(subject: Subject): Check {
   // Retention may have deleted the backups that were never copied, so the schedule counts too.
   const isBehind = backups.some((backup) => backup.atMs > atMs && (atMs < copyDueMs || nowMs - backup.atMs > MAX_COPY_DELAY_MS));
   if (isBehind) return { ...gap("no-copy", "behind", "its newer backups are in only one store", fix), atMs };
-  return { ...proveBy(view, copy, toStoredEvidence(view, copy)), atMs };
+  return { ...proveBy(subject, copy, toStoredEvidence(view, copy)), atMs };
 }
 
 /** A restored state lists the backups that existed at its time, so only a scan shows whether they still do. */
-function proveBy(view: View, { storeId, atMs }: VmBackup, evidence: Evidence): Check {
+function proveBy({ view, nowMs }: Subject, { storeId, atMs }: VmBackup, evidence: Evidence): Check {
   const { cluster, backupStores } = unfiltered(view);
   const observedAtMs = Math.max(atMs, evidence.atMs, backupStores.get(storeId)?.scannedAtMs ?? 0);
-  if (observedAtMs >= (cluster?.recoveredAtMs ?? 0)) return { state: "ok", evidence };
+  const recoveredAtMs = cluster?.recoveredAtMs ?? 0;
+  // No scan could catch up with a date in the future.
+  if (observedAtMs >= recoveredAtMs || recoveredAtMs > nowMs) return { state: "ok", evidence };
   return gap("backups-in-doubt", "not scanned", "its store has not been scanned since the cluster was recovered");
 }
 

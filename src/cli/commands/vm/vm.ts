@@ -71,7 +71,7 @@ function columns(io: Io, hasBackups: boolean, hasReplicas: boolean): Column<VmWi
     { header: "HA", cell: (vm) => (isHaProtected(vm) ? "yes" : vm.ha?.code === "not-running" ? "" : "no") },
     ...(hasReplicas ? [{ header: "REPLICA", cell: (vm: Vm__Output) => formatReplicaCell(io, vm) }] : []),
     { header: "BACKUP", cell: (vm) => formatAge(io, vm.lastBackupAtMs) || "none", right: true, wide: !hasBackups },
-    { header: "TESTED", cell: (vm) => formatAge(io, vm.lastRestoreTestAtMs) || "no", right: true, wide: !hasBackups },
+    { header: "TESTED", cell: (vm) => formatAge(io, vm.lastRestoreTestAtMs) || "none", right: true, wide: !hasBackups },
     { header: "GENERATION", cell: (vm) => formatGeneration(vm.generation), right: true, wide: true },
     { header: "ID", cell: (vm) => vm.id, wide: true },
     { header: "LABELS", cell: (vm) => formatPairs(vm.definition?.labels ?? {}), wide: true },
