@@ -173,7 +173,8 @@ function checkRestoreTest(subject: Subject): Check {
     return { ...failed, detail: formatText(test.message), restates: ["backup-test"] };
   }
   const backup = restorable.find(({ id }) => id === test?.backupId);
-  if (test === undefined || backup === undefined) return gap("untested", "none", "none of its backups has passed a restore test", again);
+  if (test === undefined || backup === undefined)
+    return gap("untested", "none", "no backup that it could be restored from has passed a restore test", again);
   const { atMs } = test;
   // A date in the future must not keep a test young for ever.
   if (Math.abs(nowMs - atMs) > MAX_TEST_AGE_DAYS * DAY_MS)

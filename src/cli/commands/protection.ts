@@ -86,11 +86,14 @@ function formatFindings(vms: readonly VmProtection__Output[]): string {
   return paragraphs.join("");
 }
 
+/** A finding says more than a reason without a remedy. */
+function needsParagraph(check: ProtectionCheck__Output): boolean {
+  return isGap(check) && check.reason !== "" && (check.findings.length === 0 || check.remedies.length > 0);
+}
+
 /** One paragraph for each reason, with the commands for the first VM that it applies to. */
 function formatGaps(vms: readonly VmProtection__Output[]): string {
-  const gaps = vms.flatMap(({ vm, checks }) =>
-    checks.filter((check) => isGap(check) && check.reason !== "").map((check) => ({ vm, ...check })),
-  );
+  const gaps = vms.flatMap(({ vm, checks }) => checks.filter(needsParagraph).map((check) => ({ vm, ...check })));
   const paragraphs = [...Map.groupBy(gaps, ({ reason, detail }) => (detail === "" ? reason : `${reason}: ${detail}`))].map(
     ([reason, group]) => {
       const fixes = group[0]!.remedies.map(formatRemedy).join(", or ") || "see `roost docs protection`";

@@ -14,7 +14,7 @@ export function describeEvidence({ kind, backup, store, nodes }: { kind: string;
     stored: `${subject}, not verified, taken`,
     verified: `${subject}, verified`,
     booted: `${subject}, booted`,
-    "failover-planned": `failure of ${formatList(nodes)}, planned for`,
+    "failover-planned": `failure of ${formatList(nodes)}, simulated`,
     "disks-seen": `seen by ${formatList(nodes)}`,
   };
   return texts[kind as Evidence["kind"]] ?? kind;
