@@ -37,6 +37,7 @@ import type { DiskReplica } from "../model/replica/replica.ts";
 import type { Meter, MeteringClock, UsageRecord } from "../model/pricing/metering.ts";
 import type { TrashClock, TrashTimer } from "../model/retention/trash.ts";
 import type { UsageByVdc } from "../model/access/vdc.ts";
+import { isCanary } from "../model/self-test/canaries.ts";
 
 interface TableSpec<Rows extends TableRows<unknown>> {
   /** Its key prefix on disk. Never reuse one. */
@@ -82,7 +83,7 @@ function resourceTable(kind: ResourceKind): TableSpec<Table<ResourceRow>> {
 /** Tenants do not decide on copies, so those do not count against their quota. */
 function countBackup(usage: UsageByVdc, before: VmBackup | null, after: VmBackup | null): void {
   const backup = before ?? after;
-  if (backup !== null && !isCopy(backup)) usage.replaceBackup(before, after);
+  if (backup !== null && !isCopy(backup) && !isCanary(backup)) usage.replaceBackup(before, after);
 }
 
 const resources = Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, resourceTable(kind)])) as unknown as {

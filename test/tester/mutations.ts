@@ -125,7 +125,7 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     script: "green-in-a-failed-store.txt",
   },
   "a pass of an older backup hides a failed restore test": {
-    edits: [["model/backup/evidence.ts", " && result.backupAtMs >= failure.backupAtMs", ""]],
+    edits: [["model/backup/evidence.ts", " && result.backupOrderMs >= failure.backupOrderMs", ""]],
     causes: "false green",
     script: "green-by-an-older-test.txt",
   },

@@ -3,6 +3,7 @@
  * claims comes true in a disaster. It decides that by itself, and uses none of the product's verdicts.
  */
 import { EXIT } from "../../src/cli/exit.ts";
+import { getOrderMs } from "../../src/model/backup/backup.ts";
 import type { Aspect } from "../../src/model/protection/aspects.ts";
 import type { View } from "../../src/model/view.ts";
 import type { Vm } from "../../src/model/vm/vm.ts";
@@ -92,7 +93,7 @@ function findOpenFinding(view: View, vm: Vm, { aspect, evidence }: Cell, finding
 /** Reads the history of tasks, so that it does not depend on what the product has remembered of them. */
 function findContradiction({ vmBackups, tasks }: View, vm: Vm, { aspect, evidence }: Cell): string | null {
   const backup = vmBackups.get(evidence?.backup ?? "");
-  if (backup?.vmId !== vm.id || backup.deleting === true || backup.damaged !== undefined) return "it names no intact backup of that VM";
+  if (backup?.vmId !== vm.id || backup.missing === true || backup.damaged !== undefined) return "it names no intact backup of that VM";
   const ended = [...tasks.values()].filter(({ state }) => state === "done" || state === "failed").toSorted((a, b) => a.number - b.number);
   for (const action of ["scan-backups", "verify-backups", ...(aspect === "test" ? [] : ["collect-garbage"])]) {
     const last = ended.findLast((task) => task.object.id === backup.storeId && task.action === action);
@@ -101,7 +102,7 @@ function findContradiction({ vmBackups, tasks }: View, vm: Vm, { aspect, evidenc
   if (aspect !== "test") return null;
   const findTest = (id: string) => ended.findLast(({ action, uses }) => action === "test-backup" && uses?.[0]?.id === id);
   if (findTest(backup.id)?.state !== "done") return `backup ${backup.id} has passed no test`;
-  const newer = [...vmBackups.values()].filter(({ vmId, atMs, deleting }) => vmId === vm.id && atMs > backup.atMs && deleting !== true);
+  const newer = [...vmBackups.values()].filter((other) => other.vmId === vm.id && getOrderMs(other) > getOrderMs(backup));
   const failed = newer.find(({ id }) => findTest(id)?.state === "failed");
   return failed === undefined ? null : `the newer backup ${failed.id} has failed its test`;
 }
@@ -153,7 +154,7 @@ async function loseDisksAndRestore(run: Run, { id: vmId, definition: { name } }:
   const { code, err } = await run.roost(`restore ${name} --backup ${id} --name ${copy} --pool shared --skip-missing --wait`);
   if (code === EXIT.ok) return;
   // Nobody can know of a damaged chunk before it is read. Once it has been, the claim must end.
-  const isExcused = run.transcript.some((line) => line.includes("damage-chunk")) && run.view.vmBackups.get(id)?.damaged !== undefined;
+  const isExcused = run.retention.hasDamage && run.view.vmBackups.get(id)?.damaged !== undefined;
   if (!isExcused) run.fail(`false green: ${aspect} of VM ${name} was ok, but backup ${id} does not restore: ${err}`);
 }
 

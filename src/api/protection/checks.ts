@@ -7,7 +7,7 @@
 import { DAY_MS } from "../../base/units.ts";
 import type { VmVerdict } from "../../controllers/ha/verdict.ts";
 import { listPastTicks } from "../../controllers/schedule/cron.ts";
-import { isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
+import { getOrderMs, isIntact, listVmBackups, type VmBackup } from "../../model/backup/backup.ts";
 import { type BackupEvidence, getBackupEvidence } from "../../model/backup/evidence.ts";
 import { type BackupSchedule, canBackUp, listScheduledVms } from "../../model/backup/schedule.ts";
 import { countHosts } from "../../model/ceph/capacity.ts";
@@ -154,7 +154,7 @@ function checkBackup(subject: Subject): Check {
   const failure = Object.values(view.vmBackupStatus.get(vm.id)?.failures ?? {}).find(({ atMs }) => atMs >= newestMs);
   if (failure !== undefined)
     return { ...lacking("failed", "its last backup failed", "backup-failed"), detail: formatText(failure.message) };
-  const lost = listVmBackups(view, vm.id).find(({ atMs }) => atMs > newestMs);
+  const lost = listVmBackups(view, vm.id).find((backup) => getOrderMs(backup) > getOrderMs(backups[0] ?? { atMs: 0 }));
   if (lost !== undefined) return lacking(lost.missing === true ? "missing" : "damaged", "its newest backup cannot be restored");
   if (backups.length === 0) return lacking("none", "it has no backup", "no-backup");
   const [newest] = restorable;
@@ -202,7 +202,9 @@ function checkCopy(subject: Subject): Check {
   if (copy === undefined) return gap("no-copy", "none", "all its backups are in one store", fix);
   const { atMs } = copy;
   // Retention may have deleted the backups that were never copied, so the schedule counts too.
-  const isBehind = backups.some((backup) => backup.atMs > atMs && (atMs < copyDueMs || nowMs - backup.atMs > MAX_COPY_DELAY_MS));
+  const isBehind = backups.some(
+    (backup) => getOrderMs(backup) > getOrderMs(copy) && (atMs < copyDueMs || nowMs - backup.atMs > MAX_COPY_DELAY_MS),
+  );
   if (isBehind) return { ...gap("no-copy", "behind", "its newer backups are in only one store", fix), atMs };
   return { ...proveBy(subject, copy, toStoredEvidence(view, copy)), atMs };
 }

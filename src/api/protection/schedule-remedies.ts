@@ -23,8 +23,10 @@ export interface ScheduleRemedies {
 
 /** @param view what the caller may see */
 export function createScheduleRemedies(view: View): ScheduleRemedies {
-  const { vmBackups, backupSchedules } = unfiltered(view);
-  const bySchedule = Map.groupBy(vmBackups.values(), ({ schedule }) => schedule);
+  const { vmBackups, backupTrash, backupSchedules } = unfiltered(view);
+  // Those in the trash may be brought back.
+  const all = [...vmBackups.values(), ...[...backupTrash.values()].map(({ backup }) => backup)];
+  const bySchedule = Map.groupBy(all, ({ schedule }) => schedule);
   const isTaken = (name: string): boolean => bySchedule.has(name) || [...backupSchedules.values()].some((one) => one.name === name);
   let name = "all-vms";
   for (let number = 2; isTaken(name); number++) name = `all-vms-${number}`;
@@ -33,7 +35,7 @@ export function createScheduleRemedies(view: View): ScheduleRemedies {
   // A disabled schedule expires nothing, so its backups can pile up.
   const hasExpired = (schedule: BackupSchedule): boolean =>
     listTiers(schedule).some((tier) => {
-      const backups = (bySchedule.get(tier.name) ?? []).filter((backup) => isScheduledBy(backup, tier));
+      const backups = (bySchedule.get(tier.name) ?? []).filter((backup) => vmBackups.has(backup.id) && isScheduledBy(backup, tier));
       const toDay = createCalendar(tier.timeZone);
       return [...Map.groupBy(backups, ({ vmId }) => vmId).values()].some((ofVm) => listExpired(ofVm, tier.keep, toDay).length > 0);
     });

@@ -75,7 +75,7 @@ export interface BackupTest {
 /** What must be remembered about a VM's backups after their rows and tasks are gone. It is deleted with the VM. */
 export interface VmBackupStatus {
   /** The newest backup that has failed its restore test. Deleting it does not make the later ones boot (./evidence.ts). */
-  failedTest?: BackupTest & { backupId: string; backupAtMs: number };
+  failedTest?: BackupTest & { backupId: string; backupOrderMs: number };
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
@@ -172,7 +172,12 @@ export function isDateInDoubt({ atMs, orderMs = atMs }: Pick<VmBackup, "atMs" | 
 
 /** Sorts the newest first, in the same order on every replica. */
 export function compareBackups(a: Pick<VmBackup, "id" | "atMs" | "orderMs">, b: Pick<VmBackup, "id" | "atMs" | "orderMs">): number {
-  return (b.orderMs ?? b.atMs) - (a.orderMs ?? a.atMs) || b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+  return getOrderMs(b) - getOrderMs(a) || b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+}
+
+/** Tells which of a VM's backups is newer, even if a clock was wrong. */
+export function getOrderMs({ atMs, orderMs = atMs }: Pick<VmBackup, "atMs" | "orderMs">): number {
+  return orderMs;
 }
 
 /** Also finds one in the trash. */

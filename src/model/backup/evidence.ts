@@ -3,13 +3,13 @@
  * backups that exist, so a proof ends with its backup. Pure.
  */
 import type { View } from "../view.ts";
-import { type BackupTest, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import { type BackupTest, getOrderMs, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
 import { isStoreReadable } from "./store.ts";
 
 export interface TestResult extends BackupTest {
   backupId: string;
-  /** The instant that the backup shows. */
-  backupAtMs: number;
+  /** See `getOrderMs`. */
+  backupOrderMs: number;
 }
 
 export interface BackupEvidence {
@@ -37,11 +37,13 @@ export function getBackupEvidence(view: View, vmId: string): BackupEvidence {
 }
 
 function supersedes(result: TestResult, failure: TestResult): boolean {
-  return result.passed && result.backupAtMs >= failure.backupAtMs && result.atMs >= failure.atMs;
+  return result.passed && result.backupOrderMs >= failure.backupOrderMs && result.atMs >= failure.atMs;
 }
 
 function listTestResults(backups: readonly VmBackup[]): TestResult[] {
-  return backups.flatMap(({ id, atMs, test }) => (test === undefined ? [] : { ...test, backupId: id, backupAtMs: atMs }));
+  return backups.flatMap((backup) =>
+    backup.test === undefined ? [] : { ...backup.test, backupId: backup.id, backupOrderMs: getOrderMs(backup) },
+  );
 }
 
 /** The times of a VM's newest restorable backup, and of the restore test that proves one; null if there is none. */

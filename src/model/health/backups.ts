@@ -176,7 +176,8 @@ function missingFindings(view: View, { id, name }: BackupStoreRow): Finding[] {
   if (missing.length === 0) return [];
   const what = `it lacks ${formatBackups(view, missing)} that nobody has deleted, so garbage collection frees no space there`;
   const todo = `check the store's storage, and run \`roost backup store scan ${name}\`; if they are lost, give them up with \`roost backup delete --missing --store ${name}\``;
-  return [{ code: "backup-missing", severity: "error", where: "cluster", subject: `backup store ${name}`, what, do: todo }];
+  const scope = { vmIds: missing.map(({ vmId }) => vmId) };
+  return [{ code: "backup-missing", severity: "error", where: "cluster", subject: `backup store ${name}`, what, do: todo, scope }];
 }
 
 function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Finding[] {
@@ -185,7 +186,8 @@ function futureFindings(view: View, store: BackupStoreRow, nowMs: number): Findi
   if (latest === undefined) return [];
   const what = `a clock is or was wrong, because the dates of ${formatBackups(view, future)} are up to ${formatDuration(latest.atMs - nowMs)} ahead; no other backup expires because of that`;
   const todo = `check the clocks of all nodes; if they are right, back up the VMs again, then run \`roost backup delete ${latest.id}\``;
-  return [{ code: "backup-future", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo }];
+  const scope = { vmIds: future.map(({ vmId }) => vmId) };
+  return [{ code: "backup-future", severity: "warning", where: "cluster", subject: `backup store ${store.name}`, what, do: todo, scope }];
 }
 
 /** A store's failure stands until the same kind of task succeeds. A scan clears that of a copy, which its schedule then repeats. */

@@ -23,6 +23,7 @@ export function holdFindings(view: View): Finding[] {
     severity: heldMs < OVERDUE_MS ? "warning" : "error",
     where: "cluster",
     subject: "retention",
+    scope: { vmIds: [...view.vmBackupsByVm.keys()] },
     what: `no backup, snapshot or trash expires, because ${describeHoldCause(hold.cause)}`,
     do:
       hold.cause.kind === "clock-jump"

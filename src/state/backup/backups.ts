@@ -3,6 +3,7 @@ import { alreadyExists, invalid, notFound, precondition } from "../../base/error
 import {
   type BackupTest,
   findInStoreTrash,
+  getOrderMs,
   isIntact,
   listVmBackups,
   MAX_BATCH,
@@ -39,9 +40,9 @@ export function recordBackupTest(tx: Transaction, backupId: string, test: Backup
   if (tx.get("vms", backup.vmId) === undefined) return;
   const { failedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};
   // The failed backup may have been deleted, and then only the newest one can be tested in its place.
-  const newestMs = listVmBackups(tx.state, backup.vmId)[0]?.atMs ?? 0;
-  if (backup.atMs < Math.min(failedTest?.backupAtMs ?? 0, newestMs)) return;
-  const failure = !test.passed && { failedTest: { ...test, backupId, backupAtMs: backup.atMs } };
+  const newestMs = getOrderMs(listVmBackups(tx.state, backup.vmId)[0] ?? backup);
+  if (getOrderMs(backup) < Math.min(failedTest?.backupOrderMs ?? 0, newestMs)) return;
+  const failure = !test.passed && { failedTest: { ...test, backupId, backupOrderMs: getOrderMs(backup) } };
   tx.put("vmBackupStatus", backup.vmId, { ...status, ...failure });
 }
 
