@@ -81,7 +81,7 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     const writeScratch = async () => await (await store.write([disk], {}, { isScratch: true })).commit(describeBackup("scratch"));
     t.equal((await writeScratch()).lockedUntilMs, undefined);
     await store.delete("scratch");
-    t.match(await store.collectGarbage({}), { usedBytes: 0 });
+    t.match(await store.collectGarbage([], {}), { usedBytes: 0 });
     await writeScratch();
     await backUp(store, "b1", disk);
     for (const { key, id } of await listVersions("scratch")) await send("DELETE", `/${key}?versionId=${id}`);
