@@ -15,7 +15,7 @@ const NAME = `canary-${ID}-1-0`;
 const { root, cluster } = await openTestApi(t);
 const { store, server } = cluster;
 const { state } = store;
-const { ask, createStore, createVm, settle, contents } = await startBackups(t, cluster);
+const { ask, createStore, createVm, settle, contents, fakeAllJobs } = await startBackups(t, cluster);
 const storeId = await createStore();
 const asLeader = (command: Command) => store.propose(command, { actor: "leader", term: store.term });
 await asLeader({ type: "metering.tick", lastWallMs: null, jumpMs: 0, month: "1970-01", monthStartMs: 0 });
@@ -75,4 +75,13 @@ await t.test("the work of other VMs still counts", async (t) => {
   await settle();
   t.same(await readSummary(), ["1 of 1 backup succeeded", "1 change"]);
   t.same([state.vdcUsage("default").backupBytes, contents.writeOptions.at(-1)], [2 ** 30, { isScratch: false }]);
+});
+
+await t.test("a rollback needs no quota for its new files", async (t) => {
+  fakeAllJobs();
+  await root.call("SnapshotService", "CreateSnapshot", { vm: NAME, name: "second" }, LIMITS);
+  await settle();
+  await root.call("SnapshotService", "RollbackSnapshot", { snapshot: `${NAME}/second`, force: true }, LIMITS);
+  await settle();
+  t.same(state.vdcUsage("full"), ZERO_USAGE);
 });

@@ -17,7 +17,10 @@ const BELONGS: { readonly [T in MarkedTable]: (tx: Transaction, row: Rows[T]) =>
     // Somebody else has attached it, and it will outlive the canary.
     if (role.kind === "standalone") return false;
     if (image !== undefined) return isCanaryName(tx.get("selfTests", "self"), image);
-    return isCanaryId(tx, "ownerId" in role ? role.ownerId : (vmId ?? ""));
+    if ("ownerId" in role) return isCanaryId(tx, role.ownerId);
+    // The new file of a rollback or restore gets its VM only at the switch. Until then, only its task says whose it is.
+    const task = tx.writtenRows("tasks").find(({ copy }) => copy?.disks.some(({ volumeId }) => volumeId === volume.id));
+    return isCanary(tx.get("vms", vmId ?? task?.object.id ?? ""));
   },
   snapshots: (tx, { kind, source }) => kind === "vm" && isCanaryId(tx, source.id),
   // A scan can find a backup whose result was lost together with its VM.
