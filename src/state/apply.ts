@@ -93,6 +93,8 @@ import * as backupTrash from "./backup/trash.ts";
 import * as hold from "./retention/hold.ts";
 import * as trashExpiry from "./retention/trash.ts";
 import * as snapshotRetention from "./snapshot/retention.ts";
+import { reportFailure } from "./backup/store-failures.ts";
+import { markCanaryEvents } from "./self-test/canaries.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -263,6 +265,7 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm-backup.index": backupStore.updateIndex,
   "vm-backup.report-damage": backupStore.reportDamage,
   "backup-store.maintain": backupStore.maintain,
+  "backup-store.report-failure": reportFailure,
   "backup-store.reassign": backupStore.reassign,
   "backup-schedule.run": backupSchedule.run,
   "backup-schedule.trigger": backupSchedule.trigger,
@@ -361,6 +364,7 @@ function evaluateCommand(tx: Transaction, command: Command, onDestruction = enfo
     refuseHostOnlyCommand(tx, command);
     const result = (APPLIERS[type] as Applier<CommandType>)(tx, storeUserData(tx, command));
     settle(tx, REACTIONS);
+    markCanaryEvents(tx);
     recordLayouts(tx, { mayWeaken: isRefusable(type) });
     const [failure] = tx.failures;
     if (isRefusable(type)) {

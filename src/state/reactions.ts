@@ -10,6 +10,7 @@ import { updateCloudGateways } from "./edge/cloud-gateways.ts";
 import { meterRow, meterVm, updateRates } from "./pricing/metering.ts";
 import { restartRetention, updateNodeReplicas, updateReplica } from "./replica/replicas.ts";
 import { forgetRuns, recordScheduledTask } from "./schedule/history.ts";
+import { markCanary } from "./self-test/canaries.ts";
 import type { Reactions } from "./settle.ts";
 import { checkCaptures } from "./snapshot/captures.ts";
 import { expireOldSnapshots } from "./snapshot/retention.ts";
@@ -25,7 +26,7 @@ import { recordSourceNodes } from "./volume/save.ts";
 import { advanceSwitches } from "./volume/switch.ts";
 
 export const REACTIONS: Reactions = {
-  tasks: { followTask, endTask, expireConsent, recordScheduledTask },
+  tasks: { markCanary: markCanary("tasks"), followTask, endTask, expireConsent, recordScheduledTask },
   nodes: { abandonNodeTasks, releaseNodeSlots, followStorageNode, updateNodeReplicas, restartRetention },
   vms: {
     discardStaleImage: (tx, { key }) => discardStaleImage(tx, key),
@@ -49,20 +50,21 @@ export const REACTIONS: Reactions = {
     releaseUserData: releaseUserData("trash"),
   },
   volumes: {
+    markCanary: markCanary("volumes"),
     discardStaleImage: (tx, { before }) => discardStaleImage(tx, findOwnerId(before, "memory") ?? before?.vmId ?? ""),
     followVolumeRename,
     followSnapshotVolume,
     updateReplica: (tx, { before, after }) => updateReplica(tx, after?.vmId ?? findOwnerId(before, "replica") ?? ""),
     meter: (tx, { key }) => meterRow(tx, "volumes", key),
   },
-  snapshots: { expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
-  vmBackups: { recallExpiredBackups },
+  snapshots: { markCanary: markCanary("snapshots"), expireOldSnapshots, releaseUserData: releaseUserData("snapshots") },
+  vmBackups: { markCanary: markCanary("vmBackups"), recallExpiredBackups },
   services: { releaseUserData: releaseUserData("services") },
   userData: { deleteIfUnused: (tx, { key }) => deleteUnusedUserData(tx, key) },
   diskReplicas: { updateReplica: (tx, { key }) => updateReplica(tx, key) },
   schedules: { forgetRuns },
   backupSchedules: { forgetRuns },
   ceph: { advanceStorageTasks },
-  leases: { meter: (tx, { key }) => meterRow(tx, "leases", key) },
+  leases: { markCanary: markCanary("leases"), meter: (tx, { key }) => meterRow(tx, "leases", key) },
   cluster: { updateRates },
 };

@@ -13,6 +13,7 @@ import { NODES } from "./testbed.ts";
 import { TENANTS } from "./invariants.ts";
 import { isChange, listHints, tryFillHint } from "./hints.ts";
 import { Picker } from "./picker.ts";
+import { checkProtectionAtEnd, stageAnyDisaster } from "./protection.ts";
 import type { Run } from "./run.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
@@ -83,9 +84,11 @@ export async function endRun(run: Run): Promise<void> {
     endFaults,
     awaitRescues,
     startStoppedVms,
+    checkProtectionAtEnd,
     checkStoredBackups,
     restoreBackups,
     followRemedies,
+    stageAnyDisaster,
     deleteEverything,
     checkLeftovers,
   ])

@@ -1,5 +1,5 @@
 /** Copies backups into another store. A copy is written like any backup, with the original as its disks, so the stores need not share a key. */
-import { asRoostError, damaged, notFound, precondition } from "../../base/errors.ts";
+import { asRoostError, damaged, precondition } from "../../base/errors.ts";
 import { isExpected } from "../../base/failures.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -9,6 +9,7 @@ import type { JobContext, JobHandler } from "../jobs/handler.ts";
 import { exportAddress } from "./exports.ts";
 import { toStoreCall } from "./store-jobs.ts";
 import type { BackupDiskExport } from "./stores.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 export const copyBackupsJob: JobHandler<"copy-backups"> = {
   run: (context, { schedule = null }) =>
@@ -83,8 +84,8 @@ async function writeCopy(
   { original, target, id, schedule }: Copy,
   { base, current = null }: SendOptions,
 ): Promise<BackupManifest> {
-  const manifest = await source.read(original.id);
-  if (manifest === null) throw notFound("backup", original.id, "it is no longer in its store; scan that store");
+  // The second attempt records that the original is gone, and throws.
+  const manifest = (await source.read(original.id)) ?? (await context.backupStores.readManifest(original.id));
   const { disks, lockedUntilMs: _, ...description } = manifest;
   await using stack = new AsyncDisposableStack();
   const exports: BackupDiskExport[] = [];
@@ -96,7 +97,7 @@ async function writeCopy(
     inputs.push({ ...disk, address: exportAddress(served), base: changedRanges ? { backupId: base.copyId, changedRanges } : null });
   }
   const pending = await target
-    .write(inputs, toStoreCall(context, `copying a backup of ${original.vmName}`))
+    .write(inputs, toStoreCall(context, `copying a backup of ${original.vmName}`), { isScratch: isCanary(original) })
     .catch(async (error: unknown) => {
       // The writer sees only an I/O error.
       throw (await Promise.all(exports.map((one) => one.lastError()))).find((cause) => cause !== null) ?? error;

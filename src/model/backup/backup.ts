@@ -7,6 +7,7 @@ import { indexBackupUsers } from "./dependencies.ts";
 import type { View } from "../view.ts";
 import { isValidName } from "../vm/validator.ts";
 import { backupSummaryFields } from "../task/worker-jobs.ts";
+import type { CanaryMark } from "../self-test/canaries.ts";
 
 /** What the index takes from a manifest. */
 export interface BackupSummary {
@@ -41,7 +42,7 @@ export interface IndexEntry extends BackupSummary {
 }
 
 /** A cluster can have a few hundred thousand of these rows, so keep them small. */
-export interface VmBackup extends Omit<IndexEntry, "wasDeleted"> {
+export interface VmBackup extends Omit<IndexEntry, "wasDeleted">, CanaryMark {
   storeId: string;
   verifiedAtMs?: number;
   /** The targets of the disks that have damaged or missing chunks. Empty if the manifest itself cannot be read. */
@@ -81,10 +82,8 @@ export interface BackupTest {
 
 /** What must be remembered about a VM's backups after their rows and tasks are gone. It is deleted with the VM. */
 export interface VmBackupStatus {
-  /** When a restore test last passed. */
-  provenAtMs?: number;
-  /** The last restore test, if it failed. */
-  failedTest?: BackupTest;
+  /** The newest backup that has failed its restore test. Deleting it does not make the later ones boot (./evidence.ts). */
+  failedTest?: BackupTest & { backupId: string; backupOrderMs: number };
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
@@ -188,7 +187,12 @@ export function isDateInDoubt({ atMs, orderMs = atMs }: Pick<VmBackup, "atMs" | 
 
 /** Sorts the newest first, in the same order on every replica. */
 export function compareBackups(a: Pick<VmBackup, "id" | "atMs" | "orderMs">, b: Pick<VmBackup, "id" | "atMs" | "orderMs">): number {
-  return (b.orderMs ?? b.atMs) - (a.orderMs ?? a.atMs) || b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+  return getOrderMs(b) - getOrderMs(a) || b.atMs - a.atMs || (a.id < b.id ? -1 : 1);
+}
+
+/** Tells which of a VM's backups is newer, even if a clock was wrong. */
+export function getOrderMs({ atMs, orderMs = atMs }: Pick<VmBackup, "atMs" | "orderMs">): number {
+  return orderMs;
 }
 
 /** Also finds one in the trash. */
@@ -211,18 +215,6 @@ export function listStoredBackups(view: View, storeId: string): VmBackup[] {
 /** Returns a VM's backups in all stores, newest first. */
 export function listVmBackups(view: Pick<View, "vmBackups" | "vmBackupsByVm">, vmId: string): VmBackup[] {
   return [...(view.vmBackupsByVm.get(vmId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []).toSorted(compareBackups);
-}
-
-/** The times of a VM's newest intact backup and of its last restore test that passed; null if there is none. */
-export function getBackupTimes(view: View, vmId: string): { backupAtMs: number | null; provenAtMs: number | null } {
-  let backupAtMs = 0;
-  let provenAtMs = view.vmBackupStatus.get(vmId)?.provenAtMs ?? 0;
-  for (const id of view.vmBackupsByVm.get(vmId) ?? []) {
-    const backup = view.vmBackups.get(id);
-    if (backup !== undefined && isIntact(backup)) backupAtMs = Math.max(backupAtMs, backup.atMs);
-    if (backup?.test?.passed === true) provenAtMs = Math.max(provenAtMs, backup.test.atMs);
-  }
-  return { backupAtMs: backupAtMs || null, provenAtMs: provenAtMs || null };
 }
 
 /** The unfinished tasks and the VMs that read each backup, by its id: `task t12`, `VM web1`. Such a backup cannot be deleted or pruned. */

@@ -7,7 +7,7 @@ import { formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import { compareBackups, getOriginalId, isCopy, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
 import type { SkipReason } from "./skipped.ts";
-import { listStoreNodes } from "./store.ts";
+import { isStoreReadable, listStoreNodes } from "./store.ts";
 
 export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "vmBackupsByVm" | "backupStores">;
 
@@ -125,9 +125,9 @@ function checkReadable(view: ChoiceView, backup: VmBackup, { storeId = backup.st
   return readErrors?.has(storeId) === true ? "store-failing" : null;
 }
 
-/** Of the newest backup, the original, unless its store's last task has failed. */
-function chooseAmongCopies({ backupStores }: ChoiceView, usable: readonly VmBackup[]): VmBackup | undefined {
-  const rank = (backup: VmBackup): number => (backupStores.get(backup.storeId)?.failure === undefined ? 0 : 2) + Number(isCopy(backup));
+/** Of the newest backup, the original, unless its store was last seen failing. */
+function chooseAmongCopies(view: ChoiceView, usable: readonly VmBackup[]): VmBackup | undefined {
+  const rank = (backup: VmBackup): number => (isStoreReadable(view, backup.storeId) ? 0 : 2) + Number(isCopy(backup));
   return usable.filter((backup) => isSameBackup(backup, usable[0]!)).toSorted((a, b) => rank(a) - rank(b))[0];
 }
 

@@ -16,6 +16,7 @@ import {
   formatStoreAddress,
   getLockMs,
   isStoreTask,
+  listStoreFailures,
   MIN_KEY_LENGTH,
   type StoreAddress,
   type StoreSecrets,
@@ -27,6 +28,7 @@ import type { View } from "../view.ts";
 import { DEFAULT_VDC } from "../vm/vm.ts";
 import { listTiers } from "../backup/schedule.ts";
 import { validateExport } from "../pool/nfs.ts";
+import { isCanary } from "../self-test/canaries.ts";
 
 const DEFAULT_REGION = "us-east-1";
 /** Apart from the mount points of pools, which may have the same names. */
@@ -136,7 +138,7 @@ export const BACKUP_STORE: ResourceKind<BackupStoreRow, BackupStore__Output, Bac
         ? { path: address.path, nfs: address.nfs ?? "", s3: "", region: "", accessKeyId: "" }
         : { path: "", nfs: "", s3: formatStoreAddress(address), region: address.region, accessKeyId: address.accessKeyId };
     const status = {
-      backupCount: view.vmBackupsByStore.get(id)?.size ?? 0,
+      backupCount: [...(view.vmBackupsByStore.get(id) ?? [])].filter((one) => !isCanary(view.vmBackups.get(one))).length,
       usedBytes,
       freeBytes: findFreeBytes(view, store) ?? -1,
       fullAtMs: forecastFull(store) ?? 0,
@@ -274,11 +276,15 @@ function overlaps(a: string | undefined, b: string | undefined): boolean {
 export function listStoreProblems(view: View, store: BackupStoreRow): string[] {
   const nodes = listNodes(view.nodes.values(), { state: "responsive" });
   const byProblem = Map.groupBy(nodes, (node) => checkStoreOnNode(store, node));
+  const byMessage = Map.groupBy(listStoreFailures(store), ({ message }) => formatText(message));
   return [
     ...[...byProblem].flatMap(([problem, affected]) =>
       problem === null ? [] : [`${formatList(affected.map(({ name }) => name))} cannot use it: ${problem}`],
     ),
-    ...(store.failure === undefined ? [] : [`task ${store.failure.taskId} failed: ${formatText(store.failure.message)}`]),
+    ...[...byMessage].map(([message, failures]) => {
+      const taskIds = failures.flatMap(({ taskId }) => taskId ?? []);
+      return taskIds.length === 0 ? message : `${taskIds.length === 1 ? "task" : "tasks"} ${formatList(taskIds)} failed: ${message}`;
+    }),
     ...(store.unreadable ? [`${formatCount(store.unreadable, "backup")} cannot be read`] : []),
   ];
 }
