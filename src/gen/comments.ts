@@ -940,6 +940,7 @@ export const comments: Readonly<Record<string, string>> = {
   "GetBackupChoicesRequest.store": "Only the backups in this store.",
   "GetBackupChoicesRequest.vm": "The name or id of a VM, which need not exist. Empty: every VM that has a backup.",
   "GetBackupChoicesResponse.choices": "By name.",
+  "GetBackupChoicesResponse.warnings": "What may be missing from the choices, such as backups that cannot be read.",
   "GetBackupRequest.backup": "An id, a unique prefix of an id, or the name of a VM for its newest intact backup. Only an id or a prefix finds one in the trash.",
   "GetBrowserCaResponse.certificate": "PEM.",
   "GetBrowserCaResponse.hosts": "The host names and IP addresses for which it is valid.",

@@ -368,7 +368,7 @@ export const descriptor = /* @__PURE__ */ JSON.parse(`{ "nested": {
    "GetAuditNotesRequest": {"fields":{"user":{"type":"string","id":1},"sinceMs":{"type":"int64","id":2},"limit":{"type":"int32","id":3},"untilMs":{"type":"int64","id":4},"search":{"type":"string","id":5}}},
    "GetAuditNotesResponse": {"fields":{"entries":{"rule":"repeated","type":"AuditEntry","id":1}}},
    "GetBackupChoicesRequest": {"fields":{"vm":{"type":"string","id":1},"store":{"type":"string","id":2},"cluster":{"type":"string","id":3},"consistency":{"type":"Consistency","id":4}}},
-   "GetBackupChoicesResponse": {"fields":{"choices":{"rule":"repeated","type":"BackupChoice","id":1},"read":{"type":"ReadInfo","id":2}}},
+   "GetBackupChoicesResponse": {"fields":{"choices":{"rule":"repeated","type":"BackupChoice","id":1},"read":{"type":"ReadInfo","id":2},"warnings":{"rule":"repeated","type":"string","id":3}}},
    "GetBackupManifestRequest": {"fields":{"backupId":{"type":"string","id":1}}},
    "GetBackupManifestResponse": {"fields":{"json":{"type":"string","id":1}}},
    "GetBackupRequest": {"fields":{"backup":{"type":"string","id":1},"consistency":{"type":"Consistency","id":2}}},

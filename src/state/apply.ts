@@ -16,6 +16,7 @@ import * as rebalance from "./placement/rebalance.ts";
 import * as selfTest from "./self-test/self-test.ts";
 import * as vmBackup from "./backup/backups.ts";
 import * as backupSchedule from "./backup/schedules.ts";
+import { reportDamage, updateIndex } from "./backup/store-index.ts";
 import * as backupStore from "./backup/store-tasks.ts";
 import * as bench from "./cluster/bench.ts";
 import * as ca from "./cluster/ca.ts";
@@ -262,8 +263,8 @@ const APPLIERS: { [T in CommandType]: Applier<T> } = {
   "vm-backup.delete": backupTrash.remove,
   "vm-backup.undelete": backupTrash.undelete,
   "vm-backup.verify": backupStore.verify,
-  "vm-backup.index": backupStore.updateIndex,
-  "vm-backup.report-damage": backupStore.reportDamage,
+  "vm-backup.index": updateIndex,
+  "vm-backup.report-damage": reportDamage,
   "backup-store.maintain": backupStore.maintain,
   "backup-store.report-failure": reportFailure,
   "backup-store.reassign": backupStore.reassign,

@@ -78,7 +78,10 @@ export class CommandLog {
     for (const [path, text] of changes.flatMap(({ table, row }) => [...listProse(row, table)])) {
       if (this.#quoted.has(text)) continue;
       // Word by word, because an applier may truncate or normalize a value.
-      const words = text.replace(/…$/, "").slice(0, 200).split(/\s+/);
+      const words = text
+        .replace(/…$/, "")
+        .slice(0, 200)
+        .split(/[\s"]+/);
       if (!this.entries.some(({ data }) => words.every((word) => Buffer.from(data.buffer, data.byteOffset, data.length).includes(word))))
         throw new Error(`${path} stores "${text}", which is in no command; store a message instead (src/model/messages/)`);
       this.#quoted.add(text);

@@ -56,8 +56,9 @@ export class BackupStores {
       throw notFound("backup", backupId, "it is no longer in its store; update the list with `roost backup store scan`");
     } catch (thrown) {
       const { kind } = asRoostError(thrown).fault;
-      if (kind === "not-found" || kind === "damaged") await this.#reportDamage(storeId, Promise.resolve([{ backupId, targets: [] }]));
-      else await this.#reportFailure(storeId, thrown);
+      if (kind === "damaged") await this.#reportDamage(storeId, Promise.resolve([{ backupId, targets: [] }]));
+      // An absent manifest may only be out of sight. A failure starts a scan, which finds out.
+      else if (this.#options.view().vmBackups.get(backupId)?.missing !== true) await this.#reportFailure(storeId, thrown);
       throw thrown;
     }
   }

@@ -12,7 +12,7 @@ import {
   type TrashedBackup,
   type VmBackup,
 } from "../../model/backup/backup.ts";
-import { checkScanned, getClusterId, groupBackupsByName, listBackupsOfName } from "../../model/backup/choose.ts";
+import { checkScanned, describeUnreadable, getClusterId, groupBackupsByName, listBackupsOfName } from "../../model/backup/choose.ts";
 import { needsStore } from "../../model/backup/store.ts";
 import { chooseStore } from "../../model/resources/backup-schedule.ts";
 import type { View } from "../../model/view.ts";
@@ -29,6 +29,10 @@ import { revealKeyAgain } from "./stores.ts";
 import { fileMethods } from "./files.ts";
 import { findTrashedBackup, listBackupsInTrash, requireTrashedBackup } from "./trash.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
+import { formatList } from "../../base/text/words.ts";
+
+/** In one warning. */
+const MAX_NAMED = 50;
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
   const { id, vmId, vdc, consistency, sizeBytes, addedBytes, damaged, schedule = "", description = "", verifiedAtMs = 0 } = backup;
@@ -124,7 +128,14 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
       refusal: refusal && { code: getErrorCode(refusal.fault), message: refusal.message, hint: refusal.hint ?? "" },
     });
   }
-  return { choices };
+  const warnings = describeUnreadable(chooser.view, options);
+  if (vm !== "") return { choices, warnings };
+  const elsewhere = [...groupBackupsByName(chooser.view, { cluster }).keys()].filter(
+    (name) => !groups.has(name) && !view.vmIdByName.has(name),
+  );
+  if (elsewhere.length > 0)
+    warnings.push(`left out, because only other stores have their backups: ${formatList(elsewhere.toSorted(), MAX_NAMED)}`);
+  return { choices, warnings };
 }
 
 function maintainStore(
@@ -166,13 +177,14 @@ export const backupService: ApiHandlers<"BackupService"> = {
   async CopyBackups({ backups, store, requestId }, context) {
     const warnings: string[] = [];
     const { taskId } = await proposeOnce(context, requestId, async (view) => {
+      const storeId = chooseStore(view, store).id;
       const backupIds = new Set<string>();
       for (const text of requireBatch(backups)) {
-        const found = await findBackupToUse(context, view, text);
+        const found = await findBackupToUse(context, view, text, { targetStoreId: storeId });
         backupIds.add(found.backup.id);
         warnings.push(...found.warnings);
       }
-      return { type: "vm-backup.copy", backupIds: [...backupIds], storeId: chooseStore(view, store).id };
+      return { type: "vm-backup.copy", backupIds: [...backupIds], storeId };
     });
     return { taskId, warnings };
   },

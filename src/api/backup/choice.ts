@@ -3,7 +3,14 @@ import { withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, notFound, RoostError } from "../../base/errors.ts";
 import type { SkippedBackup__Output } from "../../gen/roost/v1/backup.ts";
 import { findInStore, isIntact, type VmBackup } from "../../model/backup/backup.ts";
-import { type BackupChoice, chooseBackup, type ChoiceOptions, type ChoiceView, listBackupsOfName } from "../../model/backup/choose.ts";
+import {
+  type BackupChoice,
+  chooseBackup,
+  type ChoiceOptions,
+  type ChoiceView,
+  describeUnreadable,
+  listBackupsOfName,
+} from "../../model/backup/choose.ts";
 import { describeSkipped } from "../../model/backup/skipped.ts";
 import type { View } from "../../model/view.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
@@ -62,10 +69,12 @@ export class BackupChooser {
   }
 }
 
-/** A tenant chooses among their own backups, but in every store. */
+/** A tenant chooses among their own backups, also in a store that is no longer shared with them. Other stores are none of their concern. */
 function toChoiceView(view: View): ChoiceView {
   const { cluster, vms, vmIdByName, vmBackups, vmBackupsByVm } = view;
-  const { nodes, backupStores } = unfiltered(view);
+  const { nodes, backupStores: all } = unfiltered(view);
+  const used = new Set([...vmBackups.values()].map(({ storeId }) => storeId));
+  const backupStores = new Map([...all].filter(([id]) => view.backupStores.has(id) || used.has(id)));
   return { cluster, vms, vmIdByName, vmBackups, vmBackupsByVm, nodes, backupStores };
 }
 
@@ -91,13 +100,14 @@ function listIfName(view: View, text: string): VmBackup[] {
 }
 
 /** Finds a backup to use, by its id, a prefix of that, or the name of a VM. */
-export async function findBackupToUse(context: CallContext, view: View, text: string): Promise<FoundBackup> {
+export async function findBackupToUse(context: CallContext, view: View, text: string, options: ChoiceOptions = {}): Promise<FoundBackup> {
   const backups = listIfName(view, text);
   if (backups.length === 0) return { backup: findBackupById(view, text), warnings: [] };
-  const chooser = new BackupChooser(context, view);
+  const chooser = new BackupChooser(context, view, options);
   const choice = await chooser.choose(text, backups);
   if (choice.refusal !== null) throw choice.refusal;
-  return { backup: choice.backup, warnings: describeSkipped(toSkippedMessages(chooser.view, choice)) };
+  const warnings = [...describeSkipped(toSkippedMessages(chooser.view, choice)), ...describeUnreadable(chooser.view, options)];
+  return { backup: choice.backup, warnings };
 }
 
 /** For showing and verifying, which do no harm, and help most if no backup can be chosen. A name then stands for the VM's newest. */

@@ -13,6 +13,7 @@ import { backgroundQueue } from "../../model/task/conflicts.ts";
 import type { View } from "../../model/view.ts";
 import { formatText } from "../../model/messages/format.ts";
 import type { Command } from "../../state/commands.ts";
+import { isStoreReadable } from "../../model/backup/store.ts";
 
 const RETRY_MS = { least: 30_000, most: 30 * 60_000 };
 /** Each test takes as much memory as its VM. */
@@ -99,6 +100,8 @@ function findDueTest(view: View, tried: ReadonlyMap<string, number>, running: Re
   for (const schedule of view.backupSchedules.values()) {
     const runMs = schedule.lastRuns?.test;
     if (runMs === undefined || schedule.crons.test === undefined || schedule.paused === true) continue;
+    // An outage must not count against the backups.
+    if (!isStoreReadable(view, schedule.storeId)) continue;
     for (const vm of listScheduledVms(view, schedule)) {
       const backup = listVmBackups(view, vm.id).find((one) => one.storeId === schedule.storeId && one.atMs <= runMs && isIntact(one));
       if (backup === undefined || running.has(backup.id)) continue;

@@ -3,17 +3,19 @@
  * restore of the wrong backup looks like a success (docs/design/backups.md). Pure.
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
-import { formatList } from "../../base/text/words.ts";
+import { formatCount, formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
 import { compareBackups, getOriginalId, isCopy, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
 import type { SkipReason } from "./skipped.ts";
-import { isStoreReadable, listStoreNodes } from "./store.ts";
+import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
 
 export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "vmBackupsByVm" | "backupStores">;
 
 export interface ChoiceOptions {
   /** Only backups in this store. */
   storeId?: string;
+  /** The store that the backup is to be copied to. It may be new, and need not have been scanned. */
+  targetStoreId?: string;
   /** Only backups of the cluster whose id begins with this. */
   cluster?: string;
   /** What the caller has just failed to read, and why, by the id of the store or backup. A bucket shows its failure in no other way. */
@@ -44,7 +46,9 @@ export function listBackupsOfName(view: Pick<View, "vms" | "vmIdByName" | "vmBac
 export function groupBackupsByName(view: ChoiceView, options: ChoiceOptions): Map<string, VmBackup[]> {
   const getName = ({ vmId, vmName }: VmBackup): string => view.vms.get(vmId)?.definition.name ?? vmName;
   const groups = Map.groupBy([...view.vmBackups.values()].toSorted(compareBackups), getName);
-  const isListed = (backup: VmBackup): boolean => isInScope(view, backup, options) && !isRenamed(view, backup);
+  const { storeId } = options;
+  const isListed = (backup: VmBackup): boolean =>
+    (storeId ?? backup.storeId) === backup.storeId && isOfCluster(view, backup, options) && !isRenamed(view, backup);
   return new Map([...groups].filter(([, backups]) => backups.some(isListed)));
 }
 
@@ -53,7 +57,8 @@ export function groupBackupsByName(view: ChoiceView, options: ChoiceOptions): Ma
  * @param backups what `listBackupsOfName` returns for it
  */
 export function chooseBackup(view: ChoiceView, name: string, backups: readonly VmBackup[], options: ChoiceOptions = {}): BackupChoice {
-  const inScope = backups.filter((backup) => isInScope(view, backup, options));
+  // Which VM a name means does not depend on the store.
+  const inScope = backups.filter((backup) => isOfCluster(view, backup, options));
   const owner = findOwner(view, name, inScope, options);
   const verdicts = backups.map((backup) => ({
     backup,
@@ -66,7 +71,9 @@ export function chooseBackup(view: ChoiceView, name: string, backups: readonly V
     const isSame = best !== undefined && isSameBackup(backup, best);
     if (isSame && (reason === null || reason === "other-store")) return [];
     if (reason === null) return isDateInDoubt(backup) ? { backup, reason: "future-date", detail } : [];
-    return best === undefined || isSame || compareBackups(backup, best) < 0 ? { backup, reason, detail } : [];
+    // A restore takes the name, and then the other cluster's VM would not be restored by `--all`.
+    const isRival = reason === "other-cluster" && owner?.exists === false && backups.find(({ vmId }) => vmId === backup.vmId) === backup;
+    return best === undefined || isSame || isRival || compareBackups(backup, best) < 0 ? { backup, reason, detail } : [];
   });
   const refusal =
     checkScanned(view, options) ??
@@ -97,8 +104,8 @@ export function getClusterId({ cluster }: Pick<View, "cluster">, { foreign, fore
   return foreign === true ? foreignClusterId : (cluster?.id ?? "");
 }
 
-function isInScope(view: ChoiceView, backup: VmBackup, { storeId = backup.storeId, cluster = "" }: ChoiceOptions): boolean {
-  return backup.storeId === storeId && getClusterId(view, backup).startsWith(cluster);
+function isOfCluster(view: ChoiceView, backup: VmBackup, { cluster = "" }: ChoiceOptions): boolean {
+  return getClusterId(view, backup).startsWith(cluster);
 }
 
 /** True if its VM no longer exists, and was last backed up under another name. */
@@ -135,9 +142,22 @@ function toHint(name: string): string {
   return `list the backups with \`roost backup list ${name}\`, and choose one by its ID`;
 }
 
+function listSourceStores({ backupStores }: ChoiceView, { storeId, targetStoreId }: ChoiceOptions): BackupStoreRow[] {
+  return [...backupStores.values()].filter(({ id }) => id === (storeId ?? id) && id !== targetStoreId);
+}
+
+/** A manifest that cannot be read does not say whose backup it is, so it concerns every choice. */
+export function describeUnreadable(view: ChoiceView, options: ChoiceOptions): string[] {
+  return listSourceStores(view, options).flatMap(({ name, unreadable = 0 }) =>
+    unreadable === 0
+      ? []
+      : `${formatCount(unreadable, "backup")} in store ${name} cannot be read, and may be newer; see \`roost backup store show ${name}\``,
+  );
+}
+
 /** Any store may hold a newer backup of any VM. A state restore or a recovery makes each count as never scanned. */
-export function checkScanned({ backupStores }: ChoiceView, { storeId }: ChoiceOptions): RoostError | null {
-  const stale = [...backupStores.values()].filter(({ id, scannedAtMs }) => scannedAtMs === undefined && (storeId ?? id) === id);
+export function checkScanned(view: ChoiceView, options: ChoiceOptions): RoostError | null {
+  const stale = listSourceStores(view, options).filter(({ scannedAtMs }) => scannedAtMs === undefined);
   const [first] = stale.map(({ name }) => name).toSorted();
   if (first === undefined) return null;
   return precondition(
@@ -159,7 +179,8 @@ function checkOneCluster(view: ChoiceView, name: string, inScope: readonly VmBac
 function checkDate(name: string, best: VmBackup, inScope: readonly VmBackup[]): RoostError | null {
   if (!isDateInDoubt(best) || inScope.every((backup) => isSameBackup(backup, best))) return null;
   const reason = `backup ${best.id} of VM ${name} was dated in the future, so it is unknown whether it is the newest`;
-  return precondition("backup-date-untrusted", reason, toHint(name));
+  const hint = `if this cluster's clock was behind when it scanned the store, delete the store and add it again; otherwise ${toHint(name)}`;
+  return precondition("backup-date-untrusted", reason, hint);
 }
 
 /** A store may come back, so only the user can decide to go further back in time. */

@@ -24,7 +24,8 @@ import type { Change } from "../settle.ts";
 import { getVmSource } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
-import { emitBackupEvent, isKnownBackup, limitLock, queueStoreTask, recordBackup, requireStore } from "./store-tasks.ts";
+import { isKnownBackup, limitLock, recordBackup } from "./store-index.ts";
+import { emitBackupEvent, queueStoreTask, requireStore } from "./store-tasks.ts";
 import { requireBackupQuota } from "../access/quotas.ts";
 
 /** Returns a backup that a task or VM may start to use. It may be damaged, since its other disks can still be restored. */

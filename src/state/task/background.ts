@@ -19,7 +19,10 @@ export function moveBackgroundJobs(tx: Transaction, { key, after }: Change<Vm>):
 
 /** For a cancelled task whose undo only tidies up. Waiting for a node that may never return would keep its store and its schedule's run busy. */
 export function skipUndoOnLostNode(tx: Transaction, task: Task): void {
-  const node = tx.get("nodes", task.jobs.find(isDispatched)?.nodeId ?? "");
+  const job = task.jobs.find((one) => isDispatched(one) || one.state === "undo-waiting");
+  if (job === undefined) return;
+  const nodeId = isDispatched(job) ? job.nodeId : getJobTarget(tx.get("vms", task.object.id), task, job)?.nodeId;
+  const node = tx.get("nodes", nodeId ?? "");
   if (task.cancel !== null && node !== undefined && isNodeLost(node))
     abandonTask(tx, task, msg("node-in-state", { node: node.name, state: node.state }));
 }

@@ -9,9 +9,10 @@ export async function withNewestBackup<Form extends { about: string }>(
   vm: string,
   toForm: (backup: Backup__Output) => Form,
 ): Promise<Form> {
-  const { choices } = await read<GetBackupChoicesResponse__Output>(`/backup-choices?vm=${encodeURIComponent(vm)}`);
+  const { choices, warnings } = await read<GetBackupChoicesResponse__Output>(`/backup-choices?vm=${encodeURIComponent(vm)}`);
   const { backup, skipped, refusal } = choices[0]!;
   if (refusal !== null) throw new ApiError(0, `${capitalize(refusal.message)}.`, { hint: refusal.hint });
   const form = toForm(backup!);
-  return { ...form, about: [form.about, ...describeSkipped(skipped).map((line) => `${capitalize(line)}.`)].join(" ") };
+  const notes = [...describeSkipped(skipped), ...warnings].map((line) => `${capitalize(line)}.`);
+  return { ...form, about: [form.about, ...notes].join(" ") };
 }

@@ -58,20 +58,20 @@ t.test("a read of a disk marks the backups that share the damage, and the next r
   }
 });
 
-t.test("a manifest that is unreadable or missing marks its backup", async (t) => {
+t.test("an unreadable manifest marks its backup", async (t) => {
   const { stores, path, listDamage } = await setUp(t);
   await writeFile(join(path, `${PREFIX.backups}b3`), "garbage");
-  await rm(join(path, `${PREFIX.backups}b2`));
-  for (const id of ["b3", "b2"]) await t.rejects(stores.readManifest(id));
-  t.same(listDamage(), [null, [], []]);
+  await t.rejects(stores.readManifest("b3"));
+  await t.rejects(stores.openDisk("b2", "vdz"));
+  t.same(listDamage(), [null, null, []], "asking for a disk that it never had is no damage");
 });
 
-t.test("so does one that is gone when a disk is opened", async (t) => {
-  const { stores, path, listDamage } = await setUp(t);
+t.test("an absent manifest is a failure of the store until a scan has looked, and no damage", async (t) => {
+  const { stores, log, path, listDamage } = await setUp(t);
   await rm(join(path, `${PREFIX.backups}b2`));
   await t.rejects(stores.openDisk("b2", "vda"));
-  await t.rejects(stores.openDisk("b3", "vdz"));
-  t.same(listDamage(), [null, [], null], "asking for a disk that it never had is no damage");
+  t.same(listDamage(), [null, null, null]);
+  t.match([...log.state.backupStores.values()], [{ failures: { read: { message: /b2/ } } }]);
 });
 
 t.test("a reader that finds the store gone records that, and its backups no longer count", async (t) => {

@@ -49,7 +49,7 @@ async function setUp(t: Test) {
       state.write({ table: "nodes", key: node.id, row: { ...node, info } });
     }
   };
-  return { web, nas, manifests, deadStores, backUp, writeStore, unmountNas, run: (line: string) => transcript(host, [line]) };
+  return { state, web, nas, manifests, deadStores, backUp, writeStore, unmountNas, run: (line: string) => transcript(host, [line]) };
 }
 
 type World = Awaited<ReturnType<typeof setUp>>;
@@ -90,7 +90,21 @@ const CASES: Record<string, Case> = {
     says: /b{12} in nas: another store was asked for/,
   },
   "another cluster's is newer": { change: ({ backUp }) => backUp(OTHER, 3_000, foreign("east")), says: /several clusters.*east/ },
-  "another cluster's is older": { change: ({ backUp }) => backUp(OTHER, 1_500, foreign("east")), takes: NEW },
+  "--store does not change which VM is meant": {
+    change: ({ backUp }) => backUp(OTHER, 1_500, { ...foreign("east"), storeId: "far" }),
+    flags: "--store far",
+    says: /no intact backup of VM db/,
+  },
+  "another cluster's is older": {
+    change: ({ backUp }) => backUp(OTHER, 1_500, foreign("east")),
+    takes: NEW,
+    says: /c{12} in nas: of another cluster's VM/,
+  },
+  "a manifest that no scan could read": {
+    change: ({ writeStore, nas }) => writeStore({ ...nas, unreadable: 1 }),
+    takes: NEW,
+    says: /1 backup in store nas cannot be read, and may be newer/,
+  },
   "two other clusters": {
     change: ({ backUp }) => (backUp(OLD, 1_000, foreign("west")), backUp(NEW, 2_000, foreign("east"))),
     says: /several clusters[^]*--from-cluster/,
@@ -146,4 +160,27 @@ await t.test("the other commands choose in the same way, and an ID is never repl
   for (const line of ["backup test db", "backup attach db --vm web", "backup files db", "backup copy db --store far"])
     t.match(await run(line), /is only in backup store nas/);
   t.match(await run(`restore web --backup ${OTHER} --name other`), /HTTP 503[^]*far has the same data as backup c{12}-f/);
+});
+
+await t.test("--all names the VMs that only another store has", async (t) => {
+  const { backUp, run } = await setUp(t);
+  backUp(OTHER, 3_000, { vmId: "vm-mail", vmName: "mail", storeId: "far" });
+  t.match(await run("restore --all --store far --dry-run"), /only other stores have their backups: db/);
+});
+
+await t.test("the target of a copy need not have been scanned", async (t) => {
+  const { nas, writeStore, run } = await setUp(t);
+  const { scannedAtMs: _, ...unscanned } = nas;
+  writeStore({ ...unscanned, id: "new", name: "new", markerId: "n" });
+  t.notMatch(await run("backup copy db --store new --dry-run"), /error/);
+});
+
+await t.test("a VM that does not exist may have been taken over, so its store is scanned first", async (t) => {
+  const { state, web, backUp, run } = await setUp(t);
+  const hasScanned = (): boolean => [...state.tasks.values()].some(({ action }) => action === "scan-backups");
+  backUp(OTHER, 3_000, { vmId: web.id, vmName: "web" });
+  await run("restore web --name other");
+  t.equal(hasScanned(), false);
+  await run("restore db");
+  t.equal(hasScanned(), true);
 });

@@ -88,3 +88,13 @@ t.test("a store's queue leaves a failed node, even if no other one can read what
   log.ok({ type: "backup-store.reassign", taskId }, { term: log.term });
   t.not(state.tasks.get(taskId)!.targetNodeId, failedId);
 });
+
+t.test("nor does the undo of one that has yet to be sent there", async (t) => {
+  const { log, taskId } = holdSlot("perform-backup", "backup");
+  log.ok({ type: "task.cancel", taskId });
+  const task = log.state.tasks.get(taskId)!;
+  const jobs = task.jobs.map((job): Job => ({ ...job, state: "undo-waiting" }));
+  log.state.write({ table: "tasks", key: taskId, row: { ...task, jobs } });
+  log.expire("n2");
+  t.equal(log.state.tasks.get(taskId)!.state, "cancelled");
+});

@@ -114,7 +114,14 @@ t.test("a header behind a delete marker is a hidden store", async (t) => {
   const entry = "<Key>p/roost-store.json</Key><Size>9</Size><LastModified>2027-01-01T00:00:00Z</LastModified>";
   const list = (entries: string) => respond(200, `<ListVersionsResult><IsTruncated>false</IsTruncated>${entries}</ListVersionsResult>`);
   const emptied = list(`<DeleteMarker>${entry}</DeleteMarker><Version>${entry}</Version>`);
-  t.equal(await (await connect(t, [emptied, respond(404)])).hasHiddenStore(), true);
-  t.equal(await (await connect(t, [list("")])).hasHiddenStore(), false);
-  t.equal(await (await connect(t, [fail(501, "NotImplemented")])).hasHiddenStore(), false);
+  t.equal(await (await connect(t, [respond(404), emptied])).hasHiddenStore(), true);
+  t.equal(await (await connect(t, [respond(404), list("")])).hasHiddenStore(), false);
+  t.equal(await (await connect(t, [respond(404), fail(501, "NotImplemented")])).hasHiddenStore(), false);
+
+  const lockable = respond(200, "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>");
+  const nothing = respond(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>");
+  const withHeader = [respond(200), list(`<Version>${entry}</Version>`), lockable, nothing, nothing];
+  const manifest = list(`<Version>${entry.replace("roost-store.json", "backups/b1")}</Version>`);
+  t.equal(await (await connect(t, [...withHeader, manifest])).hasHiddenStore(), true, "so are backups behind delete markers");
+  t.equal(await (await connect(t, [...withHeader, list("")])).hasHiddenStore(), false);
 });

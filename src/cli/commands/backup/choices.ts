@@ -1,11 +1,12 @@
 /** Asks the cluster which backups `roost restore` should take. */
 import { RoostError } from "../../../base/errors.ts";
 import { settled } from "../../../base/failures.ts";
-import type { Backup__Output, BackupChoice__Output } from "../../../gen/roost/v1/backup.ts";
+import type { Backup__Output, BackupChoice__Output, GetBackupChoicesResponse__Output } from "../../../gen/roost/v1/backup.ts";
+import type { Task__Output } from "../../../gen/roost/v1/task.ts";
 import { followTask } from "../../client/follow-task.ts";
 import { listObjects } from "../../client/objects.ts";
 import type { Session } from "../../client/session.ts";
-import { isDryRun } from "../../io.ts";
+import { isDryRun, printWarnings } from "../../io.ts";
 
 const ANOTHER_STORE = ", or choose another store with `--store`";
 /** By the code of a refusal. */
@@ -15,38 +16,61 @@ const OTHER_ANSWERS: Readonly<Record<string, string>> = {
   "store-not-scanned": ANOTHER_STORE,
 };
 
-/** @param vm empty for all VMs */
+/** Also prints the warnings that concern all of them. @param vm empty for all VMs */
 export async function fetchChoices(
   session: Session,
   vm: string,
   { store = "", fromCluster: cluster = "" }: { store?: string; fromCluster?: string },
 ): Promise<BackupChoice__Output[]> {
   const { client, io, waitMs } = session;
-  const ask = async (): Promise<BackupChoice__Output[]> =>
-    (await client.call("BackupService", "GetBackupChoices", { vm, store, cluster }, { timeoutMs: waitMs, signal: io.signal })).choices;
-  let choices = await ask();
-  if (choices.some(({ refusal }) => refusal?.code === "store-not-scanned")) {
-    await followOpenTasks(session, ["scan-backups"]);
-    choices = await ask();
-  }
-  // This cluster learns of another one's backups only by a scan, and the last one may be a day old.
-  const wanted = choices.filter(({ vmExists }) => vm !== "" || !vmExists);
-  const shared = new Set(wanted.flatMap(({ backup }) => (backup?.foreign === true ? backup.store : [])));
-  if (shared.size === 0 || isDryRun(io)) return choices;
-  for (const name of shared) {
-    const { taskId } = await session.call("BackupService", "ScanBackupStore", { store: name });
-    await followTask(session, { id: taskId, name });
-  }
-  return await ask();
+  const ask = (): Promise<GetBackupChoicesResponse__Output> =>
+    client.call("BackupService", "GetBackupChoices", { vm, store, cluster }, { timeoutMs: waitMs, signal: io.signal });
+  const first = await settled(ask());
+  const stale = isDryRun(io) ? [] : await listStaleStores(session, first?.choices ?? [], store);
+  for (const name of stale) await scanStore(session, name);
+  const { choices, warnings } = first !== undefined && stale.length === 0 ? first : await ask();
+  printWarnings(io, warnings);
+  return choices;
+}
+
+/**
+ * The stores to scan before a choice can be trusted. Another cluster may have taken over a VM that does not exist here. This one learns of its
+ * backups only by a scan, and the last one may be a day old.
+ */
+async function listStaleStores(session: Session, choices: readonly BackupChoice__Output[], only: string): Promise<string[]> {
+  const absent = choices.filter(({ vmExists, backup }) => !vmExists || backup?.foreign === true);
+  const chosen = new Set(absent.flatMap(({ backup }) => backup?.store ?? []));
+  const awaitsScan = choices.some(({ refusal }) => refusal?.code === "store-not-scanned");
+  const { backupStores } = await session.call("ResourceService", "ListBackupStores", {});
+  return backupStores
+    .filter(({ name }) => only === "" || only === name)
+    .filter(({ name, scannedAtMs }) => choices.length === 0 || chosen.has(name) || (awaitsScan && scannedAtMs === 0))
+    .map(({ name }) => name);
+}
+
+/** A restore is urgent, so it goes on with the last scan if the store is busy or fails, or if the user may not scan it. */
+async function scanStore(session: Session, name: string): Promise<void> {
+  const { io } = session;
+  const open = (await listOpenTasks(session)).filter(({ objectKind, objectName }) => objectKind === "backup-store" && objectName === name);
+  const other = open.find(({ action }) => action !== "scan-backups");
+  if (other !== undefined) return printWarnings(io, [`store ${name} is busy with task ${other.id}, so its last scan is used`]);
+  const id = open[0]?.id ?? (await settled(session.call("BackupService", "ScanBackupStore", { store: name })))?.taskId;
+  if (id === undefined) return;
+  const isDone = await settled(followTask(session, { id, name }).then(() => true));
+  io.signal.throwIfAborted();
+  if (isDone !== true) printWarnings(io, [`store ${name} could not be scanned, so its last scan is used`]);
 }
 
 /** Waits until they have ended, whatever their result. */
-export async function followOpenTasks(session: Session, actions: readonly string[]): Promise<void> {
-  for (const task of await listObjects(session, "task", { states: ["open"] }))
-    if (actions.includes(task.action)) {
-      await settled(followTask(session, { id: task.id, name: task.objectName }));
-      session.io.signal.throwIfAborted();
-    }
+export async function followOpenRestores(session: Session): Promise<void> {
+  for (const task of (await listOpenTasks(session)).filter(({ action }) => action === "restore")) {
+    await settled(followTask(session, { id: task.id, name: task.objectName }));
+    session.io.signal.throwIfAborted();
+  }
+}
+
+function listOpenTasks(session: Session): Promise<Task__Output[]> {
+  return listObjects(session, "task", { states: ["open"] });
 }
 
 /** @throws RoostError the refusal, with the flags that answer it */

@@ -12,7 +12,7 @@ import { confirm, YES } from "../../input/confirm.ts";
 import { isDryRun, printWarnings } from "../../io.ts";
 import { formatTime } from "../../output/time.ts";
 import { findVm } from "../vm/select.ts";
-import { fetchChoices, followOpenTasks, requireChosen } from "./choices.ts";
+import { fetchChoices, followOpenRestores, requireChosen } from "./choices.ts";
 import { describeRestart, printUndo } from "../snapshot/snapshot.ts";
 import { confirmCall } from "../../client/consent.ts";
 import { type OptionValues, parseKeyValues } from "../../../base/text/option-values.ts";
@@ -92,7 +92,8 @@ async function findNamedBackup(session: Session, vm: string, id: string, store =
   // The ID of a backup is a prefix of those of its copies.
   const [backup, other] = backups.filter((one) => (one.copyOf === "" ? one.id.startsWith(id) : one.id === id));
   if (other !== undefined) throw invalid("--backup", `${JSON.stringify(id)} is ambiguous`, "use a longer prefix");
-  if (backup === undefined) throw notFound(`backup of VM ${vm}`, id, LIST_HINT);
+  if (backup === undefined)
+    throw notFound(`backup of VM ${vm}`, id, `${LIST_HINT}; one in \`roost backup list --trash\` must be undeleted first`);
   return backup;
 }
 
@@ -174,8 +175,8 @@ async function restoreAll(caller: Session, name: string | undefined, options: Op
     throw invalid("--all", "cannot be combined with a VM, `--backup`, `--name`, `--disk` or `--resume`");
   const session = { ...caller, waitMs: Math.max(caller.waitMs, ALL_WAIT_MS) };
   const { io, call } = session;
-  // A store that was just added is still being scanned, and an interrupted run leaves restores behind.
-  await followOpenTasks(session, ["restore", "scan-backups"]);
+  // An interrupted run leaves restores behind.
+  await followOpenRestores(session);
   const choices = await fetchChoices(session, "", options);
   if (choices.length === 0) throw precondition("no-backups", "no backups found", "list the stores with `roost backup store list`");
   const rows = choices.filter(({ vmExists }) => !vmExists).map((choice) => ({ ...choice, name: choice.vm }));

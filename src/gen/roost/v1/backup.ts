@@ -242,6 +242,8 @@ export interface GetBackupChoicesResponse__Output {
   /** By name. */
   choices: BackupChoice__Output[];
   read: ReadInfo__Output | null;
+  /** What may be missing from the choices, such as backups that cannot be read. */
+  warnings: string[];
 }
 export type GetBackupChoicesResponse = Sent<GetBackupChoicesResponse__Output>;
 

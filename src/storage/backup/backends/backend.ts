@@ -42,7 +42,7 @@ export interface Backend {
   /** Makes durable all that `put` and `remove` did, and the objects that `has` found. */
   sync(): Promise<void>;
   close?(): void;
-  /** True if the location has no header, or another one than at first, but an old version of it remains. False if that cannot be checked. */
+  /** True if old versions remain of a store whose header or backups someone else has removed or replaced. False if that cannot be checked. */
   hasHiddenStore?(): Promise<boolean>;
   /** True if deleting an object frees no space. */
   keepsDeletedData?(): Promise<boolean>;

@@ -122,13 +122,23 @@ export class S3Backend implements Backend {
   }
 
   async hasHiddenStore(): Promise<boolean> {
+    // First, so that an outage is an error. Later failures are taken for a lack of the feature or the permission.
+    const hasHeader = await this.has(HEADER_KEY);
     const all = await Array.fromAsync(this.listEntries("ListVersionsResult", HEADER_KEY)).catch(ignore("RoostError", []));
     const versions = all.filter(({ key, isDeleteMarker }) => key === HEADER_KEY && !isDeleteMarker);
     if (versions.length === 0) return false;
-    if (!(await this.has(HEADER_KEY))) return true;
+    if (!hasHeader) return true;
     // Without a lock, the bucket's owner may have emptied and reused it.
-    const isReplaced = new Set(versions.map(({ etag }) => etag)).size > 1;
-    return isReplaced && (await this.#readConfiguration("object-lock", "ObjectLockConfiguration"))?.["ObjectLockEnabled"] === "Enabled";
+    if ((await this.#readConfiguration("object-lock", "ObjectLockConfiguration"))?.["ObjectLockEnabled"] !== "Enabled") return false;
+    return new Set(versions.map(({ etag }) => etag)).size > 1 || (await this.#hasOnlyHiddenBackups());
+  }
+
+  /** roost leaves a tombstone when it deletes a backup. */
+  async #hasOnlyHiddenBackups(): Promise<boolean> {
+    const isEmpty = async (entries: AsyncGenerator): Promise<boolean> => (await entries.next()).done === true;
+    if (!(await isEmpty(this.listEntries("ListBucketResult", PREFIX.backups)))) return false;
+    if (!(await isEmpty(this.listEntries("ListBucketResult", PREFIX.tombstones)))) return false;
+    return !(await isEmpty(this.listEntries("ListVersionsResult", PREFIX.backups)));
   }
 
   async keepsDeletedData(): Promise<boolean> {
