@@ -15,7 +15,7 @@ export const LONG_TESTS: Readonly<Record<string, number>> = {
   "daemon/upgrade/upgrade": 65,
   "e2e/agents": 105,
   "e2e/cluster-address": 50,
-  "e2e/disk-rescue": 90,
+  "e2e/disk-rescue": 45,
   "e2e/hostile-follower": 55,
   "e2e/nat": 65,
   "e2e/network": 80,
