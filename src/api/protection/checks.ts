@@ -210,13 +210,9 @@ function checkCopy(subject: Subject): Check {
 }
 
 /** A restored state lists the backups that existed at its time, so only a scan shows whether they still do. */
-function proveBy({ view, nowMs }: Subject, { storeId, atMs }: VmBackup, evidence: Evidence): Check {
-  const { cluster, backupStores } = unfiltered(view);
-  const observedAtMs = Math.max(atMs, evidence.atMs, backupStores.get(storeId)?.scannedAtMs ?? 0);
-  const recoveredAtMs = cluster?.recoveredAtMs ?? 0;
-  // No scan could catch up with a date in the future.
-  if (observedAtMs >= recoveredAtMs || recoveredAtMs > nowMs) return { state: "ok", evidence };
-  return gap("backups-in-doubt", "not scanned", "its store has not been scanned since the cluster was recovered");
+function proveBy({ view }: Subject, { storeId }: VmBackup, evidence: Evidence): Check {
+  if (unfiltered(view).backupStores.get(storeId)?.scannedAtMs !== undefined) return { state: "ok", evidence };
+  return gap("backups-in-doubt", "not scanned", "its store has not been scanned since it was added, or since the cluster was recovered");
 }
 
 function toStoredEvidence(view: View, backup: VmBackup): Evidence {

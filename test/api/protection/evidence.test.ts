@@ -103,6 +103,13 @@ await t.test("a store whose key only the cluster has is a gap, in the column tha
   t.match(check().backup, gap);
 });
 
+await t.test("a recovered cluster proves nothing until it has scanned the store", async (t) => {
+  const { state, storeId, check } = await setUp(t);
+  const { scannedAtMs: _, ...row } = state.backupStores.get(storeId)!;
+  state.write({ table: "backupStores", key: storeId, row });
+  t.match(check(), { backup: { state: "warning", label: "not scanned" }, copy: { state: "ok" } });
+});
+
 await t.test("a finding shows in the rows of the VMs that depend on its subject", async (t) => {
   const { check } = await setUp(t);
   const listRows = (code: string, subject: string, about?: ScopedProblem["about"]): string[] => {

@@ -9,6 +9,7 @@ import { usageService } from "../../../src/api/cluster/usage.ts";
 import { vmService } from "../../../src/api/vm/vm.ts";
 import { definition, diskIn } from "../../state/log.ts";
 import type { AutoCluster } from "../cluster/live-cluster.ts";
+import { reportHealthyNodes } from "../cluster/backups.ts";
 
 const BOOTED = ["Started systemd-logind.service", "Started ssh.service", "Started cloud-final.service", "Reached target multi-user.target"]
   .map((line) => `[\u001b[32m  OK  \u001b[0m] ${line}.\r\n`)
@@ -35,6 +36,7 @@ function madeUsage({ store, nodeIds }: AutoCluster): UsageSource {
 
 /** @param text stands wherever people can write what they like */
 export async function seedCluster(cluster: AutoCluster, text = "the people of the shop"): Promise<void> {
+  reportHealthyNodes(cluster);
   const { store } = cluster;
   const lead = (command: Command): Promise<unknown> => store.propose(command, { actor: "test", term: store.term });
   const shop = { name: "shop", description: text, quota: { vms: 20, memoryMib: 65_536 } };
