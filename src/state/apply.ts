@@ -399,6 +399,7 @@ function requireWithinLimits(tx: Transaction, command: Command): void {
   requireValidDataPools(tx);
   service.requireSourcesKept(tx, command);
   requireGrants(tx);
+  selfTest.requireCanariesUntouched(tx);
   limitFirewallRules(tx);
   requireQuotas(tx);
 }

@@ -5,14 +5,14 @@ import { ZERO_USAGE } from "../../src/model/access/vdc.ts";
 import { CANARY_TABLES, isCanary } from "../../src/model/self-test/canaries.ts";
 import type { Command } from "../../src/state/commands.ts";
 import { definition, diskIn } from "../state/log.ts";
-import { LIMITS, openTestApi } from "../support/api/users.ts";
+import { create, LIMITS, openTestApi } from "../support/api/users.ts";
 import { startBackups } from "../support/cluster/backups.ts";
 import { createVdc } from "../support/cluster/commands.ts";
 
 const ID = "0123abcd";
 const NAME = `canary-${ID}-1-0`;
 
-const { root, cluster } = await openTestApi(t);
+const { root, cluster, certified } = await openTestApi(t);
 const { store, server } = cluster;
 const { state } = store;
 const { ask, createStore, createVm, settle, contents, fakeAllJobs } = await startBackups(t, cluster);
@@ -80,4 +80,15 @@ await t.test("every row that is created for a canary is marked, also during a ro
   await root.call("SnapshotService", "RollbackSnapshot", { snapshot: `${NAME}/second`, force: true }, LIMITS);
   await settle();
   t.same([...marks].toSorted(), ["snapshots true", "tasks true", "vmBackups true", "vms true", "volumes true"]);
+});
+
+await t.test("nobody but root can change a canary, or rename a VM to look like one", async (t) => {
+  await create(root, "alice", "admin");
+  const alice = await certified("alice");
+  const protect = store.propose({ type: "vm.protect", vmId, protected: true }, { actor: "user:alice" });
+  await t.rejects(protect, /self-test cannot be changed/);
+  await t.rejects(alice.call("SnapshotService", "CreateSnapshot", { vm: NAME, name: "free" }, LIMITS), /self-test cannot be changed/);
+  const { definition: web } = (await alice.call("VmService", "GetVm", { vm: "web" }, LIMITS)).vm!;
+  const renamed = { vm: "web", definition: { ...web, name: `canary-${ID}-x` } };
+  await t.rejects(alice.call("VmService", "UpdateVm", renamed, LIMITS), /reserved for a self-test/);
 });

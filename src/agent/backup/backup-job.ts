@@ -2,7 +2,7 @@
 import { asRoostError, precondition } from "../../base/errors.ts";
 import { logFailure } from "../../base/failures.ts";
 import { formatBytes } from "../../base/units.ts";
-import { type BackupSummary, isCopy, isIntact, listVmBackups, pickFreezeError } from "../../model/backup/backup.ts";
+import { type BackupSummary, isCopy, isIntact, limitTargets, listVmBackups, pickFreezeError } from "../../model/backup/backup.ts";
 import { isNvram } from "../../model/volume/nvram.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { diskVolumeId } from "../../model/volume/volume.ts";
@@ -43,7 +43,8 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
 export function summarizeManifest(manifest: BackupManifest): BackupSummary {
   const { atMs, consistency, disks, addedBytes, lockedUntilMs } = manifest;
   const sizeBytes = disks.reduce((sum, disk) => sum + disk.sizeBytes, 0);
-  return { atMs, consistency, sizeBytes, addedBytes, ...pickFreezeError(manifest), ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
+  const details = { targets: limitTargets(disks.map(({ target }) => target)), ...pickFreezeError(manifest) };
+  return { atMs, consistency, sizeBytes, addedBytes, ...details, ...(lockedUntilMs !== undefined && { lockedUntilMs }) };
 }
 
 async function writeBackup(context: JobContext, store: BackupStore, params: JobParams<"perform-backup">): Promise<BackupManifest> {

@@ -79,7 +79,7 @@ export class BackupStores {
         const error = await disk.lastError();
         if (error !== null && error.message !== reportedMessage && asRoostError(error).fault.kind === "unavailable") {
           reportedMessage = error.message;
-          await this.#reportFailure(storeId, error);
+          await this.#reportFailure(storeId, error, { backupId });
         }
         return error;
       };
@@ -155,11 +155,12 @@ export class BackupStores {
   }
 
   /** Otherwise a store that is gone would count as protection until its next scan. Never rejects, like `#reportDamage`. */
-  async #reportFailure(storeId: string, thrown: unknown): Promise<void> {
+  async #reportFailure(storeId: string, thrown: unknown, reading: { backupId?: string } = {}): Promise<void> {
     const { nodeId, view, report, log } = this.#options;
-    if (view().backupStores.get(storeId)?.failures?.read !== undefined) return;
+    const { failures = {} } = view().backupStores.get(storeId) ?? {};
+    if (failures[reading.backupId === undefined ? "read" : "verify-backups"] !== undefined) return;
     const { message, hint = "" } = asRoostError(thrown);
-    await report({ type: "backup-store.report-failure", nodeId, storeId, message, hint }).catch(
+    await report({ type: "backup-store.report-failure", nodeId, storeId, ...reading, message, hint }).catch(
       logFailure(log, "failed to record that a backup store cannot be read; run `roost backup store scan`", { storeId }),
     );
   }

@@ -3,7 +3,7 @@ import { deferAsync } from "../../base/defer.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Driver } from "../../hypervisor/driver.ts";
-import type { FailedCheck, Inspection } from "../../model/health/doctor.ts";
+import { type FailedCheck, type Inspection, VOLUMES_CHECK } from "../../model/health/doctor.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import type { Leftovers } from "../capture/leftovers.ts";
 import type { Keeper } from "../keeper/client.ts";
@@ -53,7 +53,7 @@ export async function inspectNode(deps: InspectDeps, onlyVmId = "", timeoutMs = 
     ),
     check(
       noVolumes,
-      "the volumes",
+      VOLUMES_CHECK,
       unlessOneVm(noVolumes, async () => listVolumes(await pools())),
     ),
     check([], "the open disk files", () => listDetachedDisks(deps, onlyVmId, unchecked)),

@@ -159,17 +159,28 @@ function checkBackup(subject: Subject): Check {
   if (backups.length === 0) return lacking("none", "it has no backup", "no-backup");
   const [newest] = restorable;
   if (newest?.atMs !== newestMs) return gap("no-backup", "unreachable", "the store of its newest backup cannot be read");
+  const newer = listDisksNotIn(subject, newest).join(", ");
+  if (newer !== "") return lacking(`${newer} not in it`, "it has a disk that its newest backup does not contain");
   if (isOverdue) return lacking("overdue", "it has missed a scheduled backup", "backup-overdue");
   if (schedules.length === 0)
     return { ...gap("unscheduled", "no schedule", "no schedule backs it up", ...schedule), restates: ["backup-unscheduled"] };
   return proveBy(subject, newest, toStoredEvidence(view, newest));
 }
 
+/** The disks that it has gained or taken over since. Backups never contain swap. */
+function listDisksNotIn({ view, vm }: Subject, { targets }: VmBackup): string[] {
+  const withData = vm.definition.disks.filter(
+    (disk) => disk.type !== "swap" && isOwnDisk(disk) && findAttachedVolume(view, vm.id, disk)?.state === "ready",
+  );
+  return withData.map(({ target }) => target).filter((target) => targets?.includes(target) === false);
+}
+
 function checkRestoreTest(subject: Subject): Check {
   const { view, nowMs, name, test, restorable } = subject;
   const again = remedy("backup test", [name]);
   if (test?.passed === false) {
-    const failed = gap("test-failed", "failed", "a restore test failed, and no backup that is as new has passed one", again);
+    const fix = getOrderMs(restorable[0] ?? { atMs: 0 }) < test.backupOrderMs ? remedy("backup create", [name]) : again;
+    const failed = gap("test-failed", "failed", "a restore test failed, and no backup that is as new has passed one", fix);
     return { ...failed, detail: formatText(test.message), restates: ["backup-test"] };
   }
   const backup = restorable.find(({ id }) => id === test?.backupId);

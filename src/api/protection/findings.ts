@@ -10,8 +10,12 @@ import { type Check, GAP_KINDS, type GapKind, GAPS } from "./check.ts";
 
 export interface VmFinding extends Impact {
   problem: ScopedProblem;
+  title: string;
   storeId: string | undefined;
 }
+
+/** In one cell. A failed rack can mean a hundred for each VM. */
+const MAX_FINDINGS = 10;
 
 const GAP_BY_SEVERITY: Readonly<Record<Aspect, Record<ScopedProblem["severity"], GapKind>>> = {
   failover: { error: "no-failover", warning: "no-failover" },
@@ -28,20 +32,23 @@ export function indexFindings(view: View, problems: readonly ScopedProblem[]): M
     const impact = findImpact(problem);
     if (impact === null) continue;
     const { vmIds, storeId } = findScope(view, problem, problem.about ?? findResourceRef(problem));
-    const finding = { ...impact, problem, storeId };
-    for (const id of new Set(vmIds)) byVm.set(id, [...(byVm.get(id) ?? []), finding]);
+    const finding = { ...impact, problem, storeId, title: formatProblemTitle(view, problem) };
+    for (const id of new Set(vmIds)) {
+      if (!byVm.has(id)) byVm.set(id, []);
+      byVm.get(id)!.push(finding);
+    }
   }
   return byVm;
 }
 
 /** A check with a finding is a gap, whatever it had concluded by itself. */
-export function addFinding(view: View, check: Check, { aspect, label, problem }: VmFinding): Check {
+export function addFinding(view: View, check: Check, { aspect, label, problem, title }: VmFinding): Check {
   const own = "kind" in check ? check : undefined;
   if (own?.restates?.some((code) => code === problem.code) === true) return check;
   // The text of a finding can name the hosts' files, and the VMs of other tenants.
   const isTenant = unfiltered(view) !== view;
-  const text = isTenant ? { title: "", message: "" } : { title: formatProblemTitle(view, problem), message: problem.what };
-  const findings = [...(own?.findings ?? []), { code: problem.code, label, ...text }];
+  const text = isTenant ? { title: "", message: "" } : { title, message: problem.what };
+  const findings = [...(own?.findings ?? []), { code: problem.code, label, ...text }].slice(0, MAX_FINDINGS);
   // The remedies of other findings may give up data. `roost doctor` explains those.
   const added = isTenant || problem.code !== "key-unconfirmed" ? [] : listRemedies(view, problem);
   const remedies = [...(own?.remedies ?? []), ...added];

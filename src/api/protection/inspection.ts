@@ -8,6 +8,8 @@ import type { View } from "../../model/view.ts";
 import { volumeNodeId } from "../../model/volume/volume.ts";
 import { confirmFindings } from "../cluster/doctor.ts";
 import type { CallContext } from "../context.ts";
+import { isLostDisk } from "../../controllers/ha/verdict.ts";
+import { listOpenAlerts } from "../../model/health/alert.ts";
 
 export interface DataInspection {
   /** When it began. */
@@ -53,7 +55,10 @@ async function inspect(context: CallContext): Promise<DataInspection> {
     const what = `inspecting it failed: ${why}`;
     return { code: "unasked", severity: "warning", where: node, ...findingSubject("node", node), what, do: "run `roost doctor`" };
   });
-  return { atMs, revision, problems: [...findings, ...unasked], seenBy: indexSeenVolumes(look.view, look.inspections) };
+  // What the inspection could not check has not healed.
+  const isComplete = unasked.length === 0 && findings.every(({ code }) => code !== "unchecked");
+  const lostDisks = isComplete ? [] : listOpenAlerts(look.view).filter(isLostDisk);
+  return { atMs, revision, problems: [...findings, ...unasked, ...lostDisks], seenBy: indexSeenVolumes(look.view, look.inspections) };
 }
 
 /** A VM's own node has the last word, because what the others see is of no use to a guest that has opened something else. */

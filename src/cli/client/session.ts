@@ -55,6 +55,8 @@ export interface Session {
 }
 
 const CALL_TIMEOUT_MS = 15_000;
+/** For a call that inspects the nodes. It does so several times, and a pool that hangs delays each. */
+export const INSPECTION_TIMEOUT_MS = 60_000;
 const WAIT_TIMEOUT_MS = 300_000;
 
 /** Runs a command and always disconnects. Use `votersOnly` for requests with secrets, which another node's owner could capture. */

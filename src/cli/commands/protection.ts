@@ -11,6 +11,7 @@ import type { RoostCommand } from "../command.ts";
 import { colorize, type Io } from "../io.ts";
 import { formatTime, parseTimeRange, TIME_RANGE, type TimeRangeOptions } from "../output/time.ts";
 import { describeEvidence } from "../../model/protection/evidence.ts";
+import { INSPECTION_TIMEOUT_MS } from "../client/session.ts";
 
 /** All pages share the inspection that the first one asks for. */
 const LATER_PAGES_MS = 60_000;
@@ -26,11 +27,10 @@ export function addProtectionCommand(program: RoostCommand, io: Io): void {
       const vms = await fetchAllPages(
         (pageToken) => {
           const maxInspectionAgeMs = pageToken ? LATER_PAGES_MS : 0;
-          return session.call("ProtectionService", "ListProtection", {
-            search,
-            pageToken,
-            maxInspectionAgeMs,
-            consistency: session.consistency,
+          const request = { search, pageToken, maxInspectionAgeMs, consistency: session.consistency };
+          return session.client.call("ProtectionService", "ListProtection", request, {
+            ...session.limits,
+            timeoutMs: INSPECTION_TIMEOUT_MS,
           });
         },
         (page) => {

@@ -59,12 +59,16 @@ const UNPROVEN: VmVerdict = {
 const DISK_LOST: VmVerdict = { code: "disk-lost", reason: "one of its disks is missing or unreadable, so no other node could open it" };
 const LOST_DISK_CODES: ReadonlySet<string> = new Set<FindingCode>(["detached-disk", "lost-volume", "unreadable-disk"]);
 
+export function isLostDisk({ code }: Problem): boolean {
+  return LOST_DISK_CODES.has(code);
+}
+
 /**
  * Returns a function that judges VMs of `view`. It caches its work per node, so discard it when the view changes.
  * @param problems only the nodes can see that a disk is gone. The state has that in its alerts, which lag behind an inspection.
  */
 export function createHaEvaluator(view: View, problems: readonly Problem[] = listOpenAlerts(view)): (vm: Vm) => VmVerdict {
-  const withLostDisks = new Set(problems.flatMap(({ code, about }) => (LOST_DISK_CODES.has(code) ? (about?.name ?? []) : [])));
+  const withLostDisks = new Set(problems.filter(isLostDisk).map(({ about }) => about?.name));
   const obstacles = new Map<string, (vm: Vm) => Obstacle | null>();
   const placements = new Map<string, (vm: Vm) => VmVerdict>();
   const work = { left: CAPACITY_BUDGET };

@@ -16,6 +16,8 @@ export interface BackupSummary {
   consistency: CopyConsistency;
   /** Why it is crash-consistent although the guest had an agent. */
   freezeError?: string;
+  /** The disks that it contains. */
+  targets?: string[];
   /** The total size of its disks. */
   sizeBytes: number;
   addedBytes: number;
@@ -80,10 +82,18 @@ export interface BackupTest {
   message: Text;
 }
 
+export interface TestResult extends BackupTest {
+  backupId: string;
+  /** See `getOrderMs`. */
+  backupOrderMs: number;
+}
+
 /** What must be remembered about a VM's backups after their rows and tasks are gone. It is deleted with the VM. */
 export interface VmBackupStatus {
   /** The newest backup that has failed its restore test. Deleting it does not make the later ones boot (./evidence.ts). */
-  failedTest?: BackupTest & { backupId: string; backupOrderMs: number };
+  failedTest?: TestResult;
+  /** The newest backup that has passed. Once it is deleted it proves nothing, but the failures before it stay mended. */
+  passedTest?: TestResult;
   /** The failed backups that no successful one has followed, by store id. */
   failures?: Record<string, { atMs: number; taskId: string; message: Text }>;
 }
@@ -111,6 +121,10 @@ export const MAX_CLOCK_SKEW_MS = 60_000;
 /** Every node holds the index in memory, so a scan imports no more than this, whatever a store or a node claims. */
 export const MAX_INDEXED_BACKUPS = 500_000;
 
+/** More than a VM can have. */
+const MAX_TARGETS = 64;
+const MAX_TARGET_LENGTH = 32;
+
 const ID_PATTERN = /^[\w-]{1,64}$/;
 /** The start of the year 9999. */
 const MAX_TIMESTAMP_MS = 253_370_764_800_000;
@@ -135,6 +149,15 @@ export function isValidIndexEntry({
     [atMs, sizeBytes, addedBytes].every((value) => Number.isSafeInteger(value) && value >= 0) &&
     atMs <= MAX_TIMESTAMP_MS
   );
+}
+
+/** For targets that come from a manifest or a node. */
+export function limitTargets(targets: readonly string[]): string[] {
+  return targets.slice(0, MAX_TARGETS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
+}
+
+export function pickTargets({ targets }: { targets?: readonly string[] | undefined }): Pick<BackupSummary, "targets"> {
+  return targets === undefined ? {} : { targets: limitTargets(targets) };
 }
 
 /** The text comes from a guest, so it is shortened and made printable. */

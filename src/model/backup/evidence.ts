@@ -3,14 +3,8 @@
  * backups that exist, so a proof ends with its backup. Pure.
  */
 import type { View } from "../view.ts";
-import { type BackupTest, getOrderMs, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import { getOrderMs, isIntact, listVmBackups, type TestResult, type VmBackup } from "./backup.ts";
 import { isStoreReadable } from "./store.ts";
-
-export interface TestResult extends BackupTest {
-  backupId: string;
-  /** See `getOrderMs`. */
-  backupOrderMs: number;
-}
 
 export interface BackupEvidence {
   /** The backups that nothing speaks against, newest first. */
@@ -29,9 +23,9 @@ export function getBackupEvidence(view: View, vmId: string): BackupEvidence {
   const readable = storeIds.filter((id) => isStoreReadable(view, id));
   const restorable = existing.filter((backup) => isIntact(backup) && readable.includes(backup.storeId));
 
-  const results = listTestResults(existing);
-  const remembered = view.vmBackupStatus.get(vmId)?.failedTest;
-  const failures = [...results.filter(({ passed }) => !passed), ...(remembered === undefined ? [] : [remembered])];
+  const { failedTest, passedTest } = view.vmBackupStatus.get(vmId) ?? {};
+  const results = [...listTestResults(existing), failedTest, passedTest].filter((result) => result !== undefined);
+  const failures = results.filter(({ passed }) => !passed);
   const standing = failures.find((failure) => !results.some((result) => supersedes(result, failure)));
   return { restorable, test: standing ?? listTestResults(restorable).find(({ passed }) => passed) };
 }

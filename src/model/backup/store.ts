@@ -62,7 +62,7 @@ export interface BackupStoreRow extends BackupStoreSpec {
 export type StoreFailures = Partial<Record<StoreAction | "read", StoreFailure>>;
 
 export interface StoreFailure {
-  /** Absent for `read`. */
+  /** Absent if a reader has reported it. */
   taskId?: string;
   message: Text;
   hint: Text;
@@ -76,11 +76,11 @@ export function listStoreFailures({ failures = {} }: BackupStoreRow): (StoreFail
   return actions.flatMap((action) => (failures[action] === undefined ? [] : { ...failures[action], action }));
 }
 
-/** A copy or a garbage collection also fails in a store that is only full. If it could not open the store, that is recorded as `read`. */
+/** The other tasks also fail in a store that is only full, or was away for a moment. If one could not open the store, that is recorded as `read`. */
 export function isStoreReadable({ backupStores, nodes }: Pick<View, "backupStores" | "nodes">, id: string): boolean {
   const store = backupStores.get(id);
-  const { read, "scan-backups": scan, "verify-backups": verification } = store?.failures ?? {};
-  if (store === undefined || (read ?? scan ?? verification) !== undefined) return false;
+  const { read, "scan-backups": scan } = store?.failures ?? {};
+  if (store === undefined || (read ?? scan) !== undefined) return false;
   for (const node of nodes.values()) if (isResponsive(node) && node.witness !== true && checkStoreOnNode(store, node) === null) return true;
   return false;
 }

@@ -27,6 +27,9 @@ import { emulationFindings } from "./guest-performance.ts";
 import { holdFindings } from "./retention.ts";
 
 /** What was found on one node. */
+/** If this check has failed, the inspection lists no volumes, whatever the pools hold. */
+export const VOLUMES_CHECK = "the volumes";
+
 export interface Inspection {
   nodeId: string;
   domains: { vmId: string; generation: number; name: string; state: string }[];
@@ -388,7 +391,8 @@ function volumeFindings(view: View, inspections: readonly Inspection[]): Finding
   /** `POOL NAME`, prefixed with the node for local pools. */
   const there = new Set<string>();
   const listed = new Set<string>();
-  for (const { nodeId, volumes, missingPools } of inspections) {
+  for (const { nodeId, volumes, missingPools, unchecked = [] } of inspections) {
+    if (unchecked.some(({ what }) => what === VOLUMES_CHECK)) continue;
     const missing = new Set(missingPools.map(({ poolId }) => poolId));
     for (const pool of view.pools.values()) if (!missing.has(pool.id)) listed.add(pool.shared ? pool.id : `${nodeId} ${pool.id}`);
     for (const { poolId, name } of volumes)

@@ -7,12 +7,17 @@ import type { VmDefinition } from "../vm/vm.ts";
 import { listNodes } from "../node/choose.ts";
 import type { PoolMount } from "../node/node.ts";
 import type { Pool } from "./pool.ts";
+import type { FindingScope } from "../health/finding.ts";
 
 export interface MountFinding {
   severity: "error" | "warning";
   what: string;
   do: string;
+  scope?: FindingScope;
 }
+
+/** For what may delay a failover, but is no known risk to any VM's disks. */
+const NO_VMS: FindingScope = { vmIds: [] };
 
 /** Longer leases are reported. A Linux server's minimum is 10 s. */
 const SHORT_LEASE_MS = 15_000;
@@ -82,6 +87,7 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
         severity: "warning",
         what: `is on ${name}, whose locking and write-back behavior after a node failure has not been tested`,
         do: "test a failover before you rely on HA with this pool, or use NFSv4, which has been tested",
+        scope: NO_VMS,
       },
     ];
   }
@@ -97,6 +103,7 @@ export function mountFindings(mount: PoolMount): MountFinding[] {
       severity: "warning",
       what: `holds a failed node's locks for ${formatDuration(mount.leaseMs)} (the NFS lease time), which delays failover by the same amount`,
       do: `on ${mountServer(mount)}, set \`lease-time=10\` and \`grace-time=10\` under [nfsd] in /etc/nfs.conf, then run \`systemctl restart nfs-server\``,
+      scope: NO_VMS,
     });
   }
   if (mountOptions(mount).some((option) => option === "soft" || option === "softerr")) {

@@ -48,6 +48,7 @@ export const backupSummaryFields = {
   atMs: wholeNumber,
   consistency: oneOf("stopped", "quiesced", "crash"),
   freezeError: optional(text),
+  targets: optional(list(text)),
   sizeBytes: wholeNumber,
   addedBytes: wholeNumber,
   lockedUntilMs: optional(wholeNumber),

@@ -9,6 +9,7 @@ import {
   MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
   pickFreezeError,
+  pickTargets,
   type VmBackup,
 } from "../../model/backup/backup.ts";
 import { hasIntactCopy } from "../../model/backup/retention.ts";
@@ -40,12 +41,11 @@ export function recordBackupTest(tx: Transaction, backupId: string, test: Backup
   if (backup === undefined) return;
   tx.put("vmBackups", backupId, { ...backup, test });
   if (tx.get("vms", backup.vmId) === undefined) return;
-  const { failedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};
-  // The failed backup may have been deleted, and then only the newest one can be tested in its place.
-  const newestMs = getOrderMs(listVmBackups(tx.state, backup.vmId)[0] ?? backup);
-  if (getOrderMs(backup) < Math.min(failedTest?.backupOrderMs ?? 0, newestMs)) return;
-  const failure = !test.passed && { failedTest: { ...test, backupId, backupOrderMs: getOrderMs(backup) } };
-  tx.put("vmBackupStatus", backup.vmId, { ...status, ...failure });
+  const { failedTest, passedTest, ...status } = tx.get("vmBackupStatus", backup.vmId) ?? {};
+  const result = { ...test, backupId, backupOrderMs: getOrderMs(backup) };
+  // An older backup says nothing about what has broken or been mended since.
+  if (result.backupOrderMs < ((failedTest ?? passedTest)?.backupOrderMs ?? 0)) return;
+  tx.put("vmBackupStatus", backup.vmId, { ...status, ...(test.passed ? { passedTest: result } : { failedTest: result }) });
 }
 
 export function create(tx: Transaction, { vmId, storeId, backupId, description }: Command<"vm-backup.create">): CommandResult {
@@ -107,8 +107,9 @@ function addBackup(
   { object, vdc, createdAtMs }: Task,
   store: BackupStoreRow,
   { backupId: id, ...options }: JobParams<"perform-backup">,
-  { atMs: capturedAtMs, consistency, freezeError, sizeBytes, addedBytes, lockedUntilMs }: JobResult<"perform-backup">,
+  result: JobResult<"perform-backup">,
 ): void {
+  const { atMs: capturedAtMs, consistency, sizeBytes, addedBytes, lockedUntilMs } = result;
   const atMs = Math.round(Math.max(createdAtMs, Math.min(capturedAtMs, tx.atMs)));
   const backup: VmBackup = { id, vmId: object.id, vmName: object.name, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   // It is the VM's newest backup, whatever any clock has said. Otherwise one with a date in the future would make it expire at once.
@@ -116,5 +117,5 @@ function addBackup(
   const previousMs = previous?.orderMs ?? previous?.atMs ?? -Infinity;
   if (previousMs >= atMs) backup.orderMs = previousMs + 1;
   emitBackupEvent(tx, "backup.created", backup, msg("backup-added", { addedBytes, store: store.name }));
-  recordBackup(tx, store, { ...backup, ...pickFreezeError({ freezeError }), ...limitLock(tx, store, lockedUntilMs) });
+  recordBackup(tx, store, { ...backup, ...pickFreezeError(result), ...pickTargets(result), ...limitLock(tx, store, lockedUntilMs) });
 }

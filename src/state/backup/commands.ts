@@ -36,8 +36,8 @@ export const VM_BACKUP_COMMANDS = {
   }),
   /** From a node that came across damage while it read a store. Without `targets`, the manifest cannot be read. */
   "vm-backup.report-damage": command({ nodeId: text, storeId: text, damaged: list(object({ id: text, targets: list(text) })) }),
-  /** From a node that could not open or read a store. */
-  "backup-store.report-failure": command({ nodeId: text, storeId: text, message: text, hint: text }),
+  /** From a node that could not open or read a store or, with `backupId`, the data of that backup. */
+  "backup-store.report-failure": command({ nodeId: text, storeId: text, backupId: optional(text), message: text, hint: text }),
   "backup-store.maintain": command({ storeId: text, action: oneOf("scan-backups", "collect-garbage") }),
   /** Gives a store's task to a node that can reach the store. */
   "backup-store.reassign": command({ taskId: text }, BY_LEADER),

@@ -33,12 +33,17 @@ export function updateFailures({ failures: before = {} }: BackupStoreRow, task: 
   return others;
 }
 
-export function reportFailure(tx: Transaction, { nodeId, storeId, message, hint }: Command<"backup-store.report-failure">): CommandResult {
+export function reportFailure(tx: Transaction, command: Command<"backup-store.report-failure">): CommandResult {
+  const { nodeId, storeId, backupId = "", message, hint } = command;
   const store = tx.get("backupStores", storeId);
   if (store === undefined) return {};
   requireStoreUser(tx, nodeId, store);
   const read = { message: truncateText(message, MAX_TEXT_LENGTH), hint: truncateText(hint, MAX_TEXT_LENGTH) };
-  tx.put("backupStores", storeId, { ...store, failures: { ...store.failures, read } });
+  // A scan reads no chunks, so only a verification shows that they can be read again.
+  const unverified = tx.get("vmBackups", backupId)?.storeId === storeId && {
+    "verify-backups": { ...read, selection: { backupIds: [backupId] } },
+  };
+  tx.put("backupStores", storeId, { ...store, failures: { ...unverified, ...store.failures, read } });
   return {};
 }
 

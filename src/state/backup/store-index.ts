@@ -7,11 +7,13 @@ import {
   type IndexEntry,
   isIntact,
   isValidIndexEntry,
+  limitTargets,
   listVmBackups,
   MAX_BATCH,
   MAX_CLOCK_SKEW_MS,
   MAX_INDEXED_BACKUPS,
   pickFreezeError,
+  pickTargets,
   toCopyId,
   type VmBackup,
 } from "../../model/backup/backup.ts";
@@ -26,10 +28,6 @@ import type { Transaction } from "../transaction.ts";
 import { requireStoreUser } from "./store-failures.ts";
 import { cancelPurge } from "./trash.ts";
 import { emitBackupEvent, requireStore, tryQueueStoreTask } from "./store-tasks.ts";
-
-/** More than a VM can have. */
-const MAX_DAMAGED_DISKS = 64;
-const MAX_TARGET_LENGTH = 32;
 
 /** Each kind of task can make only its own kind of change, and only in its own store. */
 export function updateIndex(tx: Transaction, command: Command<"vm-backup.index">): CommandResult {
@@ -79,7 +77,13 @@ function importBackups(tx: Transaction, store: BackupStoreRow, entries: readonly
   for (const entry of entries.filter(isValidIndexEntry)) {
     const { id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, schedule, description } = entry;
     if (isKnownBackup(tx, id)) continue;
-    const options = { ...(schedule && { schedule }), ...(description && { description }), ...pickOrigin(entry), ...pickFreezeError(entry) };
+    const options = {
+      ...(schedule && { schedule }),
+      ...(description && { description }),
+      ...pickOrigin(entry),
+      ...pickFreezeError(entry),
+      ...pickTargets(entry),
+    };
     const row: VmBackup = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
     const orderMs = atMs > Math.max(requestedAtMs, tx.atMs) + MAX_CLOCK_SKEW_MS ? Math.round(requestedAtMs) : findLaterOrder(tx, entry);
     if (orderMs !== undefined) row.orderMs = orderMs;
@@ -112,6 +116,7 @@ function recordCopy(tx: Transaction, store: BackupStoreRow, copied: Required<Com
     ...(description && { description }),
     ...pickOrigin(original),
     ...pickFreezeError(original),
+    ...pickTargets(original),
   };
   const copy = { id, storeId: store.id, vmId, vmName, vdc, atMs, consistency, sizeBytes, addedBytes, ...options };
   emitBackupEvent(tx, "backup.copied", copy, msg("backup-copied", { addedBytes, store: store.name }));
@@ -185,10 +190,6 @@ function recordPresence(tx: Transaction, store: BackupStoreRow, { missing, found
     tx.emit("backup.found", store.id, store.name, msg("backups-found", { count: back.length, backups: listNames(back) }));
   if (gone.length > 0)
     tx.emit("backup.missing", store.id, store.name, msg("backups-missing", { count: gone.length, backups: listNames(gone) }));
-}
-
-function limitTargets(targets: readonly string[]): string[] {
-  return targets.slice(0, MAX_DAMAGED_DISKS).map((target) => target.slice(0, MAX_TARGET_LENGTH).toWellFormed());
 }
 
 function recordDamage(tx: Transaction, { damaged: before, ...backup }: VmBackup, found: readonly string[] | null): void {

@@ -14,6 +14,8 @@ import {
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 
 export function start(tx: Transaction, { id, network, store, disruptiveNodeId }: Command<"self-test.start">): CommandResult {
   if (!/^[0-9a-f]{8}$/.test(id)) throw invalid("id", "expected 8 hexadecimal digits");
@@ -65,8 +67,26 @@ export function advance(tx: Transaction, { id, to }: Command<"self-test.advance"
 export function admitToSelfTest(tx: Transaction, name: string): boolean {
   const test = tx.get("selfTests", "self");
   if (!isCanaryName(test, name)) return false;
-  if (test.phase === "running" && tx.envelope.actor.startsWith(`user:${rootUserName("")}`)) return true;
+  if (test.phase === "running" && isByRoot(tx)) return true;
   throw invalid("name", `names that start with ${getCanaryPrefix(test)} are reserved for a self-test`);
+}
+
+/** Canaries count toward no quota and no bill, so nobody but root may change one, create anything for one, or give a VM the name of one. */
+export function requireCanariesUntouched(tx: Transaction): void {
+  if (tx.get("selfTests", "self") === undefined || !tx.envelope.actor.startsWith("user:") || isByRoot(tx)) return;
+  const refuse = (): never => {
+    throw precondition("vm-is-canary", "the VMs of a self-test cannot be changed", "wait until the test has deleted them");
+  };
+  for (const vm of tx.writtenRows("vms")) {
+    const before = tx.state.vms.get(vm.id);
+    if (before?.definition.name !== vm.definition.name) admitToSelfTest(tx, vm.definition.name);
+    if (isCanary(vm) && !isDeepEqual([vm.definition, vm.nextDefinition], [before?.definition, before?.nextDefinition])) refuse();
+  }
+  if (tx.writtenRows("snapshots").some((row) => isCanary(row) && !tx.state.snapshots.has(row.id))) refuse();
+}
+
+function isByRoot({ envelope }: Transaction): boolean {
+  return envelope.actor.startsWith(`user:${rootUserName("")}`);
 }
 
 function endChecks(tx: Transaction, test: SelfTest, how: NonNullable<SelfTest["end"]>["how"]): void {

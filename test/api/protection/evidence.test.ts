@@ -11,6 +11,8 @@ import type { Command } from "../../../src/state/commands.ts";
 import { Transaction } from "../../../src/state/transaction.ts";
 import { create, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { reportHealthyNodes, startBackups } from "../../support/cluster/backups.ts";
+import type { Alert } from "../../../src/model/health/alert.ts";
+import { findingSubject } from "../../../src/model/health/finding.ts";
 
 /** `web` has a schedule, and a backup in each of two stores. `db` has none. */
 async function setUp(t: Test) {
@@ -170,4 +172,49 @@ await t.test("no suggested schedule takes over existing backups", async (t) => {
   t.match(check().backup, { remedies: [{ command: "backup schedule create", arguments: ["all-vms"] }] }, "enabling it would expire one");
   assign("copy", "all-vms");
   t.match(check().backup, { remedies: [{ arguments: ["all-vms-2"] }] });
+});
+
+await t.test("a failure stays mended when the backup that passed is deleted, and stands when the one that failed is", async (t) => {
+  const { backUp, check, recordTest, drop } = await setUp(t);
+  recordTest("good", false);
+  await backUp("mended");
+  recordTest("mended", true);
+  drop("mended");
+  t.equal(check().test.label, "none");
+  await backUp("bad");
+  recordTest("bad", false);
+  drop("bad");
+  recordTest("good", true);
+  t.match(check().test, { label: "failed", remedies: [{ command: "backup create" }] });
+});
+
+await t.test("a backup does not protect a disk that it does not contain", async (t) => {
+  const { state, check } = await setUp(t);
+  const backup = state.vmBackups.get("good")!;
+  t.same(backup.targets, ["vda"]);
+  state.write({ table: "vmBackups", key: backup.id, row: { ...backup, targets: ["vdb"] } });
+  t.match(check().backup, { state: "error", label: "vda not in it" });
+});
+
+await t.test("a scan does not clear a failure to read a backup's data", async (t) => {
+  const { cluster, storeId, run, check } = await setUp(t);
+  const nodeId = cluster.nodeIds[0]!;
+  const report = { type: "backup-store.report-failure", nodeId, storeId, backupId: "good", message: "I/O error", hint: "" } as const;
+  await cluster.store.propose(report, { actor: `node:${nodeId}` });
+  await run({ type: "backup-store.maintain", storeId, action: "scan-backups" });
+  t.match(check().backup, { state: "warning", findings: [{ code: "backup-store" }] });
+  await run({ type: "vm-backup.verify", storeId, backupIds: ["good"] });
+  t.match(check().backup, { state: "ok" });
+});
+
+await t.test("a disk stays lost while its node cannot be inspected", async (t) => {
+  const { root, cluster, state } = await setUp(t);
+  const problem = { code: "detached-disk", severity: "error", where: "n1", ...findingSubject("vm", "web"), what: "", do: "" } as const;
+  state.write({ table: "alerts", key: "a", row: { ...problem, id: "a" } as Alert });
+  cluster.server.hooks.inspect = () => Promise.reject(unavailable("injected", "the agent hangs"));
+  const { protection } = await root.call("HaService", "GetHa", { inspect: true }, LIMITS);
+  t.match(
+    protection?.unprotected.find(({ vm }) => vm === "web"),
+    { code: "disk-lost" },
+  );
 });
