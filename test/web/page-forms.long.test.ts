@@ -21,6 +21,7 @@ import { VOLUME_CASES } from "./volume-form-cases.ts";
 import { listStorageCases } from "./storage-form-cases.ts";
 import { BACKUP_CASES } from "./backup-form-cases.ts";
 import { listRestoreCases } from "./restore-form-cases.ts";
+import { listRetentionCases } from "./retention-form-cases.ts";
 import { checkFirewallViews } from "./firewall-views.ts";
 import { createFailoverCase } from "./failover-form-case.ts";
 import { listFloatingIpCases } from "./floating-ip-form-cases.ts";
@@ -295,6 +296,7 @@ const CASES: Record<string, Case> = {
   "actionForm DeleteImage": { at: "/images", press: ["Delete image debian-13"], would: /debian-13/ },
 
   ...BACKUP_CASES,
+  ...listRetentionCases(state, must),
   ...SCHEDULE_CASES,
   ...SERVICE_CASES,
   ...listRestoreCases(cluster),

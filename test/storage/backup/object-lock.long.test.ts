@@ -109,7 +109,8 @@ await t.test("object lock", { skip: seaweedfsMissing, timeout: 300_000 }, async 
     t.match(await store.collectGarbage([], {}), { deletedChunks: 5, usedBytes: 0 });
     t.same(
       (await listVersions("expired")).map(({ key }) => basename(key)),
-      ["collected", "reserve", "roost-store.json"],
+      ["collected", "reserve", "roost-store.json", "b1"],
+      "b1 is its tombstone",
     );
   });
 });

@@ -100,6 +100,8 @@ async function seedBackups({ store, server }: AutoCluster, vmId: string, text: s
   await store.propose({ type: "resource.create", kind: "backup-store", spec: nas }, { actor: "user:root@n1" });
   const vault = { ...nas, id: server.newId(), name: "vault", address: { kind: "dir", path: "/mnt/vault" }, markerId: "vault" };
   await store.propose({ type: "resource.create", kind: "backup-store", spec: vault }, { actor: "user:root@n1" });
+  for (const row of store.state.backupStores.values())
+    store.state.write({ table: "backupStores", key: row.id, row: { ...row, scannedAtMs: store.nowMs } });
   const keep = { last: 0, daily: 7, weekly: 4, monthly: 6 };
   const nightly = { id: server.newId(), name: "nightly", storeId, crons: { backup: "0 2 * * *" }, timeZone: "UTC", vmIds: [vmId], keep };
   await store.propose({ type: "resource.create", kind: "backup-schedule", spec: nightly }, { actor: "user:root@n1" });
