@@ -59,6 +59,9 @@ export class RetentionModel {
 
   readonly watch: Watcher = (envelope) => {
     const { backupSchedules, schedules, snapshots, vmBackups } = this.#view;
+    // A restored state lacks what was put in the trash later. No command has deleted that, and `listStored` still expects its backups.
+    const known = listTrash(this.#view);
+    for (const what of this.#trash.keys()) if (!known.has(what)) this.#trash.delete(what);
     const before = {
       backups: new Map(vmBackups),
       snapshots: [...snapshots.values()],

@@ -51,7 +51,8 @@ export function addFinding(view: View, check: Check, { aspect, label, problem, t
   const findings = [...(own?.findings ?? []), { code: problem.code, label, ...text }].slice(0, MAX_FINDINGS);
   // The remedies of other findings may give up data. `roost doctor` explains those.
   const added = isTenant || problem.code !== "key-unconfirmed" ? [] : listRemedies(view, problem);
-  const remedies = [...(own?.remedies ?? []), ...added];
+  // The remedies beside a reason must be for that reason.
+  const remedies = own !== undefined && own.reason !== "" ? own.remedies : [...(own?.remedies ?? []), ...added];
   const kind = GAP_BY_SEVERITY[aspect][problem.severity];
   if (own !== undefined && GAP_KINDS.indexOf(own.kind) <= GAP_KINDS.indexOf(kind)) return { ...own, findings, remedies };
   return { ...(own ?? { reason: "", atMs: check.atMs ?? 0 }), state: GAPS[kind].state, kind, label, findings, remedies };

@@ -60,6 +60,8 @@ export function chooseBackup(view: ChoiceView, name: string, backups: readonly V
   // Which VM a name means does not depend on the store.
   const inScope = backups.filter((backup) => isOfCluster(view, backup, options));
   const owner = findOwner(view, name, inScope, options);
+  const doubt = checkScanned(view, options) ?? checkOneCluster(view, name, inScope, owner);
+  if (doubt !== null) return { backup: null, skipped: [], refusal: doubt };
   const verdicts = backups.map((backup) => ({
     backup,
     reason: checkOwner(view, backup, owner) ?? checkReadable(view, backup, options),
@@ -75,10 +77,7 @@ export function chooseBackup(view: ChoiceView, name: string, backups: readonly V
     const isRival = reason === "other-cluster" && owner?.exists === false && backups.find(({ vmId }) => vmId === backup.vmId) === backup;
     return best === undefined || isSame || isRival || compareBackups(backup, best) < 0 ? { backup, reason, detail } : [];
   });
-  const refusal =
-    checkScanned(view, options) ??
-    checkOneCluster(view, name, inScope, owner) ??
-    (best === undefined ? null : (checkDate(name, best, inScope) ?? checkNewerInReach(view, name, best, skipped)));
+  const refusal = best === undefined ? null : (checkDate(name, best, inScope) ?? checkNewerInReach(view, name, best, skipped));
   if (refusal === null && best !== undefined) return { backup: best, skipped, refusal };
   return { backup: null, skipped, refusal: refusal ?? explainNoBackup(view, name, skipped) };
 }

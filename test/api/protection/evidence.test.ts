@@ -103,6 +103,8 @@ await t.test("a store whose key only the cluster has is a gap, in the column tha
   t.match(check(), { backup: { state: "ok" }, copy: gap });
   changeStore(storeId, { keyUnconfirmed: true });
   t.match(check().backup, gap);
+  changeStore(storeId, { failures: { read: { message: "gone", hint: "" } } });
+  t.match(check().backup, { label: "unreachable", remedies: { length: 0 } }, "confirming the key would not bring it back");
 });
 
 await t.test("a recovered cluster proves nothing until it has scanned the store", async (t) => {
