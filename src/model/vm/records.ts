@@ -110,8 +110,8 @@ export interface DiskMove {
    * `resuming`: the rows name the files that QEMU has open. Only a live move has the last two.
    */
   phase: "copying" | "switching" | "resuming";
-  /** The pool has lost the disk's file, and the move saves what QEMU holds. Whatever is at the old path is not the VM's. */
-  isRescue?: true;
+  /** The targets of the disks whose file the pool has lost, so that the move saves what QEMU holds. Whatever is at their old paths is not the VM's. */
+  rescued?: string[];
   copies: DiskTransfer[];
 }
 

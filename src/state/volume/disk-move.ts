@@ -18,6 +18,7 @@ import { findLocalPool } from "../../model/placement/constraints.ts";
 import { diskMoveInProgressError, reassignDisks, startLiveMove, startStoppedMove } from "./disk-transfer.ts";
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { msg } from "../../model/messages/message.ts";
+import { requireTask } from "../task/queue.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireReportedVm } from "../vm/guest-agent.ts";
@@ -110,8 +111,10 @@ function moveLive(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, command: Co
       `${migrate}run \`${formatDiskMoveCommand(name, pool.name, true)}\``,
     );
   }
+  const rescued = disks.map(({ target }) => target).filter((target) => command.detached?.includes(target) === true);
   requireMirrorable(tx, vm, claim, pool);
-  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks).id] };
+  requireSettledDevices(tx, vm, pool, disks, rescued.length > 0);
+  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, claim, pool, disks, rescued).id] };
 }
 
 /** Copies a disk that only QEMU holds to a new file in its pool (agent/vm/disks/rescue.ts). */
@@ -130,23 +133,36 @@ export function rescueDisk(tx: Transaction, command: Command<"vm.rescue-disk">):
   requireHypervisorSupport(tx.state, vm, "capture");
   const pool = getVolumePool(tx, locateDisk(tx.state, vm.id, disk));
   requireMirrorable(tx, vm, vm.claim!, pool);
-  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, vm.claim!, pool, [disk], true).id] };
+  requireSettledDevices(tx, vm, pool, [disk], true);
+  requireNoOtherRescue(tx, vm.claim!, pool);
+  return { ids: [vm.id], taskIds: [startLiveMove(tx, vm, vm.claim!, pool, [disk], [disk.target]).id] };
+}
+
+/** Copies that each fit would fill the pool together, and all fail. */
+function requireNoOtherRescue(tx: Transaction, { nodeId }: Claim, pool: Pool): void {
+  for (const other of tx.rows("vms", ({ diskMove }) => diskMove?.rescued !== undefined)) {
+    const { targetPool, targetNodeId } = requireTask(tx, other.diskMove!.taskId);
+    if (targetPool === pool.name && (pool.shared || targetNodeId === nodeId)) throw diskMoveInProgressError(tx, other, other.diskMove!);
+  }
+}
+
+/** Only a restart may end an unfinished hot plug, and that would lose a rescued disk. So a rescue waits only for what concerns its disks. */
+function requireSettledDevices(tx: Transaction, vm: Vm, pool: Pool, disks: readonly DiskDefinition[], isRescue: boolean): void {
+  const { plugging, detachedDevices = [] } = vm;
+  const { name } = vm.definition;
+  // The end of a hot plug would put the earlier definition of a disk back.
+  const isAffected = (disk: DiskDefinition): boolean =>
+    detachedDevices.includes(disk.target) || (plugging !== undefined && (!isOwnDisk(disk) || disk.pool !== pool.name));
+  const isUnsettled = isRescue ? disks.some(isAffected) : plugging !== undefined || detachedDevices.length > 0;
+  if (!isUnsettled && !tx.listOpenTasks(vm.id).some(({ action }) => action === "reconfigure")) return;
+  const otherwise = isRescue ? "; do not restart the VM, because only QEMU holds its disk" : ", or restart the VM";
+  const hint = `wait for the tasks in \`roost vm tasks ${name}\`${otherwise}`;
+  throw precondition("hotplug-in-progress", `the devices of VM ${name} are being changed`, hint);
 }
 
 function requireMirrorable(tx: Transaction, vm: Vm, claim: Claim, pool: Pool): void {
-  const { name } = vm.definition;
   if ((vm.state !== "running" && vm.state !== "paused") || vm.migration !== undefined || vm.desired.power === "off")
     throw unsettledError(vm);
-  if (
-    vm.plugging !== undefined ||
-    vm.detachedDevices !== undefined ||
-    tx.listOpenTasks(vm.id).some(({ action }) => action === "reconfigure")
-  )
-    throw precondition(
-      "hotplug-in-progress",
-      `the devices of VM ${name} are being changed`,
-      `wait for the tasks in \`roost vm tasks ${name}\`, or restart the VM`,
-    );
   const lent = checkDisksDeletable(tx, vm);
   if (lent !== null) throw lent;
   const node = tx.requireNode(claim.nodeId);

@@ -9,6 +9,7 @@
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { isResponsive, type Node } from "../../model/node/node.ts";
+import { backgroundQueue } from "../../model/task/conflicts.ts";
 import { canStartJob, findJob } from "../../model/task/flow.ts";
 import { getJobResult } from "../../model/task/worker-jobs.ts";
 import { isLocalPool, listLocalDisks, findPoolWithoutSpace, resolveTransfers, withMovedDisks } from "../../model/volume/disk-transfer.ts";
@@ -20,7 +21,7 @@ import type { ResourceUse, Task, StoredError } from "../../model/task/task.ts";
 import type { Claim, DiskDefinition, Vm, VmDefinition } from "../../model/vm/vm.ts";
 import type { DiskMove, DiskTransfer } from "../../model/vm/records.ts";
 import type { Change } from "../settle.ts";
-import { abandonTask, enqueue, requireTask, updateTask } from "../task/queue.ts";
+import { abandonTask, enqueue, requireTask, tryUpdateTask, updateTask } from "../task/queue.ts";
 import { newVolumeId } from "../task/vm-volumes.ts";
 import type { Transaction } from "../transaction.ts";
 import { reassessHa } from "../vm/transitions.ts";
@@ -38,22 +39,41 @@ import {
 import { checkRestored } from "../../model/backup/dependencies.ts";
 import { withPoolFormats } from "../../model/volume/disk-move.ts";
 import { findLostPool } from "../../model/replica/replica.ts";
-import { listNames, msg } from "../../model/messages/message.ts";
+import { listNames, type Message, msg } from "../../model/messages/message.ts";
 import { getVolumePool } from "./volumes.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 
 /** The path of `switch-disks` in its task. */
 const SWITCH_JOB = "1";
 
-export function startLiveMove(tx: Transaction, vm: Vm, claim: Claim, pool: Pool, disks: readonly DiskDefinition[], isRescue = false): Task {
+/** @param rescued the targets of those disks that only QEMU holds */
+export function startLiveMove(
+  tx: Transaction,
+  vm: Vm,
+  claim: Claim,
+  pool: Pool,
+  disks: readonly DiskDefinition[],
+  rescued: string[],
+): Task {
+  if (rescued.length > 0) cancelSlowTasks(tx, vm, msg("disk-rescue", { disk: listNames(rescued) }));
   // A rescued disk is counted already, and leaves nothing in the trash. So no quota can cost a tenant their data.
-  const copies = disks.map((disk) => addCopy(tx, vm, disk, pool.name, claim.nodeId, !(isRescue && isOwnDisk(disk))));
+  const copies = disks.map((disk) => addCopy(tx, vm, disk, pool.name, claim.nodeId, !(rescued.includes(disk.target) && isOwnDisk(disk))));
   const targets = listNames(disks.map(({ target }) => target));
-  const cause = isRescue ? msg("rescue-disk", { disk: targets }) : msg("disks-to-pool", { disks: targets, pool: pool.name });
+  const cause =
+    rescued.length === disks.length ? msg("rescue-disk", { disk: targets }) : msg("disks-to-pool", { disks: targets, pool: pool.name });
   const where = { targetNodeId: claim.nodeId, targetPool: pool.name };
   const task = enqueue(tx, { action: "live-move-disks", vm, cause, ...where, uses: toCopyUses(copies) });
-  tx.putVm({ ...vm, diskMove: { taskId: task.id, generation: claim.generation, phase: "copying", copies, ...(isRescue && { isRescue }) } });
+  tx.putVm({
+    ...vm,
+    diskMove: { taskId: task.id, generation: claim.generation, phase: "copying", copies, ...(rescued.length > 0 && { rescued }) },
+  });
   return task;
+}
+
+/** They share the move's queue, may wait for their store for days, and can be repeated. A snapshot cannot, so it goes first. */
+function cancelSlowTasks(tx: Transaction, vm: Vm, by: Message): void {
+  for (const task of tx.listOpenTasks(backgroundQueue(vm.id)))
+    if (task.jobs.some(({ name }) => name === "perform-backup" || name === "check-disks")) tryUpdateTask(tx, task, { kind: "cancel", by });
 }
 
 export function startStoppedMove(tx: Transaction, vm: Vm, node: Node, pool: Pool, disks: readonly DiskDefinition[]): Task {
@@ -111,7 +131,8 @@ export function switchToCopies(tx: Transaction, vm: Vm, copies: readonly DiskTra
       continue;
     }
     // The trash would delete whatever somebody has put at the path of a lost file.
-    const trashed: Volume | null = vm.diskMove?.isRescue === true ? null : { ...copy, source: old.source, state: "ready", removed };
+    const isRescued = vm.diskMove?.rescued?.includes(disk.target) === true;
+    const trashed: Volume | null = isRescued ? null : { ...copy, source: old.source, state: "ready", removed };
     if (trashed === null) tx.put("volumes", copy.id, null);
     swapFile(tx, old, { ...copy, sizeBytes: old.sizeBytes, nodeId: null }, trashed);
   }
@@ -207,8 +228,8 @@ export function onDisksSwitched(tx: Transaction, vm: Vm, { nodeId }: Claim, targ
   const [switched] = partition(diskMove.copies, targets);
   if (switched.length > 0) {
     const moved = { disks: listNames(switched.map(({ target }) => target)), pool: requireTask(tx, diskMove.taskId).targetPool ?? "" };
-    const message =
-      diskMove.isRescue === true ? msg("disk-rescued", { disk: moved.disks, pool: moved.pool }) : msg("disks-switched", moved);
+    const isRescue = switched.every(({ target }) => diskMove.rescued?.includes(target) === true);
+    const message = isRescue ? msg("disk-rescued", { disk: moved.disks, pool: moved.pool }) : msg("disks-switched", moved);
     tx.emit("vm.disk", vm.id, vm.definition.name, message, nodeId);
   }
   return { ...switchToCopies(tx, vm, switched, nodeId), diskMove: { ...diskMove, phase: "resuming" } };
@@ -265,9 +286,10 @@ export function onDiskMoveEnded(tx: Transaction, task: Task): void {
 }
 
 /** If QEMU has ended just before the switch, the complete copy is all that is left of a rescued disk. The caller stores the result. */
-function completeRescue(tx: Transaction, vm: Vm, { isRescue, phase, generation, copies }: DiskMove, { targetNodeId }: Task): Vm {
-  if (isRescue !== true || phase !== "switching" || vm.claim?.generation === generation) return vm;
-  const own = copies.filter(({ target }) => vm.definition.disks.some((disk) => disk.target === target && isOwnDisk(disk)));
+function completeRescue(tx: Transaction, vm: Vm, { rescued = [], phase, generation, copies }: DiskMove, { targetNodeId }: Task): Vm {
+  if (rescued.length === 0 || phase !== "switching" || vm.claim?.generation === generation) return vm;
+  const [saved] = partition(copies, rescued);
+  const own = saved.filter(({ target }) => vm.definition.disks.some((disk) => disk.target === target && isOwnDisk(disk)));
   return switchToCopies(tx, vm, own, targetNodeId);
 }
 

@@ -10,6 +10,9 @@ import { planMigrations } from "../../../src/controllers/placement/migration-pla
 import { rebalance } from "../../../src/scheduler/rebalance.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
+import { storeBackup } from "../../support/fakes/stored-backups.ts";
+import { mentions } from "../../support/messages.ts";
+import { findBlockingTask } from "../../../src/model/task/conflicts.ts";
 import { createPool, createVdc } from "../../support/cluster/commands.ts";
 
 const POOLS = ["shared", "local", "ceph"].map((name) => ({
@@ -292,4 +295,58 @@ t.test("if QEMU ends when the rescued copy is complete, the VM gets that copy", 
   log.suspect("n2");
   log.ok(fencing("n2"));
   t.same([files(log), log.volume("v").file === file], [{ "shared in use": 2 }, false]);
+});
+
+t.test("a rescue does not wait for the VM's backups", async (t) => {
+  const log = cluster("shared");
+  storeBackup(log.state, log.vm("v"), { id: "aaaaaaaaaaaa", atMs: 1 });
+  const storeId = log.state.vmBackups.get("aaaaaaaaaaaa")!.storeId;
+  const backup = start(log, { type: "vm-backup.create", vmId: "v", backupId: "bbbbbbbbbbbb", storeId, description: "" });
+  const task = log.ok(...rescue(log)).taskIds![0]!;
+  t.equal(findBlockingTask(log.state, log.state.tasks.get(task)!), undefined);
+  t.match(log.state.tasks.get(backup), { state: "cancelled", cancel: { by: { code: "disk-rescue" } } });
+});
+
+t.test("a pool has one rescue at a time", async (t) => {
+  for (const name of ["shared", "local"]) {
+    const log = cluster(name);
+    const rescueOf = (vmId: string, origin: string): ReturnType<typeof rescue> => [
+      { type: "vm.rescue-disk", vmId, generation: log.vm(vmId).generation, target: "vda", file: log.volume(vmId).file },
+      { origin },
+    ];
+    log.running("near", "n2", { disks: disks(name) });
+    log.running("far", "n3", { disks: disks(name) });
+    const task = log.ok(...rescue(log)).taskIds![0]!;
+    t.match(log.refused(...rescueOf("near", "n2")), { code: "disk-move-in-progress" });
+    if (name === "shared") log.refused(...rescueOf("far", "n3"));
+    else log.ok(...rescueOf("far", "n3"));
+    log.ok({ type: "task.cancel", taskId: task });
+    log.ok(...rescueOf("near", "n2"));
+  }
+});
+
+t.test("a requested move rescues the disks that only QEMU holds", async (t) => {
+  const log = cluster("shared", {}, 3 * GIB);
+  const [lost, intact] = ["vda", "vdb"].map((target) => log.volume("v", target).file);
+  answer(log, start(log, move("local", { detached: ["vda"] })));
+  log.report("v", { kind: "disks-switched", targets: ["vda", "vdb"] });
+  log.report("v", { kind: "disk-move-finished" });
+  const known = new Set([...log.state.volumes.values()].map(({ file }) => file));
+  t.same([known.has(lost!), known.has(intact!)], [false, true], "only the intact disk needs quota, and leaves a file in the trash");
+
+  const ended = cluster("shared");
+  answer(ended, start(ended, move("local", { detached: ["vda"] })));
+  ended.suspect("n2");
+  ended.ok(fencing("n2"));
+  t.same([ended.volume("v", "vda").pool, ended.volume("v", "vdb").pool], ["local", "shared"], "if QEMU ends, the VM gets the only copy");
+});
+
+t.test("a device that the guest has released does not prevent the rescue of another", async (t) => {
+  const log = cluster("shared");
+  const { generation, revision } = log.vm("v");
+  const { taskIds } = log.ok({ type: "vm.devices", vmId: "v", generation, revision, missing: ["vdb"] }, { origin: "n2" });
+  t.match(log.refused(...rescue(log)), { code: "hotplug-in-progress", reason: mentions("v") });
+  log.ok({ type: "task.cancel", taskId: taskIds![0]! });
+  t.match(log.refused(move("local")), { code: "hotplug-in-progress" });
+  log.ok(...rescue(log));
 });

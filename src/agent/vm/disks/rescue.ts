@@ -24,8 +24,8 @@ const POLL_MS = 5_000;
 /** A file that is only moved aside and back again needs no copy. */
 const CONFIRM_MS = 2_000;
 const RETRY_MS = { first: 5_000, max: 600_000 };
-/** Checking for space copies nothing, so it is repeated sooner. */
-const SPACE_RETRY_MS = 15_000;
+/** A request that does not fit or is refused has copied nothing, so it is repeated sooner. */
+const REFUSED_RETRY_MS = 15_000;
 
 interface Deps {
   nodeId: string;
@@ -94,11 +94,14 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
       try {
         return await this.#rescue(vm, generation, watched);
       } catch (error) {
-        watched.record.rescueAtMs = nowMs + SPACE_RETRY_MS;
+        const { fault, message } = asRoostError(error);
+        // The pool's rescues take turns, so the next one must follow soon.
+        const isQueued = fault.kind === "precondition" && fault.code === "disk-move-in-progress";
+        watched.record.rescueAtMs = nowMs + (isQueued ? POLL_MS : REFUSED_RETRY_MS);
         log.warn("cannot save a disk that only QEMU holds; will retry", {
           vm: vmId,
           disk: watched.disk.target,
-          error: asRoostError(error).message,
+          error: message,
         });
       }
     }
@@ -149,7 +152,7 @@ export class DiskRescuer implements Controller<{ vmId: string; generation: numbe
       call("measuring a disk", (session) => session.diskStatus({ vmId, generation }, target)),
     );
     await requireSpaceForMirror(pool, status);
-    record.isRequested = true;
     await store.propose({ type: "vm.rescue-disk", vmId, generation, target, file }, { actor: `node:${nodeId}` });
+    record.isRequested = true;
   }
 }

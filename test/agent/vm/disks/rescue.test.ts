@@ -1,7 +1,7 @@
 /** When a node asks for a disk to be saved. test/e2e/disk-rescue.long.test.ts checks the bytes. */
 import t from "tap";
 import { DiskRescuer } from "../../../../src/agent/vm/disks/rescue.ts";
-import { unavailable } from "../../../../src/base/errors.ts";
+import { precondition, unavailable } from "../../../../src/base/errors.ts";
 import type { Command } from "../../../../src/state/commands.ts";
 import { CommandLog, diskIn, pool } from "../../../state/log.ts";
 
@@ -14,6 +14,7 @@ function setUp() {
     isMounted: true,
     isUnreadable: false,
     freeBytes: 900,
+    isPoolBusy: false,
     searches: 0,
     inodes: { vda: "1", vdb: "1" } as Record<string, string | null>,
   };
@@ -33,7 +34,13 @@ function setUp() {
   const rescuer = new DiskRescuer({
     nodeId: "n1",
     // The VM keeps its files, as after a copy that has failed.
-    store: { view: () => log.state, propose: async ({ target }: Command<"vm.rescue-disk">) => requests.push({ target, atMs: host.nowMs }) },
+    store: {
+      view: () => log.state,
+      async propose({ target }: Command<"vm.rescue-disk">) {
+        if (host.isPoolBusy) throw precondition("disk-move-in-progress", "another disk is being saved");
+        requests.push({ target, atMs: host.nowMs });
+      },
+    },
     pools: () => new Map([["shared", storage]]),
     hypervisor: {
       withSession: (work: (call: unknown) => unknown) => work((_what: string, use: (one: unknown) => unknown) => use(session)),
@@ -86,4 +93,12 @@ t.test("a copy that fails is repeated less and less often", async (t) => {
     requests.map(({ atMs }) => atMs / 1_000),
     [2, 8, 19, 40],
   );
+});
+
+t.test("a request that was refused does not count as a failed copy", async (t) => {
+  const { host, pass } = setUp();
+  Object.assign(host, { isPoolBusy: true, inodes: { vda: null, vdb: "1" } });
+  await pass(400);
+  host.isPoolBusy = false;
+  t.same(await pass(6), ["vda"]);
 });
