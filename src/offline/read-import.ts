@@ -12,7 +12,7 @@ export async function readImport(
   // Numbers keep the paths of this machine out of the cluster state.
   const directories = [...new Set(files.map(({ file }) => dirname(file.path)))];
   return {
-    vms: vms.map(({ vm, blockers }) => ({ vm, blockers })),
+    vms: vms.map(({ disks: _, ...described }) => described),
     files: files.map(({ name, file, disk = "" }) => ({
       name,
       path: file.path,

@@ -59,7 +59,7 @@ export async function describeFiles(
     throw precondition("import-without-disks", `${first.name} is only a description, and its disks are never fetched`, hint);
   }
   const given = await Promise.all(files.map(({ checksum: _, ...file }) => openFile(host, pool, file, { signal })));
-  return (await readBundle(given, configuration)).vms.map(({ vm, blockers }): DescribedVm => ({ vm, blockers }));
+  return (await readBundle(given, configuration)).vms.map(({ disks: _, ...described }): DescribedVm => described);
 }
 
 async function downloadHead(url: string, signal: AbortSignal): Promise<Buffer> {

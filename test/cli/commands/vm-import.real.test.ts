@@ -239,6 +239,18 @@ t.test("disks on two datastores, whose files have the same names", async (test) 
   await refuse("db.vmx", /db-flat.vmdk already holds the data of disk sata0:0/, "--name", "mixed", "--disk", `sata0:1=${dir}/data.vmdk`);
 });
 
+t.test("two disks whose files are equal, one of which the description places elsewhere", async (test) => {
+  const { host, dir, write, start, expect } = await setUp(test);
+  // So they are uploaded, and equal files share an upload.
+  host.cluster.server.hooks.imports.permit = () => Promise.resolve("forged");
+  await Promise.all(["db.vmdk", "db_1.vmdk"].map((name) => writeVmdk(dir, name, FIRST, "monolithicFlat")));
+  const elsewhere = "/vmfs/volumes/two/db/db_1.vmdk";
+  await write("db.vmx", `${VMX}sata0:0.fileName = "db.vmdk"\nsata0:1.present = "TRUE"\nsata0:1.fileName = "${elsewhere}"\n`);
+  const { out } = await start("db.vmx", "--dry-run");
+  test.match(out.replaceAll(/\s+/g, " "), `sata0:1: The data comes from db_1.vmdk next to db.vmx, which names ${elsewhere}`);
+  await expect("db.vmx", [], [FIRST, FIRST]);
+});
+
 t.test("disks that a description gives the same address", async (test) => {
   const { dir, write, expect, refuse } = await setUp(test);
   const other = Buffer.alloc(FIRST.length, "B");

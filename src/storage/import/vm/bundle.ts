@@ -2,6 +2,7 @@
 import { basename, dirname } from "node:path";
 import { lstat, resolveLinks } from "../../../base/files/no-follow.ts";
 import { invalid, notFound, nullIfMissing } from "../../../base/errors.ts";
+import { sanitize } from "../../../base/text/sanitize.ts";
 import { MAX_DESCRIPTION_BYTES } from "../../../model/import/description.ts";
 import type { ForeignDisk, ForeignVm, ImportNote } from "../../../model/import/foreign-vm.ts";
 import { MAX_DISKS } from "../../../model/import/plan.ts";
@@ -29,6 +30,9 @@ export interface Bundle {
   files: GivenFile[];
   vma?: { compression: string | undefined };
 }
+
+/** Equal only for the same file of the original VM. */
+type Locate = (source: FileSource) => string;
 
 /** By extension, or as in Proxmox VE or oVirt. */
 const DISK_NAME = /\.(?:vmdk|qcow2|raw|img|a?vhdx?|vdi)(?:\.gz)?$|^(?:vm|base)-\d+-|^[\da-f-]{36}$/i;
@@ -133,10 +137,26 @@ export async function readBundle(given: readonly GivenFile[], configuration: str
     if (format === "ovf") return await findOvfDisk(description, disk);
     return await findDisk(await requireSibling(description, disk.file, disk), disk);
   };
+  // Uploads with equal contents share a path, although they were different files.
+  const uploads = new Map(given.filter(({ siblings }) => siblings === undefined).map((one) => [one.file, `${one.directory}/${one.name}`]));
+  const locate: Locate = ({ file }) => uploads.get(file) ?? `${file.offset}:${file.path}`;
   const found: Bundle["vms"] = [];
-  for (const { vm } of vms) found.push(await findDisks(vm, find));
+  for (const { vm } of vms) {
+    const one = await findDisks(vm, find, locate);
+    const guessed = format === "ovf" ? [] : vm.disks.filter(({ address }) => one.disks.has(address) && !named.has(address));
+    found.push({ ...one, changed: guessed.flatMap((disk) => noteOtherLocation(description, disk)) });
+  }
   const used = [...files, manifest ?? main, ...found.flatMap(({ disks }) => [...disks.values()].flatMap((data) => data.files))];
   return { vms: found, digests, files: [...Map.groupBy(used, ({ file }) => file.path).values()].map((same) => same[0]!) };
+}
+
+/** The file next to the description may be an old copy of the one that it means. */
+function noteOtherLocation(description: FileSource, { address, file }: ForeignDisk): ImportNote[] {
+  if (file === null || toPlainName(file) === file) return [];
+  const source = `The data comes from ${toPlainName(file)} next to ${description.name}, which names ${file.slice(0, 250)}.`;
+  return [
+    { subject: sanitize(`Disk ${address}`), detail: sanitize(`${source} If that is another file, pass \`--disk ${address}=FILE\`.`) },
+  ];
 }
 
 async function findManifest({ name, siblings }: FileSource, isArchive: boolean): Promise<FileSource | null> {
@@ -146,7 +166,11 @@ async function findManifest({ name, siblings }: FileSource, isArchive: boolean):
   return file ? { name: manifest, file } : null;
 }
 
-async function findDisks(vm: ForeignVm, find: (disk: ForeignDisk) => Promise<DiskData | null>): Promise<Bundle["vms"][number]> {
+async function findDisks(
+  vm: ForeignVm,
+  find: (disk: ForeignDisk) => Promise<DiskData | null>,
+  locate: Locate,
+): Promise<Bundle["vms"][number]> {
   const disks = new Map<string, DiskData>();
   const blockers: ImportNote[] = [];
   // The plan reports any others.
@@ -154,7 +178,7 @@ async function findDisks(vm: ForeignVm, find: (disk: ForeignDisk) => Promise<Dis
     try {
       const data = await find(disk);
       if (data === null) continue;
-      rejectSharedFile(vm, disk, data, disks);
+      rejectSharedFile(vm, disk, data, disks, locate);
       disks.set(disk.address, data);
     } catch (thrown) {
       blockers.push(toBlocker(thrown, `Disk ${disk.address}`));
@@ -169,8 +193,7 @@ async function findDisks(vm: ForeignVm, find: (disk: ForeignDisk) => Promise<Dis
 }
 
 /** Two descriptors that were copied into one directory may both name `db-flat.vmdk`, of which only one is left. */
-function rejectSharedFile(vm: ForeignVm, disk: ForeignDisk, data: DiskData, earlier: ReadonlyMap<string, DiskData>): void {
-  const locate = ({ file }: FileSource): string => `${file.offset}:${file.path}`;
+function rejectSharedFile(vm: ForeignVm, disk: ForeignDisk, data: DiskData, earlier: ReadonlyMap<string, DiskData>, locate: Locate): void {
   const own = new Set(data.files.map(locate));
   for (const other of vm.disks.filter(({ file }) => file !== disk.file)) {
     const shared = earlier.get(other.address)?.files.find((file) => own.has(locate(file)));
