@@ -20,7 +20,11 @@ import { NVME_ALIAS } from "./xml/hardware.ts";
 import { runQmp } from "./qmp.ts";
 
 type Calls = Pick<LibvirtDriverContext, "client">;
-type BlockNode = Record<"node-name" | "drv" | "file" | "detect_zeroes", string> & { cache: { direct: boolean } };
+type BlockNode = Record<"node-name" | "drv" | "file" | "detect_zeroes", string> & {
+  ro: boolean;
+  cache: { direct: boolean };
+  image: { "actual-size"?: number };
+};
 
 /** With synchronous writes the copy converges however fast the guest writes, and nothing is left to copy at the pivot. */
 const COPY_FLAGS = constants.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT | constants.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES;
@@ -32,7 +36,9 @@ export async function getDiskStatus({ client }: Calls, dom: NonnullDomain, targe
   const { capacity, allocation } = await client
     .call("DOMAIN_GET_BLOCK_INFO", { dom, path: target, flags: 0 })
     .catch(async (error: unknown) => (await queryNvmeSizes(client, dom, target)) ?? Promise.reject(error as Error));
-  const sizes = { sizeBytes: Number(capacity), allocatedBytes: Number(allocation) };
+  // libvirt's allocation is the highest offset that was written since QEMU opened the file.
+  const node = (await listBlockNodes(client, dom)).find(({ drv, file }) => drv === "file" && file === address);
+  const sizes = { sizeBytes: Number(capacity), allocatedBytes: node?.image["actual-size"] ?? Number(allocation) };
   if (mirror === null) return { address, ...sizes, mirror };
   const { cur, end } = await client.call("DOMAIN_GET_BLOCK_JOB_INFO", { dom, path: target, flags: 0 });
   const progress = { doneBytes: Number(cur), totalBytes: Number(end) };
@@ -53,13 +59,13 @@ async function queryNvmeSizes(
 export async function startMirror(
   context: LibvirtDriverContext,
   dom: NonnullDomain,
-  ref: DomainRef,
   target: string,
   to: DiskAttachment["source"],
 ): Promise<void> {
   const { client } = context;
   const { address } = await readDisk(client, dom, target);
-  if ((await isOpen(ref, address)) === false) await holdFile(client, dom, target, address);
+  // The file may be lost at any time, and a mirror that fails ends by itself.
+  await holdFile(client, dom, target, address);
   await endCurrentBackup(context, dom);
   await defineSecrets(client, [to]);
   // libvirt reads only the source and the format. The rest, including the cache mode, stays as it is.
@@ -112,7 +118,7 @@ async function holdFile(client: Calls["client"], dom: NonnullDomain, target: str
   const nodes = (await listBlockNodes(client, dom)).filter(({ file }) => file === path);
   const file = nodes.find(({ drv }) => drv === "file")?.["node-name"];
   // A qcow2 node is always a writer. Newer versions of libvirt add no raw node, and do not use the option then.
-  if (file === undefined || !nodes.some(({ drv }) => drv === "raw")) return;
+  if (file === undefined || !nodes.some(({ drv, ro }) => drv === "raw" && !ro)) return;
   const name = formatHoldPrefix(target) + file;
   if (nodes.some((node) => node["node-name"] === name)) return;
   await runQmp({ client }, dom, "blockdev-add", { driver: "copy-on-read", "node-name": name, file });

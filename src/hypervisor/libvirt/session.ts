@@ -351,7 +351,7 @@ export class LibvirtSession implements Session {
   }
 
   async startMirror(ref: DomainRef, target: string, to: DiskAttachment["source"]): Promise<void> {
-    await startMirror(this.context, await this.require(ref), ref, target, to);
+    await startMirror(this.context, await this.require(ref), target, to);
   }
 
   async endMirror(ref: DomainRef, target: string, how: "pivot" | "abort"): Promise<string> {

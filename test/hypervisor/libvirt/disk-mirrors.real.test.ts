@@ -1,6 +1,6 @@
 /** Live disk copies with a real QEMU and a guest that writes numbered blocks. */
 import { execFileSync } from "node:child_process";
-import { constants, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { constants, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import t from "tap";
@@ -124,9 +124,14 @@ t.test("a running guest's disk is copied", { timeout: 180_000 }, async (t) => {
   rmSync(second.path);
   await mirror(raw);
   t.equal(await session.endMirror(spec, "vda", "pivot"), raw.path, "a deleted qcow2 file is rescued");
+  await session.pause(spec);
+  const { allocatedBytes } = await session.diskStatus(spec, "vda");
+  t.ok(Math.abs(allocatedBytes - statSync(raw.path).blocks * 512) < 2 ** 16, "a raw disk is measured by its blocks");
+  t.ok(allocatedBytes < SCATTERED_WRITER_DISK_BYTES, "a mirror keeps a raw file sparse");
+  await session.resume(spec);
+  await mirror(create("aborted.qcow2"));
   rmSync(raw.path);
   execFileSync("install", ["--mode=666", join(root, "guest.raw"), raw.path]);
-  await mirror(create("aborted.qcow2"));
   await session.endMirror(spec, "vda", "abort");
   await keepsWriting();
   t.ok(
