@@ -5,7 +5,7 @@
 import { type Infer, list, number, object, text } from "../../base/schema.ts";
 import type { VmConfig } from "../snapshot/snapshot.ts";
 import type { DiskDefinition } from "../vm/vm.ts";
-import { diskSerial } from "../volume/disk.ts";
+import { diskSerial, SEED_TARGET } from "../volume/disk.ts";
 
 const filesystemSchema = object({
   /** As the helper VM calls it: `/dev/sdb1`, `/dev/vg/root` or `btrfsvol:/dev/sda2/home`. */
@@ -49,6 +49,7 @@ export interface GuestTree {
 }
 
 type Guest = GuestDisks & { contents: DiskContents };
+type GuestDevice = { path: string; target: string; mayHaveShifted?: boolean };
 type FstabEntry = Record<"source" | "path" | "type" | "options", string>;
 
 /** These hold no files that a backup could have. */
@@ -141,6 +142,8 @@ function findFilesystems(guest: Guest, source: string): Filesystem[] | string {
   if (volumes.length > 0) return volumes;
   const named = findNamedDisk(guest.config, source);
   if (named === null) return [];
+  if (named.mayHaveShifted === true)
+    return `${source} may be disk ${named.target} or another one, because a guest keeps its device names when disks are added or removed while it is running`;
   const disk = guest.contents.disks[guest.targets.indexOf(named.target)];
   if (disk === undefined) return `${source} is on disk ${named.target}, which is not included`;
   return all.filter(({ device }) => device === disk + named.partition);
@@ -152,29 +155,43 @@ function listVolumePaths(device: string): string[] {
   return [device, `/dev/mapper/${mapped}`, `/dev/disk/by-id/dm-name-${mapped}`];
 }
 
-function findNamedDisk(config: VmConfig | null, source: string): { target: string; partition: string } | null {
-  for (const [path, target] of listGuestDevices(config)) {
+function findNamedDisk(config: VmConfig | null, source: string): (GuestDevice & { partition: string }) | null {
+  for (const device of listGuestDevices(config)) {
+    const { path } = device;
     const separator = path.includes("/by-id/") ? "-part" : /\d$/.test(path) ? "p" : "";
     const partition = source.slice(path.length + separator.length);
-    if (source === path) return { target, partition: "" };
-    if (source.startsWith(path + separator) && /^\d+$/.test(partition)) return { target, partition };
+    if (source === path) return { ...device, partition: "" };
+    if (source.startsWith(path + separator) && /^\d+$/.test(partition)) return { ...device, partition };
   }
   return null;
 }
 
 /** The paths by which a Linux guest knows each disk, with its target. Names that depend on the timing of the guest's drivers are left out. */
-function listGuestDevices(config: VmConfig | null): [path: string, target: string][] {
+function listGuestDevices(config: VmConfig | null): GuestDevice[] {
   const disks = listHardDisks(config);
   const scsiLike = disks.filter(({ bus }) => SCSI_LIKE_BUSES.includes(bus));
   const nvme = disks.filter(({ bus }) => bus === "nvme");
-  const enumerate = (prefix: string, targets: readonly string[]): [string, string][] =>
-    targets.slice(0, 26).map((target, i) => [`/dev/${prefix}${String.fromCodePoint(97 + i)}`, target]);
+  const isPluggable = scsiLike.some(({ bus }) => bus !== "sata" && bus !== "ide");
   return [
-    ...enumerate("vd", listVirtioTargets(config)),
-    ...(new Set(scsiLike.map(({ bus }) => bus)).size === 1 ? enumerate("sd", sortTargets(scsiLike)) : []),
-    ...(nvme.length === 1 ? nvme.map(({ target }): [string, string] => ["/dev/nvme0n1", target]) : []),
-    ...disks.flatMap((disk) => listStablePaths(disk).map((path): [string, string] => [path, disk.target])),
+    ...nameByPosition("vd", listVirtioTargets(config), true),
+    ...(new Set(scsiLike.map(({ bus }) => bus)).size === 1 ? nameByPosition("sd", sortTargets(scsiLike), isPluggable) : []),
+    ...(nvme.length === 1 ? nvme.map(({ target }) => ({ path: "/dev/nvme0n1", target })) : []),
+    ...disks.flatMap((disk) => listStablePaths(disk).map((path) => ({ path, target: disk.target }))),
   ];
+}
+
+/**
+ * These are the names after a boot. Nothing records whether the guest has booted since a hot plug, so a name is certain only if the disk's target
+ * matches its position. The cloud-init disk is never plugged, so it shifts the names in either case.
+ */
+function nameByPosition(prefix: string, targets: readonly string[], isPluggable: boolean): GuestDevice[] {
+  const toLetter = (position: number): string => String.fromCodePoint(97 + position);
+  const own = targets.filter((target) => target !== SEED_TARGET);
+  return targets.slice(0, 26).map((target, i) => ({
+    path: `/dev/${prefix}${toLetter(i)}`,
+    target,
+    mayHaveShifted: isPluggable && target !== SEED_TARGET && target.slice(2) !== toLetter(own.indexOf(target)),
+  }));
 }
 
 function listStablePaths(disk: DiskDefinition): string[] {

@@ -76,3 +76,6 @@ export function guestDiskPath(disk: NamedDisk): string {
 export function isValidSerial(serial: string, bus: string): boolean {
   return /^[\w.-]+$/.test(serial) && serial.length <= (bus.endsWith("scsi") ? 36 : 20);
 }
+
+/** Of the cloud-init disk. The last target, so that disks added later cannot displace it. Virtio, because Debian's cloud kernel lacks SATA and IDE. */
+export const SEED_TARGET = "vdz";

@@ -61,9 +61,20 @@ t.test("each way to name a file system", async (t) => {
 });
 
 t.test("the guest names virtio disks by their PCI addresses, and also counts the cloud-init disk", async (t) => {
-  const addresses = ["vda", "vdb", "vdz", "vdd", "vdc"].map((target, i) => ({ device: `disk ${target} virtio`, address: `00:0${i}.0` }));
-  t.equal(resolve("/dev/vde", "", { layout: { addresses } }), "vdc");
+  const addresses = ["vda", "vdb", "vdz", "vdc", "vdd"].map((target, i) => ({ device: `disk ${target} virtio`, address: `00:0${i}.0` }));
+  t.equal(resolve("/dev/vdd", "", { layout: { addresses } }), "vdc");
   t.match(resolve("/dev/vdc", "", { layout: { addresses } }), /on disk vdz/);
+});
+
+t.test("a name that a hot plug may have shifted is not resolved", async (t) => {
+  const withoutSwap = { definition: { disks: DISKS.filter(({ target }) => target !== "vdb") } };
+  t.match(resolve("/dev/vdc", "", withoutSwap), /^\/dev\/vdc may be disk vdd or another one/);
+  t.match(resolve("/dev/vdb", "", withoutSwap), /may be disk vdc/);
+  t.equal(resolve("/dev/disk/by-id/virtio-roost-vdc", "", withoutSwap), "vdc");
+  const addresses = ["vda", "vdc", "vdb", "vdd"].map((target, i) => ({ device: `disk ${target} virtio`, address: `00:0${i}.0` }));
+  t.match(resolve("/dev/vdb", "", { layout: { addresses } }), /may be disk vdc/, "it was added in a slot that had become free");
+  const scsi = withoutSwap.definition.disks.map((one) => ({ ...one, bus: "scsi" }));
+  t.match(resolve("/dev/sdb", "", { definition: { disks: scsi } }), /may be disk vdc/);
 });
 
 t.test("the root is that of the boot disk, or else the user must choose", async (t) => {

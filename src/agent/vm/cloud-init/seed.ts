@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { buildIsoImage } from "../../../base/files/iso9660.ts";
 import { parseKeyLines } from "../../../base/crypto/authorized-keys.ts";
 import { ignore } from "../../../base/failures.ts";
+import { SEED_TARGET } from "../../../model/volume/disk.ts";
 import type { Attachments, DiskAttachment } from "../../../hypervisor/driver.ts";
 import { DNS_DOMAIN, findDefaultRouteNic, getGateway, getNameServers, findNetworkByName, toIpv6 } from "../../../model/network/network.ts";
 import { resolveSettings } from "../../../model/settings.ts";
@@ -13,9 +14,6 @@ import type { ContextDefinition, NicDefinition, Vm } from "../../../model/vm/vm.
 import { SEED_FORMATS, type SeedNic } from "./formats.ts";
 import { expandUserData } from "../../../model/vm/stored-user-data.ts";
 import { BASE64_PREFIX, isIgnitionConfig } from "../../../model/vm/user-data.ts";
-
-/** The last target, so that disks added later cannot displace it. Virtio, because Debian's cloud kernel lacks SATA and IDE. */
-const SEED_TARGET = "vdz";
 
 /** Ignition reads a config drive, but not a NoCloud seed. */
 function chooseFormat({ format, userData = "" }: ContextDefinition): keyof typeof SEED_FORMATS {
