@@ -15,7 +15,7 @@ import { computeLossMs, type DiskReplica } from "../model/replica/replica.ts";
 import { isCopiedByMigration, listLocalDisks } from "../model/volume/disk-transfer.ts";
 import { isTpmState } from "../model/volume/nvram.ts";
 import { describeSnapshot } from "../model/snapshot/snapshot.ts";
-import { diskVolumeId, isInternalVolume, mayHoldData, type Volume } from "../model/volume/volume.ts";
+import { diskVolumeId, isInternalVolume, mayHoldData, type Volume, volumeName } from "../model/volume/volume.ts";
 import { listDataDisks } from "../model/volume/written-disks.ts";
 import { isHypervisorJob } from "../model/task/definitions.ts";
 import { FINISHED_STATES, type HypervisorJob, type Task } from "../model/task/task.ts";
@@ -299,7 +299,8 @@ function listCopyLosses(tx: Transaction, { action, object, copy }: Task): Loss[]
     if (volume?.role.kind === "disk" && destination.reattached?.includes(target) === true)
       return trashed(tx, volumeId, describeDisk(vm, target));
     if (volume?.role.kind !== "standalone" || destination.disks.some((disk) => disk.volumeId === volumeId)) return [];
-    return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}` };
+    const attach = `roost volume attach ${volumeName(volume)} ${vm.definition.name}`;
+    return { id: volumeId, kind: "recoverable", action: `detach ${describeVolume(volume)}, which \`${attach}\` attaches again` };
   });
   return [...replaced, ...displaced, ...removed, ...(vm.memoryImage?.isComplete === true ? [discardMemory(vm)] : [])];
 }

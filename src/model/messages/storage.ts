@@ -37,6 +37,7 @@ export const STORAGE_MESSAGES = {
   "disks-switched": (v: { disks: string; pool: string }) =>
     `${v.disks} moved to pool ${v.pool}; old files that the VM owned are in the trash`,
   "rescue-disk": (v: { disk: string }) => `${v.disk} to a new file, because its file was deleted or replaced and only QEMU holds its data`,
+  "disk-rescue": (v: { disk: string }) => `the rescue of ${v.disk}, which only QEMU holds`,
   "disk-rescued": (v: { disk: string; pool: string }) =>
     `${v.disk} was saved to a new file in pool ${v.pool}, because its file was deleted or replaced while the VM was running`,
   "mirror-failed": (v: { disks: string }) => `the mirror of ${v.disks} failed just before the switch`,
@@ -76,6 +77,8 @@ export const STORAGE_MESSAGES = {
   "disks-replaced": (v: { task: string }) => `disks replaced by ${v.task}`,
   "disks-copied": (v: { source: string; undo: string }) => `disks copied from ${v.source}${v.undo && `; ${v.undo}`}`,
   "replaced-by-task": (v: { action: string; cause: string }) => `Replaced by the ${v.action} ${v.cause}`,
+  "volumes-displaced": (v: { volumes: string; vm: string; first: string }) =>
+    `detached ${v.volumes}; attach a volume again as in \`roost volume attach ${v.first} ${v.vm}\``,
   "previous-data-trashed": (v: { snapshot: string }) => `the previous data is in the trash as ${v.snapshot}`,
   "not-started": (v: { why: string }) => `not started: ${v.why}`,
   "to-vm": (v: { vm: string }) => `to VM ${v.vm}`,

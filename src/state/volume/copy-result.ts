@@ -17,7 +17,7 @@ import type { Transaction } from "../transaction.ts";
 import { redefineVm } from "../vm/transitions.ts";
 import { tryStart } from "../vm/vm.ts";
 import { templateImageName } from "../../model/snapshot/template.ts";
-import { type Message, msg, type Text } from "../../model/messages/message.ts";
+import { listNames, type Message, msg, type Text } from "../../model/messages/message.ts";
 import { discardVolume, getDiskVolume, swapFile } from "./copy-rows.ts";
 import { attach, findReattachable } from "./attachments.ts";
 import { withDisks } from "./copy-into-vm.ts";
@@ -225,6 +225,10 @@ function saveReplacedDisks(tx: Transaction, task: Task, vm: Vm, after: readonly 
   const detached = definition.disks.filter(
     (disk) => findDiskVolume(tx, vm, disk)?.role.kind === "standalone" && isOwnDisk(disk) && !isKept(disk),
   );
+  // No snapshot is kept without data, so there is no undo to attach them.
+  const names = detached.map((disk) => volumeName(findDiskVolume(tx, vm, disk)!));
+  if (saved.length === 0 && names[0] !== undefined)
+    return msg("volumes-displaced", { volumes: listNames(names), first: names[0], vm: definition.name });
   const isRestorable = (disk: DiskDefinition): boolean =>
     !isOwnDisk(disk) || saved.some(({ target }) => target === disk.target) || isKept(disk) || detached.includes(disk);
   const config = toVmConfig({ ...vm, definition: { ...definition, disks: definition.disks.filter(isRestorable) } });

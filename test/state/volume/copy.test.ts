@@ -9,6 +9,8 @@ import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
 import { CommandLog, diskIn, fencing, INFO, pool, tables } from "../log.ts";
 import type { VmAction } from "../../../src/model/vm/lifecycle.ts";
 import { mentions, worded } from "../../support/messages.ts";
+import { formatText } from "../../../src/model/messages/format.ts";
+import { storeBackup } from "../../support/fakes/stored-backups.ts";
 import { createVdc, setQuota } from "../../support/cluster/commands.ts";
 import { buildDomainSpec } from "../../../src/agent/vm/operations.ts";
 
@@ -449,3 +451,20 @@ for (const isTaken of [false, true])
       );
     },
   );
+
+t.test("a restore that only displaces a volume says how to attach it again", async (t) => {
+  const log = cluster("shared");
+  stop(log);
+  const [vda] = log.vm("v").definition.disks;
+  change(log, { disks: [vda!, { ...diskIn("shared"), target: "vdb" }] });
+  const { config, disks } = storeBackup(log.state, log.vm("v"), { id: "aaaaaaaaaaaa", atMs: 1 });
+  change(log, { disks: [vda!] });
+  run(log, snapshot("s"));
+  run(log, { type: "snapshot.copy", snapshotId: "s", name: "data" });
+  const { id: volumeId } = [...log.state.volumes.values()].find(({ name }) => name === "data")!;
+  log.ok({ type: "volume.attach", volumeId, vmId: "v", bus: "virtio", readonly: false });
+  const into = { kind: "vm" as const, vmId: "v", targets: ["vdb"] };
+  run(log, { type: "restore.start", backupId: "aaaaaaaaaaaa", config, disks, into, start: false, live: false });
+  t.equal(log.state.volumes.get(volumeId)?.vmId, null);
+  t.match(log.events.map(({ message }) => formatText(message)).join(), /`roost volume attach data v`/);
+});
