@@ -2,6 +2,7 @@
  * After a state restore or a recovery, reports the files that the state does not know (model/volume/newer-data.ts). Only this node can see its
  * local pools, but another one may be about to start a VM from an older file.
  */
+import type { Clock } from "../../base/clock.ts";
 import { logFailure } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Controller } from "../../cluster/controller.ts";
@@ -10,38 +11,59 @@ import { locateKnownFiles } from "../../model/health/doctor.ts";
 import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
-import { MAX_NEWER_FILES, type PoolSurvey } from "../../model/pool/survey.ts";
+import { MAX_NEWER_FILES, type NodeSurvey, type PoolSurvey } from "../../model/pool/survey.ts";
 import { findContinuedDisk, findSurvey, predatesRecovery } from "../../model/volume/newer-data.ts";
 import type { StoragePool } from "../../storage/pool.ts";
 import { type Pools, vmOwner } from "../vm/disks/disks.ts";
 
 /** Until every pool has been listed, and has no unknown files left. */
 const INTERVAL_MS = 30_000;
+/** A pool may be mounted late. But one that stays broken must not keep every VM down after a disaster. */
+const WAIT_MS = 120_000;
+const AWAITED_INTERVAL_MS = 5_000;
 
 interface Deps {
   nodeId: string;
   store: Pick<Store, "view" | "propose">;
   pools: () => Promise<Pools>;
+  clock: Clock;
   log: Logger;
 }
 
-export function createPoolSurveyor({ nodeId, store, pools, log }: Deps): Controller<number> {
+export function createPoolSurveyor({ nodeId, store, pools, clock, log }: Deps): Controller<number> {
+  let startedAtMs: number | undefined;
   return {
     name: "pool-surveyor",
     isActive: () => store.view().cluster?.recoveredAtMs !== undefined,
     watches: ["cluster"],
     select: () => [["pools", store.view().cluster?.generation ?? 0]],
     async reconcile(_run, generation) {
+      const { cluster, pools: rows } = store.view();
       // A start searches the other shared pools itself.
-      const wanted = [...(await pools()).values()].filter(
-        ({ pool }) => (!pool.shared || pool.managed === true) && predatesRecovery(store.view().cluster, pool.createdAtMs),
+      const wanted = [...rows.values()].filter(
+        (pool) => (!pool.shared || pool.managed === true) && predatesRecovery(cluster, pool.createdAtMs),
       );
+      const open = await pools();
       const skip = logFailure(log, "failed to search a pool for files that are newer than the restored state", { level: "debug" });
-      const results = await Promise.all(wanted.map((pool) => surveyPool(store, nodeId, pool).catch(skip)));
-      const surveys = results.filter((survey) => survey !== undefined);
-      if (!isDeepEqual(findSurvey(store.view(), nodeId), surveys))
-        await store.propose({ type: "node.survey", generation, pools: surveys }, { actor: `node:${nodeId}` });
-      return { afterMs: results.every((survey) => survey?.unknownCount === 0) ? Infinity : INTERVAL_MS };
+      const results = await Promise.all(
+        wanted.map(async ({ name }) => (open.has(name) ? await surveyPool(store, nodeId, open.get(name)!).catch(skip) : undefined)),
+      );
+      const before = findSurvey(store.view(), nodeId);
+      const unlisted = wanted.filter(({ shared }, i) => !shared && results[i] === undefined).map(({ id }) => id);
+      // What was found in a pool is still there while it fails.
+      const kept = before?.pools.filter(({ poolId }) => unlisted.includes(poolId)) ?? [];
+      const poolIds = unlisted.filter((id) => !kept.some(({ poolId }) => poolId === id));
+      if (before === undefined || startedAtMs === undefined) startedAtMs = clock.monotonicMs();
+      // The wait never begins again.
+      const isAwaited = (before === undefined || before.failed?.isAwaited === true) && clock.monotonicMs() - startedAtMs < WAIT_MS;
+      const survey: NodeSurvey = {
+        generation,
+        pools: [...results.filter((result) => result !== undefined), ...kept],
+        ...(poolIds.length > 0 && { failed: { poolIds, isAwaited } }),
+      };
+      if (!isDeepEqual(before, survey)) await store.propose({ type: "node.survey", ...survey }, { actor: `node:${nodeId}` });
+      if (survey.failed?.isAwaited === true) return { afterMs: AWAITED_INTERVAL_MS };
+      return { afterMs: results.every((result) => result?.unknownCount === 0) ? Infinity : INTERVAL_MS };
     },
   };
 }

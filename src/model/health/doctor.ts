@@ -19,7 +19,7 @@ import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
-import { describeNewerFile, heldTrashFindings } from "./recovery.ts";
+import { describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
 import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
@@ -82,6 +82,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...macFindings(view),
     ...volumeFindings(view, inspections),
     ...heldTrashFindings(view),
+    ...unsearchedPoolFindings(view),
     ...holdFindings(view),
     ...taskFindings(view),
   ];
@@ -103,7 +104,7 @@ function qemuFindings(view: View, inspections: readonly Inspection[]): Finding[]
     );
     if (unreadable !== undefined) add("unreadable-disk", describeUnreadable(unreadable), "check the storage and the node's kernel log");
     const wait =
-      vm.diskMove?.isRescue === true &&
+      vm.diskMove?.rescued !== undefined &&
       `roost is saving the data; do not stop the VM, and wait with \`roost task watch ${vm.diskMove.taskId}\``;
     if (disks.length > 0) add("detached-disk", describeDetached(disks), wait || describeRescue(name, disks));
     if (isStoppedBySignal(vm)) {

@@ -1,7 +1,7 @@
 /** Findings about data that may be newer than a restored or recovered state (../volume/newer-data.ts). Pure. */
 import { formatList } from "../../base/text/words.ts";
 import type { Finding } from "./finding.ts";
-import { describeSwitch, findContinuedDisk, predatesRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
+import { describeSwitch, findContinuedDisk, findSurvey, predatesRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import { volumeName } from "../volume/volume.ts";
 import type { View } from "../view.ts";
@@ -24,6 +24,23 @@ export function describeNewerFile(view: View, file: string, where: string): Pick
     do: `register it as volume ${recoveredVolumeName(file)} with \`roost doctor --fix\``,
     scope: { vmIds: [] },
   };
+}
+
+export function unsearchedPoolFindings(view: View): Finding[] {
+  const nodes = [...view.nodes.values()].filter(({ state }) => state !== "removed");
+  return nodes.flatMap(({ id, name }) =>
+    (findSurvey(view, id)?.failed?.poolIds ?? [])
+      .flatMap((poolId) => view.pools.get(poolId) ?? [])
+      .map((pool): Finding => ({
+        code: "newer-data",
+        severity: "warning",
+        where: name,
+        subject: `pool ${pool.name}`,
+        what: "the pool could not be searched for files that are newer than the restored state, so a VM that was moved there may start from its older data",
+        do: "make the pool available on this node (see `roost pool list`), then run `roost doctor` again",
+        scope: { vmIds: [] },
+      })),
+  );
 }
 
 export function heldTrashFindings(view: View): Finding[] {

@@ -2,7 +2,7 @@
 import { flag, type Infer, list, nullable, number, object, oneOf, optional, record, text, wholeNumber } from "../../base/schema.ts";
 import { type RoostError, wrongNode } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
-import type { PoolSurvey } from "../pool/survey.ts";
+import type { NodeSurvey } from "../pool/survey.ts";
 import type { Message } from "../messages/message.ts";
 import { nodeCephSchema } from "../ceph/node-info.ts";
 import { deviceGroupSchema } from "./host-hardware.ts";
@@ -47,7 +47,7 @@ export interface Node {
    */
   leftOut?: number;
   /** What it has found in its pools after the recovery that began this cluster generation. */
-  survey?: { generation: number; pools: PoolSurvey[] };
+  survey?: NodeSurvey;
   /** A self-test saw its host run this long after its guardian was due, so the expiry of its claims proves nothing. */
   guardianLateMs?: number;
   /** The leader's report while the node is unreachable. A new leader replaces it, because its timer starts over. */

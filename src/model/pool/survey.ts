@@ -1,13 +1,22 @@
 /** What a node reports about its pools after a recovery (../volume/newer-data.ts). */
-import { type Infer, list, object, text, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, list, object, optional, text, wholeNumber } from "../../base/schema.ts";
 
 export const MAX_NEWER_FILES = 1_000;
 
 /** What a node has found in a pool that the state does not know. */
 export type PoolSurvey = Infer<typeof poolSurveySchema>;
-export const poolSurveySchema = object({
+const poolSurveySchema = object({
   poolId: text,
   unknownCount: wholeNumber,
   /** In a local pool: those of the files that may continue a VM's disk. */
   newerFiles: list(text),
 });
+
+export type NodeSurvey = Infer<typeof nodeSurveySchema>;
+export const nodeSurveyFields = {
+  generation: wholeNumber,
+  pools: list(poolSurveySchema),
+  /** The local pools that it could not list. While `isAwaited`, no VM starts. */
+  failed: optional(object({ poolIds: list(text), isAwaited: flag })),
+};
+const nodeSurveySchema = object(nodeSurveyFields);

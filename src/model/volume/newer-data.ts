@@ -2,7 +2,7 @@
  * A restored or recovered state is older than the pools. Whatever it does not know, or takes for deleted, may have been in use since. So such
  * data is offered back, and only an operator deletes it. Pure.
  */
-import type { PoolSurvey } from "../pool/survey.ts";
+import type { NodeSurvey } from "../pool/survey.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
@@ -11,10 +11,10 @@ import { diskVolumeId, findAttachedVolume } from "./volume.ts";
 import { listDataDisks } from "./written-disks.ts";
 import { isOmittedDisk } from "./own-disk.ts";
 
-/** Undefined until the node has searched its pools since the last recovery. A pool that it could not list is absent. */
-export function findSurvey({ cluster, nodes }: Pick<View, "cluster" | "nodes">, nodeId: string): PoolSurvey[] | undefined {
+/** Undefined until the node has searched its pools since the last recovery. */
+export function findSurvey({ cluster, nodes }: Pick<View, "cluster" | "nodes">, nodeId: string): NodeSurvey | undefined {
   const survey = nodes.get(nodeId)?.survey;
-  return survey?.generation === cluster?.generation ? survey?.pools : undefined;
+  return survey?.generation === cluster?.generation ? survey : undefined;
 }
 
 /** True if the cluster was recovered after this time, so that the state may not know what happened next. */

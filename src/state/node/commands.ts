@@ -3,7 +3,7 @@ import { either, flag, type Infer, list, nullable, number, object, oneOf, option
 import { fenceDeviceSchema } from "../../model/ha/fencing.ts";
 import { expiryProofSchema, operatorProofSchema } from "../../model/ha/proof.ts";
 import { drainBlockSchema, nodeInfoSchema } from "../../model/node/node.ts";
-import { poolSurveySchema } from "../../model/pool/survey.ts";
+import { nodeSurveyFields } from "../../model/pool/survey.ts";
 import { command } from "../define-command.ts";
 
 /** What a node reports about itself when it joins. */
@@ -80,7 +80,7 @@ export const NODE_COMMANDS = {
   /** The agent will restart. The node does not expire for this long. */
   "node.park": command({ nodeId: text, durationMs: number }),
   /** From a node, after a recovery: the files in its pools that the state does not know. */
-  "node.survey": command({ generation: wholeNumber, pools: list(poolSurveySchema) }),
+  "node.survey": command(nodeSurveyFields),
   /** Starts draining the node. Repeating the command changes the options. */
   "node.drain": command({ nodeId: text, limitMs: number, allowRestart: flag, parallel: wholeNumber }),
   /** Returns the node to service. VMs that have not migrated yet stay. */

@@ -46,21 +46,24 @@ export function adoptOrphan(tx: Transaction, { pool, file, nodeId, sizeBytes }: 
   return { ids: [volume.id] };
 }
 
-export function recordSurvey(tx: Transaction, { generation, pools }: Command<"node.survey">): CommandResult {
+export function recordSurvey(tx: Transaction, { generation, pools, failed }: Command<"node.survey">): CommandResult {
   const node = tx.requireNode(tx.envelope.origin);
-  if (new Set(pools.map(({ poolId }) => poolId)).size < pools.length || pools.some(({ poolId }) => tx.get("pools", poolId) === undefined))
+  const poolIds = [...pools.map(({ poolId }) => poolId), ...(failed?.poolIds ?? [])];
+  if (new Set(poolIds).size < poolIds.length || poolIds.some((poolId) => tx.get("pools", poolId) === undefined))
     throw invalid("pools", "expected distinct pools that exist");
   const isFileName = (file: string): boolean => file.length <= 255 && isGeneratedFileName(file);
   if (pools.some(({ newerFiles }) => newerFiles.length > MAX_NEWER_FILES || !newerFiles.every(isFileName)))
     throw invalid("pools", `expected at most ${MAX_NEWER_FILES} names of disk files for each pool`);
-  tx.putNode({ ...node, survey: { generation, pools } });
+  tx.putNode({ ...node, survey: { generation, pools, ...(failed !== undefined && { failed }) } });
   return { ids: [node.id] };
 }
 
 /** After a recovery, the rows do not prove that the cluster storage is empty. roost cannot take it back once it has been deleted. */
 export function listUnknownVolumeLosses({ state }: Transaction, { poolId }: { poolId: string }): Loss[] {
   if (!predatesRecovery(state.cluster, state.pools.get(poolId)?.createdAtMs ?? Infinity)) return [];
-  const surveys = [...state.nodes.values()].flatMap(({ id }) => findSurvey(state, id) ?? []).filter((survey) => survey.poolId === poolId);
+  const surveys = [...state.nodes.values()]
+    .flatMap(({ id }) => findSurvey(state, id)?.pools ?? [])
+    .filter((survey) => survey.poolId === poolId);
   if (surveys.length === 0) {
     const action = "give up the cluster storage, which no node could search for volumes that are newer than the restored state";
     return [{ id: `${poolId}/unknown`, kind: "unknown", action, rescue: "bring it back first (see `roost storage show`)" }];

@@ -1,11 +1,13 @@
 /** After a restore, the pools are newer than the state. What the state has missed is offered back, and nothing deletes it. */
 import t from "tap";
 import { checkNewerFiles } from "../../../src/agent/vm/disks/newer-files.ts";
-import { surveyPool } from "../../../src/agent/pool/survey.ts";
+import { createPoolSurveyor, surveyPool } from "../../../src/agent/pool/survey.ts";
 import { PoolStalledError } from "../../../src/storage/errors.ts";
+import { unavailable } from "../../../src/base/errors.ts";
 import { DAY_MS } from "../../../src/base/units.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
+import { unsearchedPoolFindings } from "../../../src/model/health/recovery.ts";
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import { recoveredVolumeName } from "../../../src/model/volume/newer-data.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
@@ -14,7 +16,7 @@ import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import type { Command } from "../../../src/state/commands.ts";
 import type { StoragePool } from "../../../src/storage/pool.ts";
 import { listJobCandidates } from "../../../src/controllers/task/candidates.ts";
-import { CommandLog, diskIn, INFO, pool } from "../log.ts";
+import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 import { createVdc } from "../../support/cluster/commands.ts";
 import { ageTrash } from "../../support/cluster/trash.ts";
 
@@ -188,4 +190,34 @@ t.test("a VM waits until the other nodes have searched their local pools, and do
   const survey = await surveyPool({ view: () => log.state }, origin, storage as unknown as StoragePool);
   log.ok({ type: "node.survey", generation: 2, pools: [survey] }, { origin });
   t.match(await check(), { reason: /disk vda of VM v may be out of date: .* on n3 replaced it/ });
+  log.suspect(origin);
+  log.ok(fencing(origin));
+  t.match(await check(), { hint: /^bring node n3 back.*`roost node delete n3 --dead`/ });
+});
+
+t.test("a VM waits a while for a local pool that could not be searched, and then there is a warning", async (t) => {
+  const log = restore(stop(cluster("local")), ["n1", "n2"]);
+  const host = { nowMs: 0, isBroken: true };
+  const list = (): Promise<never[]> => (host.isBroken ? Promise.reject(unavailable("pool-unavailable", "EIO")) : Promise.resolve([]));
+  const surveyor = createPoolSurveyor({
+    nodeId: "n3",
+    store: { view: () => log.state, propose: async (command: Command) => log.ok(command, { origin: "n3" }) },
+    pools: async () => new Map([...log.state.pools.values()].map((row) => [row.name, { pool: row, list }])),
+    clock: { monotonicMs: () => host.nowMs },
+    log: { debug() {} },
+  } as never);
+  const surveyAndCheck = async (): Promise<unknown> => {
+    await surveyor.reconcile(null as never, 2);
+    return await checkNewerFiles(log.state, log.vm("v"), []).catch((error: unknown) => error);
+  };
+  const listWarnings = (): string[] => unsearchedPoolFindings(log.state).map(({ subject }) => subject);
+  t.type(await surveyAndCheck(), PoolStalledError);
+  host.nowMs += 120_000;
+  t.equal(await surveyAndCheck(), null);
+  t.ok(listWarnings().includes("pool local"));
+  host.isBroken = false;
+  await surveyAndCheck();
+  t.same(listWarnings(), []);
+  host.isBroken = true;
+  t.same([await surveyAndCheck(), listWarnings()], [null, []], "a pool that was searched once stays so");
 });

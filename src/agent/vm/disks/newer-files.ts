@@ -38,15 +38,21 @@ export async function checkNewerFiles(view: Rows, vm: Vm, pools: Iterable<Storag
 function checkOtherNodes(view: Rows, vm: Vm): Objection | null {
   const { cluster = null, nodes, pools } = view;
   if (nodes === undefined) return null;
-  const others = [...nodes.values()].filter(({ id, state, witness }) => id !== vm.claim?.nodeId && state !== "removed" && witness !== true);
-  for (const { id, name } of others)
-    for (const { poolId, newerFiles } of findSurvey({ cluster, nodes }, id) ?? []) {
+  const members = [...nodes.values()].filter(({ state, witness }) => state !== "removed" && witness !== true);
+  for (const node of members.filter(({ id }) => id !== vm.claim?.nodeId))
+    for (const { poolId, newerFiles } of findSurvey({ cluster, nodes }, node.id)?.pools ?? []) {
       const pool = pools?.get(poolId);
-      const [objection] = pool === undefined ? [] : newerFiles.flatMap((file) => checkFile(view, vm, pool, file, ` on ${name}`) ?? []);
-      if (objection !== undefined) return objection;
+      const [objection] = pool === undefined ? [] : newerFiles.flatMap((file) => checkFile(view, vm, pool, file, ` on ${node.name}`) ?? []);
+      if (objection === undefined) continue;
+      if (isResponsive(node)) return objection;
+      const giveUp = `If the node is gone for good, give up its files with \`roost node delete ${node.name} --dead\`, and start the VM from its older data`;
+      return { ...objection, hint: `bring node ${node.name} back, and ${objection.hint}. ${giveUp}` };
     }
   // A node that is down may never return, so the VM does not wait for it.
-  const awaited = others.find((node) => isResponsive(node) && findSurvey({ cluster, nodes }, node.id) === undefined);
+  const awaited = members.filter(isResponsive).find(({ id }) => {
+    const survey = findSurvey({ cluster, nodes }, id);
+    return survey === undefined ? id !== vm.claim?.nodeId : survey.failed?.isAwaited === true;
+  });
   if (awaited === undefined) return null;
   const reason = `node ${awaited.name} has not yet searched its pools for files that are newer than the restored state`;
   throw new PoolStalledError(unavailable("pool-unavailable", reason).fault, "check the node with `roost doctor`");
