@@ -119,6 +119,11 @@ export class PoolManager {
     return this.byName;
   }
 
+  /** False for a pool whose storage this node has never seen, such as another host's volume group. */
+  hasHad(poolId: string): boolean {
+    return this.#known.takenOverAt(poolId) !== null;
+  }
+
   async require(name: string): Promise<StoragePool> {
     const pool = (await this.current()).get(name);
     if (pool !== undefined) return pool;

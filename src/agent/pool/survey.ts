@@ -26,11 +26,12 @@ interface Deps {
   nodeId: string;
   store: Pick<Store, "view" | "propose">;
   pools: () => Promise<Pools>;
+  hasHadPool: (poolId: string) => boolean;
   clock: Clock;
   log: Logger;
 }
 
-export function createPoolSurveyor({ nodeId, store, pools, clock, log }: Deps): Controller<number> {
+export function createPoolSurveyor({ nodeId, store, pools, hasHadPool, clock, log }: Deps): Controller<number> {
   let startedAtMs: number | undefined;
   return {
     name: "pool-surveyor",
@@ -49,7 +50,7 @@ export function createPoolSurveyor({ nodeId, store, pools, clock, log }: Deps): 
         wanted.map(async ({ name }) => (open.has(name) ? await surveyPool(store, nodeId, open.get(name)!).catch(skip) : undefined)),
       );
       const before = findSurvey(store.view(), nodeId);
-      const unlisted = wanted.filter(({ shared }, i) => !shared && results[i] === undefined).map(({ id }) => id);
+      const unlisted = wanted.filter(({ id, shared }, i) => !shared && results[i] === undefined && hasHadPool(id)).map(({ id }) => id);
       // What was found in a pool is still there while it fails.
       const kept = before?.pools.filter(({ poolId }) => unlisted.includes(poolId)) ?? [];
       const poolIds = unlisted.filter((id) => !kept.some(({ poolId }) => poolId === id));

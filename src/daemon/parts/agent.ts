@@ -150,7 +150,16 @@ export async function openAgent(context: PartContext, needs: AgentPartDeps): Pro
   controllers.start(
     new DiskRescuer({ nodeId, store: replica, pools: () => pools.byName, hypervisor: agentHypervisor, clock, log: log.child("disks") }),
   );
-  controllers.start(createPoolSurveyor({ nodeId, store: replica, pools: () => pools.current(), clock, log: log.child("pools") }));
+  controllers.start(
+    createPoolSurveyor({
+      nodeId,
+      store: replica,
+      pools: () => pools.current(),
+      hasHadPool: (id) => pools.hasHad(id),
+      clock,
+      log: log.child("pools"),
+    }),
+  );
   const backupStores = openBackupStores(context, replica, hostDirs);
   const report = (): void => agent.requestReport();
   const storeMonitor = new StoreMonitor({ store: replica, hostDirs, onChange: report });

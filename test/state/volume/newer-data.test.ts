@@ -203,6 +203,7 @@ t.test("a VM waits a while for a local pool that could not be searched, and then
     nodeId: "n3",
     store: { view: () => log.state, propose: async (command: Command) => log.ok(command, { origin: "n3" }) },
     pools: async () => new Map([...log.state.pools.values()].map((row) => [row.name, { pool: row, list }])),
+    hasHadPool: (id: string) => id === log.state.poolIdByName.get("local"),
     clock: { monotonicMs: () => host.nowMs },
     log: { debug() {} },
   } as never);
@@ -214,7 +215,7 @@ t.test("a VM waits a while for a local pool that could not be searched, and then
   t.type(await surveyAndCheck(), PoolStalledError);
   host.nowMs += 120_000;
   t.equal(await surveyAndCheck(), null);
-  t.ok(listWarnings().includes("pool local"));
+  t.same(listWarnings(), ["pool local"], "but not about a pool that the node never had");
   host.isBroken = false;
   await surveyAndCheck();
   t.same(listWarnings(), []);

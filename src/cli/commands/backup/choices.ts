@@ -27,7 +27,7 @@ export async function fetchChoices(
     client.call("BackupService", "GetBackupChoices", { vm, store, cluster }, { timeoutMs: waitMs, signal: io.signal });
   const first = await settled(ask());
   const stale = isDryRun(io) ? [] : await listStaleStores(session, first?.choices ?? [], store);
-  for (const name of stale) await scanStore(session, name);
+  await Promise.all(stale.map((name) => scanStore(session, name)));
   const { choices, warnings } = first !== undefined && stale.length === 0 ? first : await ask();
   printWarnings(io, warnings);
   return choices;
