@@ -18,6 +18,7 @@ import type { Run } from "./run.ts";
 import { listStoreNodes } from "../../src/model/backup/store.ts";
 import { FINISHED_STATES } from "../../src/model/task/task.ts";
 import { findAnyBackup, isIntact, listTrashedBackups } from "../../src/model/backup/backup.ts";
+import { checkRestored } from "../../src/model/backup/dependencies.ts";
 
 const SETTLE_LIMIT_MS = 5 * 60_000;
 const MAX_RESTORES = 3;
@@ -221,10 +222,13 @@ async function listFindings(run: Run): Promise<Finding[]> {
   return findings.filter(({ code, hint }) => code !== "key-unconfirmed" && !(code === "backup-store" && hint.includes("24 hours")));
 }
 
-/** Only the TPM's state cannot be copied out of its process. Failed attempts may have made the node wait for up to ten minutes. */
+/** Neither the TPM's state nor a disk that still lacks data from its backup can be copied. Failed attempts may have made the node wait for up to ten minutes. */
 async function awaitRescues(run: Run): Promise<void> {
   for (let waitedMs = 0; run.violation === null; waitedMs += RETRY_MS) {
-    const held = (await listFindings(run)).find(({ code, message }) => code === "detached-disk" && /\b[vsh]d[a-z] \(/.test(message));
+    const restoring = [...run.view.vms.values()].filter((vm) => checkRestored(run.view, vm) !== null);
+    const held = (await listFindings(run))
+      .filter(({ subject }) => !restoring.some(({ definition }) => subject === `vm ${definition.name}`))
+      .find(({ code, message }) => code === "detached-disk" && /\b[vsh]d[a-z] \(/.test(message));
     if (held === undefined) return;
     if (waitedMs > RESCUE_MS) return run.fail(`stuck: nothing saves ${held.subject}: ${held.message}`);
     await run.step(`wait ${RETRY_MS}`);

@@ -37,6 +37,7 @@ const MARKS = ["", "", "&", "?", "?", WAIT, `${WAIT} &`];
 function findPrerequisite(method: Method): Method {
   if (method.endsWith("Fencing")) return "SetFencing";
   if (method.endsWith("Service")) return "ApplyService";
+  if (method === "AcknowledgeEvents") return "CreateSubscription";
   if (method.includes("UserToken") || ["SetPassword", "EndSessions"].includes(method)) return "CreateUser";
   return method.replace(/^[A-Z][a-z]+/, method.startsWith("Undelete") ? "Delete" : "Create") as Method;
 }

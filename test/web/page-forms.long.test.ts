@@ -37,6 +37,8 @@ import { listCloudCases } from "./cloud-form-cases.ts";
 t.setTimeout(900_000);
 const cluster = await autoCluster(3, 8 * 1024);
 await seedCluster(cluster);
+// Some cases need the findings about nodes that report no domains and no files.
+cluster.inspections.clear();
 const { store, server } = cluster;
 const { state } = store;
 const web = await serveSite(t, cluster);
@@ -299,7 +301,7 @@ const CASES: Record<string, Case> = {
   ...listRetentionCases(state, must),
   ...SCHEDULE_CASES,
   ...SERVICE_CASES,
-  ...listRestoreCases(cluster),
+  ...listRestoreCases(cluster, must),
 
   "createResource network": {
     at: "/networks",

@@ -5,7 +5,7 @@ import type { Case } from "../support/web/form-case.ts";
 
 const BACKUP = "c0c0c0c0c0c0";
 
-export function listRestoreCases(cluster: AutoCluster): Record<string, Case> {
+export function listRestoreCases(cluster: AutoCluster, run: (line: string) => Promise<void>): Record<string, Case> {
   const { store, server } = cluster;
   const { state } = store;
   const { newId } = server;
@@ -41,6 +41,7 @@ export function listRestoreCases(cluster: AutoCluster): Record<string, Case> {
       at: "/vms/gone?tab=recovery",
       press: ["Restore newest backup"],
       would: /d0d0d0d0d0d0/,
+      after: () => run("roost vm delete gone --now --yes"),
     },
     testBackup: {
       before: async () => fixId(2),

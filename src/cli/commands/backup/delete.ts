@@ -61,8 +61,10 @@ async function remove(session: Session, texts: string[], options: DeleteOptions)
     `Delete ${formatCount(found.length, "backup")}?`,
     yes,
   );
+  // Someone may bring one back while the question is open.
+  const ifInTrash = now && found.every(({ deletedAtMs }) => deletedAtMs !== 0);
   for (const batch of toBatches(found)) {
-    const { taskIds, trashed } = await session.call("BackupService", "DeleteBackups", { backups: batch.backups, now });
+    const { taskIds, trashed } = await session.call("BackupService", "DeleteBackups", { backups: batch.backups, now, ifInTrash });
     for (const id of wait ? taskIds : []) await followTask(session, { id, name: batch.store });
     for (const id of batch.backups)
       io.out(trashed.includes(id) ? `${id}: moved to the trash; undo that with \`roost backup undelete ${id}\`\n` : `${id}: deleted\n`);
