@@ -77,6 +77,11 @@ export const MUTATIONS: Readonly<Record<string, Mutation>> = {
     causes: "retention",
     script: "damaged-copy.txt",
   },
+  "an expired original leaves the trash while the store of its copy is gone": {
+    edits: [["model/retention/trash.ts", "isExpired === true && hasUnreadableCopy(view, backup)", "false"]],
+    causes: "retention",
+    script: "copy-in-a-lost-store.txt",
+  },
   "the trash expires by the wall clock": {
     edits: [
       ["state/retention/trash.ts", "before.elapsedMs + passedMs", "before.elapsedMs + Math.max(0, tx.atMs - before.wallMs)"],

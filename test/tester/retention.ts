@@ -182,6 +182,8 @@ export class RetentionModel {
       if (table === "backupStores" && row === null)
         for (const { id, storeId } of this.#stored.values()) if (storeId === key) this.#stored.delete(id);
       if (table === "backupTrash" && row?.isPurging === true) {
+        if (command.type === "trash.expire" && row.isExpired === true && this.#hasCopyInLostStore(key))
+          this.#fail(`retention: trash.expire deleted backup ${key}, although the store of its copy is gone`);
         this.#stored.delete(key);
         this.#purged.add(key);
       }
@@ -194,6 +196,12 @@ export class RetentionModel {
       }
       if (!this.#ranks.has(getOriginalId(key))) this.#ranks.set(getOriginalId(key), this.#ranks.size + 1);
     }
+  }
+
+  #hasCopyInLostStore(id: string): boolean {
+    const { vmBackups, backupStores } = this.#view;
+    const copies = [...vmBackups.values()].filter((other) => getOriginalId(other.id) === getOriginalId(id));
+    return copies.some(({ storeId }) => backupStores.get(storeId)?.failures?.["scan-backups"] !== undefined);
   }
 
   // A changed rule is a deletion.

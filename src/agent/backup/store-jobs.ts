@@ -106,7 +106,12 @@ export const collectGarbageJob: JobHandler<"collect-garbage"> = {
       const { task, view } = context;
       // After a restart, this node's state may be from before the cluster gave the task to another.
       await context.confirmAttempt();
+      const isBlind = await missesLastBackups(context, store);
       const purged = await deletePurgedBackups(context, store);
+      if (isBlind) {
+        context.step("no space freed", "the store did not list the backups that were to be deleted, so it may not list others either");
+        return { freedBytes: 0, usedBytes: view().backupStores.get(task.object.id)?.usedBytes ?? 0 };
+      }
       const known = listStoredBackups(view(), task.object.id);
       if (known.some(({ missing }) => missing === true)) await compareWithIndex(context, store);
       try {
@@ -121,6 +126,16 @@ export const collectGarbageJob: JobHandler<"collect-garbage"> = {
     }),
   undo: null,
 };
+
+/** If the cluster is purging its last backups in a store, only those can show that a listing is complete. Another cluster may have more there. */
+async function missesLastBackups({ task, view, signal }: JobContext, store: BackupStore): Promise<boolean> {
+  const purging = [...(view().backupsPurging.get(task.object.id) ?? [])].filter((id) => view().backupTrash.get(id)?.isGivenUp !== true);
+  if (purging.length === 0 || listStoredBackups(view(), task.object.id).length > 0) return false;
+  const { backups, unreadable } = await store.list({ signal });
+  const listed = new Set([...backups.map(({ id }) => id), ...unreadable]);
+  const unlisted = purging.filter((id) => !listed.has(id));
+  return (await store.listDeleted(unlisted)).length < unlisted.length;
+}
 
 /** Deletes their manifests, and then their rows. Returns how many it has deleted. */
 async function deletePurgedBackups(context: JobContext, store: BackupStore): Promise<number> {

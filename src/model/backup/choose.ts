@@ -8,6 +8,7 @@ import type { View } from "../view.ts";
 import { compareBackups, getOriginalId, isCopy, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
 import type { SkipReason } from "./skipped.ts";
 import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
+import { isCanary } from "../self-test/canaries.ts";
 
 export type ChoiceView = Pick<View, "cluster" | "nodes" | "vms" | "vmIdByName" | "vmBackups" | "vmBackupsByVm" | "backupStores">;
 
@@ -45,7 +46,7 @@ export function listBackupsOfName(view: Pick<View, "vms" | "vmIdByName" | "vmBac
 /** Returns the name of every VM that has a backup, with what `listBackupsOfName` returns for it. A deleted VM goes by its last name. */
 export function groupBackupsByName(view: ChoiceView, options: ChoiceOptions): Map<string, VmBackup[]> {
   const getName = ({ vmId, vmName }: VmBackup): string => view.vms.get(vmId)?.definition.name ?? vmName;
-  const groups = Map.groupBy([...view.vmBackups.values()].toSorted(compareBackups), getName);
+  const groups = Map.groupBy([...view.vmBackups.values()].filter((backup) => !isCanary(backup)).toSorted(compareBackups), getName);
   const { storeId } = options;
   const isListed = (backup: VmBackup): boolean =>
     (storeId ?? backup.storeId) === backup.storeId && isOfCluster(view, backup, options) && !isRenamed(view, backup);

@@ -3,6 +3,7 @@ import { compareBackups, findInStore, getOriginalId, isDateInDoubt, isIntact, li
 import { type BackupScheduleSpec, isScheduledBy, listTiers, type Retention } from "./schedule.ts";
 import type { View } from "../view.ts";
 import { formatCount } from "../../base/text/words.ts";
+import { isStoreReadable } from "./store.ts";
 
 /** A calendar day. `number` counts days from 1970-01-01, and `month` counts months from the year 0. */
 export interface LocalDay {
@@ -84,14 +85,15 @@ export function listExpiredInTiers(
  * The VM's backups that the schedule no longer keeps, in both of its stores. Some of them may be locked or in use.
  *
  * An original stays until the second store has an intact copy, or an outage there would leave a hole in its longer history. Likewise, a copy
- * stays while its original is kept but damaged. A missing backup stays too, because only a user may give it up.
+ * stays while its original is kept but damaged. What is in a store that cannot be read counts as damaged. A missing backup stays too, because only a user may give it up.
  */
 export function listUnwanted(view: View, schedule: BackupScheduleSpec, toDay: (atMs: number) => LocalDay, vmId: string): VmBackup[] {
   const backups = listVmBackups(view, vmId);
   const expired = listExpiredInTiers(backups, schedule, toDay);
   if (expired.length === 0) return [];
   const uncopied = listUncopied(view, schedule, toDay, [vmId]);
-  const keptButBroken = backups.filter((backup) => !isIntact(backup) && !expired.includes(backup));
+  const isBroken = (backup: VmBackup): boolean => !isIntact(backup) || !isStoreReadable(view, backup.storeId);
+  const keptButBroken = backups.filter((backup) => isBroken(backup) && !expired.includes(backup));
   const needed = new Set([...uncopied, ...keptButBroken].map(({ id }) => getOriginalId(id)));
   return expired.filter((backup) => backup.missing !== true && !needed.has(getOriginalId(backup.id)));
 }

@@ -5,7 +5,8 @@
  * an item has entered the trash starts the item's timer. Time that no leader has measured, as during an outage, does not count. So an item can
  * stay longer than `trash.keepMs`, but never shorter.
  */
-import { isLocked } from "../backup/backup.ts";
+import { getOriginalId, isLocked, listVmBackups, type VmBackup } from "../backup/backup.ts";
+import { isStoreReadable } from "../backup/store.ts";
 import { isResponsive } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
 import { findPoolByName } from "../pool/pool.ts";
@@ -85,10 +86,18 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
       const row = backupTrash.get(id);
       return row?.isPurging === true ? undefined : row?.atMs;
     },
-    isNeeded: ({ backupTrash, trashClock }, id) => isLocked(backupTrash.get(id)!.backup, trashClock.get("self")?.wallMs ?? 0),
+    isNeeded(view, id) {
+      const { backup, isExpired } = view.backupTrash.get(id)!;
+      return isLocked(backup, view.trashClock.get("self")?.wallMs ?? 0) || (isExpired === true && hasUnreadableCopy(view, backup));
+    },
     describe: ({ backupTrash }, id) => `backup ${id} of VM ${backupTrash.get(id)!.backup.vmName}`,
   },
 };
+
+/** Retention has counted on that copy, which may be lost together with its store. */
+function hasUnreadableCopy(view: View, { id, vmId }: VmBackup): boolean {
+  return listVmBackups(view, vmId).some((copy) => getOriginalId(copy.id) === getOriginalId(id) && !isStoreReadable(view, copy.storeId));
+}
 
 export function findSnapshotEntryTime(snapshot: Snapshot | undefined): number | undefined {
   return snapshot?.inTrash === true ? (snapshot.expiredAtMs ?? snapshot.createdAtMs) : undefined;

@@ -17,6 +17,7 @@ import { invalid } from "../../base/errors.ts";
 import { findInPlaceFile, isOwnDisk } from "../../model/volume/own-disk.ts";
 import { initWritten } from "../../model/volume/written-disks.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
+import { isCanary } from "../../model/self-test/canaries.ts";
 
 /** The fields of a volume that describe its file, and not its identity or its owner. */
 type VolumeFile = Pick<Volume, "pool" | "file" | "nodeId" | "format" | "sizeBytes" | "policy" | "backing" | "capturedAtMs">;
@@ -113,10 +114,10 @@ export function toCopyUses(copies: readonly DiskTransfer[]): ResourceUse[] {
 
 /** The guest is running on the copies that its live migration made, so the source's files are no longer needed. */
 export function deleteMigratedFiles(tx: Transaction, { uses = [] }: Task): void {
-  if (!mayDelete(tx.cluster(), "sources of live migrations")) return;
   for (const { id } of uses) {
     const old = tx.get("volumes", id);
-    if (old?.removed !== undefined && old.state === "ready") discardVolume(tx, old, msg("after-migration"));
+    if (old?.removed === undefined || old.state !== "ready") continue;
+    if (mayDelete(tx.cluster(), isCanary(old) ? "test VMs" : "sources of live migrations")) discardVolume(tx, old, msg("after-migration"));
   }
 }
 

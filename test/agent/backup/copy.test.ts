@@ -1,6 +1,6 @@
 /** Copies between two real stores with different keys. */
 import { randomUUID } from "node:crypto";
-import { rename, rm, writeFile } from "node:fs/promises";
+import { readdir, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { BackupStores } from "../../../src/agent/backup/stores.ts";
@@ -20,6 +20,7 @@ import { testCluster } from "../../support/api/cluster.ts";
 import { startBackups } from "../../support/cluster/backups.ts";
 import { findBackupById } from "../../../src/api/backup/lookup.ts";
 import { sleep } from "../../../src/base/async/timeout.ts";
+import { findTrashItem, hasExpired, toTimerKey } from "../../../src/model/retention/trash.ts";
 
 const keepLast = (last: number) => ({ last, daily: 0, weekly: 0, monthly: 0 });
 
@@ -228,4 +229,39 @@ t.test("garbage collection deletes nothing while a known backup is missing, and 
   await rename(join(dir, "lost"), join(dir, "nas/backups", older!.id));
   await scan();
   t.same(list("nas").map(isIntact), [true, false], "one that comes back after that is not trusted");
+});
+
+t.test("an original does not expire while its copy cannot be read", async (t) => {
+  const { dir, night, days, change } = await setUp(t);
+  await change({ keep: keepLast(1) });
+  await night();
+  await rename(join(dir, "far"), join(dir, "unmounted"));
+  for (let i = 0; i < 2; i++) await night();
+  t.same(days("nas"), [4, 3, 2]);
+});
+
+t.test("an expired original stays in the trash while its copy cannot be read", async (t) => {
+  const { dir, state, ask, pass, night, change } = await setUp(t);
+  await change({ keep: keepLast(1) });
+  for (let i = 0; i < 2; i++) await night();
+  const { id } = [...state.backupTrash.values()].at(-1)!.backup;
+  const item = findTrashItem(state, { kind: "backup", id })!;
+  state.write({ table: "trashClock", key: "self", row: { elapsedMs: 9e9, wallMs: 0, revision: 0 } });
+  state.write({ table: "trashTimers", key: toTimerKey(item), row: { enteredAtMs: item.enteredAtMs, sinceMs: 0 } });
+  t.equal(hasExpired(state, item), true);
+  await rename(join(dir, "far"), join(dir, "unmounted"));
+  await ask({ type: "backup-store.maintain", storeId: "far", action: "scan-backups" });
+  await pass(0);
+  t.equal(hasExpired(state, item), false);
+});
+
+t.test("purging the last known backups frees no chunks if the store does not list them", async (t) => {
+  const { dir, ask, pass, night, list } = await setUp(t);
+  await night();
+  const countChunks = async (): Promise<number> => (await readdir(join(dir, "nas/chunks"), { recursive: true })).length;
+  const before = await countChunks();
+  await rename(join(dir, "nas/backups"), join(dir, "nas/away"));
+  await ask({ type: "vm-backup.delete", backupIds: list("nas").map(({ id }) => id), now: true });
+  await pass(0);
+  t.same([list("nas"), await countChunks()], [[], before]);
 });

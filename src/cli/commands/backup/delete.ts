@@ -61,9 +61,11 @@ async function remove(session: Session, texts: string[], options: DeleteOptions)
     `Delete ${formatCount(found.length, "backup")}?`,
     yes,
   );
-  // Someone may bring one back while the question is open.
-  const ifInTrash = now && found.every(({ deletedAtMs }) => deletedAtMs !== 0);
-  for (const batch of toBatches(found)) {
+  // Someone may bring one back from the trash while the question is open.
+  const groups = [...Map.groupBy(found, ({ deletedAtMs }) => now && deletedAtMs !== 0)];
+  for (const { ifInTrash, ...batch } of groups.flatMap(([isTrashed, group]) =>
+    toBatches(group).map((one) => ({ ...one, ifInTrash: isTrashed })),
+  )) {
     const { taskIds, trashed } = await session.call("BackupService", "DeleteBackups", { backups: batch.backups, now, ifInTrash });
     for (const id of wait ? taskIds : []) await followTask(session, { id, name: batch.store });
     for (const id of batch.backups)
