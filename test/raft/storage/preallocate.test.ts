@@ -1,13 +1,27 @@
 /** LevelDB's journals are preallocated, and never truncated (src/raft/storage/preallocate.ts). */
-import { cpSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
+import { ignoring } from "../../../src/base/failures.ts";
 import type { Entry } from "../../../src/raft/core/types.ts";
 import { withPreallocation } from "../../../src/raft/storage/preallocate.ts";
 import type { LogDatabase, LogOperation } from "../../../src/raft/storage/database.ts";
 import { LevelLog } from "../../../src/raft/storage/leveldb.ts";
 
 const MIB = 2 ** 20;
+
+/** What a kill would leave. LevelDB compacts in the background, so the copy is repeated until no file has changed during it. */
+function copyAtOneMoment(from: string, to: string): void {
+  const describe = (): string =>
+    readdirSync(from)
+      .map((name) => `${name} ${statSync(join(from, name), { throwIfNoEntry: false })?.size}`)
+      .join();
+  for (let before = ""; before !== describe();) {
+    before = describe();
+    rmSync(to, { recursive: true, force: true });
+    ignoring("ENOENT", () => cpSync(from, to, { recursive: true }));
+  }
+}
 
 t.test("each LevelDB journal is preallocated, and the whole log survives a kill", async (t) => {
   const dir = t.testdir();
@@ -26,8 +40,7 @@ t.test("each LevelDB journal is preallocated, and the whole log survives a kill"
     t.ok(statSync(join(path, newest)).size >= 8 * MIB, `${newest} after ${index} MiB`);
   }
   t.ok(seen.size >= 3, `${seen.size} files`);
-  // What the disk holds at this moment, without a close.
-  cpSync(path, join(dir, "copy"), { recursive: true });
+  copyAtOneMoment(path, join(dir, "copy"));
   await log.close();
   const copy = await LevelLog.open(join(dir, "copy"));
   const found = copy.entries(1, count + 1, Infinity) as Entry[];

@@ -114,9 +114,9 @@ t.test("a header behind a delete marker is a hidden store", async (t) => {
   const entry = "<Key>p/roost-store.json</Key><Size>9</Size><LastModified>2027-01-01T00:00:00Z</LastModified>";
   const list = (entries: string) => respond(200, `<ListVersionsResult><IsTruncated>false</IsTruncated>${entries}</ListVersionsResult>`);
   const emptied = list(`<DeleteMarker>${entry}</DeleteMarker><Version>${entry}</Version>`);
-  t.equal(await (await connect(t, [respond(404), emptied])).hasHiddenStore(), true);
-  t.equal(await (await connect(t, [respond(404), list("")])).hasHiddenStore(), false);
-  t.equal(await (await connect(t, [respond(404), fail(501, "NotImplemented")])).hasHiddenStore(), false);
+  t.equal(await (await connect(t, [fail(404, "NoSuchKey"), emptied])).hasHiddenStore(), true);
+  t.equal(await (await connect(t, [fail(404, "NoSuchKey"), list("")])).hasHiddenStore(), false);
+  t.equal(await (await connect(t, [fail(404, "NoSuchKey"), fail(501, "NotImplemented")])).hasHiddenStore(), false);
 
   const lockable = respond(200, "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>");
   const nothing = respond(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>");

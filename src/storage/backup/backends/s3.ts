@@ -123,7 +123,7 @@ export class S3Backend implements Backend {
 
   async hasHiddenStore(): Promise<boolean> {
     // First, so that an outage is an error. Later failures are taken for a lack of the feature or the permission.
-    const hasHeader = await this.has(HEADER_KEY);
+    const hasHeader = (await this.get(HEADER_KEY, MAX_XML_BYTES)) !== null;
     const all = await Array.fromAsync(this.listEntries("ListVersionsResult", HEADER_KEY)).catch(ignore("RoostError", []));
     const versions = all.filter(({ key, isDeleteMarker }) => key === HEADER_KEY && !isDeleteMarker);
     if (versions.length === 0) return false;
