@@ -20,7 +20,7 @@ await t.test("a force stop that would destroy an only copy needs the checkbox", 
   await page.getByRole("button", { name: "More" }).first().click();
   await page.getByText("Force stop", { exact: true }).click();
   await page.waitForSelector("dialog :text('This change risks data loss.')");
-  t.match(await page.innerText("dialog[open]"), /only current copy of disk vda of VM web[^]*To save it yourself/);
+  t.match(await page.innerText("dialog[open]"), /only current copy of disk vda of VM web[^]*To save its data/);
   t.ok(await page.isDisabled("dialog button.main"));
   t.same(await findA11yProblems(page), []);
 

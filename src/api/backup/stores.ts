@@ -10,10 +10,6 @@ import { waitForNodes } from "../query-nodes.ts";
 import { isHostRoot } from "../auth/authenticate.ts";
 import { findResource } from "../lookup.ts";
 import type { ResourceKind } from "../../model/resource.ts";
-import type { Node } from "../../model/node/node.ts";
-
-/** A schedule that is created before the scan has ended needs consent, which Terraform cannot give. */
-const FIRST_SCAN_WAIT_MS = 10_000;
 
 /** Opens the store with its new settings, which initializes an empty location. Returns the spec with the id in the store's marker. */
 export async function openNewStore(
@@ -60,12 +56,11 @@ export async function revealKeyAgain({ store: name }: { store: string }, context
 
 /** Waits a moment for the nodes to look at the store and for its first scan, so that the response can report on both. */
 export function waitForStore({ id }: BackupStoreRow, context: CallContext): Promise<void> {
-  const isSeen = (node: Node): boolean => {
+  return waitForNodes(context, (node) => {
     const store = context.store.view().backupStores.get(id);
     if (store === undefined) return true;
     return (store.scannedAtMs ?? store.abortedAtMs) !== undefined && (hasSeenStore(store, node) || checkStoreOnNode(store, node) !== null);
-  };
-  return waitForNodes(context, isSeen, null, FIRST_SCAN_WAIT_MS);
+  });
 }
 
 /** Returns a generated key to the caller who created the store. */

@@ -60,8 +60,10 @@ t.test("backups are incremental, verified, repaired, rediscovered and deleted", 
     Array.from({ length: 3 }, () => ["web", false, "again", false]),
   );
 
-  await cluster.must(["backup", "delete", found[1]!.id, found[2]!.id, "--yes", "--wait"]);
+  await cluster.must(["backup", "delete", found[1]!.id, found[2]!.id, "--now", "--yes", "--wait"]);
   t.match(await cluster.must(["backup", "verify", "web", "--wait"]), /1 backup,/, "the newest backup does not need the older ones");
   await cluster.must(["backup", "delete", found[0]!.id, "--yes", "--wait"]);
+  t.not(listChunks().length, 0, "the trash keeps its chunks");
+  await cluster.must(["backup", "delete", found[0]!.id, "--now", "--yes", "--wait"]);
   t.same([await listBackups(), listChunks()], [[], []]);
 });
