@@ -28,7 +28,7 @@ export const performBackupJob: JobHandler<"perform-backup"> = {
 
   /** Never fails, or an unreachable store would block the VM's other backups. A manifest that stays is a complete backup, which a scan imports. */
   async undo({ backupStores, task, view, log }, { storeId, backupId }) {
-    // A restored state does not know that the task went on to succeed.
+    // A restored state does not know that the task succeeded later.
     if (predatesRecovery(view().cluster, task.createdAtMs)) return;
     try {
       await backupStores.use(storeId, async (store) => {

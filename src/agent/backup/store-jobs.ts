@@ -8,6 +8,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import {
   type IndexEntry,
   isValidIndexEntry,
+  listLiveBackups,
   listStoredBackups,
   MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
@@ -74,7 +75,7 @@ export const verifyBackupsJob: JobHandler<"verify-backups"> = {
         (backupIds?.includes(backup.id) ?? true) &&
         (schedule === undefined || (backup.schedule === schedule && backup.foreign !== true)) &&
         (isOnlyDamaged !== true || backup.damaged !== undefined);
-      const wanted = listStoreBackups(context).filter(isWanted);
+      const wanted = listLiveBackups(context.view(), context.task.object.id).filter(isWanted);
       const wantedIds = wanted.map(({ id }) => id);
       const { checkedBytes, damaged } = await store.verify(wantedIds, toStoreCall(context, "verifying"));
 
@@ -153,11 +154,6 @@ async function deletePurgedBackups(context: JobContext, store: BackupStore): Pro
     return { removed, spared };
   });
   return count;
-}
-
-function listStoreBackups({ task, view }: JobContext): VmBackup[] {
-  const { vmBackups, vmBackupsByStore } = view();
-  return [...(vmBackupsByStore.get(task.object.id) ?? [])].flatMap((id) => vmBackups.get(id) ?? []);
 }
 
 /** Backups whose tasks were still open at this index. Their results add the rows, or their rollbacks delete the manifests. */

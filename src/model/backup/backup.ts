@@ -228,9 +228,19 @@ export function listTrashedBackups({ backupTrash }: Pick<View, "backupTrash">): 
   return [...backupTrash.values()].filter(({ isPurging }) => isPurging !== true);
 }
 
+/** True for a backup and its copies. */
+export function isSameBackup(a: Pick<VmBackup, "id">, b: Pick<VmBackup, "id">): boolean {
+  return getOriginalId(a.id) === getOriginalId(b.id);
+}
+
+/** A store's backups, without those in the trash. */
+export function listLiveBackups(view: View, storeId: string): VmBackup[] {
+  return [...(view.vmBackupsByStore.get(storeId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []);
+}
+
 /** Every backup whose manifest should be in the store, including those in the trash. */
 export function listStoredBackups(view: View, storeId: string): VmBackup[] {
-  const live = [...(view.vmBackupsByStore.get(storeId) ?? [])].flatMap((id) => view.vmBackups.get(id) ?? []);
+  const live = listLiveBackups(view, storeId);
   const trashed = [...(view.backupTrashByStore.get(storeId) ?? [])].flatMap((id) => view.backupTrash.get(id) ?? []);
   return [...live, ...trashed.flatMap(({ backup, isPurging }) => (isPurging === true ? [] : backup))];
 }

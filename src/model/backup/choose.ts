@@ -5,7 +5,7 @@
 import { precondition, type RoostError } from "../../base/errors.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
 import type { View } from "../view.ts";
-import { compareBackups, getOriginalId, isCopy, isDateInDoubt, isIntact, listVmBackups, type VmBackup } from "./backup.ts";
+import { compareBackups, isCopy, isDateInDoubt, isIntact, isSameBackup, listVmBackups, type VmBackup } from "./backup.ts";
 import type { SkipReason } from "./skipped.ts";
 import { type BackupStoreRow, isStoreReadable, listStoreNodes } from "./store.ts";
 import { isCanary } from "../self-test/canaries.ts";
@@ -111,10 +111,6 @@ function isOfCluster(view: ChoiceView, backup: VmBackup, { cluster = "" }: Choic
 /** True if its VM no longer exists, and was last backed up under another name. */
 function isRenamed(view: ChoiceView, { vmId, vmName }: VmBackup): boolean {
   return !view.vms.has(vmId) && listVmBackups(view, vmId)[0]?.vmName !== vmName;
-}
-
-function isSameBackup(a: VmBackup, b: VmBackup): boolean {
-  return getOriginalId(a.id) === getOriginalId(b.id);
 }
 
 function checkOwner(view: ChoiceView, backup: VmBackup, owner: Owner | undefined): SkipReason | null {

@@ -5,6 +5,7 @@
 import type { Problem } from "../health/alert.ts";
 import type { FindingScope } from "../health/finding.ts";
 import type { ProblemCode } from "../health/titles.ts";
+import { listLiveBackups } from "../backup/backup.ts";
 import { listScheduledVms, listTiers } from "../backup/schedule.ts";
 import { listRequiredPools } from "../placement/constraints.ts";
 import { getBackingPool } from "../pool/backing.ts";
@@ -188,7 +189,7 @@ export function findScope(view: View, problem: ScopedProblem, subject: ObjectRef
 function listStoreUsers(view: View, storeId: string): string[] {
   const tiers = [...view.backupSchedules.values()].flatMap(listTiers).filter((tier) => tier.storeId === storeId);
   const scheduled = tiers.flatMap((tier) => listScheduledVms(view, tier)).map(({ id }) => id);
-  const stored = [...(view.vmBackupsByStore.get(storeId) ?? [])].flatMap((id) => view.vmBackups.get(id)?.vmId ?? []);
+  const stored = listLiveBackups(view, storeId).map(({ vmId }) => vmId);
   return [...new Set([...scheduled, ...stored])];
 }
 

@@ -5,7 +5,7 @@
  * an item has entered the trash starts the item's timer. Time that no leader has measured, as during an outage, does not count. So an item can
  * stay longer than `trash.keepMs`, but never shorter.
  */
-import { getOriginalId, isLocked, listVmBackups, type VmBackup } from "../backup/backup.ts";
+import { isLocked, isSameBackup, listVmBackups, type VmBackup } from "../backup/backup.ts";
 import { isStoreReadable } from "../backup/store.ts";
 import { isResponsive } from "../node/node.ts";
 import { getSettings } from "../placement/constraints.ts";
@@ -95,8 +95,8 @@ const SOURCES: Readonly<Record<TrashKind, TrashSource>> = {
 };
 
 /** Retention has counted on that copy, which may be lost together with its store. */
-function hasUnreadableCopy(view: View, { id, vmId }: VmBackup): boolean {
-  return listVmBackups(view, vmId).some((copy) => getOriginalId(copy.id) === getOriginalId(id) && !isStoreReadable(view, copy.storeId));
+function hasUnreadableCopy(view: View, backup: VmBackup): boolean {
+  return listVmBackups(view, backup.vmId).some((copy) => isSameBackup(copy, backup) && !isStoreReadable(view, copy.storeId));
 }
 
 export function findSnapshotEntryTime(snapshot: Snapshot | undefined): number | undefined {

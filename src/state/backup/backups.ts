@@ -6,7 +6,6 @@ import {
   getOrderMs,
   isIntact,
   listVmBackups,
-  MAX_BATCH,
   MAX_DESCRIPTION_LENGTH,
   pickFreezeError,
   pickTargets,
@@ -26,7 +25,7 @@ import { getVmSource } from "../volume/copy-sources.ts";
 import { enqueue } from "../task/queue.ts";
 import type { Transaction } from "../transaction.ts";
 import { isKnownBackup, limitLock, recordBackup } from "./store-index.ts";
-import { emitBackupEvent, queueStoreTask, requireStore } from "./store-tasks.ts";
+import { emitBackupEvent, queueStoreTask, requireBatch, requireStore } from "./store-tasks.ts";
 import { requireBackupQuota } from "../access/quotas.ts";
 
 /** Returns a backup that a task or VM may start to use. It may be damaged, since its other disks can still be restored. */
@@ -66,7 +65,7 @@ export function queueBackup(tx: Transaction, vm: Vm, store: BackupStoreRow, para
 }
 
 export function copy(tx: Transaction, { storeId, backupIds, schedule }: Command<"vm-backup.copy">): CommandResult {
-  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+  requireBatch(backupIds);
   const store = requireStore(tx, storeId);
   const uses = backupIds.map((id) => {
     const backup = requireBackup(tx, id);

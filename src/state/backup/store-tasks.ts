@@ -22,6 +22,10 @@ export function requireStore(tx: Transaction, id: string): BackupStoreRow {
   return store;
 }
 
+export function requireBatch(backupIds: readonly string[]): void {
+  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+}
+
 interface StoreTask {
   action: StoreAction;
   cause: Message;
@@ -73,7 +77,7 @@ export function maintain(tx: Transaction, { storeId, action }: Command<"backup-s
 export function verify(tx: Transaction, { storeId, backupIds }: Command<"vm-backup.verify">): CommandResult {
   const store = requireStore(tx, storeId);
   if (backupIds === undefined) return { taskIds: [queueStoreTask(tx, store, { action: "verify-backups", cause: msg("asked") }).id] };
-  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
+  requireBatch(backupIds);
   const vdcs = new Set(
     backupIds.map((id) => {
       const backup = tx.get("vmBackups", id);

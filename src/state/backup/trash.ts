@@ -1,14 +1,13 @@
 /** Deleted and expired backups go to the trash. Only the index changes: their manifests and chunks stay in the store until they are purged. */
-import { invalid, notFound, precondition } from "../../base/errors.ts";
+import { notFound, precondition } from "../../base/errors.ts";
 import { formatList } from "../../base/text/words.ts";
 import { DAY_MS, formatDuration } from "../../base/units.ts";
 import {
   compareBackups,
-  getOriginalId,
   indexBackupUses,
   isIntact,
   isLocked,
-  MAX_BATCH,
+  isSameBackup,
   type TrashedBackup,
   type VmBackup,
 } from "../../model/backup/backup.ts";
@@ -16,7 +15,7 @@ import { type Message, msg } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
 import type { Transaction } from "../transaction.ts";
-import { emitBackupEvent, queueStoreTask, requireStore } from "./store-tasks.ts";
+import { emitBackupEvent, queueStoreTask, requireBatch, requireStore } from "./store-tasks.ts";
 import type { Change } from "../settle.ts";
 
 const LOCK_RECHECK_MS = DAY_MS;
@@ -97,7 +96,7 @@ function takeFromTrash(tx: Transaction, { verifiedAtMs: _, ...backup }: VmBackup
 export function recallExpiredBackups(tx: Transaction, { before, after }: Change<VmBackup>): void {
   if (before === undefined || after === undefined || !isIntact(before) || isIntact(after)) return;
   const live = tx.find("vmBackups", "byVm", after.vmId).filter(isIntact);
-  const isSame = ({ id }: VmBackup): boolean => getOriginalId(id) === getOriginalId(after.id);
+  const isSame = (backup: VmBackup): boolean => isSameBackup(backup, after);
   if (live.some(isSame)) return;
   const expired = tx
     .find("backupTrash", "byVm", after.vmId)
@@ -115,8 +114,4 @@ export function cancelPurge(tx: Transaction, { isPurging, isGivenUp, ...row }: T
   // Only the store knows when the lock ends.
   const lockedUntilMs = (tx.get("trashClock", "self")?.wallMs ?? tx.atMs) + LOCK_RECHECK_MS;
   tx.put("backupTrash", backup.id, { ...row, backup: { ...backup, lockedUntilMs } });
-}
-
-function requireBatch(backupIds: readonly string[]): void {
-  if (backupIds.length === 0 || backupIds.length > MAX_BATCH) throw invalid("backups", `expected 1 to ${MAX_BATCH} backups`);
 }

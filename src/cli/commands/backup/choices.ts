@@ -48,7 +48,7 @@ async function listStaleStores(session: Session, choices: readonly BackupChoice_
     .map(({ name }) => name);
 }
 
-/** A restore is urgent, so it goes on with the last scan if the store is busy or fails, or if the user may not scan it. */
+/** A restore is urgent, so it uses the last scan if the store is busy or fails, or if the user may not scan it. */
 async function scanStore(session: Session, name: string): Promise<void> {
   const { io } = session;
   const open = (await listOpenTasks(session)).filter(({ objectKind, objectName }) => objectKind === "backup-store" && objectName === name);
