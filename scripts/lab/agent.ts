@@ -74,7 +74,7 @@ export function agentCommand(
     argv: [...roostCommand(), ...words, "--foreground", ...(extra.args ?? [])],
     env: {
       // The service's malloc settings, so that an agent in a lab uses as much memory as a real one.
-      ...daemonEnvironment<string>({}),
+      ...daemonEnvironment(),
       ...nodeDirsEnv(node),
       // The lab's shared directory, and the private directory of a namespaced node.
       ROOST_POOL_DIRS: `${dirname(dirname(node.dataDir))},/var/lib/libvirt`,

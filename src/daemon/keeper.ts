@@ -2,6 +2,7 @@
 import { setFlagsFromString } from "node:v8";
 import { parseGuardian } from "../agent/keeper/guardian.ts";
 import { runKeeper } from "../agent/keeper/main.ts";
+import { PRIVILEGES } from "../base/process/privileges.ts";
 import { createProcessLogger, setProcessName } from "../base/process/self.ts";
 import { raiseThreadPriority, setOomScore } from "../base/process/priority.ts";
 import { runProgram } from "../base/process/run.ts";
@@ -33,7 +34,8 @@ export async function keeperMain(words: readonly string[]): Promise<number> {
   process.on("SIGTERM", () => running.shutdown()).on("SIGINT", () => running.shutdown());
   limitMemory();
   // A nice value ranks a process only within its cgroup or session, and every guest has its own. Node cannot set a scheduling policy itself.
-  runProgram("chrt", ["--all-tasks", "--rr", "--pid", "1", String(process.pid)], { timeoutMs: 60_000 }).catch((error: unknown) =>
+  const realTime = ["--all-tasks", "--rr", "--pid", "1", String(process.pid)];
+  runProgram("chrt", realTime, { privileges: PRIVILEGES.killPath, timeoutMs: 60_000 }).catch((error: unknown) =>
     log.info("running without real-time priority", { reason: asRoostError(error).message }),
   );
   await running.done;

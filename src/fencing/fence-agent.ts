@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { XMLParser } from "fast-xml-parser";
 import { RoostError, unavailable, type Violation } from "../base/errors.ts";
 import { ignore } from "../base/failures.ts";
-import { type RunResult, type RunOptions, runProgram } from "../base/process/run.ts";
+import { PRIVILEGES } from "../base/process/privileges.ts";
+import { lastOutputLine, type RunResult, type RunOptions, runProgram } from "../base/process/run.ts";
 import { suggest } from "../base/text/suggest.ts";
 import type { PowerFence, PowerState } from "./driver.ts";
 
@@ -32,7 +33,7 @@ export async function findAgent(name: string, dirs: readonly string[]): Promise<
     await access(path, constants.X_OK).catch(() => {
       throw unavailable("fence-agent-unusable", `${path} is not executable`);
     });
-    // It is run as root.
+    // It gets the passwords of power devices, and its word is proof that a node is off.
     if ((row.mode & 0o022) !== 0)
       throw unavailable("fence-agent-unusable", `${path} is writable by users other than its owner`, `run \`chmod go-w ${path}\``);
     if (row.uid !== 0 && row.uid !== process.getuid?.())
@@ -56,10 +57,17 @@ export function agentFence(program: AgentProgram, options: Readonly<Record<strin
     },
     async status(signal): Promise<PowerState> {
       const answers = [STATUS_ON, STATUS_OFF];
-      const { code } = await runAgent(program, { ...options, action: "status" }, { signal, secrets: hidden, okExitCodes: answers });
-      return code === STATUS_OFF ? "off" : "on";
+      const result = await runAgent(program, { ...options, action: "status" }, { signal, secrets: hidden, okExitCodes: answers });
+      return toPowerState(name, result);
     },
   };
+}
+
+/** A shell or Python that cannot open a file also exits with 2. So after error output, "off" counts only if the agent has printed it too. */
+function toPowerState(name: string, { code, stdout, stderr }: RunResult): PowerState {
+  if (code === STATUS_ON) return "on";
+  if (stderr.trim() === "" || /^Status: OFF$/m.test(stdout)) return "off";
+  throw unavailable("program-failed", `${name} status exited with code ${code}, but with an error: ${lastOutputLine(stderr)}`);
 }
 
 export interface AgentMetadata {
@@ -121,5 +129,6 @@ function runAgent(
   how: Pick<RunOptions, "secrets" | "okExitCodes"> & { signal: AbortSignal },
 ): Promise<RunResult> {
   const input = Object.entries(options).map(([key, value]) => `${key}=${value}\n`);
-  return runProgram(path, [], { ...how, what: `${name} ${options.action}`, input: input.join(""), graceMs: GRACE_MS });
+  const confinement = { privileges: PRIVILEGES.fenceAgent, files: { trustedReadOnly: [path], trusted: [`${path}.d`] } };
+  return runProgram(path, [], { ...how, ...confinement, what: `${name} ${options.action}`, input: input.join(""), graceMs: GRACE_MS });
 }

@@ -1,10 +1,11 @@
 /** Runs the DHCP and DNS servers of a node's networks, and reloads them when leases change. */
-import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { ignore } from "../base/failures.ts";
 import type { Logger } from "../base/log.ts";
 import { killStaleProcess } from "../base/process/pid.ts";
+import { PRIVILEGES } from "../base/process/privileges.ts";
 import { SupervisedProcess } from "../base/process/supervised.ts";
 import { formatCount } from "../base/text/words.ts";
 import { type ComponentHealth, degraded, down, healthy } from "../model/health/component.ts";
@@ -12,6 +13,7 @@ import { buildResolverFiles, buildServerFiles, type ServerFiles } from "./dnsmas
 import type { LocalNetwork } from "./fabric.ts";
 import { GUARD_DIRECTORY } from "./flush-guard.ts";
 import { interfaceNames } from "./interface-names.ts";
+import { isDeepEqual } from "../model/vm/validate.ts";
 
 export interface DhcpEffects {
   clock: Clock;
@@ -20,9 +22,14 @@ export interface DhcpEffects {
   enter: readonly string[];
 }
 
+type Dnsmasq = SupervisedProcess<typeof PRIVILEGES.dhcpServer>;
+
+/** `upstream` is a copy of the host's resolv.conf, because a jail would not see that file being replaced. */
+type Files = ServerFiles & { upstream: string };
+
 interface Server {
-  program: SupervisedProcess;
-  files: ServerFiles;
+  program: Dnsmasq;
+  files: Files;
   /** MAC addresses by IP, for all leases since the server started, including those of deleted VMs. */
   given: Map<string, string>;
 }
@@ -51,7 +58,8 @@ export class DhcpServers {
   async serve(networks: readonly LocalNetwork[]): Promise<void> {
     const wanted = new Map(networks.flatMap((network) => this.#listServers(network)).map((server) => [server.key, server]));
     for (const key of await this.#listKeys()) if (!wanted.has(key) && key !== GUARD_DIRECTORY) await this.#stop(key);
-    for (const server of wanted.values()) await this.#serveOne(server);
+    const upstream = wanted.size === 0 ? "" : await readFile("/etc/resolv.conf", "utf8").catch(ignore("ENOENT", ""));
+    for (const server of wanted.values()) await this.#serveOne(server, { ...server.files, upstream });
   }
 
   /** Returns why the network has no DHCP and DNS, or null. */
@@ -86,12 +94,12 @@ export class DhcpServers {
     ];
   }
 
-  async #serveOne({ key, what, files, hosts }: WantedServer): Promise<void> {
+  async #serveOne({ key, what, hosts }: WantedServer, files: Files): Promise<void> {
     const dir = join(this.#dir, key);
     const server = this.#servers.get(key);
     if (server !== undefined && !needsRestart(server, files, hosts)) {
       for (const { ip, mac } of hosts) server.given.set(ip, mac);
-      if (server.files.leases === files.leases && server.files.names === files.names) return;
+      if (isDeepEqual(server.files, files)) return;
       await writeFiles(dir, files);
       server.files = files;
       return server.program.reload();
@@ -112,10 +120,11 @@ export class DhcpServers {
     await rm(join(this.#dir, key), { recursive: true, force: true });
   }
 
-  #createProcess(key: string, what: string): SupervisedProcess {
+  #createProcess(key: string, what: string): Dnsmasq {
     const dir = join(this.#dir, key);
-    const [program, ...args] = [...this.#effects.enter, "dnsmasq", "--keep-in-foreground", `--conf-file=${dir}/options`];
-    return new SupervisedProcess({ what, program, args, pidPath: pidFilePath(dir) }, this.#effects);
+    const confinement = { privileges: PRIVILEGES.dhcpServer, enter: this.#effects.enter, files: { trustedReadOnly: [dir] } };
+    const args = ["--keep-in-foreground", `--conf-file=${dir}/options`, `--resolv-file=${dir}/upstream`];
+    return new SupervisedProcess({ ...confinement, what, program: "dnsmasq", args, pidPath: pidFilePath(dir) }, this.#effects);
   }
 
   /** The keys of all servers, including those left by a previous agent. */
@@ -133,7 +142,7 @@ function needsRestart({ files, given }: Server, { options }: ServerFiles, hosts:
   return files.options !== options || hosts.some(({ ip, mac }) => (given.get(ip) ?? mac) !== mac);
 }
 
-async function writeFiles(dir: string, files: ServerFiles): Promise<void> {
+async function writeFiles(dir: string, files: Files): Promise<void> {
   for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text as string);
 }
 

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { type Clock, delay } from "../base/clock.ts";
 import type { Logger } from "../base/log.ts";
 import { killStaleProcess } from "../base/process/pid.ts";
+import { PRIVILEGES } from "../base/process/privileges.ts";
 import { SupervisedProcess } from "../base/process/supervised.ts";
 import { GUARD_RULES, GUARD_TABLE } from "./nftables.ts";
 import { FIREWALL_TABLE } from "./firewall/tables.ts";
@@ -17,7 +18,8 @@ import { FIREWALL_TABLE } from "./firewall/tables.ts";
 export const GUARD_DIRECTORY = "guard";
 
 /** nft keeps its netlink socket open while it waits for input. It holds both ends of the FIFO itself, so it outlives the agent. */
-const HOLD_TABLE = 'rm -f "$1"; mkfifo -m 600 "$1"; exec 3<> "$1"; rm "$1"; echo "$2" >&3; exec nft --interactive <&3 > /dev/null';
+const HOLD_TABLE =
+  'fifo=$(mktemp -u); mkfifo -m 600 "$fifo"; exec 3<> "$fifo"; rm "$fifo"; echo "$1" >&3; exec nft --interactive <&3 > /dev/null';
 
 const START_TIMEOUT_MS = 2_000;
 const POLL_MS = 20;
@@ -34,7 +36,7 @@ interface GuardEffects {
 export class FlushGuard {
   readonly #directory: string;
   readonly #effects: GuardEffects;
-  #program: SupervisedProcess | null = null;
+  #program: SupervisedProcess<typeof PRIVILEGES.networkTool> | null = null;
 
   constructor(serversDirectory: string, effects: GuardEffects) {
     this.#directory = join(serversDirectory, GUARD_DIRECTORY);
@@ -47,9 +49,15 @@ export class FlushGuard {
     const deadlineMs = clock.monotonicMs() + (this.#program === null ? START_TIMEOUT_MS : 0);
     if (this.#program === null) {
       await mkdir(this.#directory, { recursive: true, mode: 0o755 });
-      const [program, ...args] = [...enter, "sh", "-ec", HOLD_TABLE, "sh", join(this.#directory, "input"), GUARD_RULES];
-      const pidPath = join(this.#directory, "pid");
-      this.#program = new SupervisedProcess({ what: "the nftables flush guard", program, args, pidPath }, this.#effects);
+      const options = {
+        what: "the nftables flush guard",
+        privileges: PRIVILEGES.networkTool,
+        enter,
+        program: "sh",
+        args: ["-ec", HOLD_TABLE, "sh", GUARD_RULES],
+        pidPath: join(this.#directory, "pid"),
+      } as const;
+      this.#program = new SupervisedProcess(options, this.#effects);
       await this.#program.start();
     }
     while (!(await listTables()).includes(`table ${GUARD_TABLE}`)) {

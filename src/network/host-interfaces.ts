@@ -13,7 +13,7 @@ export function listHostAddresses(): HostAddress[] {
 }
 
 /** Finds the ports in use on the host, so that port forwards do not hijack them. Pure. */
-export const LIST_LISTENERS = ["ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp"];
+export const LIST_LISTENERS = ["ss", "--no-header", "--listening", "--numeric", "--tcp", "--udp"] as const;
 
 /**
  * Ports as `80/tcp`, from what `LIST_LISTENERS` prints.

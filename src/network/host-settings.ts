@@ -48,7 +48,7 @@ export function hostSetupScript(networks: readonly LocalNetwork[], notePath: str
   const forLans = `if [ -e ${SYSCTL_DIR}/bridge ]; then\n${LAN_ACCEPT_RULES.map(ensureRule).join("")}fi\n`;
   const allow = [...ACCEPT_RULES.map(ensureRule), ...(networks.some(({ lan }) => lan !== undefined) ? [forLans] : [])];
   const allow6 = networks.some(({ subnet6 }) => subnet6 !== undefined) ? [findChain("ip6tables"), ...ACCEPT_RULES.map(ensureRule)] : [];
-  return `if [ "$(cat ${FORWARDING})" = 0 ]; then mkdir -p "$(dirname ${notePath})"; : > ${notePath}; echo 1 > ${FORWARDING}; fi
+  return `if [ "$(cat ${FORWARDING})" = 0 ]; then : > ${notePath}; echo 1 > ${FORWARDING}; fi
 ${lines.join("")}${findChain("iptables")}${allow.join("")}${allow6.join("")}`;
 }
 

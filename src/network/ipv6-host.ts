@@ -55,7 +55,7 @@ export function ipv6SetupScript(networks: readonly LocalNetwork[], links: readon
     ];
   });
   return `cd ${CONF_DIR}
-${FUNCTIONS}${FORBID_TRANSIT}if [ "$(cat all/forwarding)" = 0 ]; then mkdir -p "$(dirname ${notePath})"; : > ${notePath}; fi
+${FUNCTIONS}${FORBID_TRANSIT}if [ "$(cat all/forwarding)" = 0 ]; then : > ${notePath}; fi
 [ ! -e ${notePath} ] || forbid_transit
 [ "$(cat all/forwarding)" != 0 ] || start_routing all
 ${interfaces.join("")}`;

@@ -3,12 +3,14 @@
  * because they would overwrite each other's interfaces.
  */
 import { existsSync } from "node:fs";
+import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../base/clock.ts";
 import { asRoostError } from "../base/errors.ts";
 import { ignore, logFailure } from "../base/failures.ts";
 import type { Logger } from "../base/log.ts";
 import { streamLines } from "../base/process/output-lines.ts";
+import { type Command, PRIVILEGES } from "../base/process/privileges.ts";
 import { ProgramError } from "../base/process/run.ts";
 import { formatList } from "../base/text/words.ts";
 import { rangesOverlap, parseCidr } from "../model/network/ipv4.ts";
@@ -23,7 +25,7 @@ import { type FdbEntry, lanSteps, type Link, type LinkCommands, planLinks, check
 import { formatRoute, LIST_LISTENERS, parseListeningPorts, parseRoutes, type Route, ROUTES_PATH } from "./host-interfaces.ts";
 import { buildRuleset, LIST_TABLES, NFT_TABLES } from "./nftables.ts";
 import { bridgeAddress, interfaceNames } from "./interface-names.ts";
-import { runNetworkTool } from "./programs.ts";
+import { createNetworkRunner, type RunNetworkTool } from "./programs.ts";
 import { forgetLeasesScript, LIST_OBSERVED_LEASES, parseObservedLeases } from "./rules/dhcp-snooping.ts";
 import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
@@ -55,7 +57,9 @@ export class LinuxFabric implements Fabric {
   readonly mode = "bridged";
   readonly warnings = new Map<string, string>();
   rulesProblem = "";
+  readonly #dir: string;
   readonly #enter: readonly string[];
+  readonly #runWith: RunNetworkTool;
   readonly #servers: DhcpServers;
   readonly #guard: FlushGuard;
   readonly #firewalls = new FirewallLoader((args, input) => this.#run(["nft", ...args], input));
@@ -74,14 +78,16 @@ export class LinuxFabric implements Fabric {
 
   /** @param dir for state files, and for the files of the DHCP and DNS servers */
   constructor(dir: string, { clock, log, enter = [] }: LinuxEffects) {
+    this.#dir = dir;
     this.#enter = enter;
+    this.#runWith = createNetworkRunner("configuring networks", enter);
     this.#log = log;
     this.#clock = clock;
     this.#savedSettingsPath = join(dir, "forwarding-was-off");
     this.#servers = new DhcpServers(join(dir, "servers"), { clock, log, enter });
     const listTables = (): Promise<string> => this.#run(LIST_TABLES);
     this.#guard = new FlushGuard(join(dir, "servers"), { clock, log, enter, listTables });
-    this.#wireguard = new Wireguard(join(dir, "wireguard"), (command, input) => this.#run(command, input));
+    this.#wireguard = new Wireguard(join(dir, "wireguard"), this.#runWith);
   }
 
   get wireguardKey(): string | undefined {
@@ -123,8 +129,8 @@ export class LinuxFabric implements Fabric {
   }
 
   async watch(changed: () => void, signal: AbortSignal): Promise<void> {
-    const [program, ...args] = [...this.#enter, "nft", "monitor", "chains"];
-    await watchRules(streamLines(program, args, signal), this.#clock, changed).catch((thrown: unknown) =>
+    const lines = streamLines("nft", ["monitor", "chains"], { privileges: PRIVILEGES.networkTool, enter: this.#enter, signal });
+    await watchRules(lines, this.#clock, changed).catch((thrown: unknown) =>
       this.#log.warn("cannot monitor the host firewall; checking it every 30s instead", { reason: describeProblem(thrown) }),
     );
   }
@@ -224,9 +230,8 @@ export class LinuxFabric implements Fabric {
   async #setIpv6({ networks }: NodeNetworks): Promise<void> {
     const dualStack = networks.filter(({ subnet6 }) => subnet6 !== undefined);
     const notePath = `${this.#savedSettingsPath}-ipv6`;
-    if (dualStack.length === 0)
-      return existsSync(notePath) ? void (await this.#run(["sh", "-e"], ipv6RollbackScript(notePath))) : undefined;
-    await this.#run(["sh", "-e"], ipv6SetupScript(dualStack, await this.#links(), notePath)).catch((thrown: unknown) => {
+    if (dualStack.length === 0) return existsSync(notePath) ? void (await this.#runHostScript(ipv6RollbackScript(notePath))) : undefined;
+    await this.#runHostScript(ipv6SetupScript(dualStack, await this.#links(), notePath)).catch((thrown: unknown) => {
       for (const { id } of dualStack) this.warnings.set(id, `cannot enable IPv6 on this node: ${describeProblem(thrown)}`);
     });
   }
@@ -292,14 +297,20 @@ export class LinuxFabric implements Fabric {
 
   async #setHost(wanted: NodeNetworks): Promise<void> {
     const { networks } = wanted;
-    if (networks.length === 0) return void (await this.#run(["sh", "-e"], hostRollbackScript(this.#savedSettingsPath)));
-    const allowed = await this.#run(["sh", "-e"], hostSetupScript(networks, this.#savedSettingsPath) + reserveConnectionsScript(wanted));
+    if (networks.length === 0) return void (await this.#runHostScript(hostRollbackScript(this.#savedSettingsPath)));
+    const allowed = await this.#runHostScript(hostSetupScript(networks, this.#savedSettingsPath) + reserveConnectionsScript(wanted));
     if (allowed !== "")
       this.#log.info("host firewall was dropping VM traffic; added rules to accept it", { chain: allowed.split("\n")[0] });
   }
 
-  #run(command: readonly string[], input?: string): Promise<string> {
-    return runNetworkTool("configuring networks", this.#enter, command, input);
+  #run(command: Command<typeof PRIVILEGES.networkTool>, input?: string): Promise<string> {
+    return this.#runWith({ privileges: PRIVILEGES.networkTool }, command, input);
+  }
+
+  /** Runs one of the scripts that change the host's own settings. */
+  async #runHostScript(script: string): Promise<string> {
+    await mkdir(this.#dir, { recursive: true, mode: 0o755 });
+    return await this.#runWith({ privileges: PRIVILEGES.hostNetworkSettings, files: { trusted: [this.#dir] } }, ["sh", "-e"], script);
   }
 }
 

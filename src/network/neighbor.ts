@@ -1,8 +1,10 @@
 /** Asks this host's kernel whether packets to an address go to a given NIC. */
 import { createSocket } from "node:dgram";
 import { setTimeout } from "node:timers/promises";
+import { PRIVILEGES } from "../base/process/privileges.ts";
 import { runProgram } from "../base/process/run.ts";
 
+const IP_OPTIONS = { privileges: PRIVILEGES.networkTool, timeoutMs: 5_000, package: "iproute2" };
 const MAX_ATTEMPTS = 5;
 const RETRY_MS = 200;
 /** The discard service (RFC 863). */
@@ -26,11 +28,7 @@ export async function checkNeighbor(ip: string, { bridge, mac }: { bridge: strin
 /** Returns the MAC address of the device that answers ARP requests for `ip` on this interface, if any. */
 export async function probeNeighbor(ip: string, device: string): Promise<string | undefined> {
   // A cached entry may be that of a device that is gone. An agent without root rights cannot delete it.
-  await runProgram("ip", ["neighbour", "flush", "to", ip, "dev", device], {
-    timeoutMs: 5_000,
-    okExitCodes: [0, 1, 2],
-    package: "iproute2",
-  });
+  await runProgram("ip", ["neighbour", "flush", "to", ip, "dev", device], { ...IP_OPTIONS, okExitCodes: [0, 1, 2] });
   for (let tries = 0; tries < MAX_ATTEMPTS; tries++) {
     await triggerArp(ip);
     await setTimeout(RETRY_MS);
@@ -42,7 +40,7 @@ export async function probeNeighbor(ip: string, device: string): Promise<string 
 
 async function queryFirst<T>(words: readonly string[]): Promise<T | undefined> {
   // 2: there is no route.
-  const { code, stdout } = await runProgram("ip", ["-json", ...words], { timeoutMs: 5_000, okExitCodes: [0, 2], package: "iproute2" });
+  const { code, stdout } = await runProgram("ip", ["-json", ...words], { ...IP_OPTIONS, okExitCodes: [0, 2] });
   return code === 0 ? (JSON.parse(stdout) as T[])[0] : undefined;
 }
 

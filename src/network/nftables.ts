@@ -31,7 +31,7 @@ export const GUARD_RULES = [
 ].join("; ");
 
 /** Prints `table FAMILY NAME {` for each table. With `list tables`, nftables 1.0 first reads every rule, which can take a second. */
-export const LIST_TABLES = ["nft", "list", "chains"];
+export const LIST_TABLES = ["nft", "list", "chains"] as const;
 
 /** Each family of nftables has tables of its own. */
 export const NFT_TABLES = ["bridge roost", "ip roost", "ip6 roost", VDC_TABLE] as const;

@@ -1,6 +1,8 @@
 /** The host programs that networking requires: their Debian packages, and how they are run. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import type { Confinement } from "../base/process/jail.ts";
+import type { Command, Privileges } from "../base/process/privileges.ts";
 import { runProgram } from "../base/process/run.ts";
 
 const PACKAGES: Readonly<Record<string, string>> = {
@@ -30,25 +32,28 @@ const TIMEOUT_MS = 10_000;
 /** A host with a thousand VMs has as many interfaces, and `ip` prints 2 KiB about each. */
 const MAX_OUTPUT_BYTES = 64 * 2 ** 20;
 
+/** Runs a program that the row allows, and returns its output. */
+export type RunNetworkTool = <P extends Privileges & { network: string }>(
+  confinement: Confinement<P>,
+  command: Command<P>,
+  input?: string,
+) => Promise<string>;
+
 /**
- * Returns the program's output.
  * @param what the activity that errors name: `configuring networks`
  * @param enter a command prefix that enters a network namespace
  */
-export async function runNetworkTool(
-  what: string,
-  enter: readonly string[],
-  [program = "", ...args]: readonly string[],
-  input?: string,
-): Promise<string> {
-  const [first = "", ...rest] = [...enter, program, ...args];
-  const packageName = findPackage(program);
-  const { stdout } = await runProgram(first, rest, {
-    what: `${what} (${program})`,
-    timeoutMs: TIMEOUT_MS,
-    maxBytes: MAX_OUTPUT_BYTES,
-    ...(packageName !== undefined && { package: packageName }),
-    ...(input !== undefined && { input }),
-  });
-  return stdout;
+export function createNetworkRunner(what: string, enter: readonly string[]): RunNetworkTool {
+  return async (confinement, [program, ...args], input) => {
+    const packageName = findPackage(program);
+    const { stdout } = await runProgram(program, args, {
+      ...({ ...confinement, enter } as typeof confinement),
+      what: `${what} (${program})`,
+      timeoutMs: TIMEOUT_MS,
+      maxBytes: MAX_OUTPUT_BYTES,
+      ...(packageName !== undefined && { package: packageName }),
+      ...(input !== undefined && { input }),
+    });
+    return stdout;
+  };
 }

@@ -4,13 +4,14 @@ import { mkdir, readFile, rename, writeFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { type RoostError, precondition, nullIfMissing } from "../base/errors.ts";
 import { isExpected } from "../base/failures.ts";
+import { PRIVILEGES } from "../base/process/privileges.ts";
 import { formatIp } from "../model/network/ipv4.ts";
 import { WIREGUARD_PORT } from "../model/network/port-forward.ts";
 import { VXLAN_OVERHEAD_BYTES } from "../model/network/network.ts";
 import type { NodeNetworks, Tunnel } from "./fabric.ts";
 import { type Link, tunnelSteps } from "./links.ts";
 import { TUNNEL_INTERFACE } from "./interface-names.ts";
-import { isInstalled } from "./programs.ts";
+import { isInstalled, type RunNetworkTool } from "./programs.ts";
 
 /** 169.254.64.0/19, just below the addresses of DHCP servers (interface-names.ts). */
 const TUNNEL_SUBNET = { base: 0xa9_fe_40_00, prefix: 19, size: 8_190 } as const;
@@ -24,7 +25,7 @@ export interface Keys {
   publicKey: string;
 }
 
-type Run = (command: readonly string[], input?: string) => Promise<string>;
+export const WIREGUARD = { privileges: PRIVILEGES.wireguard };
 
 /** The same networks, with VXLANs between the nodes' addresses in the tunnel. So nothing is sent while the tunnel is missing. */
 export function routeViaTunnel(wanted: NodeNetworks): NodeNetworks {
@@ -38,11 +39,11 @@ function tunnelAddress({ peerId }: { peerId: number }): string {
 
 export class Wireguard {
   readonly #keyPath: string;
-  readonly #run: Run;
+  readonly #run: RunNetworkTool;
   #keys: Keys | undefined;
 
-  /** @param keyPath stores the private key across agent restarts. wg's config file is written next to it. */
-  constructor(keyPath: string, run: Run) {
+  /** @param keyPath stores the private key across agent restarts. */
+  constructor(keyPath: string, run: RunNetworkTool) {
     this.#keyPath = keyPath;
     this.#run = run;
   }
@@ -66,13 +67,10 @@ export class Wireguard {
     const peers = tunnel.peers.map(
       (peer) => `[Peer]\nPublicKey = ${peer.key}\nEndpoint = ${peer.host}:${WIREGUARD_PORT}\nAllowedIPs = ${tunnelAddress(peer)}/32\n`,
     );
-    const path = `${this.#keyPath}.conf`;
-    await writeFile(path, `[Interface]\nPrivateKey = ${this.#keys.privateKey}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`, {
-      mode: 0o600,
-    });
-    await this.#run(["wg", "syncconf", TUNNEL_INTERFACE, path]);
+    const config = `[Interface]\nPrivateKey = ${this.#keys.privateKey}\nListenPort = ${WIREGUARD_PORT}\n${peers.join("")}`;
+    await this.#run(WIREGUARD, ["sh", "-ec", formatSyncCommand(TUNNEL_INTERFACE)], config);
     const steps = tunnelSteps(found, `${tunnelAddress(tunnel)}/${TUNNEL_SUBNET.prefix}`, mtu + VXLAN_OVERHEAD_BYTES);
-    if (steps.length > 0) await this.#run(["ip", "-batch", "-"], `${steps.join("\n")}\n`);
+    if (steps.length > 0) await this.#run(WIREGUARD, ["ip", "-batch", "-"], `${steps.join("\n")}\n`);
   }
 
   async #newKey(): Promise<string> {
@@ -84,15 +82,20 @@ export class Wireguard {
   }
 }
 
-export async function addWireguardInterface(name: string, run: Run): Promise<void> {
+export async function addWireguardInterface(name: string, run: RunNetworkTool): Promise<void> {
   try {
-    await run(["ip", "link", "add", "name", name, "type", "wireguard"]);
+    await run(WIREGUARD, ["ip", "link", "add", "name", name, "type", "wireguard"]);
   } catch (error) {
     if (!isExpected(error, "RoostError")) throw error;
     if (!isInstalled("wireguard-go")) throw notInstalledError("wireguard-go");
     // For kernels without WireGuard. In its own session it outlives the agent, and it exits when its interface is deleted.
-    await run(["setsid", "--fork", "--wait", "wireguard-go", name]);
+    await run(WIREGUARD, ["setsid", "--fork", "--wait", "wireguard-go", name]);
   }
+}
+
+/** A shell command that applies the settings on its standard input. `cat` turns Node's socket into a pipe, which wg can open by name. */
+export function formatSyncCommand(device: string): string {
+  return `cat | wg syncconf ${device} /dev/stdin`;
 }
 
 export function generateKeys(): Keys {

@@ -1,5 +1,5 @@
 /** `roost driver test`: runs the driver contract on a plugin, in a temporary directory and under a cluster ID of its own. */
-import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { copyFile, mkdtemp, realpath, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../base/async/timeout.ts";
@@ -24,7 +24,7 @@ const IMAGE_BOOT_TIMEOUT_MS = 600_000;
 /** @throws RoostError if the plugin cannot be started, or its `hello` is invalid */
 export async function* testPlugin(program: string, { url, guest, signal }: DriverTestOptions): AsyncGenerator<DriverTestResult> {
   await using cleanup = new AsyncDisposableStack();
-  const plugin = cleanup.use(await Plugin.start(program));
+  const plugin = cleanup.use(await Plugin.start(program, { kind: "compute" }));
   const { compute, probe = false, cloud = false, schemes = [] } = await plugin.hello();
   if (compute === undefined && !probe && !cloud && schemes.length === 0) {
     const hint = "see `roost docs plugin-protocol`";
@@ -43,7 +43,7 @@ export async function* testPlugin(program: string, { url, guest, signal }: Drive
   if (schemes.length > 0)
     yield await attempt("fetch downloads the image at --url", async () => {
       if (url === undefined) return "skipped";
-      const path = join(dir, "image");
+      const path = join(await realpath(dir), "image");
       await writeFile(path, "");
       await transferImage([program], url, path, signal);
       await identifyImage(path, url);

@@ -3,8 +3,9 @@
  * at any other file of this host: with a symbolic link, a qcow2 header that changes after it was checked, or an RBD image that is redirected
  * (`rbd migration prepare --import-only`).
  */
-import { type Command, COMMAND_NOT_FOUND, dropCapabilities, jail } from "../base/process/jail.ts";
-import { notInstalledError, ProgramError, type RunLimit, type RunOptions, type RunResult, runProgram } from "../base/process/run.ts";
+import type { JailFiles } from "../base/process/jail.ts";
+import { type Command, PRIVILEGES } from "../base/process/privileges.ts";
+import { type RunLimit, type RunOptions, type RunResult, runProgram } from "../base/process/run.ts";
 import { type DiskAddress, listLocalPaths } from "../model/volume/disk.ts";
 
 /** Each is an existing file's resolved path, or a volume. */
@@ -15,34 +16,33 @@ export interface ToolFiles {
   trusted?: readonly string[];
 }
 
-/** @param setpriv more options for setpriv(1) */
-export function confine(command: Command, { read = [], write = [], trusted = [] }: ToolFiles, setpriv: readonly string[] = []): Command {
+type ToolPrivileges = typeof PRIVILEGES.volumeTool | typeof PRIVILEGES.networkVolumeTool;
+
+export type ToolCommand = Command<ToolPrivileges>;
+
+export function confineTool({ read = [], write = [], trusted = [] }: ToolFiles): { privileges: ToolPrivileges; files: JailFiles } {
   const listFiles = (all: typeof read): string[] =>
     all.flatMap((one) => (typeof one === "string" ? one : one.kind === "file" ? one.path : []));
   const local = [...read, ...write].flatMap((one) => (typeof one === "string" || one.kind === "file" ? [] : listLocalPaths(one)));
   const needsNetwork = [...read, ...write].some((one) => typeof one !== "string" && one.kind === "network");
-  return jail(
-    dropCapabilities([...setpriv, ...command]),
-    {
-      read: listFiles(read),
-      write: listFiles(write),
-      trusted: [...trusted, ...local],
-    },
-    needsNetwork ? [] : ["--net"],
-  );
+  return {
+    privileges: needsNetwork ? PRIVILEGES.networkVolumeTool : PRIVILEGES.volumeTool,
+    files: { read: listFiles(read), write: listFiles(write), trusted: [...trusted, ...local] },
+  };
 }
 
 /**
  * Like `runProgram`.
  * @param options `outlivesAgent`: killing the tool would do damage. Any other ends with the agent, because it would keep its files locked.
  */
-export async function runTool(command: Command, options: ToolFiles & RunOptions & RunLimit & { outlivesAgent?: true }): Promise<RunResult> {
-  const [tool] = command;
-  const [program, ...args] = confine(command, options, options.outlivesAgent === true ? [] : ["--pdeathsig=KILL"]);
-  try {
-    return await runProgram(program, args, { what: tool, ...options });
-  } catch (error) {
-    if (!(error instanceof ProgramError) || error.exit !== COMMAND_NOT_FOUND) throw error;
-    throw notInstalledError(tool, { ...options, package: tool.startsWith("qemu-") ? "qemu-utils" : "coreutils" }, error);
-  }
+export function runTool(
+  [tool, ...args]: ToolCommand,
+  options: ToolFiles & RunOptions & RunLimit & { outlivesAgent?: true },
+): Promise<RunResult> {
+  return runProgram(tool, args, {
+    package: tool.startsWith("qemu-") ? "qemu-utils" : "coreutils",
+    ...options,
+    ...confineTool(options),
+    ...(options.outlivesAgent !== true && { parentDeathSignal: "KILL" }),
+  });
 }

@@ -23,7 +23,7 @@ import { openPool } from "../../src/storage/drivers.ts";
 
 // The agent's malloc settings and thread pool change both speed and memory.
 if (process.env["MALLOC_ARENA_MAX"] === undefined)
-  process.execve?.(process.execPath, process.argv, { ...daemonEnvironment(process.env), UV_THREADPOOL_SIZE: "16" });
+  process.execve?.(process.execPath, process.argv, { ...process.env, ...daemonEnvironment(process.env), UV_THREADPOOL_SIZE: "16" });
 
 const { values: options } = parseArgs({
   options: {

@@ -55,7 +55,7 @@ async function measured(backup?: StateBackup, first?: (agents: BenchAgents) => P
     await run();
     results.set(what, performance.now() - startMs);
   };
-  const environment = daemonEnvironment({ ROOST_SIMULATED_CPUS: "64", ROOST_MEMORY: "262144" });
+  const environment = { ...daemonEnvironment(), ROOST_SIMULATED_CPUS: "64", ROOST_MEMORY: "262144" };
   const startMs = performance.now();
   const agents = await BenchAgents.create(() => environment, backup);
   try {

@@ -113,6 +113,9 @@ t.test("systemd says whether the host shuts down", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), "roost-ending-"));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const program = join(folder, "systemctl");
+  const { PATH } = process.env;
+  process.env["PATH"] = `${folder}:${PATH}`;
+  t.teardown(() => void (process.env["PATH"] = PATH));
   for (const [said, ends] of [
     ["stopping", true],
     ["running", false],
@@ -120,10 +123,11 @@ t.test("systemd says whether the host shuts down", async (t) => {
   ] as const) {
     writeFileSync(program, `#!/bin/sh\necho ${said}\nexit 1\n`);
     chmodSync(program, 0o755);
-    t.equal(await isHostShuttingDown(program, folder), ends, said);
+    t.equal(await isHostShuttingDown(folder), ends, said);
   }
-  t.equal(await isHostShuttingDown(program, join(folder, "none")), false, "a host without systemd");
-  t.equal(await isHostShuttingDown(join(folder, "missing"), folder), false);
+  t.equal(await isHostShuttingDown(join(folder, "none")), false, "a host without systemd");
+  writeFileSync(program, "#!/bin/sh\nexit 4\n");
+  t.equal(await isHostShuttingDown(folder), false, "systemd does not answer");
 });
 
 t.test("a host without VMs shuts down only when the storage that other VMs use can spare it", async (t) => {

@@ -3,7 +3,7 @@
  * libvirtd hangs; and the image's lock, where the whole host stood still and goes on.
  */
 // @lane exclusive: checks the keeper's and the guardian's deadlines
-import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
@@ -23,7 +23,7 @@ t.test("fencing a node's VMs", { skip: await labSkipReason() }, async (t) => {
     t.comment(`kept runs on ${home.name}, ${(await cluster.leader()).name} leads`);
     const bmc = new LabBmc(cluster, home);
     t.teardown(() => bmc.stop());
-    const device = ["--agent", "fence_lab", "--option", `plug=${bmc.folder}`, "--time-limit", "3s"];
+    const device = ["--agent", "fence_lab", "--option", `plug=${bmc.plug}`, "--time-limit", "3s"];
     t.match(await cluster.must(["node", "fencing", "set", home.name, ...device]), /fence-lab \(level 1\)/);
     bmc.ignoreOrders = 1;
 
@@ -143,6 +143,7 @@ function elsewhere(cluster: Cluster, victim: LabNode, hit: VmRow[]): Promise<VmR
 
 /** A management controller whose orders this process carries out: nodes of a lab cannot reach each other's power. */
 class LabBmc {
+  readonly plug: string;
   readonly folder: string;
   readonly obeyedAtMs: number[] = [];
   ignoreOrders = 0;
@@ -152,14 +153,17 @@ class LabBmc {
 
   constructor(cluster: Cluster, node: LabNode) {
     this.#node = node;
-    this.folder = join(cluster.lab.sharedDir, `bmc-${node.name}`);
-    mkdirSync(this.folder);
+    this.plug = node.name;
+    const devices = join(cluster.lab.sharedDir, "bmc");
+    this.folder = join(devices, this.plug);
+    mkdirSync(this.folder, { recursive: true });
     this.on();
     for (const one of cluster.lab.nodes) {
       const path = join(one.dataDir, "fence-agents");
       mkdirSync(path, { recursive: true });
       copyFileSync(AGENT, join(path, "fence_lab"));
       chmodSync(join(path, "fence_lab"), 0o755);
+      if (!existsSync(join(path, "fence_lab.d"))) symlinkSync(devices, join(path, "fence_lab.d"));
     }
     this.#timer = setInterval(() => void this.#look(), 50);
   }

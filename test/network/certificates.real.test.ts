@@ -10,7 +10,6 @@ import { waitFor } from "../../scripts/lab/wait.ts";
 import { LoadBalancerService } from "../../src/agent/edge/load-balancer.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
-import { runProgram } from "../../src/base/process/run.ts";
 import { DAY_MS } from "../../src/base/units.ts";
 import { decryptEdgeKey } from "../../src/cluster/secrets/edge-keys.ts";
 import { createCertificateController } from "../../src/controllers/edge/certificates.ts";
@@ -23,6 +22,7 @@ import { catchError, create, LIMITS, openTestApi } from "../support/api/users.ts
 import { createNetwork } from "../support/cluster/commands.ts";
 import { createControllers, reconcileAll } from "../support/cluster/controllers.ts";
 import { selfSign } from "../support/real/self-signed.ts";
+import { runUnconfined } from "../support/real/programs.ts";
 
 const ACME = { email: "ann@example.org", acmeDirectory: "https://localhost:14000/dir" };
 
@@ -104,7 +104,7 @@ await t.test("ACME", { skip }, async (t) => {
   const order = (): Promise<void> => reconcileAll(createCertificateController(store, { vault, clock, dir }), store.term);
 
   await t.test("a load balancer gets a certificate, keeps it if a renewal fails, and serves the renewed one", async (t) => {
-    const run = ([program = "", ...args]: string[]) => runProgram(program, args, { timeoutMs: 30_000 });
+    const run = ([program = "", ...args]: string[]) => runUnconfined(program, args, { timeoutMs: 30_000 });
     const namespace = { dir: `${dir}/lb`, run } as unknown as EdgeNamespace;
     const service = new LoadBalancerService({ namespace, readEdgeKey: async (view, id) => decryptEdgeKey(vault, view, id) });
     t.teardown(() => service.stop());

@@ -28,7 +28,7 @@ export class Site {
     this.folder = folder;
     this.fabrics = ["h1", "h2"].map((host) => {
       // Each host has its own /run, where wireguard-go keeps its socket.
-      const script = `mkdir -p ${folder}/run-${host}; mount -n --bind ${folder}/run-${host} /run; PATH=${folder}:$PATH; exec "$@"`;
+      const script = `mkdir -p ${folder}/run-${host}; mount -n --bind ${folder}/run-${host} /run; mount -n --bind ${folder} /usr/local/sbin; exec "$@"`;
       const enter = isPlain ? hosts.enterNetwork(host) : [...hosts.enter(host), "sh", "-ec", script, "sh"];
       return new LinuxFabric(join(folder, host), { clock: systemClock, log: silentLogger, enter });
     });

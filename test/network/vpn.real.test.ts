@@ -8,7 +8,7 @@ import { VpnService } from "../../src/agent/edge/vpn.ts";
 import { systemClock } from "../../src/base/clock.ts";
 import { formatPeerConfig, KEY_PLACEHOLDER, type Vpn, type VpnPeer } from "../../src/model/edge/vpn.ts";
 import { isInstalled } from "../../src/network/programs.ts";
-import { generateKeys } from "../../src/network/wireguard.ts";
+import { generateKeys, WIREGUARD } from "../../src/network/wireguard.ts";
 import { NetnsHosts } from "../support/real/lan-hosts.ts";
 import { startEdge } from "./edge.ts";
 import { makeBridgedSite } from "./nat.ts";
@@ -94,7 +94,7 @@ t.test("a VPN", { skip: !isInstalled("wg") && "wireguard-tools is not installed"
     await edge.namespace.run(["ip", "link", "delete", "wg0a630064"]);
     await waitForExit();
     await edge.configure();
-    t.equal((await edge.namespace.run(["wg", "show", "wg0a630064", "public-key"])).trim(), VPN.publicKey);
+    t.equal((await edge.namespace.runWith(WIREGUARD, ["wg", "show", "wg0a630064", "public-key"])).trim(), VPN.publicKey);
     await edge.stop();
     await waitForExit();
     edge = await start(2);

@@ -5,6 +5,7 @@ import type { Clock } from "../../base/clock.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { MONITOR_PORT } from "../../base/host-port.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import type { NodeCeph } from "../../model/ceph/node-info.ts";
@@ -152,7 +153,8 @@ export class CephDaemons {
   async #closeDeadConnections(address: string): Promise<void> {
     if (listHostAddresses().some((own) => own.address === address)) return;
     const toCeph = `dport = ${MONITOR_PORT} or ( dport >= ${DAEMON_PORTS.first} and dport <= ${DAEMON_PORTS.last} )`;
-    await runProgram("ss", ["--kill", "--tcp", `src [${address}] and ( ${toCeph} )`], { timeoutMs: 5_000, package: "iproute2" });
+    const options = { privileges: PRIVILEGES.networkTool, timeoutMs: 5_000, package: "iproute2" };
+    await runProgram("ss", ["--kill", "--tcp", `src [${address}] and ( ${toCeph} )`], options);
     this.#formerAddress = null;
   }
 

@@ -5,6 +5,8 @@ import { join } from "node:path";
 import { Semaphore } from "../../base/async/concurrency.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import type { Confinement } from "../../base/process/jail.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatBytes } from "../../base/units.ts";
 import { listFabricPaths } from "../../storage/block/host.ts";
@@ -47,6 +49,7 @@ interface ListedDevice {
 
 export const MIN_DISK_BYTES = 2 * 2 ** 30;
 const LIMIT = { timeoutMs: 8_000, package: "util-linux" };
+const ON_HOST = { ...LIMIT, privileges: PRIVILEGES.blockDevice };
 const ALIAS_DIRS = ["/dev/disk/by-id", "/dev/disk/by-path"];
 const BLUESTORE_LABEL = /^bluestore block device\n([0-9a-f-]{36})\n/;
 const ERASE_BYTES = 16 * 2 ** 20;
@@ -74,13 +77,13 @@ export async function findOsdDevice(uuid: string): Promise<string | null> {
 
 /** Null unless the device or file has a BlueStore label. A child process reads it, because a hung disk would never release a file thread. */
 export async function readOsdUuid(path: string, timeoutMs = LIMIT.timeoutMs): Promise<string | null> {
-  const { stdout } = await runProgram("head", ["--bytes=64", "--", path], { what: `reading ${path}`, timeoutMs });
+  const { stdout } = await runProgram("head", ["--bytes=64", "--", path], { ...readOnly(path), what: `reading ${path}`, timeoutMs });
   return BLUESTORE_LABEL.exec(stdout)?.[1] ?? null;
 }
 
 /** Both steps open the device exclusively, so they fail if it has been mounted in the meantime. */
 export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice): Promise<void> {
-  await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], LIMIT);
+  await runProgram("wipefs", ["--all", "--quiet", ...partitions, path], ON_HOST);
   await using device = await open(path, constants.O_WRONLY | constants.O_EXCL);
   await device.writeFile(Buffer.alloc(ERASE_BYTES));
   for (const offset of LABEL_COPIES)
@@ -91,7 +94,7 @@ export async function eraseDevice({ path, partitions, sizeBytes }: BlockDevice):
 async function listDevices(only?: string): Promise<ListedDevice[]> {
   const columns = "NAME,TYPE,SIZE,RO,RM,ROTA,MODEL,WWN,TRAN,MOUNTPOINT";
   const target = only === undefined ? [] : [await realpath(only)];
-  const { stdout } = await runProgram("lsblk", ["--json", "--bytes", "--paths", "--output", columns, ...target], LIMIT);
+  const { stdout } = await runProgram("lsblk", ["--json", "--bytes", "--paths", "--output", columns, ...target], ON_HOST);
   const { blockdevices = [] } = JSON.parse(stdout || "{}") as { blockdevices?: ListedDevice[] };
   // A device with several parents is listed under each.
   const all = only === undefined ? new Map(blockdevices.flatMap(flatten).map((device) => [device.name, device])).values() : blockdevices;
@@ -160,9 +163,14 @@ function findObstacle(device: ListedDevice): string {
 
 /** Reads the device itself. lsblk would show udev's cache, which may be outdated. */
 async function readSignatures(path: string): Promise<string[]> {
-  const { stdout } = await runProgram("wipefs", ["--json", "--output", "TYPE,UUID", path], LIMIT);
+  const { stdout } = await runProgram("wipefs", ["--json", "--output", "TYPE,UUID", path], { ...LIMIT, ...readOnly(path) });
   const { signatures = [] } = JSON.parse(stdout || "{}") as { signatures?: { type: string; uuid: string | null }[] };
   return signatures.filter(({ type }) => type !== "ceph_bluestore").map(({ type, uuid }) => (uuid === null ? type : `${type} ${uuid}`));
+}
+
+/** A disk may have been written by a guest, so the program that parses it sees nothing else. */
+function readOnly(path: string): Confinement<typeof PRIVILEGES.fileTool> {
+  return { privileges: PRIVILEGES.fileTool, files: { trustedReadOnly: [path] } };
 }
 
 async function readAliases(): Promise<Map<string, string[]>> {

@@ -3,7 +3,8 @@ import { mkdir, readdir, readFile, realpath, rm, stat, symlink, truncate, writeF
 import { basename, join } from "node:path";
 import { nullIfMissing, precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
-import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { formatList } from "../../base/text/words.ts";
 import { formatBytes } from "../../base/units.ts";
@@ -105,8 +106,13 @@ async function findLabeledDevice(workspace: Workspace, { id, device }: CephDisk)
 
 export async function readOsdLabel(device: string): Promise<OsdLabel> {
   const args = ["show-label", "--dev", device, "--no-mon-config"];
-  const env = { ...cleanEnvironment(), CEPH_CONF: "/dev/null" };
-  const { stdout } = await runProgram("ceph-bluestore-tool", args, { env, timeoutMs: LABEL_TIMEOUT_MS, package: "ceph-osd" });
+  const { stdout } = await runProgram("ceph-bluestore-tool", args, {
+    privileges: PRIVILEGES.fileTool,
+    files: { trusted: [device] },
+    env: { CEPH_CONF: "/dev/null" },
+    timeoutMs: LABEL_TIMEOUT_MS,
+    package: "ceph-osd",
+  });
   return Object.values(JSON.parse(stdout) as Record<string, OsdLabel>)[0]!;
 }
 

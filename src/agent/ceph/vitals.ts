@@ -4,6 +4,7 @@ import { connect } from "node:net";
 import { text } from "node:stream/consumers";
 import { unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { ServiceStatus } from "../../base/process/services.ts";
 import { findCurrentStatus } from "../../model/ceph/ceph.ts";
@@ -26,7 +27,7 @@ const FSYNC = { samples: 5, holdMs: 10 * 60_000 };
 /** A few sectors that were reallocated are normal. These have lost data. */
 const ATA_ERRORS: Readonly<Record<number, string>> = { 197: "pending sectors", 198: "uncorrectable sectors" };
 /** Its exit code is a bit mask, which also reports what is wrong with the disk. */
-const SMARTCTL = { timeoutMs: 30_000, okExitCodes: Array.from({ length: 256 }, (_, code) => code) };
+const SMARTCTL = { privileges: PRIVILEGES.blockDevice, timeoutMs: 30_000, okExitCodes: Array.from({ length: 256 }, (_, code) => code) };
 
 export class CephVitals {
   readonly #effects: Pick<DaemonEffects, "nodeId" | "store" | "clock">;

@@ -1,12 +1,14 @@
 /** The directory of this node's Ceph daemons, and the operations that all of them need. */
 import { existsSync } from "node:fs";
-import { chmod, mkdir, readFile, rm, stat } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { chmod, mkdir, readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
 import { conflict, unavailable } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import type { Logger } from "../../base/log.ts";
-import { cleanEnvironment, lastOutputLine, runProgram } from "../../base/process/run.ts";
+import { canJail } from "../../base/process/jail.ts";
+import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
+import { lastOutputLine, runProgram } from "../../base/process/run.ts";
 import type { ServiceManager, ServiceStatus } from "../../base/process/services.ts";
 import type { Store } from "../../cluster/store.ts";
 import { ADMIN_KEY, type Ceph, type CephDisk, findCeph, formatMonitorHosts, listNodeDisks } from "../../model/ceph/ceph.ts";
@@ -124,9 +126,9 @@ export class Workspace {
     if (service !== null) await services.stop(service);
   }
 
-  async runTool(program: string, args: readonly string[], timeoutMs = TOOL_TIMEOUT_MS): Promise<string> {
-    const env = { ...cleanEnvironment(), CEPH_CONF: this.path("ceph.conf") };
-    return (await runProgram(program, args, { env, timeoutMs })).stdout;
+  async runTool(program: Command<typeof PRIVILEGES.cephTool>[0], args: readonly string[], timeoutMs = TOOL_TIMEOUT_MS): Promise<string> {
+    const confinement = { privileges: PRIVILEGES.cephTool, files: { trusted: [this.path()] }, env: { CEPH_CONF: this.path("ceph.conf") } };
+    return (await runProgram(program, args, { ...confinement, timeoutMs })).stdout;
   }
 
   /** Only monitors with quorum respond. */
@@ -153,11 +155,13 @@ export class Workspace {
   /** Starts the daemon, or restarts it if its arguments have changed. */
   async ensure({ name, type, id, args, prepare, explainExit }: DaemonSpec): Promise<ServiceStatus> {
     const identity = [`ceph-${type}`, "--foreground", "--conf", this.path("ceph.conf"), "--id", id, ...args] as const;
-    const isUnprivileged = await canDropPrivileges(this.effects.dataDir);
+    const isUnprivileged = canJail();
     const status = await this.effects.services.ensure({
       name,
       description: `Ceph ${type}.${id} of the cluster storage`,
       command: [...identity, ...(isUnprivileged ? ["--setuser", USER, "--setgroup", USER] : [])],
+      privileges: PRIVILEGES.cephDaemon,
+      files: { trusted: [this.path()] },
       // By default, a daemon's address includes its PID. If that repeats after a reboot, its peers miss the restart and never finish peering.
       env: { CEPH_USE_RANDOM_NONCE: "1", ROOST_CEPH_PROFILE: this.local.profile },
       explainExit: (output) => explainExit?.(output) ?? describeExit(lastOutputLine(output)),
@@ -166,7 +170,7 @@ export class Workspace {
         this.effects.log.info("starting a Ceph daemon", { daemon: `${type}.${id}` });
         if (!isUnprivileged) return;
         await chmod(this.path("ceph.conf"), 0o644);
-        for (const path of [dirname(this.path()), this.path()]) await chmod(path, 0o711);
+        await chmod(this.path(), 0o711);
         await this.runTool("chown", ["--recursive", "--no-dereference", `${USER}:`, ...owned]);
       },
     });
@@ -191,12 +195,4 @@ export async function stopDaemons(effects: WorkspaceEffects, local: LocalCeph | 
 function describeExit(lastLine: string): string | undefined {
   if (/end dump of recent events|NOTE: a copy of the executable/.test(lastLine)) return "it crashed";
   return /^\S+ [\da-f]+ +\d+ /.test(lastLine) ? "it was killed, or exited without an error" : undefined;
-}
-
-/** Ceph's user must be able to reach the data directory, which it cannot in a home directory or a lab. */
-async function canDropPrivileges(dataDir: string): Promise<boolean> {
-  if (process.getuid?.() !== 0) return false;
-  for (let dir = dirname(dataDir); dir !== "/"; dir = dirname(dir)) if (((await stat(dir)).mode & 0o001) === 0) return false;
-  await chmod(dataDir, 0o711);
-  return true;
 }

@@ -68,7 +68,7 @@ async function downloadHead(url: string, signal: AbortSignal): Promise<Buffer> {
     head = Buffer.concat([head, part]);
     if (head.length >= HEAD_BYTES) throw new RangeError("the start is complete");
   };
-  await curl(url, [], { signal, onData }).catch((error: unknown) => {
+  await curl(url, { signal, onData }).catch((error: unknown) => {
     if (head.length >= HEAD_BYTES) return;
     if (!(error instanceof ProgramError) || error.exit === null) throw error;
     const hint = "check the URL, and that the node can reach it";

@@ -9,6 +9,7 @@ import { withHighPriority } from "../../base/process/priority.ts";
 import { readPidFile, sendSignal } from "../../base/process/pid.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 
 export interface KeeperPaths {
   runDir: string;
@@ -109,7 +110,7 @@ export async function ensureKeeper(options: SpawnOptions): Promise<"kept" | "sta
   mkdirSync(paths.runDir, { recursive: true, mode: 0o700 });
   const { asService, command } = options;
   const keeper = await (asService?.(withHighPriority(command), LOW_MEMORY_ENV) ??
-    startDetached(withHighPriority(command), { logPath: paths.log, env: { ...process.env, ...LOW_MEMORY_ENV } }));
+    startDetached(withHighPriority(command), { privileges: PRIVILEGES.keeper, logPath: paths.log, env: LOW_MEMORY_ENV }));
   const endMs = performance.now() + options.timeoutMs;
   while (performance.now() < endMs && keeper.exitReason() === null) {
     if (await pingKeeper(dataDir, patienceMs)) return "started";

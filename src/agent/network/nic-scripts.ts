@@ -3,7 +3,8 @@ import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, type RoostError, precondition } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
-import { checkTrustedFile, cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
 import type { DomainDevices } from "../../hypervisor/driver.ts";
 import { isScriptName } from "../../model/vm/validate-nics.ts";
 import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
@@ -30,7 +31,6 @@ export function createNicUpHook(dir: string): NicUpHook {
       if (why !== null) throw refusal(`${path}: ${why}`);
       const made = (await devices()).nics.find((nic) => nic.mac === mac);
       const env = {
-        ...cleanEnvironment(),
         ROOST_VM: vm.definition.name,
         ROOST_VM_ID: vm.id,
         ROOST_INTERFACE: made?.port ?? "",
@@ -39,7 +39,7 @@ export function createNicUpHook(dir: string): NicUpHook {
         ROOST_NETWORK: network,
         ROOST_IP: ip,
       };
-      await runProgram(path, [], { timeoutMs: TIMEOUT_MS, signal, cwd: dir, env }).catch((thrown: unknown) => {
+      await runProgram(path, [], { privileges: PRIVILEGES.hook, timeoutMs: TIMEOUT_MS, signal, cwd: dir, env }).catch((thrown: unknown) => {
         throw signal.aborted ? thrown : refusal(asRoostError(thrown).message);
       });
     }

@@ -5,6 +5,7 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { asRoostError, nullIfMissing } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
 import type { Controller } from "../../cluster/controller.ts";
@@ -70,8 +71,9 @@ export async function runProbes(dir: string, limits: ProbeLimits = LIMITS, progr
   const problems: string[] = [];
   const files = await listExecutables(dir, problems);
   const answers = new Map<string, { text: string } | { problem: string }>();
+  const confinement = { privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly: [dir] }, cwd: dir };
   await forEachConcurrently(files, CONCURRENCY, (file) =>
-    runProgram(join(dir, file), [], { timeoutMs: limits.timeoutMs, maxBytes: limits.bytes, cwd: dir, env: process.env }).then(
+    runProgram(join(dir, file), [], { ...confinement, timeoutMs: limits.timeoutMs, maxBytes: limits.bytes }).then(
       ({ stdout }) => answers.set(file, { text: stdout }),
       (thrown: unknown) => answers.set(file, { problem: asRoostError(thrown).message }),
     ),

@@ -4,6 +4,7 @@ import { basename, dirname, join } from "node:path";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { joinHostPort } from "../../base/host-port.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { InspectHostResponse__Output } from "../../gen/roost/v1/discovery.ts";
 import { addPciNames, listHostHardware } from "../../hypervisor/hardware-inventory.ts";
@@ -35,9 +36,9 @@ export async function inspectHost(dirs: HostDirs, root = "/"): Promise<HostInven
 async function listVolumeStores(root: string): Promise<Pick<HostInventory, "volumeStores" | "problems">> {
   const problems: string[] = [];
   /** @param marker exists if the host has the volume manager */
-  const readTable = async (marker: string, program: string, ...args: string[]): Promise<string[][]> => {
+  const readTable = async (marker: string, program: "vgs" | "lvs" | "zpool", ...args: string[]): Promise<string[][]> => {
     if ((await findFiles(root, marker)).length === 0) return [];
-    const result = await runProgram(program, args, { timeoutMs: 5_000 }).catch(asRoostError);
+    const result = await runProgram(program, args, { privileges: PRIVILEGES.blockDevice, timeoutMs: 5_000 }).catch(asRoostError);
     if (!(result instanceof Error)) return (result.stdout.match(/\S.*/g) ?? []).map((line) => line.split("\t"));
     problems.push(result.message);
     return [];

@@ -2,7 +2,7 @@
 import { basename } from "node:path";
 import { asRoostError, precondition, unavailable } from "../../base/errors.ts";
 import { clean, Plugin } from "../../hypervisor/script/plugin.ts";
-import type { CloudMethod } from "../../hypervisor/script/protocol.ts";
+import type { CloudMethod, Result } from "../../hypervisor/script/protocol.ts";
 import type { NodePlugin } from "../../model/node/node.ts";
 import { findPluginScheme } from "../../model/volume/volume.ts";
 
@@ -12,10 +12,9 @@ export function probePlugins(programs: readonly string[], timeoutMs: number): Pr
     programs.map(async (program) => {
       let info: NodePlugin = { name: basename(program), version: "", probe: false, schemes: [], problem: "" };
       try {
-        using plugin = await Plugin.start(program);
-        const { version, probe = false, cloud, schemes = [] } = await plugin.hello();
+        const { version, probe = false, cloud, schemes = [] } = await describePlugin(program);
         info = { ...info, version, probe, ...(cloud === true && { cloud }), schemes };
-        const { values } = probe ? await plugin.call("probe", {}, { timeoutMs }) : { values: {} };
+        const values = probe ? await readProbe(program, timeoutMs) : {};
         return { plugin: info, lines: Object.entries(values).map(([key, value]) => clean(`${key}=${value}`, 400)) };
       } catch (thrown) {
         return { plugin: { ...info, problem: asRoostError(thrown).message }, lines: [] };
@@ -24,15 +23,29 @@ export function probePlugins(programs: readonly string[], timeoutMs: number): Pr
   );
 }
 
+/** What a plugin may do depends on its role, so a first process only answers which roles it has. */
+async function describePlugin(program: string): Promise<Result<"hello">> {
+  using plugin = await Plugin.start(program, { kind: "unknown" });
+  return await plugin.hello();
+}
+
+async function readProbe(program: string, timeoutMs: number): Promise<Result<"probe">["values"]> {
+  using plugin = await Plugin.start(program, { kind: "probe" });
+  await plugin.hello();
+  return (await plugin.call("probe", {}, { timeoutMs })).values;
+}
+
 /** Writes the image at `url` into the file, through the first plugin that declares its scheme. */
 export async function transferImage(programs: readonly string[], url: string, path: string, signal: AbortSignal): Promise<void> {
   const scheme = findPluginScheme(url) ?? "";
   const problems: string[] = [];
   const skip = (thrown: unknown): undefined => void problems.push(`; ${asRoostError(thrown).message}`);
   for (const program of programs) {
-    using plugin = await Plugin.start(program).catch(skip);
-    const hello = await plugin?.hello().catch(skip);
-    if (hello?.schemes?.includes(scheme) === true) return void (await plugin?.call("fetch", { url, path }, { signal }));
+    const hello = await describePlugin(program).catch(skip);
+    if (hello?.schemes?.includes(scheme) !== true) continue;
+    using plugin = await Plugin.start(program, { kind: "transfer", path });
+    await plugin.hello();
+    return void (await plugin.call("fetch", { url, path }, { signal }));
   }
   const hint = "check its plugins with `roost driver list`";
   throw precondition("no-plugin", `this node has no plugin for ${scheme}:// URLs${problems.join("")}`, hint);
@@ -46,7 +59,7 @@ export async function callCloudPlugin(programs: readonly string[], name: string,
   const program = programs.find((one) => one !== "" && basename(one) === name);
   if (program === undefined)
     throw unavailable("no-plugin", `this node has no plugin named ${name}`, "add it to `--plugins` on every voter");
-  using plugin = await Plugin.start(program);
+  using plugin = await Plugin.start(program, { kind: "cloud" });
   if ((await plugin.hello()).cloud !== true) throw unavailable("plugin-unusable", `plugin ${name} is not a cloud driver`);
   return await plugin.call(method, params, { timeoutMs: CLOUD_TIMEOUT_MS });
 }

@@ -2,7 +2,8 @@
 import { stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { asRoostError, nullIfMissing, precondition } from "../../base/errors.ts";
-import { checkTrustedFile, cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { checkTrustedFile, runProgram } from "../../base/process/run.ts";
 import type { Controller } from "../../cluster/controller.ts";
 import type { Replica } from "../../cluster/replica.ts";
 import type { RebootStep } from "../../model/cluster/cluster.ts";
@@ -61,10 +62,16 @@ async function runUpdateHook(host: RebootHost, nodeName: string): Promise<void> 
   const log = join(host.dataDir, "update-hook.log");
   const options = {
     what: `running ${hook} (see ${log})`,
-    env: { ...cleanEnvironment(), ROOST_NODE: nodeName },
+    privileges: PRIVILEGES.hook,
+    env: { ROOST_NODE: nodeName },
     timeoutMs: HOOK_TIMEOUT_MS,
   };
   await runProgram("flock", ["--close", log, "sh", "-c", RUN_HOOK, hook, log], options);
+}
+
+async function rebootHost(host: RebootHost): Promise<void> {
+  const [program, args] = await findRebootCommand(host);
+  await runProgram(program, args, { privileges: PRIVILEGES.hook, what: "rebooting the host", timeoutMs: REBOOT_TIMEOUT_MS });
 }
 
 export function createHostRebootController(
@@ -97,7 +104,7 @@ export function createHostRebootController(
       }
       const work = async (): Promise<void> => {
         if (step === "update") await runUpdateHook(host, node.name);
-        else await runProgram(...(await findRebootCommand(host)), { what: "rebooting the host", timeoutMs: REBOOT_TIMEOUT_MS });
+        else await rebootHost(host);
       };
       const problem = await work().then(
         () => "",

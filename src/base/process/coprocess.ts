@@ -1,5 +1,7 @@
 /** A child process that exchanges lines of text with this one. */
 import type { Socket } from "node:net";
+import type { Confinement } from "./jail.ts";
+import type { Command, NoPrivileges, Privileges } from "./privileges.ts";
 import { killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 
 const MAX_STDERR_LENGTH = 2_000;
@@ -30,14 +32,14 @@ export interface CoprocessOptions {
 }
 
 /** The child must exit when its standard input closes. */
-export function startCoprocess(
-  program: string,
+export function startCoprocess<P extends Privileges = NoPrivileges>(
+  program: Command<P>[0],
   args: readonly string[],
   listener: CoprocessListener,
-  options: CoprocessOptions = {},
+  options: CoprocessOptions & Confinement<P> = {},
 ): Coprocess {
   const { maxLineLength = Infinity, keepsParentAlive = false } = options;
-  const child = spawnChild(program, args, { stdin: "pipe" });
+  const child = spawnChild(program, args, { ...options, stdin: "pipe" });
   const stdin = child.stdin as Socket;
   let output = "";
   let partial = "";

@@ -1,6 +1,7 @@
 /** Deletes network interfaces quickly, however many there are. */
 import { unavailable } from "../errors.ts";
 import { formatList } from "../text/words.ts";
+import { PRIVILEGES } from "./privileges.ts";
 import { runProgram } from "./run.ts";
 
 /** The kernel waits tens of milliseconds after each deletion, but only once for a whole group. Nothing else uses this number. */
@@ -25,10 +26,10 @@ export function deleteLinks(names: readonly string[]): Promise<void> {
 
 /** @param enter a command prefix that enters a network namespace */
 export async function deleteLinksIn(enter: readonly string[], names: readonly string[]): Promise<void> {
-  const [program, ...args] = [...enter, "ip", "-force", "-brief", "-batch", "-"];
   const input = [...names.map((name) => `link set dev ${name} group ${GROUP}`), `link delete group ${GROUP}`, "link show", ""].join("\n");
+  const options = { ...LIMITS, privileges: PRIVILEGES.killPath, enter, input, okExitCodes: [0, 1] };
   // A missing interface is an error for `ip`, so only the final list counts. It always includes `lo`.
-  const { stdout, stderr } = await runProgram(program, args, { ...LIMITS, input, okExitCodes: [0, 1] });
+  const { stdout, stderr } = await runProgram("ip", ["-force", "-brief", "-batch", "-"], options);
   const left = new Set(stdout.split("\n").map((line) => line.split(/[@ ]/, 1)[0]));
   if (!left.has("lo") || names.some((name) => left.has(name)))
     throw unavailable("program-failed", `failed to delete the network interfaces ${formatList(names)}: ${stderr.trim()}`);

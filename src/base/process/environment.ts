@@ -10,7 +10,8 @@ const MALLOC_ENV = { MALLOC_ARENA_MAX: "2", MALLOC_TRIM_THRESHOLD_: "131072", MA
 /** Stops Node from loading extra CA certificates into memory at startup. Private CAs belong in the trust store of the host (base/http.ts). */
 export const NO_EXTRA_CAS = { NODE_EXTRA_CA_CERTS: "" };
 
-/** The environment for a long-running process. Values in `parent` override the malloc settings. */
-export function daemonEnvironment<V extends string | undefined>(parent: Readonly<Record<string, V>>): Record<string, V | string> {
-  return { ...MALLOC_ENV, ...parent, ...NO_EXTRA_CAS };
+/** What to add to the environment of a long-running process. Values in `inherited` override the malloc settings. */
+export function daemonEnvironment(inherited: NodeJS.ProcessEnv = {}): Record<string, string> {
+  const malloc = Object.entries(MALLOC_ENV).map(([name, value]) => [name, inherited[name] ?? value] as const);
+  return { ...Object.fromEntries(malloc), ...NO_EXTRA_CAS };
 }

@@ -1,10 +1,13 @@
 /** Runs interactive programs, such as an editor, on this process's terminal. */
 import { spawn } from "node:child_process";
 import { precondition } from "../errors.ts";
+import { confine } from "./jail.ts";
+import { PRIVILEGES } from "./privileges.ts";
 
 /** Runs a program until the user exits it. Returns its exit code, or 128 and up if a signal killed it, as shells do. */
-export async function runInteractive([program, ...args]: readonly [string, ...string[]]): Promise<number> {
-  const child = spawn(program, args, { stdio: "inherit" });
+export async function runInteractive(words: readonly [string, ...string[]]): Promise<number> {
+  const { command, env } = confine(words, { privileges: PRIVILEGES.userCommand });
+  const child = spawn(command[0], command.slice(1), { stdio: "inherit", env });
   // The terminal sends Ctrl-C to both processes, but SIGTERM reaches only this one.
   const passOn = (): void => void child.kill("SIGTERM");
   process.on("SIGTERM", passOn);

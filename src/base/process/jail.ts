@@ -1,103 +1,236 @@
 /**
- * Runs a program in a chroot that contains only the installed software, read-only, and a few given files. It is for programs that can be tricked
- * into opening a path. Unlike bubblewrap, it keeps the PID, so signals reach the program.
+ * Confines a program to what its row in privileges.ts declares. The jail is a chroot with the installed software, read-only, and the declared
+ * files. Unlike bubblewrap, it keeps the PID, so signals reach the program. Only root can create one.
  */
-import { runProgram } from "./run.ts";
-
-export type Command = readonly [string, ...string[]];
+import { assert } from "../errors.ts";
+import type { Command, Confined, NoPrivileges, Privileges } from "./privileges.ts";
 
 /** Absolute paths of files or directories. Each appears in the jail under its own name. */
-export interface JailPaths {
+export interface JailFiles {
   /** Others may control these and `write`, so they must exist and be resolved. No link is followed, on the way to them or within them. */
   read?: readonly string[];
   write?: readonly string[];
   /** This host's own sockets, keys and devices. They are writable, and missing ones are skipped. */
   trusted?: readonly string[];
+  trustedReadOnly?: readonly string[];
 }
 
-/** There is no /proc, because /proc/1/root leads out again. */
-const SYSTEM_PATHS = [
-  ...["usr", "bin", "sbin", "lib", "lib64"].map((name) => `/${name}`),
-  ...["ld.so.cache", "alternatives", "hosts", "resolv.conf", "nsswitch.conf"].map((name) => `/etc/${name}`),
-  ...["null", "urandom"].map((name) => `/dev/${name}`),
-];
+/** How to start a program. Without `privileges`, it gets none. */
+export interface Confinement<P extends Privileges = NoPrivileges> {
+  /** A row of `PRIVILEGES`. */
+  privileges?: P;
+  files?: P extends { files: string } ? JailFiles : never;
+  /** A command prefix that enters another network namespace or takes a lock. It runs outside the jail. */
+  enter?: P extends { network: string } | { unconfined: string } ? readonly string[] : never;
+  /** Added to a PATH, a locale, and the variables that the row inherits. */
+  env?: Readonly<Record<string, string>>;
+  /** Default: `/`. */
+  cwd?: string;
+  /** Sent to the program when this process ends. */
+  parentDeathSignal?: "KILL" | "TERM";
+}
 
-/** The exit code of a jail whose program is not installed. */
+/** For code that passes on the confinement of any row. */
+export type AnyConfinement = Omit<Confinement<Privileges>, "files" | "enter"> & { files?: JailFiles; enter?: readonly string[] };
+
+/** What to hand to the operating system. */
+export interface Launch {
+  command: Command;
+  env: NodeJS.ProcessEnv;
+  cwd: string;
+}
+
+/** Admin tools are in directories that a user's PATH may lack. */
+const SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+const SOFTWARE = [
+  ...["usr", "bin", "sbin", "lib", "lib64"].map((name) => `/${name}`),
+  ...["ld.so.cache", "alternatives", "protocols", "services"].map((name) => `/etc/${name}`),
+  ...["null", "zero", "random", "urandom"].map((name) => `/dev/${name}`),
+];
+const NETWORK_SETTINGS = ["hosts", "resolv.conf", "nsswitch.conf", "ssl/certs", "ssl/openssl.cnf"].map((name) => `/etc/${name}`);
+
+/**
+ * A program's user ID is this plus its PID, so that no two can trace or signal each other. The range is above those of systemd's containers,
+ * SSSD and subuid(5). In a user namespace that lacks it, all are `nobody`.
+ */
+export const FIRST_JAIL_UID = 0x78_00_00_00;
+
+/** The exit code of a shell whose program is not installed. */
 export const COMMAND_NOT_FOUND = 127;
 
 /**
  * Only system calls can mount exactly the file that was checked, and neither Node nor mount(8) offers them. Every Debian system has Perl, and
  * these calls have the same numbers on all architectures (Linux 5.14 or later). The jail's root covers /sys, which exists on every host.
  */
-const SHARE = String.raw`
+export const SHARE_SCRIPT = String.raw`
 my ($ROOT, $CWD, $EMPTY) = ("/sys", -100, "");
 my %CALLS = (open_tree => 428, move_mount => 429, fsopen => 430, fsconfig => 431, fsmount => 432, openat2 => 437, mount_setattr => 442);
 my ($READ_ONLY, $UNTRUSTED) = (0x1, 0x20000e); # MOUNT_ATTR_RDONLY; _NOSUID, _NODEV, _NOEXEC and _NOSYMFOLLOW
-my %ATTRIBUTES = (system => $READ_ONLY, trusted => 0, read => $UNTRUSTED | $READ_ONLY, write => $UNTRUSTED);
-sub fail { print STDERR "jail: $_[0]\n"; exit($_[1] // 125) }
+my %ATTRIBUTES = (trustedReadOnly => $READ_ONLY, trusted => 0, read => $UNTRUSTED | $READ_ONLY, write => $UNTRUSTED);
+sub fail { print STDERR "jail: $_[0]\n"; exit 125 }
 sub call {
   my ($subject, $name, @args) = @_;
   my $result = syscall($CALLS{$name}, @args);
   $result >= 0 or fail($! == 40 ? "$subject is reached through a symbolic link, which roost does not follow" : "$subject: $name: $!");
   $result;
 }
-sub attach { call($_[1], move_mount => $_[0], $EMPTY, $CWD, $_[1], 0x4) } # MOVE_MOUNT_F_EMPTY_PATH
-sub share {
+sub detach {
   my ($kind, $path) = @_;
   my $is_untrusted = $ATTRIBUTES{$kind} & $UNTRUSTED;
+  mkdir($path, 0700) if not $is_untrusted and $path =~ s{(.)/$}{$1};
   return unless $is_untrusted or -e $path;
   my $how = pack("QQQ", 0x280000, 0, $is_untrusted ? 0x4 : 0); # O_PATH and O_CLOEXEC; RESOLVE_NO_SYMLINKS
   my $file = call($path, openat2 => $CWD, $path, $how, length $how);
   my $is_directory = -d "/proc/self/fd/$file";
   fail("$path is not a regular file") if $is_untrusted and not ($is_directory or -f _);
-  my $tree = call($path, open_tree => $file, $EMPTY, 0x81001); # OPEN_TREE_CLONE, _CLOEXEC and AT_EMPTY_PATH
+  my $flags = 0x1000 | ($is_untrusted ? 0 : 0x8000); # AT_EMPTY_PATH and AT_RECURSIVE
+  my $tree = call($path, open_tree => $file, $EMPTY, $flags | 0x80001); # OPEN_TREE_CLONE and _CLOEXEC
   my $attributes = pack("QQQQ", $ATTRIBUTES{$kind}, 0, 0, 0);
-  call($path, mount_setattr => $tree, $EMPTY, 0x1000, $attributes, length $attributes);
+  call($path, mount_setattr => $tree, $EMPTY, $flags, $attributes, length $attributes);
+  [$tree, $path, $is_directory];
+}
+sub attach {
+  my ($tree, $path, $is_directory) = @_;
   mkdir($ROOT . substr($path, 0, pos $path)) while $path =~ m{/}g;
   -e "$ROOT$path" or ($is_directory ? mkdir("$ROOT$path") : open(my $empty, ">", "$ROOT$path")) or fail("$path: $!");
-  attach($tree, "$ROOT$path");
+  call($path, move_mount => $tree, $EMPTY, $CWD, "$ROOT$path", 0x4); # MOVE_MOUNT_F_EMPTY_PATH
 }`;
 
-const ENTER = String.raw`${SHARE}
-my $tmpfs = call($ROOT, fsopen => "tmpfs", 1);
-call($ROOT, fsconfig => $tmpfs, 6, 0, 0, 0); # FSCONFIG_CMD_CREATE
-attach(call($ROOT, fsmount => $tmpfs, 1, 0), $ROOT);
-chmod(0755, $ROOT);
-while ((my $entry = shift) ne "--") { share(split(/:/, $entry, 2)) }
-chroot($ROOT) and chdir("/") or fail("chroot: $!");
-exec { $ARGV[0] } @ARGV or fail("$ARGV[0]: $!", ${COMMAND_NOT_FOUND});`;
+/** Its arguments are `KIND:VALUE` entries, `--`, and the arguments of setpriv(1). */
+const ENTER_SCRIPT = String.raw`${SHARE_SCRIPT}
+sub mount_new {
+  my ($type, $path, %options) = @_;
+  my $context = call($path, fsopen => $type, 1);
+  for my $key (keys %options) { call($path, fsconfig => $context, 1, "$key", "$options{$key}", 0) } # FSCONFIG_SET_STRING
+  call($path, fsconfig => $context, 6, 0, 0, 0); # FSCONFIG_CMD_CREATE
+  attach(call($path, fsmount => $context, 1, 0), $path, 1);
+}
+sub create { my $file; open($file, ">", "$ROOT$_[0]") and print $file $_[1] or fail("$_[0]: $!") }
+sub is_mapped { open(my $map, "<", "/proc/self/uid_map") or return 1; grep { my ($first, undef, $count) = split; $first <= $_[0] and $_[0] < $first + $count } <$map> }
 
-/** Only root can create a jail. */
-const canJail = (): boolean => process.getuid?.() === 0;
+my (%wants, @trees);
+while ((my $entry = shift) ne "--") {
+  my ($kind, $value) = split(/:/, $entry, 2);
+  exists $ATTRIBUTES{$kind} ? push(@trees, detach($kind, $value)) : ($wants{$kind} = $value);
+}
+my $uid = !$wants{user} ? 0 : is_mapped(${FIRST_JAIL_UID} + $$) ? ${FIRST_JAIL_UID} + $$ : 65534;
+my $umask = umask 022;
+mount_new(tmpfs => "", mode => "755", size => "256m");
+mkdir("$ROOT/$_") for qw(dev etc proc run tmp);
+chmod(01777, "$ROOT/tmp");
+create("/etc/passwd", "root:x:0:0::/tmp:\nnobody:x:65534:65534::/tmp:\n" . ($uid ? "roost-jail:x:$uid:$uid" . "::/tmp:/bin/sh\n" : ""));
+if ($uid) { # root could leave through /proc/PID/root
+  mount_new(proc => "/run/proc", subset => "pid", hidepid => "invisible");
+  symlink("/run/proc/self", "$ROOT/proc/self");
+  symlink("self/net", "$ROOT/proc/net");
+  symlink("/proc/self/fd", "$ROOT/dev/fd");
+  symlink("fd/$_", "$ROOT/dev/" . qw(stdin stdout stderr)[$_]) for 0 .. 2;
+}
+if ($wants{terminals}) {
+  mount_new(devpts => "/dev/pts", ptmxmode => "666");
+  symlink("pts/ptmx", "$ROOT/dev/ptmx");
+}
+attach(@$_) for @trees;
+umask $umask;
+chroot($ROOT) and chdir($wants{cwd}) or fail("$wants{cwd}: $!");
+if ($wants{scope}) { # since Linux 6.12, Landlock keeps signals and abstract sockets within the jail
+  my $scope = pack("QQQ", 0, 0, 0x3);
+  my $rules = syscall(444, $scope, length $scope, 0);
+  syscall(446, $rules, 0) if $rules >= 0;
+}
+$ENV{PATH} = "${SYSTEM_PATH}";
+exec("setpriv", $uid ? ("--reuid=$uid", "--regid=$uid") : (), @ARGV) or fail("setpriv: $!");`;
 
-/** The program keeps root's capabilities, so this does not contain one that runs an attacker's code. */
-export function jail(command: Command, { read = [], write = [], trusted = [] }: JailPaths, namespaces: readonly string[] = []): Command {
-  if (!canJail()) return command;
-  const entries = Object.entries({ system: SYSTEM_PATHS, trusted, read, write }).flatMap(([kind, paths]) =>
-    paths.map((path) => `${kind}:${path}`),
+export const canJail = (): boolean => process.getuid?.() === 0;
+
+/** Every way to start a program passes through here. */
+export function confine(command: Command, confinement: AnyConfinement): Launch {
+  const { privileges, enter = [], cwd = "/", parentDeathSignal } = confinement;
+  const env = { ...buildEnvironment(privileges), ...confinement.env };
+  const deathOptions = parentDeathSignal === undefined ? [] : [`--pdeathsig=${parentDeathSignal}`];
+  const endWithParent = deathOptions.length === 0 ? [] : ["setpriv", ...deathOptions];
+  if (privileges?.unconfined !== undefined) return { command: prefix([...enter, ...endWithParent], command), env, cwd };
+
+  const grants: Partial<Confined> = privileges ?? {};
+  const outside = [...enter, ...listLimits(grants)];
+  if (!canJail()) return { command: prefix([...outside, ...endWithParent], command), env, cwd };
+
+  const entries = [
+    ...listFiles(grants, confinement.files ?? {}),
+    `cwd:${cwd}`,
+    ...(grants.root === undefined ? ["user:own"] : []),
+    ...(grants.terminals === undefined ? [] : ["terminals:own", "trusted:/dev/tty"]),
+    ...(grants.capabilities?.kill === undefined ? ["scope:own"] : []),
+  ];
+  // In a PID namespace, the program's parent is unshare.
+  const parent = grants.limits?.killsChildren === true ? endWithParent : [];
+  const unshare = ["unshare", ...listNamespaces(grants), "--propagation=slave"];
+  const setpriv = [...listCapabilityOptions(grants), ...deathOptions, "--"];
+  const words = [...outside, ...parent, ...unshare, "perl", "-e", ENTER_SCRIPT, ...new Set(entries), "--", ...setpriv];
+  return { command: prefix(words, command), env, cwd: "/" };
+}
+
+/** Why the jail did not start its program, from the error output of a run that failed. Null if it did. */
+export function findJailFailure(stderr: string): "not-installed" | "failed" | null {
+  if (/^setpriv: failed to execute .*: No such file or directory$/m.test(stderr)) return "not-installed";
+  return /^(?:jail|unshare|setpriv|prlimit): /.test(stderr) ? "failed" : null;
+}
+
+function prefix(words: readonly string[], command: Command): Command {
+  const [first, ...rest] = words;
+  return first === undefined ? command : [first, ...rest, ...command];
+}
+
+function buildEnvironment(privileges: Privileges | undefined): NodeJS.ProcessEnv {
+  const variables = privileges?.environment?.variables ?? [];
+  if (variables === "all") return process.env;
+  return { PATH: [process.env["PATH"], SYSTEM_PATH].filter(Boolean).join(":"), LC_ALL: "C.UTF-8", ...pickVariables(variables) };
+}
+
+function pickVariables(names: readonly string[]): Record<string, string> {
+  return Object.fromEntries(names.flatMap((name) => (process.env[name] === undefined ? [] : [[name, process.env[name]]])));
+}
+
+/** Later entries are mounted over earlier ones. */
+function listFiles(grants: Partial<Confined>, files: JailFiles): string[] {
+  const inherited = Object.values(pickVariables(grants.environment?.variables ?? []));
+  const namedByVariables = inherited.flatMap((value) => value.split(":")).filter((part) => /^\/[^/]/.test(part));
+  const hostFiles = [...SOFTWARE, ...(grants.network === undefined ? [] : NETWORK_SETTINGS), ...Object.keys(grants.reads ?? {})];
+  const byKind: [keyof JailFiles, readonly string[] | undefined][] = [
+    ["trustedReadOnly", [...hostFiles, ...namedByVariables]],
+    ["trusted", Object.keys(grants.writes ?? {})],
+    ["trustedReadOnly", files.trustedReadOnly],
+    ["trusted", files.trusted],
+    ["read", files.read],
+    ["write", files.write],
+  ];
+  return byKind.flatMap(([kind, paths = []]) =>
+    paths.map((path) => {
+      assert(path.startsWith("/"), `the path ${path} for a jail is not absolute`);
+      return `${kind}:${path}`;
+    }),
   );
-  return ["unshare", "--mount", ...namespaces, "--propagation=slave", "perl", "-e", ENTER, ...new Set(entries), "--", ...command];
 }
 
-/** The program cannot mount or chroot its way out of a jail. Its one capability lets it open the given files, whoever owns them. */
-export function dropCapabilities(command: readonly string[]): Command {
-  return ["setpriv", "--no-new-privs", ...(canJail() ? ["--bounding-set=-all,+dac_override", "--inh-caps=-all"] : []), ...command];
+function listNamespaces({ network, limits }: Partial<Confined>): string[] {
+  return ["--mount", "--ipc", ...(network === undefined ? ["--net"] : []), ...(limits?.killsChildren ? ["--pid", "--kill-child"] : [])];
 }
 
-const SANDBOX_MEMORY_BYTES = 2 ** 31;
-
-/** A stricter jail, for programs that parse foreign formats. It has no network and limited memory, and ends when this process does. */
-export function sandbox(command: readonly string[], paths: JailPaths): Command {
-  const limited = dropCapabilities(["--pdeathsig=KILL", "prlimit", `--data=${SANDBOX_MEMORY_BYTES}`, "--core=0", ...command]);
-  return jail(limited, paths, ["--net", "--ipc"]);
+function listLimits({ limits }: Partial<Confined>): string[] {
+  if (limits === undefined) return [];
+  return [
+    "prlimit",
+    "--core=0",
+    `--data=${limits.memoryBytes}`,
+    ...(limits.fileBytes === undefined ? [] : [`--fsize=${limits.fileBytes}`]),
+  ];
 }
 
-/** Adds a directory to the jail of a running program, like one in `write`. Idempotent. */
-export async function addToJail(pid: number, directory: string): Promise<void> {
-  if (!canJail()) return;
-  const script = `${SHARE}\nsub inode { join(":", (stat shift)[0, 1]) }\ninode("$ROOT$ARGV[0]") eq inode($ARGV[0]) or share(write => $ARGV[0]);`;
-  await runProgram("nsenter", [`--target=${pid}`, "--mount", "perl", "-e", script, directory], {
-    what: `sharing ${directory}`,
-    timeoutMs: 10_000,
-  });
+/** Root gets every capability in its bounding set. Any other user needs them as ambient ones, which access(2) ignores without the secure bit. */
+function listCapabilityOptions({ root, capabilities = {} }: Partial<Confined>): string[] {
+  const granted = ["-all", ...Object.keys(capabilities).map((name) => `+${name}`)].join(",");
+  const options = ["--no-new-privs", "--clear-groups", `--bounding-set=${granted}`];
+  if (root !== undefined) return [...options, "--inh-caps=-all"];
+  return [...options, `--inh-caps=${granted}`, `--ambient-caps=${granted}`, "--securebits=+no_setuid_fixup"];
 }

@@ -1,6 +1,8 @@
 /** Streams a long-running program's output line by line. For programs that run to completion, see run.ts. */
 import { createInterface } from "node:readline";
 import { unavailable } from "../errors.ts";
+import type { Confinement } from "./jail.ts";
+import type { Command, NoPrivileges, Privileges } from "./privileges.ts";
 import { describeExit, killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 
 const MAX_STDERR_LENGTH = 2_000;
@@ -9,8 +11,13 @@ const MAX_STDERR_LENGTH = 2_000;
  * Kills the program when the caller stops iterating or the signal aborts.
  * @throws RoostError `unavailable` if it cannot be started, or fails
  */
-export async function* streamLines(program: string, args: readonly string[], signal: AbortSignal): AsyncGenerator<string> {
-  const child = spawnChild(program, args);
+export async function* streamLines<P extends Privileges = NoPrivileges>(
+  program: Command<P>[0],
+  args: readonly string[],
+  options: Confinement<P> & { signal: AbortSignal },
+): AsyncGenerator<string> {
+  const { signal } = options;
+  const child = spawnChild(program, args, options);
   let output = "";
   child.stderr.on("data", (part: Buffer) => (output = (output + part.toString("utf8")).slice(-MAX_STDERR_LENGTH)));
   const ended = new Promise<string | null>((resolve) => {

@@ -1,5 +1,6 @@
 /**
- * Runs host programs to completion: without a shell, with a limit, and in their own process group, so that their children are killed with them.
+ * Runs host programs to completion: confined (privileges.ts), without a shell, with a limit, and in their own process group, so that their
+ * children are killed with them.
  * For long-running programs, see supervised.ts.
  */
 import { type ChildProcessByStdio, spawn } from "node:child_process";
@@ -7,18 +8,16 @@ import type { Stats } from "node:fs";
 import type { Readable, Writable } from "node:stream";
 import { RoostError } from "../errors.ts";
 import { formatBytes } from "../units.ts";
+import { type AnyConfinement, confine, type Confinement, findJailFailure } from "./jail.ts";
 import { sendSignal } from "./pid.ts";
 import { withoutOomProtection } from "./priority.ts";
+import type { Command, NoPrivileges, Privileges } from "./privileges.ts";
 
 export interface RunOptions {
   /** Names the operation in errors: `copying an image`. Default: the program's name. */
   what?: string;
   /** Standard input. Pass secrets here, because all users of the host can read arguments. If a stream throws, so does the run. */
   input?: string | AsyncIterable<Uint8Array>;
-  /** Default: `/`. */
-  cwd?: string;
-  /** Default: a PATH and a locale, nothing else of the agent's environment. */
-  env?: NodeJS.ProcessEnv;
   /** Exit codes that count as success. Default: only 0. */
   okExitCodes?: readonly number[];
   /** Limit of the standard output. Default: 1 MiB. */
@@ -58,7 +57,7 @@ export class ProgramError extends RoostError {
   }
 }
 
-type ChildOptions = Pick<RunOptions, "cwd" | "env"> & { stdin?: "pipe" | "ignore" };
+type ChildOptions = AnyConfinement & { stdin?: "pipe" | "ignore" };
 export type Child = ChildProcessByStdio<Writable | null, Readable, Readable>;
 
 const MAX_BYTES = 2 ** 20;
@@ -66,13 +65,15 @@ const MAX_STDERR_LENGTH = 4_000;
 const MAX_LAST_LINE_LENGTH = 300;
 /** How long to wait after SIGKILL. A process in uninterruptible sleep may never exit. */
 const KILL_TIMEOUT_MS = 2_000;
-/** Admin tools are in directories that a user's PATH may lack. */
-const SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /**
  * @throws ProgramError `unavailable` if it is not installed, failed, was stopped or printed too much; `timeout`
  */
-export function runProgram(program: string, args: readonly string[], options: RunOptions & RunLimit): Promise<RunResult> {
+export function runProgram<P extends Privileges = NoPrivileges>(
+  program: Command<P>[0],
+  args: readonly string[],
+  options: RunOptions & RunLimit & Confinement<P>,
+): Promise<RunResult> {
   const { what = programName(program), signal, timeoutMs, graceMs = 0, maxBytes = MAX_BYTES, okExitCodes = [0], secrets = [] } = options;
   if (signal?.aborted === true) return Promise.reject(abortError(signal, what));
   return new Promise((resolve, reject) => {
@@ -128,7 +129,11 @@ export function runProgram(program: string, args: readonly string[], options: Ru
     child.once("close", (code, by) => {
       settle(() => {
         if (ending !== null) return reject(ending);
-        if (code !== null && okExitCodes.includes(code)) return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr });
+        // The exit code of a jail that failed means nothing to the caller.
+        const jailFailure = code === 0 ? null : findJailFailure(stderr);
+        if (jailFailure === "not-installed" && !program.includes("/")) return reject(notInstalledError(program, options, null));
+        if (jailFailure === null && code !== null && okExitCodes.includes(code))
+          return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr: maskSecrets(stderr, secrets) });
         const words = lastOutputLine(maskSecrets(stderr, secrets));
         const reason = `${what} ${describeExit(code, by)}${words === "" ? "" : `: ${words}`}`;
         reject(failure({ kind: "unavailable", code: "program-failed", reason }, code ?? by));
@@ -145,11 +150,6 @@ export function runProgram(program: string, args: readonly string[], options: Ru
 async function feed(stdin: Writable, stream: AsyncIterable<Uint8Array>): Promise<void> {
   for await (const chunk of stream) if (await new Promise((resolve) => stdin.write(chunk, resolve))) return;
   stdin.end();
-}
-
-/** The default environment for child processes. */
-export function cleanEnvironment(): NodeJS.ProcessEnv {
-  return { PATH: [process.env["PATH"], SYSTEM_PATH].filter(Boolean).join(":"), LC_ALL: "C.UTF-8" };
 }
 
 /** Signals a process and, if it leads a group, its children. */
@@ -170,16 +170,19 @@ export function lastOutputLine(text: string): string {
  * Starts a program in its own process group, with pipes for its output.
  * @throws the system's error if the host is out of memory or file descriptors. Other failures to start are `error` events.
  */
-export function spawnChild(program: string, args: readonly string[], options: ChildOptions = {}): Child {
-  const { cwd = "/", env = cleanEnvironment(), stdin = "ignore" } = options;
-  const child = withoutOomProtection(() => spawn(program, args, { cwd, env, detached: true, stdio: [stdin, "pipe", "pipe"] }));
+export function spawnChild(program: string, args: readonly string[], options: ChildOptions): Child {
+  const { stdin = "ignore" } = options;
+  const { command, cwd, env } = confine([program, ...args], options);
+  const child = withoutOomProtection(() =>
+    spawn(command[0], command.slice(1), { cwd, env, detached: true, stdio: [stdin, "pipe", "pipe"] }),
+  );
   if (child.stdout) return child as Child;
   // Node creates no pipes in this case, and would report it later as an event.
   child.once("error", () => {});
   throw Object.assign(new Error("too many open files"), { code: "EMFILE", syscall: "spawn" });
 }
 
-function startChild(program: string, args: readonly string[], options: RunOptions): Child {
+function startChild(program: string, args: readonly string[], options: RunOptions & AnyConfinement): Child {
   try {
     return spawnChild(program, args, { ...options, stdin: options.input === undefined ? "ignore" : "pipe" });
   } catch (error) {

@@ -1,24 +1,25 @@
 /** Daemons that the agent manages but that must outlive it, such as Ceph's: restarting the agent must not interrupt any guest's I/O. */
-import { SerialQueue } from "../async/concurrency.ts";
-import { backoffMs } from "../backoff.ts";
 import { renameSync, writeFileSync } from "node:fs";
 import { mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { SerialQueue } from "../async/concurrency.ts";
+import { backoffMs } from "../backoff.ts";
 import type { Clock } from "../clock.ts";
 import { asRoostError, nullIfMissing } from "../errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../failures.ts";
 import { rotateFile } from "../files/truncate.ts";
 import { startDetached } from "./detached.ts";
-import { cleanEnvironment, lastOutputLine, runProgram } from "./run.ts";
+import type { Confinement } from "./jail.ts";
+import { type Command, type NoPrivileges, PRIVILEGES, type Privileges } from "./privileges.ts";
+import { lastOutputLine, runProgram } from "./run.ts";
 import { identifyProcess, isAlive, type ProcessId, terminateProcess } from "./pid.ts";
 
-export interface ServiceSpec {
+export interface ServiceSpec<P extends Privileges = NoPrivileges> extends Confinement<P> {
   /** Unique on the host, such as `roost-ceph-osd-3`. It starts with `roost-`. */
   name: string;
   description: string;
   /** Must keep the program in the foreground. */
-  command: readonly [string, ...string[]];
-  env?: Readonly<Record<string, string>>;
+  command: Command<P>;
   /** Runs before each start. If it throws, the start has failed. */
   prepare?: () => Promise<void>;
   /** Finds the reason for an exit in the end of its output. By default, that is the last line. */
@@ -39,7 +40,7 @@ export interface ServiceStatus {
 /** Transient systemd units on a host, and detached processes where there is no systemd. A new agent finds its predecessor's services. */
 export interface ServiceManager {
   /** Starts the service unless it is running, with a backoff if it keeps failing. Callers poll this, which restarts what has failed. */
-  ensure(spec: ServiceSpec): Promise<ServiceStatus>;
+  ensure<P extends Privileges = NoPrivileges>(spec: ServiceSpec<P>): Promise<ServiceStatus>;
   /** Resolves once it has exited, after SIGKILL if necessary. Idempotent. @param graceMs how long it may take to exit after SIGTERM */
   stop(name: string, graceMs?: number): Promise<void>;
   /** The names of the running services with this prefix. */
@@ -49,7 +50,7 @@ export interface ServiceManager {
 /** What differs between hosts with and without systemd. */
 export interface ServiceLauncher {
   /** Calls `onStarted` as soon as it knows the PID. The process must lead its own process group. */
-  launch(spec: ServiceSpec, onStarted: (pid: number) => void): Promise<void>;
+  launch<P extends Privileges>(spec: ServiceSpec<P>, onStarted: (pid: number) => void): Promise<void>;
   /** The process that the host is running for this service, whoever started it; 0 if there is none. */
   findPid?(name: string): Promise<number>;
   readOutput(name: string): Promise<string>;
@@ -92,7 +93,7 @@ export class Services implements ServiceManager {
     this.#clock = clock;
   }
 
-  ensure(spec: ServiceSpec): Promise<ServiceStatus> {
+  ensure<P extends Privileges = NoPrivileges>(spec: ServiceSpec<P>): Promise<ServiceStatus> {
     return this.#enqueue(spec.name, async () => {
       const { name } = spec;
       const history: History = this.#histories.get(name) ?? { startedMs: null, failures: 0, retryMs: 0, logCheckMs: 0, problem: null };
@@ -142,7 +143,7 @@ export class Services implements ServiceManager {
     return queue.run(work);
   }
 
-  async #start(spec: ServiceSpec, history: History): Promise<ProcessRecord | null> {
+  async #start<P extends Privileges>(spec: ServiceSpec<P>, history: History): Promise<ProcessRecord | null> {
     const save = (pid: number): void => {
       const record: ProcessRecord = { ...identifyProcess(pid), command: spec.command };
       const path = join(this.#dir, spec.name);
@@ -165,7 +166,7 @@ export class Services implements ServiceManager {
     return await this.#find(spec.name);
   }
 
-  async #describeExit({ name, explainExit }: ServiceSpec): Promise<string> {
+  async #describeExit({ name, explainExit }: Pick<ServiceSpec, "name" | "explainExit">): Promise<string> {
     const output = await this.#launcher.readOutput(name);
     return explainExit?.(output) ?? `it exited: ${lastOutputLine(output) || "no output"}`;
   }
@@ -187,17 +188,17 @@ export class Services implements ServiceManager {
 export function createProcessLauncher(logDir: string): ServiceLauncher {
   const toLogPath = (name: string): string => join(logDir, `${name}.log`);
   return {
-    async launch({ name, command, env }, onStarted) {
+    async launch(spec, onStarted) {
       await mkdir(logDir, { recursive: true, mode: 0o700 });
-      const { pid } = startDetached(command, { logPath: toLogPath(name), env: { ...cleanEnvironment(), ...env } });
-      if (pid === undefined) throw new Error(`${command[0]} is not installed`);
+      const { pid } = startDetached(spec.command, { ...spec, logPath: toLogPath(spec.name) });
+      if (pid === undefined) throw new Error(`${spec.command[0]} is not installed`);
       onStarted(pid);
     },
-    readOutput: (name) =>
-      runProgram("tail", ["--bytes=32768", toLogPath(name)], { timeoutMs: READ_LOG_TIMEOUT_MS }).then(
-        ({ stdout }) => stdout,
-        ignore("RoostError", ""),
-      ),
+    async readOutput(name) {
+      const path = toLogPath(name);
+      const options = { privileges: PRIVILEGES.fileTool, files: { trustedReadOnly: [path] }, timeoutMs: READ_LOG_TIMEOUT_MS };
+      return await runProgram("tail", ["--bytes=32768", path], options).then(({ stdout }) => stdout, ignore("RoostError", ""));
+    },
     limitLog: (name) => rotateFile(toLogPath(name), MAX_LOG_BYTES).catch(ignore(ANY_OPERATIONAL)),
   };
 }

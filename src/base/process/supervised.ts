@@ -6,13 +6,15 @@ import { backoffMs } from "../backoff.ts";
 import type { Clock } from "../clock.ts";
 import type { Logger } from "../log.ts";
 import { asRoostError } from "../errors.ts";
+import { type Confinement, findJailFailure } from "./jail.ts";
+import type { Command, NoPrivileges, Privileges } from "./privileges.ts";
 import { describeExit, killProcessGroup, lastOutputLine, spawnChild } from "./run.ts";
 import { killStaleProcess, writePidFile } from "./pid.ts";
 
-export interface SupervisedOptions {
+export interface SupervisedOptions<P extends Privileges = NoPrivileges> extends Confinement<P> {
   /** Names the program in logs and messages: `the DHCP server of network default`. */
   what: string;
-  program: string;
+  program: Command<P>[0];
   /** Must keep the program in the foreground. */
   args: readonly string[];
   /** A PID file, unique per program, so that the next agent can kill a process that a crashed agent left behind. */
@@ -26,8 +28,8 @@ const GRACE_MS = 3_000;
 const MAX_STDERR_LENGTH = 2_000;
 
 /** Restarts the program whenever it exits, until `stop`. */
-export class SupervisedProcess {
-  readonly #options: SupervisedOptions;
+export class SupervisedProcess<P extends Privileges = NoPrivileges> {
+  readonly #options: SupervisedOptions<P>;
   readonly #effects: { clock: Clock; log: Logger };
   #child: ChildProcess | null = null;
   #exited: Promise<void> = Promise.resolve();
@@ -36,7 +38,7 @@ export class SupervisedProcess {
   #cancel = (): void => {};
   #shouldRun = false;
 
-  constructor(options: SupervisedOptions, effects: { clock: Clock; log: Logger }) {
+  constructor(options: SupervisedOptions<P>, effects: { clock: Clock; log: Logger }) {
     this.#options = options;
     this.#effects = effects;
   }
@@ -74,7 +76,7 @@ export class SupervisedProcess {
     const { program, args, pidPath } = this.#options;
     const { clock } = this.#effects;
     const startedMs = clock.monotonicMs();
-    const child = spawnChild(program, args);
+    const child = spawnChild(program, args, this.#options);
     this.#child = child;
     this.#problem = null;
     let output = "";
@@ -89,12 +91,9 @@ export class SupervisedProcess {
         if (this.#shouldRun) this.#scheduleRestart(how, lastOutputLine(output), clock.monotonicMs() - startedMs);
         resolve();
       };
-      child.once("error", (error) =>
-        end(
-          "code" in error && error.code === "ENOENT" ? `failed to start: ${program} is not installed` : `failed to start: ${error.message}`,
-        ),
-      );
-      child.once("exit", (code, signal) => end(describeExit(code, signal)));
+      const notInstalled = `failed to start: ${program} is not installed`;
+      child.once("error", (error) => end("code" in error && error.code === "ENOENT" ? notInstalled : `failed to start: ${error.message}`));
+      child.once("exit", (code, signal) => end(findJailFailure(output) === "not-installed" ? notInstalled : describeExit(code, signal)));
     });
     if (child.pid === undefined) return;
     await mkdir(dirname(pidPath), { recursive: true, mode: 0o700 });

@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { precondition } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { syncPath } from "../../base/files/atomic-write.ts";
-import { cleanEnvironment, runProgram } from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { runProgram } from "../../base/process/run.ts";
 import { encodeStateBackup, type StateBackupHeader } from "./state-backup.ts";
 import type { TableSnapshot } from "./digest.ts";
 
@@ -50,8 +51,12 @@ export function openStateBackupTarget(to: string, data: string): StateBackupTarg
       try {
         const path = join(stagingPath(data), backupFileName(head));
         const bytes = await writeBackupFile(path, head, tables);
-        const env = { ...cleanEnvironment(), ROOST_BACKUP: path };
-        await runProgram("/bin/sh", ["-c", to.slice(1)], { what: "the backup command", env, timeoutMs: COMMAND_TIMEOUT_MS });
+        await runProgram("/bin/sh", ["-c", to.slice(1)], {
+          privileges: PRIVILEGES.hook,
+          what: "the backup command",
+          env: { ROOST_BACKUP: path },
+          timeoutMs: COMMAND_TIMEOUT_MS,
+        });
         return bytes;
       } finally {
         await deleteStagedBackup(data);

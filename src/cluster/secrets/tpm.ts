@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
+import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { RUN_DIR } from "../../network/cleanup.ts";
 
@@ -29,7 +30,7 @@ export class Tpm {
   readonly #runDir: string;
 
   /**
-   * @param tcti the `--tcti` option of tpm2-tools, which selects the TPM
+   * @param tcti the `--tcti` option of tpm2-tools, which selects the TPM. They get the paths in it.
    * @param runDir a directory that is cleared at boot
    */
   constructor(tcti: string, runDir: string) {
@@ -43,7 +44,7 @@ export class Tpm {
       const [publicPart, privatePart] = [join(dir, "public"), join(dir, "private")];
       const parts = ["--public", publicPart, "--private", privatePart];
       const args = ["--parent-context", parent, "--sealing-input", "-", "--attributes", SEALED_ATTRIBUTES, ...parts];
-      await this.#run("tpm2_create", args, secret);
+      await this.#run(dir, "tpm2_create", args, secret);
       return `tpm2 ${await readFile(publicPart, "base64")} ${await readFile(privatePart, "base64")}`;
     });
   }
@@ -56,8 +57,8 @@ export class Tpm {
       await writeFile(publicPart, publicBytes, "base64");
       await writeFile(privatePart, privateBytes, "base64");
       const parts = ["--public", publicPart, "--private", privatePart];
-      await this.#run("tpm2_load", ["--parent-context", parent, ...parts, "--key-context", object]);
-      return await this.#run("tpm2_unseal", ["--object-context", object]);
+      await this.#run(dir, "tpm2_load", ["--parent-context", parent, ...parts, "--key-context", object]);
+      return await this.#run(dir, "tpm2_unseal", ["--object-context", object]);
     });
   }
 
@@ -89,7 +90,7 @@ export class Tpm {
   async #withParent<T>(use: (parent: string, dir: string) => Promise<T>): Promise<T> {
     await using dir = await mkdtempDisposable(join(tmpdir(), "roost-tpm-"));
     const parent = join(dir.path, "parent");
-    await this.#run("tpm2_createprimary", [
+    await this.#run(dir.path, "tpm2_createprimary", [
       "--hierarchy",
       "o",
       "--key-algorithm",
@@ -102,9 +103,16 @@ export class Tpm {
     return await use(parent, dir.path);
   }
 
-  async #run(program: string, args: readonly string[], input?: string): Promise<string> {
-    const options = { what: "the host's TPM", package: "tpm2-tools", timeoutMs: TIMEOUT_MS, ...(input === undefined ? {} : { input }) };
-    return (await runProgram(program, ["--tcti", this.#tcti, ...args], options)).stdout;
+  async #run(dir: string, program: Command<typeof PRIVILEGES.hostTpm>[0], args: readonly string[], input?: string): Promise<string> {
+    const { stdout } = await runProgram(program, ["--tcti", this.#tcti, ...args], {
+      privileges: PRIVILEGES.hostTpm,
+      files: { trusted: [dir, ...(this.#tcti.match(/\/\S+/g) ?? [])] },
+      what: "the host's TPM",
+      package: "tpm2-tools",
+      timeoutMs: TIMEOUT_MS,
+      ...(input !== undefined && { input }),
+    });
+    return stdout;
   }
 }
 

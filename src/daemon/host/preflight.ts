@@ -4,6 +4,7 @@ import { statfs } from "node:fs/promises";
 import { dirname } from "node:path";
 import { checkHypervisor, findDriver, runsOnHost } from "../../hypervisor/drivers.ts";
 import type { NodeConfig } from "../../model/node/config.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { asRoostError } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore, isExpected } from "../../base/failures.ts";
@@ -207,7 +208,8 @@ function kvmState(): HostInspection["kvm"] {
 
 /** The kernel's own flag, which systemd-timesyncd, chrony and ntpd set. */
 async function clockState(): Promise<boolean | null> {
-  const query = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], { timeoutMs: PROBE_TIMEOUT_MS });
+  const options = { privileges: PRIVILEGES.systemd, timeoutMs: PROBE_TIMEOUT_MS };
+  const query = runProgram("timedatectl", ["show", "--property=NTPSynchronized", "--value"], options);
   const word = await query.then(({ stdout }) => stdout.trim()).catch(ignore("RoostError", ""));
   return word === "yes" ? true : word === "no" ? false : null;
 }
@@ -215,8 +217,8 @@ async function clockState(): Promise<boolean | null> {
 /** Returns nothing if nft is missing or the process is not root. */
 export async function inspectHostFirewalls({ driver }: Pick<NodeConfig, "driver">): Promise<BlockingFirewall[]> {
   if (!runsOnHost(driver) || process.getuid?.() !== 0 || !isInstalled("nft")) return [];
-  const nft = async (...words: string[]): Promise<string> =>
-    (await runProgram("nft", words, { timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES })).stdout;
+  const options = { privileges: PRIVILEGES.networkTool, timeoutMs: PROBE_TIMEOUT_MS, maxBytes: MAX_RULESET_BYTES };
+  const nft = async (...words: string[]): Promise<string> => (await runProgram("nft", words, options)).stdout;
   return await findBlockingFirewalls(nft).catch((error: unknown) => [
     {
       what: `the host's firewall could not be checked: ${asRoostError(error).message}`,

@@ -7,8 +7,7 @@ import { getKeeperStallLimitMs } from "../../model/ha/timing.ts";
 import type { View } from "../../model/view.ts";
 import { resolveGuardian } from "../host/preflight.ts";
 import { selfCommand } from "../../base/process/self.ts";
-import { startUnit, isService } from "../systemd/systemd.ts";
-import { KEEPER_UNIT } from "../systemd/units.ts";
+import { startKeeperUnit, isService } from "../systemd/systemd.ts";
 import type { PartContext } from "./context.ts";
 import { checkKeeper } from "./health-checks.ts";
 
@@ -39,7 +38,7 @@ export async function startKeeper({ config, identity, stopping, components, log 
   ];
   const { ROOST_LOG_FORMAT: format } = process.env;
   const asService: ServiceRunner = (words, env) =>
-    startUnit(KEEPER_UNIT, words, format === undefined ? env : { ...env, ROOST_LOG_FORMAT: format });
+    startKeeperUnit(words, format === undefined ? env : { ...env, ROOST_LOG_FORMAT: format });
   const how = isService(config) ? { asService } : {};
   const start = () => ensureKeeper({ dataDir: config.data, command, ...how, ...limits(), log });
   const ensure = async (): Promise<void> => {

@@ -8,6 +8,7 @@ import { ignore } from "../../base/failures.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { daemonEnvironment } from "../../base/process/environment.ts";
 import { identifyProcess, isAlive, isBusy } from "../../base/process/pid.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { saveOptions, loadSavedOptions } from "./options.ts";
 import { findRunningAgent } from "./pid-file.ts";
@@ -80,7 +81,7 @@ async function detach(program: readonly [string, ...string[]], config: NodeConfi
   const logPath = logLocation(config);
   const logged = (await stat(logPath).catch(ignore("ENOENT")))?.size ?? 0;
   const words = ["daemon", ...toFlags(config), ...(configFile === null ? [] : ["--config", configFile])];
-  const agent = startDetached([...program, ...words], { logPath, env: daemonEnvironment(process.env) });
+  const agent = startDetached([...program, ...words], { privileges: PRIVILEGES.roost, logPath, env: daemonEnvironment(process.env) });
   await waitUntil("starting the agent", { ...limit, pid: agent.pid }, logPath, async () => {
     const ended = agent.exitReason();
     if (ended === null) return await isServing(config);

@@ -1,4 +1,5 @@
 /** The agent and keeper logs: in the journal if they run as system services, otherwise in two files. */
+import { dirname } from "node:path";
 import { join } from "node:path";
 import { keeperPaths } from "../../agent/keeper/process.ts";
 import { rotateFile } from "../../base/files/truncate.ts";
@@ -9,6 +10,7 @@ import { ignore } from "../../base/failures.ts";
 import type { PartContext } from "../parts/context.ts";
 import { isService } from "./systemd.ts";
 import { AGENT_UNIT, KEEPER_UNIT } from "./units.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { isInRange, type TimeRange } from "../../base/time-range.ts";
 
 /** Including its rotated predecessor, each log takes twice this much. */
@@ -40,15 +42,18 @@ export async function* readLogs(
     const words = [...units, `--lines=${lines}`, "--output=json", "--output-fields=MESSAGE,PRIORITY", "--no-pager", "--quiet"];
     // With --since, journalctl would return the first lines of the range instead of the last.
     if (untilMs !== 0) words.push(`--until=@${untilMs / 1_000}`);
-    for await (const text of streamLines("journalctl", follow ? [...words, "--follow"] : words, signal)) yield* parse(text);
+    if (follow) words.push("--follow");
+    for await (const text of streamLines("journalctl", words, { privileges: PRIVILEGES.systemd, signal })) yield* parse(text);
     return;
   }
   const paths = [agentLogPath(config), keeperPaths(config.data).log];
+  // A log is replaced when it is rotated, so tail needs its directory.
+  const options = { privileges: PRIVILEGES.fileTool, files: { trustedReadOnly: paths.map((path) => dirname(path)) }, signal };
   const last: LogLine[] = [];
-  for await (const line of streamLines("tail", ["--quiet", `--lines=${untilMs === 0 ? lines : "+1"}`, ...paths], signal))
+  for await (const line of streamLines("tail", ["--quiet", `--lines=${untilMs === 0 ? lines : "+1"}`, ...paths], options))
     last.push(...parse(line));
   yield* last.toSorted((a, b) => a.timeMs - b.timeMs).slice(-lines);
   if (follow)
-    for await (const line of streamLines("tail", ["--quiet", "--lines=0", "--follow=name", "--retry", ...paths], signal))
+    for await (const line of streamLines("tail", ["--quiet", "--lines=0", "--follow=name", "--retry", ...paths], options))
       yield* parse(line);
 }

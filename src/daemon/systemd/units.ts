@@ -14,7 +14,7 @@ const STOP_TIMEOUT = "20min";
 
 /** @param program path of the installed binary */
 export function agentUnit(program: string): string {
-  const environment = Object.entries(daemonEnvironment({})).map(([name, value]) => `${name}=${value}`);
+  const environment = Object.entries(daemonEnvironment()).map(([name, value]) => `${name}=${value}`);
   return `[Unit]
 Description=roost VM cluster agent
 Documentation=man:roost(1)

@@ -5,6 +5,7 @@ import { mkdtemp, open, rm, symlink } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
 import { tryParseJson } from "../../base/failures.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 
 export interface ProgramVersion {
@@ -44,6 +45,7 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
   const dispose = (): Promise<void> => rm(unpacked, { recursive: true, force: true });
   try {
     await runProgram("dpkg-deb", ["--extract", path, unpacked], {
+      privileges: PRIVILEGES.release,
       what: `unpacking ${path}`,
       timeoutMs: UNPACK_TIMEOUT_MS,
       package: "dpkg",
@@ -61,7 +63,8 @@ export async function openProgramFile(path: string, dir: string): Promise<Progra
 
 /** Runs a binary to get its version. @throws RoostError `invalid` if it is not a roost binary for this machine */
 export async function readProgramVersion(program: string): Promise<ProgramVersion> {
-  const { stdout } = await runProgram(program, ["version", "-o", "json"], { timeoutMs: VERSION_TIMEOUT_MS }).catch((thrown: unknown) => {
+  const options = { privileges: PRIVILEGES.release, timeoutMs: VERSION_TIMEOUT_MS };
+  const { stdout } = await runProgram(program, ["version", "-o", "json"], options).catch((thrown: unknown) => {
     throw invalid(program, `is not a roost binary that runs on this machine: ${(thrown as Error).message}`);
   });
   const reported = tryParseJson(stdout) as { version: string; commit: string; level: number } | null | undefined;

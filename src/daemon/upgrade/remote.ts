@@ -5,6 +5,7 @@ import type { UpgradesHook } from "../../api/context.ts";
 import { damaged, notFound } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { startDetached } from "../../base/process/detached.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { selfCommand } from "../../base/process/self.ts";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { lastUpgrade, recordUpgrade } from "./progress.ts";
@@ -69,7 +70,7 @@ function createUnlockedHook(data: string, keyDirectory: string): UpgradesHook {
       // The caller has already waited for the cluster storage.
       const helper = startDetached([...selfCommand(), "upgrade", pathOf(sha256), "--data", data, "--force"], {
         logPath: join(dir, "log"),
-        env: process.env,
+        privileges: PRIVILEGES.roost,
       });
       return await recordUpgrade(data, { ...planned, phase: "running", beganMs: Date.now() }, { pid: helper.pid ?? 0 });
     },

@@ -7,6 +7,7 @@ import { asRoostError, precondition, RoostError, unavailable } from "../../base/
 import { ignore } from "../../base/failures.ts";
 import { fetchAllPages } from "../../base/pagination.ts";
 import { startDetached } from "../../base/process/detached.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { selfCommand } from "../../base/process/self.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { sendSignal } from "../../base/process/pid.ts";
@@ -92,7 +93,7 @@ function previousBinaryPath(data: string): string {
 /** If this process were killed while no agent is running, nothing would start one. So a second process supervises it (resume.ts). */
 function startSupervisor(data: string): void {
   const words = ["upgrade-successor", String(process.pid), "--data", data];
-  startDetached([...selfCommand(), ...words], { logPath: join(upgradeDir(data), "log"), env: process.env });
+  startDetached([...selfCommand(), ...words], { logPath: join(upgradeDir(data), "log"), privileges: PRIVILEGES.roost });
 }
 
 async function execute({ upgrade, next, program }: PreparedUpgrade, job: UpgradeJob): Promise<void> {
@@ -247,14 +248,19 @@ async function installBinary(next: ProgramFile, program: string): Promise<void> 
   if (program !== PACKAGE_PATH || next.package === null) return await replaceBinary(next.program, program);
   const options = ["--yes", "--reinstall", "--allow-downgrades", "--no-remove", "-o", "DPkg::Lock::Timeout=120"];
   const words = ["install", ...options, "-o", "Dpkg::Options::=--force-confold", next.package];
-  const env = { PATH: process.env["PATH"], DEBIAN_FRONTEND: "noninteractive", LC_ALL: "C.UTF-8" };
-  await runProgram("apt-get", words, { what: "installing the package", env, timeoutMs: APT_TIMEOUT_MS, maxBytes: 2 ** 24 });
+  await runProgram("apt-get", words, {
+    privileges: PRIVILEGES.release,
+    what: "installing the package",
+    env: { DEBIAN_FRONTEND: "noninteractive" },
+    timeoutMs: APT_TIMEOUT_MS,
+    maxBytes: 2 ** 24,
+  });
 }
 
 async function replaceBinary(from: string, program: string): Promise<void> {
   await copyProgramDurably(from, program);
   // The new version may have a different unit file.
-  if (program === INSTALL_PATH) await runProgram(program, ["install"], { timeoutMs: STOP_TIMEOUT_MS });
+  if (program === INSTALL_PATH) await runProgram(program, ["install"], { privileges: PRIVILEGES.release, timeoutMs: STOP_TIMEOUT_MS });
 }
 
 /** Resolves when the cluster has heard from the new agent. */

@@ -5,6 +5,7 @@
 import { constants } from "node:fs";
 import { readdir, readFile, readlink } from "node:fs/promises";
 import { nullIfGone } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { DetachedDisk } from "../../model/volume/detached-disks.ts";
 import type { DomainRef } from "../driver.ts";
@@ -13,7 +14,7 @@ import { findTpmState } from "../process/tpm.ts";
 import { processMark } from "./domain-mark.ts";
 import { getAttributes, childElements, parseDomain, findChild, tagName, diskTarget, textContent } from "./xml/elements.ts";
 
-const TIMEOUT_MS = 4_000;
+const RUN_OPTIONS = { privileges: PRIVILEGES.openFiles, timeoutMs: 4_000, okExitCodes: [0, 1] };
 /** Where libvirtd keeps the current definition of each running domain. */
 const STATUS_DIR = "/run/libvirt/qemu";
 
@@ -100,7 +101,7 @@ async function hasWritableFile(files: readonly OpenFile[]): Promise<boolean> {
 /** False only if the storage itself answers with an error. The read bypasses the page cache. */
 async function isReadable(path: string): Promise<boolean> {
   const args = [`if=${path}`, "of=/dev/null", "iflag=direct", "bs=4096", "count=1"];
-  const { stderr } = await runProgram("dd", args, { what: "reading from a disk", timeoutMs: TIMEOUT_MS, okExitCodes: [0, 1] });
+  const { stderr } = await runProgram("dd", args, { ...RUN_OPTIONS, what: "reading from a disk" });
   return !/Input\/output error|Stale file handle|No such device/.test(stderr);
 }
 
@@ -118,6 +119,6 @@ function listWritable(xml: string, attribute: "@_file" | "@_dev"): DiskFile[] {
 /** Returns `device:inode` of each path that exists. A child process does this, because a hung NFS mount would block the agent's I/O threads. */
 async function readInodes(paths: string[]): Promise<Map<string, string>> {
   const args = ["--dereference", "--cached=never", "--printf=%d:%i %n\\0", "--", ...paths];
-  const { stdout } = await runProgram("stat", args, { what: "checking disk files", timeoutMs: TIMEOUT_MS, okExitCodes: [0, 1] });
+  const { stdout } = await runProgram("stat", args, { ...RUN_OPTIONS, what: "checking disk files" });
   return new Map(stdout.split("\0").map((line) => [line.slice(line.indexOf(" ") + 1), line.slice(0, line.indexOf(" "))]));
 }

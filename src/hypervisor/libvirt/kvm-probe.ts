@@ -5,10 +5,11 @@
  */
 import { mkdtempDisposable, readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { isAbsolute, join } from "node:path";
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import type { Logger } from "../../base/log.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { formatDuration } from "../../base/units.ts";
 
@@ -111,7 +112,14 @@ async function run(
     printedMs = Math.round(performance.now() - startedMs);
     seen.abort();
   };
-  const ended = runProgram("timeout", [...guard, ...args], { what: "QEMU", timeoutMs: limitMs, signal: seen.signal, onOutput });
+  const ended = runProgram("timeout", [...guard, ...args], {
+    privileges: PRIVILEGES.kvmProbe,
+    files: { trusted: [diskPath], trustedReadOnly: [emulatorPath].filter(isAbsolute) },
+    what: "QEMU",
+    timeoutMs: limitMs,
+    signal: seen.signal,
+    onOutput,
+  });
   const output = await ended.then(
     () => "QEMU exited without output",
     (thrown: unknown) => {

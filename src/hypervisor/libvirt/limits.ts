@@ -5,6 +5,7 @@
 import { existsSync } from "node:fs";
 import { mkdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { CpuShare, DomainLimits, DomainRef } from "../driver.ts";
 import type { LibvirtDriverContext } from "./context.ts";
@@ -52,7 +53,7 @@ export async function clearNicLimits(dir: string, ref: DomainRef): Promise<void>
 async function replaceTable({ vmId, generation }: DomainRef, chains: readonly string[]): Promise<void> {
   const table = `table bridge roost-limits-${vmId}-${generation}`;
   const input = [table, `delete ${table}`, ...(chains.length === 0 ? [] : [`${table} {`, ...chains, "}"]), ""].join("\n");
-  await runProgram("nft", ["-f", "-"], { input, timeoutMs: NFT_TIMEOUT_MS });
+  await runProgram("nft", ["-f", "-"], { privileges: PRIVILEGES.networkTool, input, timeoutMs: NFT_TIMEOUT_MS });
 }
 
 function getMarkerPath(dir: string, { vmId, generation }: DomainRef): string {

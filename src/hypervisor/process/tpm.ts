@@ -10,10 +10,10 @@ import { join } from "node:path";
 import { sleep } from "../../base/async/timeout.ts";
 import { nullIfGone, nullIfMissing, unavailable } from "../../base/errors.ts";
 import { startDetached } from "../../base/process/detached.ts";
-import { cleanEnvironment, killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
 import { type DiskAddress, formatDiskAddress, listLocalPaths } from "../../model/volume/disk.ts";
 import { NETWORK_TPM_BYTES } from "../../model/volume/nvram.ts";
-import { jail } from "../../base/process/jail.ts";
 import { sendSignal } from "../../base/process/pid.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import type { DomainRef, DomainSpec } from "../driver.ts";
@@ -40,7 +40,14 @@ export async function withNewTpm<T>(signal: AbortSignal | undefined, use: (path:
   const path = join(dir.path, "state.raw");
   await writeFile(path, "");
   const args = ["--tpm2", "--tpm-state", `file://${path}`, "--create-ek-cert", "--create-platform-cert", "--lock-nvram"];
-  await runProgram("swtpm_setup", args, { what: "creating a TPM", timeoutMs: SETUP_TIMEOUT_MS, signal, package: "swtpm-tools" });
+  await runProgram("swtpm_setup", args, {
+    privileges: PRIVILEGES.tpmSetup,
+    files: { trusted: [dir.path] },
+    what: "creating a TPM",
+    timeoutMs: SETUP_TIMEOUT_MS,
+    signal,
+    package: "swtpm-tools",
+  });
   await writeFile(path, alignState(await readFile(path)));
   return await use(path);
 }
@@ -79,7 +86,13 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
   const args = ["socket", "--tpm2", "--terminate", "--pid", `file=${runFile(dir, spec, "pid")}`];
   args.push("--tpmstate", `backend-uri=file://${path},mode=0600`, "--ctrl", `type=unixio,path=${socket},mode=0600${access}`);
   if (state.kind !== "file") return await startOnExport(dir, spec, state, args);
-  await runProgram("swtpm", [...args, "--daemon"], { what: "starting the VM's TPM", timeoutMs: START_TIMEOUT_MS, package: "swtpm" });
+  await runProgram("swtpm", [...args, "--daemon"], {
+    privileges: PRIVILEGES.tpm,
+    files: { write: [path], trusted: [dir] },
+    what: "starting the VM's TPM",
+    timeoutMs: START_TIMEOUT_MS,
+    package: "swtpm",
+  });
 }
 
 /**
@@ -89,24 +102,25 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
 const EXPORT_SCRIPT = `
 setpriv --pdeathsig TERM qemu-storage-daemon --pidfile "$PID_FILE" \${SECRET:+--object "$SECRET"} --blockdev "$BLOCKDEV" --export "$EXPORT" &
 until [ -s "$PID_FILE" ]; do kill -0 $! 2>/dev/null || exit 1; sleep 0.02; done
-exec swtpm "$@"`;
+exec setpriv --bounding-set=-all,+dac_override,+chown swtpm "$@"`;
 
 async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, swtpmArgs: readonly string[]): Promise<void> {
   const [mountpoint, logPath] = [runFile(dir, ref, "state"), runFile(dir, ref, "log")];
   await writeFile(mountpoint, "", { mode: 0o600 });
   const { objects, blockdev } = toQemuImage({ ...state, format: "raw" });
   const env = {
-    ...cleanEnvironment(),
     PID_FILE: runFile(dir, ref, "export"),
     SECRET: objects[1] ?? "",
     // With a fixed size, swtpm's attempts to shrink its file are refused, which it accepts.
     BLOCKDEV: JSON.stringify({ ...blockdev, "node-name": "state", size: NETWORK_TPM_BYTES, cache: { direct: true } }),
     EXPORT: JSON.stringify({ type: "fuse", id: "state", "node-name": "state", mountpoint, writable: true, "allow-other": "off" }),
   };
-  const started = startDetached(
-    jail(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], { trusted: [dir, "/dev/fuse", ...listLocalPaths(state)] }),
-    { logPath, env },
-  );
+  const started = startDetached(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], {
+    privileges: PRIVILEGES.networkTpm,
+    files: { trusted: [dir, ...listLocalPaths(state)] },
+    logPath,
+    env,
+  });
   for (const deadlineMs = performance.now() + START_TIMEOUT_MS; !existsSync(runFile(dir, ref, "pid")); await sleep(POLL_MS)) {
     if (started.exitReason() === null && performance.now() < deadlineMs) continue;
     const reason = lastOutputLine(await readFile(logPath, "utf8")) || `${formatDiskAddress(state)} is not responding`;

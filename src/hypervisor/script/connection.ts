@@ -62,7 +62,7 @@ export class PluginConnection {
     try {
       await mkdir(stateDir, { recursive: true, mode: 0o700 });
       if (pidPath !== undefined) await killStaleProcess(pidPath);
-      const plugin = (this.#plugin = await Plugin.start(program));
+      const plugin = (this.#plugin = await Plugin.start(program, { kind: "compute" }));
       if (this.#isClosed) this.close();
       if (pidPath !== undefined && plugin.pid !== undefined) await writePidFile(pidPath, plugin.pid);
       const hello = await plugin.hello({ stateDir }, queryTimeoutMs);

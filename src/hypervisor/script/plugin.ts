@@ -4,7 +4,9 @@ import { basename, dirname } from "node:path";
 import { abortable, withTimeout } from "../../base/async/timeout.ts";
 import { asRoostError, denied, exhausted, invalid, precondition, type RoostError, unavailable } from "../../base/errors.ts";
 import { ignore, tryParseJson } from "../../base/failures.ts";
-import { type Coprocess, startCoprocess } from "../../base/process/coprocess.ts";
+import { type Coprocess, type CoprocessListener, startCoprocess } from "../../base/process/coprocess.ts";
+import type { Confinement } from "../../base/process/jail.ts";
+import { PRIVILEGES, type Privileges } from "../../base/process/privileges.ts";
 import { checkTrustedFile, type RunLimit } from "../../base/process/run.ts";
 import { type Infer, object, validateSchema } from "../../base/schema.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -13,6 +15,9 @@ import { type Method, PROTOCOL_VERSION, RESPONSE, type Result, RESULTS } from ".
 export const QUERY_TIMEOUT_MS = 10_000;
 const MAX_LINE_LENGTH = 2 ** 20;
 const STICKY_BIT = 0o1000;
+
+/** What it is started for, which decides its privileges. `path` is the file that it downloads into. */
+export type PluginRole = { kind: "unknown" | "cloud" | "probe" | "compute" } | { kind: "transfer"; path: string };
 
 export class Plugin implements Disposable {
   /** The program's file name. */
@@ -23,17 +28,17 @@ export class Plugin implements Disposable {
   #lastId = 0;
 
   /** @throws RoostError `precondition` if the program is missing, or another user could replace it */
-  static async start(program: string): Promise<Plugin> {
-    return new Plugin(await requireTrustedProgram(program), basename(program));
+  static async start(program: string, role: PluginRole): Promise<Plugin> {
+    return new Plugin(await requireTrustedProgram(program), basename(program), role);
   }
 
-  private constructor(path: string, label: string) {
+  private constructor(path: string, label: string, role: PluginRole) {
     this.#label = label;
     const listener = {
       onLine: (line: string) => this.#receive(line),
       onExit: (reason: string) => void this.#fail(`exited: ${clean(reason)}`),
     };
-    this.#process = startCoprocess(path, [], listener, { maxLineLength: MAX_LINE_LENGTH, keepsParentAlive: true });
+    this.#process = startProcess(path, role, listener);
   }
 
   get pid(): number | undefined {
@@ -91,6 +96,23 @@ export class Plugin implements Disposable {
     this.#ended.abort(error);
     this.#process.kill();
     return error;
+  }
+}
+
+function startProcess(path: string, role: PluginRole, listener: CoprocessListener): Coprocess {
+  const start = <P extends Privileges>(confinement: Confinement<P>): Coprocess =>
+    startCoprocess<P>(path, [], listener, { ...confinement, maxLineLength: MAX_LINE_LENGTH, keepsParentAlive: true });
+  const ownDir = `${path}.d`;
+  switch (role.kind) {
+    case "compute":
+      return start({ privileges: PRIVILEGES.computePlugin });
+    case "unknown":
+    case "cloud":
+      return start({ privileges: PRIVILEGES.plugin, files: { trustedReadOnly: [path], trusted: [ownDir] } });
+    case "probe":
+      return start({ privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly: [path, ownDir] } });
+    case "transfer":
+      return start({ privileges: PRIVILEGES.transferPlugin, files: { trustedReadOnly: [path, ownDir], write: [role.path] } });
   }
 }
 

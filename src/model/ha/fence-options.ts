@@ -1,5 +1,5 @@
 /**
- * The allowlist of fence agent options. Agents run as root, and some options name a program to run (`sudo_path`, `ssh_options`) or a file to write
+ * The allowlist of fence agent options. Agents get the passwords of power devices, and some options name a program to run (`sudo_path`, `ssh_options`) or a file to write
  * (`debug_file`). The ones here are known to do neither. The names come from the fence-agents project.
  */
 import type { Violation } from "../../base/errors.ts";

@@ -1,11 +1,13 @@
 /** Checks TLS certificates, and orders them with the ACME client lego. */
 import { createPrivateKey, generateKeyPairSync, hash, X509Certificate } from "node:crypto";
-import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, realpath, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createSecureContext } from "node:tls";
 import { invalid } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { Certificate } from "../../model/edge/certificate.ts";
+import { readFile } from "../../base/files/no-follow.ts";
 
 type Complete = Required<Certificate>;
 
@@ -57,10 +59,16 @@ export async function orderCertificate(acme: Complete["acme"], accountKey: strin
     await writeFile(join(keys, `${email}.key`), accountKey);
     // Nothing serves the web root, because load balancers and nodes compute the responses themselves.
     const args = [`--path=${dir}`, `--server=${server.href}`, `--email=${email}`, "--accept-tos", "--http", `--http.webroot=${dir}`];
-    // The environment may name a proxy, or a private CA.
-    const options = { what: "the ACME client", package: "lego", env: process.env, signal, timeoutMs: ORDER_TIMEOUT_MS };
-    await runProgram("lego", [...args, ...domains.map((domain) => `--domains=${domain}`), "--pem", "run"], options);
-    return await readFile(join(dir, "certificates", `${domains[0]}.pem`), "utf8");
+    await runProgram("lego", [...args, ...domains.map((domain) => `--domains=${domain}`), "--pem", "run"], {
+      privileges: PRIVILEGES.acmeClient,
+      files: { trusted: [dir] },
+      what: "the ACME client",
+      package: "lego",
+      signal,
+      timeoutMs: ORDER_TIMEOUT_MS,
+    });
+    // A hostile CA may have taken lego over, and left a link to one of this node's own keys.
+    return (await readFile(join(await realpath(dir), "certificates", `${domains[0]}.pem`))).toString("utf8");
   } finally {
     await rm(dir, { recursive: true, force: true });
   }

@@ -8,6 +8,7 @@ import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { nullIfGone, nullIfMissing, unavailable } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { killProcessGroup, ProgramError } from "../../base/process/run.ts";
 import { type Certificate, CHALLENGE_PATH, CHALLENGE_PORT } from "../../model/edge/certificate.ts";
 import { HTTPS_PORT, type Listener, listListeners, type LoadBalancer, type MemberHealth } from "../../model/edge/load-balancer.ts";
@@ -166,8 +167,9 @@ export class Haproxy {
     await writeFile(path, settings.replaceAll(MEMBERS_LINE, addServers));
     const pids = await this.#listProcesses();
     const takeOver = (await this.listServers()) === null ? [] : ["-x", "admin.sock"];
+    const confinement = { privileges: PRIVILEGES.loadBalancer, files: { trusted: [dir] } };
     try {
-      await this.#namespace.run(["haproxy", "-D", "-C", dir, "-f", path, ...takeOver, "-sf", ...pids.map(String)]);
+      await this.#namespace.runWith(confinement, ["haproxy", "-D", "-C", dir, "-f", path, ...takeOver, "-sf", ...pids.map(String)]);
     } catch (thrown) {
       // The first alert names the cause; the last line only says that there was one.
       const alert = thrown instanceof ProgramError ? /^\[ALERT\][^:]*: (.{1,300})/m.exec(thrown.stderr)?.[1] : undefined;

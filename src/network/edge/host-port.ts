@@ -4,12 +4,13 @@
  */
 import { networkInterfaces } from "node:os";
 import { precondition, type RoostError } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { formatList } from "../../base/text/words.ts";
 import { cidrRange, formatIp, isInCidr, parseCidr, parseIp } from "../../model/network/ipv4.ts";
 import { tapName } from "../../model/network/network.ts";
 import { type HostAddress, listHostAddresses } from "../host-interfaces.ts";
 import { probeNeighbor } from "../neighbor.ts";
-import { runNetworkTool } from "../programs.ts";
+import { createNetworkRunner } from "../programs.ts";
 import { LanLinks } from "../lan-link.ts";
 
 interface HostPort {
@@ -90,6 +91,6 @@ function listSubnets(): { name: string; cidr: string }[] {
     });
 }
 
-async function run(program: string, args: string[], input?: string): Promise<void> {
-  await runNetworkTool("configuring the cluster address", [], [program, ...args], input);
+async function run(program: "ip" | "sh", args: string[], input?: string): Promise<void> {
+  await createNetworkRunner("configuring the cluster address", [])({ privileges: PRIVILEGES.networkTool }, [program, ...args], input);
 }

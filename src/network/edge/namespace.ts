@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { ignore } from "../../base/failures.ts";
 import { deleteLinksIn } from "../../base/process/delete-links.ts";
 import { killStaleProcess, readPidFile, writePidFile } from "../../base/process/pid.ts";
+import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { tapName } from "../../model/network/network.ts";
-import { runNetworkTool } from "../programs.ts";
+import { createNetworkRunner, type RunNetworkTool } from "../programs.ts";
 
 /** A port as the node creates it. Inside the namespace, the ports are `eth0`, `eth1` and so on. */
 export interface NamespacePort {
@@ -25,8 +26,12 @@ export interface NamespacePort {
   ip6?: string;
 }
 
-/** Prints the holder's pid once it is in the new namespace. */
-const START_HOLDER = ["setsid", "--fork", "unshare", "--net", "sh", "-c", "echo $$; exec sleep infinity > /dev/null 2>&1"];
+type NetworkCommand = Command<typeof PRIVILEGES.networkTool>;
+
+const WHAT = "configuring an edge";
+
+/** Prints the holder's pid. */
+const START_HOLDER = ["setsid", "--fork", "sh", "-c", "echo $$; exec sleep infinity > /dev/null 2>&1"] as const;
 
 const SYSCTLS = "cd /proc/sys/net/ipv4; echo 1 > conf/default/arp_ignore; echo 0 > ip_forward";
 
@@ -47,9 +52,14 @@ export class EdgeNamespace {
     return [...this.#host, "nsenter", `--net=/proc/${this.#pid}/ns/net`];
   }
 
-  /** Runs a program inside, and returns its output. */
-  async run(command: readonly string[], input?: string): Promise<string> {
+  /** Runs a network tool inside, and returns its output. */
+  async run(command: NetworkCommand, input?: string): Promise<string> {
     return await run(this.enter, command, input);
+  }
+
+  /** The same for a program that needs other privileges. */
+  get runWith(): RunNetworkTool {
+    return createNetworkRunner(WHAT, this.enter);
   }
 
   /** Creates the namespace and its ports, or adopts those of an earlier agent. New ports stay down until `activate`. */
@@ -112,13 +122,13 @@ export class EdgeNamespace {
 
   async #startHolder(): Promise<number> {
     await mkdir(this.dir, { recursive: true, mode: 0o755 });
-    this.#pid = Number(await run(this.#host, START_HOLDER));
+    this.#pid = Number(await run([...this.#host, "unshare", "--net"], START_HOLDER));
     await writePidFile(this.#pidPath, this.#pid);
     await this.run(["sh", "-ec", SYSCTLS]);
     return this.#pid;
   }
 }
 
-function run(enter: readonly string[], command: readonly string[], input?: string): Promise<string> {
-  return runNetworkTool("configuring an edge", enter, command, input);
+function run(enter: readonly string[], command: NetworkCommand, input?: string): Promise<string> {
+  return createNetworkRunner(WHAT, enter)({ privileges: PRIVILEGES.networkTool }, command, input);
 }

@@ -1,7 +1,8 @@
 /** The WireGuard interface of an edge, with the routes that lead into it. Its private key is never written to disk. */
 import { ignore } from "../../base/failures.ts";
+import type { Command } from "../../base/process/privileges.ts";
 import { tapName } from "../../model/network/network.ts";
-import { addWireguardInterface } from "../wireguard.ts";
+import { addWireguardInterface, formatSyncCommand, WIREGUARD } from "../wireguard.ts";
 import type { EdgeNamespace } from "./namespace.ts";
 
 /** WireGuard rejects a session that is older than this, and a peer with a keepalive renews it every two minutes. */
@@ -19,18 +20,17 @@ export class EdgeWireguard {
 
   /** Creates the interface if it is missing. Returns its private key if it has one, so that changing a peer never has to wait for a voter. */
   async open(): Promise<string | null> {
-    const key = (await this.#namespace.run(["wg", "show", this.device, "private-key"]).catch(ignore("RoostError")))?.trim();
-    if (key === undefined) await addWireguardInterface(this.device, (command) => this.#namespace.run(command));
+    const key = (await this.#run(["wg", "show", this.device, "private-key"]).catch(ignore("RoostError")))?.trim();
+    if (key === undefined) await addWireguardInterface(this.device, this.#namespace.runWith);
     return key === undefined || key === "(none)" ? null : key;
   }
 
   /** Also turns on forwarding. @param peers `[Peer]` sections, as in wg(8) */
   async configure({ key, port, mtu, peers }: { key: string; port: number; mtu: number; peers: readonly string[] }): Promise<void> {
-    // `cat` turns Node's socket into a pipe, which wg can open by name.
-    const script = `cat | wg syncconf ${this.device} /dev/stdin
+    const script = `${formatSyncCommand(this.device)}
 echo 1 > /proc/sys/net/ipv4/ip_forward
 ip link set dev ${this.device} mtu ${mtu} up`;
-    await this.#namespace.run(["sh", "-ec", script], `[Interface]\nPrivateKey = ${key}\nListenPort = ${port}\n${peers.join("")}`);
+    await this.#run(["sh", "-ec", script], `[Interface]\nPrivateKey = ${key}\nListenPort = ${port}\n${peers.join("")}`);
   }
 
   /** @param routes each starts with its destination. The protocol `static` marks them, so that stale ones can be found. */
@@ -48,8 +48,12 @@ ip link set dev ${this.device} mtu ${mtu} up`;
 
   /** Returns the peers that have a session. @throws RoostError if wireguard-go has crashed */
   async filterConnected<Peer extends { publicKey: string }>(peers: readonly Peer[], wallMs: number): Promise<Peer[]> {
-    const output = await this.#namespace.run(["wg", "show", this.device, "latest-handshakes"]);
+    const output = await this.#run(["wg", "show", this.device, "latest-handshakes"]);
     const handshakes = new Map(output.split("\n").map((line) => line.split("\t") as [publicKey: string, seconds: string]));
     return peers.filter(({ publicKey }) => wallMs - Number(handshakes.get(publicKey)) * 1_000 < SESSION_MS);
+  }
+
+  #run(command: Command<typeof WIREGUARD.privileges>, input?: string): Promise<string> {
+    return this.#namespace.runWith(WIREGUARD, command, input);
   }
 }

@@ -13,7 +13,7 @@ const ADDRESS = "@th,192,32";
 /** Servers put the message type first among the options. With one that does not, its offers count as well. */
 const IS_NO_OFFER = "@th,1984,24 != 0x350102";
 
-export const LIST_OBSERVED_LEASES = ["nft", "--json", `list set ${TABLE} leases`];
+export const LIST_OBSERVED_LEASES = ["nft", "--json", `list set ${TABLE} leases`] as const;
 
 export function dhcpSnoopingTable(nics: readonly GuestNic[]): string {
   const clients = nics.filter(({ extra }) => extra?.isDhcpClient === true);

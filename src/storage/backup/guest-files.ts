@@ -13,7 +13,7 @@ import { abortable } from "../../base/async/timeout.ts";
 import { notFound, precondition, type RoostError } from "../../base/errors.ts";
 import { ignore, markHandled, settled, tryParseJson } from "../../base/failures.ts";
 import { startCoprocess } from "../../base/process/coprocess.ts";
-import { dropCapabilities, jail } from "../../base/process/jail.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import { type Infer, list, number, object, oneOf, type Schema, text, validateSchema } from "../../base/schema.ts";
 import { sanitize } from "../../base/text/sanitize.ts";
@@ -35,8 +35,6 @@ const STALL_MS = 240_000;
 /** With KVM, the start takes a few seconds. Where KVM is broken, as on some nested hosts, the appliance hangs instead of failing. */
 const KVM_START_MS = 30_000;
 const MAX_FSTAB_BYTES = 2 ** 18;
-/** A hostile appliance could otherwise fill the host's memory, or its disk with the overlays in which it replays journals. */
-const LIMITS = [`--data=${3 * 2 ** 30}`, `--fsize=${2 ** 31}`, "--core=0"];
 
 export interface GuestPath {
   /** A device from `filesystems`. Empty: the tree that the guest sees. */
@@ -164,7 +162,8 @@ async function buildAppliance(cacheDir: string): Promise<string> {
   const path = join(cacheDir, "appliance");
   await mkdir(cacheDir, { recursive: true });
   const options = ["--build", "--if-newer", "--copy-kernel", "--format", "ext2", "--lock", join(cacheDir, "lock")];
-  await runProgram("supermin", [...options, inputs, "-o", path], { timeoutMs: STALL_MS }).catch((error: unknown) => {
+  const how = { privileges: PRIVILEGES.guestFilesAppliance, timeoutMs: STALL_MS };
+  await runProgram("supermin", [...options, inputs, "-o", path], how).catch((error: unknown) => {
     if (!(error instanceof ProgramError && error.stderr.includes("failed to find a suitable kernel"))) throw error;
     const hint =
       "install one on every node, such as linux-image-amd64 on Debian or linux-image-generic on Ubuntu; the node does not have to boot it";
@@ -250,24 +249,19 @@ function chooseTree(disks: GuestDisks, contents: DiskContents, filesystem: strin
 /** Resolves when the appliance has booted. */
 async function startAppliance(image: string, disks: readonly NbdAddress[], withKvm: boolean): Promise<Appliance> {
   const dir = await mkdtemp(join(tmpdir(), "roost-files-"));
-  const server = ["perl", "-e", SERVER, ...disks.flatMap(({ socketPath, exportName }) => [socketPath, exportName])];
-  const env = [
-    `LIBGUESTFS_PATH=${image}`,
-    `TMPDIR=${dir}`,
-    `XDG_RUNTIME_DIR=${dir}`,
-    ...(withKvm ? [] : ["LIBGUESTFS_BACKEND_SETTINGS=force_tcg"]),
-  ];
-  const command = jail(
-    dropCapabilities(["prlimit", ...LIMITS, "env", ...env, ...server]),
-    { read: [image], trusted: [dir, ...(withKvm ? ["/dev/kvm"] : []), ...disks.map(({ socketPath }) => socketPath)] },
-    ["--net", "--ipc", "--pid", "--kill-child"],
-  );
+  const args = ["-e", SERVER, ...disks.flatMap(({ socketPath, exportName }) => [socketPath, exportName])];
   const stop = new AbortController();
   const fail = (reason: string): void =>
     stop.abort(precondition("files-unreadable", `libguestfs failed: ${sanitize(reason)}`, "try again, or attach the disk to a VM"));
   let onLine: (line: string) => void = () => {};
   const listener = { onLine: (line: string) => onLine(line), onExit: fail };
-  const child = startCoprocess("setpriv", ["--pdeathsig=KILL", ...command], listener, { maxLineLength: MAX_REPLY_LENGTH });
+  const child = startCoprocess("perl", args, listener, {
+    privileges: PRIVILEGES.guestFiles,
+    files: { read: [image], trusted: [dir, ...(withKvm ? ["/dev/kvm"] : []), ...disks.map(({ socketPath }) => socketPath)] },
+    env: { LIBGUESTFS_PATH: image, TMPDIR: dir, XDG_RUNTIME_DIR: dir, ...(!withKvm && { LIBGUESTFS_BACKEND_SETTINGS: "force_tcg" }) },
+    parentDeathSignal: "KILL",
+    maxLineLength: MAX_REPLY_LENGTH,
+  });
   stop.signal.addEventListener("abort", () => child.kill());
   await using stack = new AsyncDisposableStack();
   stack.defer(async () => {

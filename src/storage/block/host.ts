@@ -6,6 +6,7 @@ import { basename, dirname } from "node:path";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
+import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import type { ByteRange } from "../pool.ts";
@@ -23,8 +24,9 @@ ENV{DM_NAME}=="*-roost--${"[0-9a-f]".repeat(12)}*|*-roost--catalog*", ${NO_PROBI
 `;
 
 /** Returns the output of one of the host's storage tools. */
-export async function runHostTool(packageName: string, program: string, ...args: string[]): Promise<string> {
-  return (await runProgram(program, args, { package: packageName, timeoutMs: TOOL_TIMEOUT_MS, maxBytes: 2 ** 26 })).stdout;
+export async function runHostTool(packageName: string, ...[program, ...args]: Command<typeof PRIVILEGES.blockDevice>): Promise<string> {
+  const options = { privileges: PRIVILEGES.blockDevice, package: packageName, timeoutMs: TOOL_TIMEOUT_MS, maxBytes: 2 ** 26 };
+  return (await runProgram(program, args, options)).stdout;
 }
 
 /** Returns false if the file has this content already. */
@@ -65,7 +67,13 @@ export async function requireEmptyDisk(path: string, { isShared = false } = {}):
   if (!isShared) await requireLocalDisk(path);
   await using file = await open(path, constants.O_RDONLY | constants.O_EXCL).catch(ignore("EBUSY"));
   if (file === undefined) throw unavailable("pool-unavailable", `${path} is in use`, `see by what with \`lsblk ${path}\``);
-  const [found] = (await runHostTool("util-linux", "wipefs", "--no-act", "--noheadings", "--output=TYPE", path)).match(/\S+/) ?? [];
+  const { stdout: signatures } = await runProgram("wipefs", ["--no-act", "--noheadings", "--output=TYPE", path], {
+    privileges: PRIVILEGES.fileTool,
+    files: { trustedReadOnly: [path] },
+    package: "util-linux",
+    timeoutMs: TOOL_TIMEOUT_MS,
+  });
+  const [found] = signatures.match(/\S+/) ?? [];
   if (found !== undefined)
     throw unavailable(
       "pool-unavailable",
@@ -77,7 +85,13 @@ export async function requireEmptyDisk(path: string, { isShared = false } = {}):
 /** A SAN does this by itself, if it can. */
 export async function writeZeros(path: string, { offset, length }: ByteRange, timeoutMs: number, signal?: AbortSignal): Promise<void> {
   const args = ["--zeroout", "--force", `--offset=${offset}`, `--length=${length}`, path];
-  await runProgram("setpriv", ["--pdeathsig=KILL", "blkdiscard", ...args], { what: "zeroing a volume", timeoutMs, signal });
+  await runProgram("blkdiscard", args, {
+    privileges: PRIVILEGES.blockDevice,
+    parentDeathSignal: "KILL",
+    what: "zeroing a volume",
+    timeoutMs,
+    signal,
+  });
   await flushDevice(path);
 }
 

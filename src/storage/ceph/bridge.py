@@ -317,13 +317,6 @@ def respond(request):
     with output_lock:
         print(json.dumps({"id": request["id"], **response}), flush=True)
 
-# Whoever has the RBD key can make an image read from a file on the host that opens it ("rbd migration prepare --import-only").
-if os.getuid() == 0:
-    NOBODY = 65534
-    os.setgroups([])
-    os.setgid(NOBODY)
-    os.setuid(NOBODY)
-
 output_lock = threading.Lock()
 config = json.loads(sys.stdin.readline())
 cluster = rados.Rados(name=config["entity"], conf=config["options"])

@@ -4,7 +4,8 @@
  */
 import { readAsset } from "../../base/assets.ts";
 import { RoostError, unavailable } from "../../base/errors.ts";
-import { type Coprocess, startCoprocess } from "../../base/process/coprocess.ts";
+import { type Coprocess, type CoprocessListener, startCoprocess } from "../../base/process/coprocess.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 
 export interface CephConnection {
   /** As in Ceph's `mon_host` option. */
@@ -114,7 +115,7 @@ export class CephClient {
 
   #connect(): Coprocess {
     const { monitors, entity, key, options } = this.#connection;
-    const bridge = startCoprocess(PYTHON, ["-I", "-c", readAsset("storage/ceph/bridge.py")], {
+    const listener: CoprocessListener = {
       onLine: (line) => {
         const response = JSON.parse(line) as Response & { id: number };
         this.#pending.get(response.id)?.(response);
@@ -124,7 +125,9 @@ export class CephClient {
       onExit: (reason) => {
         if (this.#bridge === bridge) this.close(connectionError(reason));
       },
-    });
+    };
+    const args = ["-I", "-c", readAsset("storage/ceph/bridge.py")];
+    const bridge = startCoprocess(PYTHON, args, listener, { privileges: PRIVILEGES.cephClient });
     bridge.send(JSON.stringify({ entity, options: { ...CLIENT_OPTIONS, ...BRIDGE_OPTIONS, ...options, mon_host: monitors, key } }));
     return bridge;
   }

@@ -6,10 +6,12 @@ import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { asRoostError, unavailable } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
+import type { Confinement } from "../../base/process/jail.ts";
+import type { Privileges } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { formatDiskAddress, type NbdAddress } from "../../model/volume/disk.ts";
 import type { VolumeLocation } from "../pool.ts";
-import { confine } from "../confine.ts";
+import { confineTool } from "../confine.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 
 export interface ExportOptions {
@@ -52,23 +54,25 @@ export async function exportVolume(volume: VolumeLocation, options: ExportOption
     write: writable === true ? [volume] : [],
     trusted: [dirname(socketPath)],
   };
-  return await serveImage(formatDiskAddress(volume), socketPath, signal, (qemuNbd) => confine([...qemuNbd, ...args], files));
+  return await serveImage(formatDiskAddress(volume), socketPath, signal, args, confineTool(files));
 }
 
-/** @param complete adds the image to the start of a qemu-nbd command */
-export async function serveImage(
+/** @param imageArgs the arguments of qemu-nbd that name the image */
+export async function serveImage<P extends Privileges>(
   name: string,
   socketPath: string,
   signal: AbortSignal | undefined,
-  complete: (qemuNbd: [string, ...string[]]) => readonly string[],
+  imageArgs: readonly string[],
+  confinement: Confinement<P>,
 ): Promise<VolumeExport> {
   await rm(socketPath, { force: true });
-  const command = complete(["qemu-nbd", "--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk"]);
+  const args = ["--persistent", "--shared=0", `--socket=${socketPath}`, "--export-name=disk", ...imageArgs];
   const stop = new AbortController();
   const server = { exit: null as string | null };
-  // A server that outlived a killed agent would keep the VM from starting.
-  const exited = runProgram("setpriv", ["--pdeathsig", "TERM", ...command], {
-    what: "qemu-nbd",
+  const exited = runProgram<P>("qemu-nbd", args, {
+    ...confinement,
+    // A server that outlived a killed agent would keep the VM from starting.
+    parentDeathSignal: "TERM",
     signal: stop.signal,
     graceMs: EXIT_TIMEOUT_MS,
   }).then(

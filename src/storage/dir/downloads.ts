@@ -2,12 +2,12 @@
  * Downloads images into a pool's directory. Partial data is stored in a per-node file, so a download resumes even after the agent was
  * killed. curl does the I/O, because a dead storage server would block the few threads that all of this process's file calls share.
  */
-import { deferAsync } from "../../base/defer.ts";
-import { lstat, pinFile, type Pinned, readFile, unlinkIfExists, writeFile } from "../../base/files/no-follow.ts";
-import { backoffMs } from "../../base/backoff.ts";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { deferAsync } from "../../base/defer.ts";
+import { lstat, readFile, unlinkIfExists, writeFile } from "../../base/files/no-follow.ts";
+import { backoffMs } from "../../base/backoff.ts";
 import { asRoostError, isRetryable, RoostError, precondition, unavailable } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore } from "../../base/failures.ts";
 import { ProgramError } from "../../base/process/run.ts";
@@ -15,7 +15,7 @@ import { formatBytes, formatDuration } from "../../base/units.ts";
 import { formatCount } from "../../base/text/words.ts";
 import { findPluginScheme } from "../../model/volume/volume.ts";
 import { verifyChecksum } from "../images/checksum.ts";
-import { curl, describeCurlError } from "../images/curl.ts";
+import { curlToFile, describeCurlError } from "../images/curl.ts";
 import { errorCode } from "./errors.ts";
 import { writeAtomically } from "./atomic-files.ts";
 import { identifyImage, inspectImage, verifyImage } from "../images/header.ts";
@@ -92,7 +92,7 @@ export class DirDownloads implements Downloads {
     const work = `downloading ${from.url}`;
     const path = this.#path(key);
     if (transfer !== undefined && findPluginScheme(from.url) !== null)
-      await this.#transfer(path, work, (pinned, signal) => transfer(from.url, pinned, signal), options);
+      await this.#transfer(path, work, (signal) => transfer(from.url, path, signal), options);
     else await this.#retryUntilComplete(path, work, options, (soFar) => this.#attempt(path, { ...from, ...soFar }, work, options));
     if (from.checksum !== null) await verifyChecksum(path, { name: from.url, checksum: from.checksum, hint: CHECKSUM_HINT }, options);
     if (from.isForeign === true) return { kind: "foreign", path };
@@ -139,20 +139,15 @@ export class DirDownloads implements Downloads {
     return join(this.#dir.path, `.roost-download.${this.#dir.nodeId}.${name}`);
   }
 
-  /** Creates the file if it is missing. Another program then writes to it, and cannot be led to a different one. */
-  #pinOutput(path: string, work: string): Promise<Pinned> {
-    return this.#dir.withPool(work, () => writeFile(path, "", "a").then(() => pinFile(path)));
+  /** Creates the file if it is missing. Another program then writes to it, in a jail that has no other. */
+  #createOutput(path: string, work: string): Promise<void> {
+    return this.#dir.withPool(work, () => writeFile(path, "", "a"));
   }
 
   /** A plugin cannot resume, so it always starts with an empty file. It is stopped if the file stops growing, or fills the pool. */
-  async #transfer(
-    path: string,
-    work: string,
-    write: (pinned: string, signal: AbortSignal) => Promise<void>,
-    options?: ProgressOptions,
-  ): Promise<void> {
+  async #transfer(path: string, work: string, write: (signal: AbortSignal) => Promise<void>, options?: ProgressOptions): Promise<void> {
     await this.#clear(path, work);
-    using output = await this.#pinOutput(path, work);
+    await this.#createOutput(path, work);
     const stop = new AbortController();
     let last = { mtimeMs: 0, seenMs: performance.now() };
     const look = async (): Promise<void> => {
@@ -165,7 +160,7 @@ export class DirDownloads implements Downloads {
     const stopLooking = startPolling(look, (thrown) => {
       if (thrown instanceof RoostError && thrown.fault.kind === "exhausted") stop.abort(thrown);
     });
-    await write(output.path, AbortSignal.any([stop.signal, options?.signal ?? stop.signal])).finally(stopLooking);
+    await write(AbortSignal.any([stop.signal, options?.signal ?? stop.signal])).finally(stopLooking);
   }
 
   /** Repeats `attempt`, which appends to the file, as long as it makes progress. */
@@ -206,7 +201,7 @@ export class DirDownloads implements Downloads {
     work: string,
     options: ProgressOptions | undefined,
   ): Promise<void> {
-    using output = await this.#pinOutput(path, work);
+    await this.#createOutput(path, work);
     const answer = new ResponseHeaders();
     const full = new AbortController();
     const signal = options?.signal === undefined ? full.signal : AbortSignal.any([options.signal, full.signal]);
@@ -221,7 +216,6 @@ export class DirDownloads implements Downloads {
     });
     const resume =
       before === 0 ? [] : ["--continue-at", String(before), ...(version === NO_VERSION ? [] : ["--header", `If-Range: ${version}`])];
-    const via = socketPath === undefined ? [] : ["--unix-socket", socketPath, "--max-redirs", "0"];
     const hint = socketPath === undefined ? URL_HINT : OTHER_NODE_HINT;
     let kept = version;
     let keeping = Promise.resolve();
@@ -232,9 +226,10 @@ export class DirDownloads implements Downloads {
       keeping = keeping.then(() => this.#dir.withPool(work, save)).catch(ignore(ANY_OPERATIONAL));
     };
     try {
-      await curl(
+      await curlToFile(
         url,
-        ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", "--output", output.path, ...resume, ...via],
+        { path, socketPath },
+        ["--speed-limit", "1", "--speed-time", String(STALL_SECONDS), "--dump-header", "-", ...resume],
         {
           what: work,
           signal,

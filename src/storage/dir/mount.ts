@@ -4,6 +4,7 @@ import { join, relative } from "node:path";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
 import { ignore, isExpected } from "../../base/failures.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { PoolMount } from "../../model/node/node.ts";
 import { isNetworkMount } from "../../model/pool/mount.ts";
@@ -32,7 +33,7 @@ const checkedPaths = new Set<string>();
 export async function protectMount(path: string, isShared: boolean): Promise<void> {
   const entry = findEntry(await readEntries(), path);
   if (entry === null || !(isShared || isNetworkMount(entry.mount)) || (isProtected(entry) && checkedPaths.has(path))) return;
-  const run = { what: `protecting ${path} from symbolic links`, timeoutMs: MOUNT_TIMEOUT_MS };
+  const run = { privileges: PRIVILEGES.mount, what: `protecting ${path} from symbolic links`, timeoutMs: MOUNT_TIMEOUT_MS };
   const protect = async (pid: string): Promise<void> => {
     const found = findEntry(await readEntries(pid), path);
     if (found === null || isProtected(found)) return;
@@ -89,7 +90,7 @@ export async function unprotectMount(path: string): Promise<void> {
   const entries = await readEntries();
   const entry = findEntry(entries, path);
   if (entry?.mount.at === path && isMountedOntoItself(entry, entries))
-    await runProgram("umount", ["--no-canonicalize", path], { timeoutMs: MOUNT_TIMEOUT_MS });
+    await runProgram("umount", ["--no-canonicalize", path], { privileges: PRIVILEGES.mount, timeoutMs: MOUNT_TIMEOUT_MS });
 }
 
 /**

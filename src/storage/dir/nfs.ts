@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { mkdir, readdir, resolveLinks } from "../../base/files/no-follow.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { protectMount, readMount } from "./mount.ts";
 
@@ -46,14 +47,19 @@ export async function ensureNfsMount(source: string, path: string, waitMs = WAIT
 export async function unmountNfs(source: string, path: string): Promise<void> {
   await attempts.get(path)?.done;
   attempts.delete(path);
-  if (isSameExport((await findSource(path)) ?? "", source)) await runProgram("umount", [path], { timeoutMs: MOUNT_TIMEOUT_MS });
+  if (isSameExport((await findSource(path)) ?? "", source))
+    await runProgram("umount", [path], { privileges: PRIVILEGES.mount, timeoutMs: MOUNT_TIMEOUT_MS });
 }
 
 async function mount(source: string, path: string): Promise<string | null> {
   try {
     await mkdir(path);
     if ((await readdir(path)).length > 0) return `mounting ${source} would hide the files in ${path}; move them elsewhere`;
-    await runProgram("mount.nfs4", [source, path, "-o", MOUNT_OPTIONS], { timeoutMs: MOUNT_TIMEOUT_MS, package: "nfs-common" });
+    await runProgram("mount.nfs4", [source, path, "-o", MOUNT_OPTIONS], {
+      privileges: PRIVILEGES.mount,
+      timeoutMs: MOUNT_TIMEOUT_MS,
+      package: "nfs-common",
+    });
     await protectMount(path, true);
     return null;
   } catch (error) {

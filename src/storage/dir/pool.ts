@@ -17,7 +17,6 @@ import {
 } from "../../base/files/no-follow.ts";
 import { alreadyExists, assert, denied, exhausted, invalid, notFound, nullIfMissing, RoostError, unavailable } from "../../base/errors.ts";
 import { ANY_OPERATIONAL, ignore, settled } from "../../base/failures.ts";
-import type { Command } from "../../base/process/jail.ts";
 import { formatBytes, formatBytesExact } from "../../base/units.ts";
 import { formatCount } from "../../base/text/words.ts";
 import type { PoolStatus } from "../../model/node/node.ts";
@@ -25,7 +24,7 @@ import { formatDiskAddress, type FileAddress } from "../../model/volume/disk.ts"
 import type { RawFile } from "../../model/pool/raw-files.ts";
 import { formatPoolSpace, getSpaceLevel, type Pool, type PoolSpace } from "../../model/pool/pool.ts";
 import { measureVolume } from "../copy/copy-volume.ts";
-import { runTool, type ToolFiles } from "../confine.ts";
+import { runTool, type ToolCommand, type ToolFiles } from "../confine.ts";
 import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import { removeBitmaps } from "../images/bitmaps.ts";
 import { requireEqual } from "../images/checksum.ts";
@@ -253,7 +252,13 @@ export class DirPool implements StoragePool {
     }
   }
 
-  async #runTool(work: string, command: Command, files: ToolFiles, options?: CallOptions, timeoutMs = this.#limits.toolMs): Promise<void> {
+  async #runTool(
+    work: string,
+    command: ToolCommand,
+    files: ToolFiles,
+    options?: CallOptions,
+    timeoutMs = this.#limits.toolMs,
+  ): Promise<void> {
     const what = `${work} in pool ${JSON.stringify(this.pool.name)}`;
     await runTool(command, { ...files, what, timeoutMs, signal: options?.signal }).catch((error: unknown) => {
       throw toPoolError(error, this.pool, work);
@@ -333,7 +338,7 @@ export class DirPool implements StoragePool {
     return await this.#createAtomically(name, work, options, async (temp) => {
       // `cp` shares blocks if the file system can (XFS, btrfs, NFS 4.2), which takes no space, and keeps holes. qemu-img is needed only for another
       // format.
-      const command: Command =
+      const command: ToolCommand =
         source.format === want.format
           ? ["cp", ...(fits ? ["--reflink=auto", "--sparse=always"] : ["--reflink=always"]), "--", source.path, temp]
           : ["qemu-img", "convert", "-q", "-f", source.format, "-O", want.format, source.path, temp];

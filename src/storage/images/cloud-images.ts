@@ -1,12 +1,14 @@
 /** Finds a well-known cloud image in its publisher's checksum list, and verifies the list's signature. */
 import { existsSync } from "node:fs";
-import { mkdtempDisposable, readFile } from "node:fs/promises";
+import { mkdtempDisposable, readFile, realpath, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { notFound, precondition } from "../../base/errors.ts";
 import type { KnownImage } from "../../model/image/catalog.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { lastOutputLine, ProgramError, type RunLimit, runProgram } from "../../base/process/run.ts";
 import { curl, describeCurlError } from "./curl.ts";
+import { formatBytes } from "../../base/units.ts";
 
 export interface PublishedImage {
   /** The image's URL. */
@@ -33,7 +35,7 @@ const GPGV_EXIT_CODES = [0, 1, 2];
 export async function findPublished(image: KnownImage, arch: string, limit: RunLimit): Promise<PublishedImage> {
   const { baseUrl, list } = image;
   const name = image.file(ARCHES[arch] ?? arch);
-  await using scratch = await mkdtempDisposable(join(tmpdir(), "roost-list-"));
+  await using scratch = await mkdtempDisposable(join(await realpath(tmpdir()), "roost-list-"));
   const get = (file: string): Promise<string> => download(`${baseUrl}${file}`, join(scratch.path, file), limit);
   const listPath = await get(list);
   const trust = await verifyListSignature(image, listPath, get, limit);
@@ -56,9 +58,11 @@ async function verifyListSignature(
   const { keyring, signature, package: keys } = signed;
   if (!existsSync(keyring))
     return `${from}, fetched over HTTPS; signature not verified, because ${keyring} (package ${keys}) is not installed on the node`;
-  const words = ["--keyring", keyring, await get(signature), listPath];
-  const { code, stderr } = await runProgram("gpgv", words, {
+  const signaturePath = await get(signature);
+  const { code, stderr } = await runProgram("gpgv", ["--keyring", keyring, signaturePath, listPath], {
     ...limit,
+    privileges: PRIVILEGES.signatureCheck,
+    files: { trustedReadOnly: [keyring], read: [signaturePath, listPath] },
     what: "verifying a signature",
     package: "gpgv",
     okExitCodes: GPGV_EXIT_CODES,
@@ -74,7 +78,15 @@ async function verifyListSignature(
 /** Returns `path`. */
 async function download(url: string, path: string, limit: RunLimit): Promise<string> {
   try {
-    await curl(url, ["--max-filesize", String(MAX_LIST_BYTES), "--output", path], { ...limit, what: `fetching ${url}` });
+    const parts: Buffer[] = [];
+    let bytes = 0;
+    const onData = (part: Buffer): void => {
+      if ((bytes += part.length) > MAX_LIST_BYTES)
+        throw precondition("download-failed", `${url} is larger than ${formatBytes(MAX_LIST_BYTES)}`);
+      parts.push(part);
+    };
+    await curl(url, { ...limit, what: `fetching ${url}`, onData });
+    await writeFile(path, Buffer.concat(parts));
     return path;
   } catch (thrown) {
     if (!(thrown instanceof ProgramError)) throw thrown;

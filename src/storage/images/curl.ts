@@ -1,30 +1,42 @@
 /** Downloads from the internet with curl. */
-import {
-  cleanEnvironment,
-  type RunResult,
-  lastOutputLine,
-  type ProgramError,
-  type RunLimit,
-  type RunOptions,
-  runProgram,
-} from "../../base/process/run.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { type RunResult, lastOutputLine, type ProgramError, type RunLimit, type RunOptions, runProgram } from "../../base/process/run.ts";
 
 const CONNECT_SECONDS = 10;
 
-/** The agent's proxy and CA settings. */
-const INHERITED_ENV = ["http_proxy", "https_proxy", "no_proxy", "HTTPS_PROXY", "NO_PROXY", "CURL_CA_BUNDLE"];
+/** Prints the response. */
+export function curl(url: string, options: RunOptions & RunLimit): Promise<RunResult> {
+  return runProgram("curl", listArguments(url, []), { ...options, privileges: PRIVILEGES.webRequest, package: "curl" });
+}
 
-/** @param more options of curl(1) */
-export function curl(url: string, more: readonly string[], options: RunOptions & RunLimit): Promise<RunResult> {
+/**
+ * Writes the response into an existing file in a pool.
+ * @param to `socketPath` stands in for the URL's server
+ * @param more options of curl(1)
+ */
+export function curlToFile(
+  url: string,
+  { path, socketPath }: { path: string; socketPath?: string | undefined },
+  more: readonly string[],
+  options: RunOptions & RunLimit,
+): Promise<RunResult> {
+  const via = socketPath === undefined ? [] : ["--unix-socket", socketPath, "--max-redirs", "0"];
+  return runProgram("curl", listArguments(url, [...more, "--output", path, ...via]), {
+    ...options,
+    privileges: PRIVILEGES.download,
+    files: { write: [path], trusted: socketPath === undefined ? [] : [socketPath] },
+    package: "curl",
+  });
+}
+
+function listArguments(url: string, more: readonly string[]): string[] {
   // Do not follow a redirect from HTTPS to HTTP.
   const protocols = url.startsWith("https:") ? "=https" : "=http,https";
-  const words = [
+  return [
     ["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location", "--max-redirs", "10"],
     ["--proto", protocols, "--proto-redir", protocols, "--connect-timeout", String(CONNECT_SECONDS)],
     [...more, "--url", url],
   ].flat();
-  const env = { ...cleanEnvironment(), ...Object.fromEntries(INHERITED_ENV.map((name) => [name, process.env[name]])) };
-  return runProgram("curl", words, { ...options, env, package: "curl" });
 }
 
 /** Extracts curl's error message. */

@@ -5,7 +5,6 @@ import { join } from "node:path";
 import { lstat, rename } from "../../base/files/no-follow.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import { conflict, invalid, RoostError } from "../../base/errors.ts";
-import { sandbox } from "../../base/process/jail.ts";
 import { lastOutputLine, ProgramError, type RunOptions, runProgram } from "../../base/process/run.ts";
 import { formatBytesExact } from "../../base/units.ts";
 import { chooseFormat } from "../../model/pool/pool.ts";
@@ -21,6 +20,7 @@ import { unpack } from "./unpack.ts";
 import { Workspace } from "./workspace.ts";
 import { runTool } from "../confine.ts";
 import { rejectUnusableHyperVDisk } from "./hyper-v.ts";
+import { sandbox } from "./sandbox.ts";
 
 export interface ImportOptions extends Omit<CreateVolumeOptions, "compare"> {
   /** The volume's format, if the pool offers a choice. Default: raw for a raw source, otherwise qcow2. */
@@ -113,9 +113,8 @@ async function copyOverNbd(
 ): Promise<VolumeInfo> {
   await using stack = new AsyncDisposableStack();
   const dir = stack.adopt(await mkdtemp(join(tmpdir(), "roost-nbd-")), (path) => rm(path, { recursive: true, force: true }));
-  const served = await serveImage(name, join(dir, "nbd"), options.signal, (qemuNbd) =>
-    sandbox([...qemuNbd, "--read-only", toFilename(blockdev)], { read: paths, trusted: [dir] }),
-  );
+  const imageArgs = ["--read-only", toFilename(blockdev)];
+  const served = await serveImage(name, join(dir, "nbd"), options.signal, imageArgs, sandbox({ read: paths, trusted: [dir] }));
   stack.defer(() => served.close());
   return await pool.clone({ ...served.address, format: "raw" }, volume, want, options).catch((error: unknown) => {
     const failure = error instanceof RoostError && error.cause instanceof ProgramError ? error.cause : error;
@@ -132,9 +131,9 @@ async function runQemuImg(
   signal: AbortSignal,
   { write, ...options }: RunOptions & { write?: string } = {},
 ): Promise<string> {
-  const [tool, ...rest] = sandbox(["qemu-img", ...args], { read: paths, write: write === undefined ? [] : [write] });
+  const confinement = sandbox({ read: paths, write: write === undefined ? [] : [write] });
   try {
-    return (await runProgram(tool, rest, { what: `converting ${name}`, signal, ...options })).stdout;
+    return (await runProgram("qemu-img", args, { ...confinement, what: `converting ${name}`, signal, ...options })).stdout;
   } catch (error) {
     if (!(error instanceof ProgramError)) throw error;
     // QEMU quotes the whole JSON description, which would only confuse.

@@ -2,12 +2,13 @@
 import { lstat } from "../../base/files/no-follow.ts";
 import { invalid } from "../../base/errors.ts";
 import { markHandled } from "../../base/failures.ts";
-import { COMMAND_NOT_FOUND, sandbox } from "../../base/process/jail.ts";
+import { COMMAND_NOT_FOUND } from "../../base/process/jail.ts";
 import { lastOutputLine, ProgramError, runProgram } from "../../base/process/run.ts";
 import { formatBytes } from "../../base/units.ts";
 import { findDecompressor } from "../images/validate-content.ts";
 import type { CreateVolumeOptions } from "../pool.ts";
 import { corruptError, type StreamSource } from "./source.ts";
+import { sandbox } from "./sandbox.ts";
 
 const MAGIC_BYTES = 6;
 
@@ -32,9 +33,9 @@ export async function unpack(
   const program = format === "raw" ? undefined : findDecompressor(start);
   const write = `dd of="$0" bs=64K count=${maxBytes + 1} iflag=fullblock,count_bytes conv=sparse status=none`;
   const script = program === undefined ? write : `${program} -dc | ${write}`;
-  const [tool, ...args] = sandbox(["bash", "-o", "pipefail", "-c", script, path], { write: [path] });
+  const options = { ...sandbox({ write: [path] }), what: `unpacking ${name}`, input: input(), signal };
   try {
-    await runProgram(tool, args, { what: `unpacking ${name}`, input: input(), signal });
+    await runProgram("bash", ["-o", "pipefail", "-c", script, path], options);
   } catch (error) {
     if (!(error instanceof ProgramError) || error.exit === null || /^(dd|unshare|jail):/m.test(error.stderr)) throw error;
     if (error.exit === COMMAND_NOT_FOUND)

@@ -11,7 +11,8 @@ import { sleep } from "../../base/async/timeout.ts";
 import { conflict, nullIfMissing, unavailable } from "../../base/errors.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
 import { joinHostPort } from "../../base/host-port.ts";
-import { addToJail, jail } from "../../base/process/jail.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
+import { shareWithJail } from "../../base/process/share-with-jail.ts";
 import type { ServiceManager, ServiceSpec } from "../../base/process/services.ts";
 import { CLIENT_OPTIONS } from "../ceph/client.ts";
 import type { VolumeHolder, VolumeLocation } from "../pool.ts";
@@ -253,12 +254,12 @@ export class Gateway {
   }
 
   /** tgtd runs in a jail, because an RBD image can be redirected to any file that it can read (see storage/confine.ts). */
-  #describeService(): ServiceSpec {
+  #describeService(): ServiceSpec<typeof PRIVILEGES.iscsiTarget> {
     const { serviceName: name, runDir } = this.#deps;
     // If tgtd cannot bind its first portal, it listens on port 3260 of all addresses. So that one is a free port on loopback.
-    const tgtd = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
-    const command = jail(tgtd, { trusted: [runDir, "/proc/self/oom_score_adj"] });
-    return { name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
+    const command = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
+    const confinement = { privileges: PRIVILEGES.iscsiTarget, files: { trusted: [runDir] } };
+    return { ...confinement, name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
   }
 
   async #open(entry: Export, targets: readonly TargetStatus[]): Promise<void> {
@@ -268,7 +269,7 @@ export class Gateway {
     const { nodeId, holder, isWritable, target: name, portal } = entry;
     const location = await this.#deps.locate(entry);
     const { pid } = await this.#deps.services.ensure(this.#describeService());
-    if (location.kind === "file" && pid !== null) await addToJail(pid, dirname(location.path));
+    if (location.kind === "file" && pid !== null) await shareWithJail(pid, dirname(location.path));
     const { store, attributes } = await this.#describeStore(entry.poolId, location);
     const id = await this.#tgtd.createTarget({
       name,

@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
 import { nullIfMissing, unavailable } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { ProgramError, runProgram } from "../../base/process/run.ts";
 import type { PoolWarning } from "../../model/node/node.ts";
 import { listFabricPaths, TOOL_TIMEOUT_MS } from "../block/host.ts";
@@ -142,11 +143,16 @@ export class NvmeLun implements Lun {
   }
 
   #send(command: string, args: string[], wrapper: readonly string[] = []): Promise<Buffer> {
-    const [program = "", ...rest] = [...wrapper, "nvme", command, this.path, ...args];
-    const options = { what: `nvme ${command}`, package: "nvme-cli", timeoutMs: TOOL_TIMEOUT_MS };
+    const options = {
+      privileges: PRIVILEGES.blockDevice,
+      enter: wrapper,
+      what: `nvme ${command}`,
+      package: "nvme-cli",
+      timeoutMs: TOOL_TIMEOUT_MS,
+    };
     return retryOnLun(async () => {
       const chunks: Buffer[] = [];
-      await runProgram(program, rest, { ...options, onData: (chunk) => void chunks.push(chunk) });
+      await runProgram("nvme", [command, this.path, ...args], { ...options, onData: (chunk) => void chunks.push(chunk) });
       return Buffer.concat(chunks);
     }, isConflict);
   }

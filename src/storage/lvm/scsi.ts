@@ -4,6 +4,7 @@ import { readdir, readFile, realpath, rm } from "node:fs/promises";
 import { basename } from "node:path";
 import { unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { runHostTool, TOOL_TIMEOUT_MS, updateHostFile } from "../block/host.ts";
 import { type Lun, type LunOptions, retryOnLun } from "./lun.ts";
@@ -14,6 +15,8 @@ const RESERVATION_TYPE = "--prout-type=7";
 const FINAL_EXIT_CODES: unknown[] = [24, 5, 9];
 /** With no path left, I/O is queued for this many checks, 5 s apart. Then it fails, which pauses the guests. */
 const NO_PATH_RETRIES = 4;
+
+const RUN_OPTIONS = { privileges: PRIVILEGES.blockDevice, timeoutMs: TOOL_TIMEOUT_MS };
 
 const multipathd = (...args: string[]): Promise<string> => runHostTool("multipath-tools", "multipathd", ...args);
 
@@ -63,7 +66,7 @@ export class ScsiLun implements Lun {
     const map = basename(await realpath(this.path));
     const sizes = new Set([await readFile(`/sys/block/${map}/size`, "utf8")]);
     for (const path of await readdir(`/sys/block/${map}/slaves`)) {
-      await runProgram("tee", [`/sys/block/${path}/device/rescan`], { input: "1", timeoutMs: TOOL_TIMEOUT_MS });
+      await runProgram("tee", [`/sys/block/${path}/device/rescan`], { ...RUN_OPTIONS, input: "1" });
       sizes.add(await readFile(`/sys/block/${path}/size`, "utf8"));
     }
     if (sizes.size > 1) await multipathd("resize", "map", map);
@@ -96,8 +99,11 @@ export class ScsiLun implements Lun {
     // A pending event would fail the command on its path.
     for (const { name, isActive } of await this.checkPaths())
       if (isActive) await settled(runHostTool("sg3-utils", "sg_turs", "--number=4", `/dev/${name}`));
-    const [program, ...rest] = [...this.#wrapper, "mpathpersist", "--out", ...args, this.path];
-    await runProgram(program, rest, { what: "registering with the LUN", timeoutMs: TOOL_TIMEOUT_MS });
+    await runProgram("mpathpersist", ["--out", ...args, this.path], {
+      ...RUN_OPTIONS,
+      enter: this.#wrapper,
+      what: "registering with the LUN",
+    });
   }
 
   #persist(...args: string[]): Promise<string> {

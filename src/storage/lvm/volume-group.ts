@@ -1,5 +1,6 @@
 /** Runs LVM's commands on one volume group, for the shared and the thin driver. */
 import { existsSync } from "node:fs";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import { removeMapping, TOOL_TIMEOUT_MS, toMappingPath } from "../block/host.ts";
 
@@ -23,8 +24,10 @@ export class VolumeGroup {
   }
 
   async run(command: string, ...args: string[]): Promise<string> {
-    const [program = "", ...rest] = [...(this.#options.wrapper ?? []), "lvm", command, ...(this.#options.args ?? []), ...args];
-    return (await runProgram(program, rest, { what: command, package: "lvm2", timeoutMs: TOOL_TIMEOUT_MS, maxBytes: 2 ** 26 })).stdout;
+    const { args: common = [], wrapper = [] } = this.#options;
+    const options = { what: command, package: "lvm2", timeoutMs: TOOL_TIMEOUT_MS, maxBytes: 2 ** 26 };
+    return (await runProgram("lvm", [command, ...common, ...args], { ...options, privileges: PRIVILEGES.blockDevice, enter: wrapper }))
+      .stdout;
   }
 
   /** Sizes are in bytes. */

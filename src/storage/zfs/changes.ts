@@ -1,5 +1,6 @@
 /** ZFS reveals which blocks differ between two snapshots only in a replication stream. */
 import { unavailable } from "../../base/errors.ts";
+import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
 import type { ByteRange } from "../pool.ts";
 
@@ -22,7 +23,8 @@ export async function compareSnapshots(from: string, to: string, timeoutMs: numb
       else ranges.push({ offset, length });
     }
   };
-  await runProgram("bash", ["-o", "pipefail", "-c", 'zfs send --raw -i "$0" "$1" | zstream dump -v', from, to], { timeoutMs, onData });
+  const script = 'zfs send --raw -i "$0" "$1" | zstream dump -v';
+  await runProgram("bash", ["-o", "pipefail", "-c", script, from, to], { privileges: PRIVILEGES.zfsChanges, timeoutMs, onData });
   return { written, holes: holes.toSorted((a, b) => a.offset - b.offset) };
 }
 

@@ -11,7 +11,6 @@ import { GuestManager } from "../../../src/agent/guest-agents/guests.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { runProgram } from "../../../src/base/process/run.ts";
 import { GuestAgentError, type GuestAgents } from "../../../src/hypervisor/guest-agents.ts";
 import { exportVolume } from "../../../src/storage/copy/export.ts";
 import { readBitmaps } from "../../../src/storage/images/bitmaps.ts";
@@ -19,6 +18,7 @@ import { blockWriterDisk } from "../../support/real/block-writer.ts";
 import { BackupSeries, INTERRUPTED, capturingNode, DISK_BYTES, MIB, readDisk, type TestVm, untilAborted, writeToImage } from "./support.ts";
 import type { FailedCheck } from "../../../src/model/health/doctor.ts";
 import { errorWith } from "../../support/messages.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 const CLUSTER_BYTES = 65_536;
 const checkpoint = { series: "store", name: "new", since: null };
@@ -202,7 +202,7 @@ t.test("leftover scratch files and broken bitmaps are found, and those in use ar
   t.same(await leftovers.list([]), []);
 
   for (const owner of ["n1", "n2"]) writeFileSync(join(dir, `.roost-tmp.${owner}.0`), "data");
-  await t.rejects(runProgram("qemu-io", ["-c", "write 0 512", "-c", "sigraise 9", vm.path("vda")], { timeoutMs: 60_000 }));
+  await t.rejects(runUnconfined("qemu-io", ["-c", "write 0 512", "-c", "sigraise 9", vm.path("vda")], { timeoutMs: 60_000 }));
   const found = await leftovers.list([]);
   t.match(found, { length: 2, 0: { kind: "scratch", id: "p" }, 1: { kind: "bitmaps", id: vm.vmId } });
   for (const leftover of found) await leftovers.remove(leftover);

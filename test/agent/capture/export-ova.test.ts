@@ -7,9 +7,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { exportOva } from "../../../src/agent/capture/export-ova.ts";
-import { runProgram } from "../../../src/base/process/run.ts";
 import { readDescription } from "../../../src/model/import/description.ts";
 import { capturingNode, DISK_BYTES, MIB, writeToImage } from "./support.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 const LIMIT = { timeoutMs: 60_000 };
 const [dir, out] = [mkdtempSync(join(tmpdir(), "roost-ova-")), mkdtempSync(join(tmpdir(), "roost-ova-"))];
@@ -29,7 +29,7 @@ t.test("the archive of a running VM has its description, its disks and their che
   const archive = Buffer.concat(parts.map(({ data }) => data));
   t.equal(parts.at(-1)?.totalBytes, archive.length);
   writeFileSync(join(out, "vm.ova"), archive);
-  const { stdout } = await runProgram("tar", ["-xvf", join(out, "vm.ova"), "-C", out], LIMIT);
+  const { stdout } = await runUnconfined("tar", ["-xvf", join(out, "vm.ova"), "-C", out], LIMIT);
   const files = ["vm1.ovf", "vm1-disk1.vmdk", "vm1-disk2.vmdk"];
   t.same(stdout.trim().split("\n"), [...files, "vm1.mf"]);
   const read = (name: string): Buffer => readFileSync(join(out, name));
@@ -39,7 +39,7 @@ t.test("the archive of a running VM has its description, its disks and their che
   for (const [i, target] of ["vda", "vdb"].entries()) {
     const file = files[i + 1]!;
     t.match(disks[i], { file, sizeBytes: DISK_BYTES, fileBytes: read(file).length });
-    await t.resolves(runProgram("qemu-img", ["compare", vm.path(target), join(out, file)], LIMIT), target);
+    await t.resolves(runUnconfined("qemu-img", ["compare", vm.path(target), join(out, file)], LIMIT), target);
   }
   t.same(await node.listScratch(), []);
 });

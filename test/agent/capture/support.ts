@@ -9,7 +9,6 @@ import { prepareDisks, vmOwner } from "../../../src/agent/vm/disks/disks.ts";
 import { detachVolumes, recordClients } from "../../../src/agent/vm/disks/pool-access.ts";
 import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
-import { runProgram } from "../../../src/base/process/run.ts";
 import type { Driver, Session } from "../../../src/hypervisor/driver.ts";
 import { formatDiskAddress } from "../../../src/model/volume/disk.ts";
 import { diskFileName } from "../../../src/model/volume/volume.ts";
@@ -23,6 +22,7 @@ import type { StoragePool } from "../../../src/storage/pool.ts";
 import { oneNode } from "../../support/cluster/one-node.ts";
 import { blockWriterDisk } from "../../support/real/block-writer.ts";
 import { createPool } from "../../support/cluster/commands.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 export const MIB = 2 ** 20;
 export const DISK_BYTES = 32 * MIB;
@@ -149,7 +149,7 @@ export async function readDisk({ location, sizeBytes }: CapturedDisk): Promise<B
 
 export async function writeToImage(path: string, offset: number, byte: number): Promise<void> {
   const args = ["-f", "qcow2", "-c", `write -P ${byte} ${offset} 4096`, formatDiskAddress({ kind: "file", path })];
-  await runProgram("qemu-io", args, { timeoutMs: 60_000 });
+  await runUnconfined("qemu-io", args, { timeoutMs: 60_000 });
 }
 
 /** Backs up a VM to memory, and throws unless the previous backup and the changed blocks add up to a full read. */

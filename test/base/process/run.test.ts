@@ -3,12 +3,14 @@ import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import t from "tap";
 import { asRoostError } from "../../../src/base/errors.ts";
+import type { Confinement } from "../../../src/base/process/jail.ts";
 import { ProgramError, type RunOptions, runProgram } from "../../../src/base/process/run.ts";
 import { errorWith, mentions } from "../../support/messages.ts";
 import { waitForProcessExit } from "../../support/real/processes.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 const timeoutMs = 60_000;
-const sh = (script: string, options: RunOptions = {}) => runProgram("sh", ["-c", script], { timeoutMs, ...options });
+const sh = (script: string, options: RunOptions & Confinement = {}) => runProgram("sh", ["-c", script], { timeoutMs, ...options });
 
 /** What a run was refused with. */
 async function failureOf(run: Promise<unknown>): Promise<ProgramError> {
@@ -53,12 +55,12 @@ t.test("a missing program is named with its package", async (t) => {
     fault: { code: "program-not-installed", reason: mentions("copying requires roost-no-such-tool, which is") },
     hint: "install it with `apt-get install qemu-utils`",
   });
-  t.match(await failureOf(runProgram("/etc/passwd", [], { timeoutMs })), { message: /^passwd failed to start: .*\/etc\/passwd EACCES/ });
+  t.match(await failureOf(runUnconfined("/etc/passwd", [], { timeoutMs })), { message: /^passwd failed to start: .*\/etc\/passwd EACCES/ });
 });
 
 t.test("a timeout kills the program and its children", async (t) => {
   const inner = join(t.testdir(), "inner");
-  const late = await failureOf(runProgram("sh", ["-c", `sleep 1000 & echo $! > ${inner}; wait`], { timeoutMs: 300 }));
+  const late = await failureOf(runUnconfined("sh", ["-c", `sleep 1000 & echo $! > ${inner}; wait`], { timeoutMs: 300 }));
   t.match(late.fault, { kind: "timeout", what: "sh", afterMs: 300 });
   await waitForProcessExit(Number(readFileSync(inner, "utf8")));
   t.match(await failureOf(sh("while :; do echo AAAAAAAAAAAAAAAA; done", { maxBytes: 4_096 })), {
@@ -80,6 +82,6 @@ t.test("an aborted program may clean up, and the caller gets the abort reason", 
   const mark = join(t.testdir(), "cleaned");
   const stop = new AbortController();
   const script = `trap 'touch ${mark}; exit 0' TERM; echo up; while :; do sleep 0.01; done`;
-  await t.rejects(runProgram("sh", ["-c", script], { signal: stop.signal, graceMs: 30_000, onOutput: () => stop.abort() }));
+  await t.rejects(runUnconfined("sh", ["-c", script], { signal: stop.signal, graceMs: 30_000, onOutput: () => stop.abort() }));
   t.ok(existsSync(mark));
 });

@@ -6,8 +6,8 @@ import { systemClock } from "../../../src/base/clock.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import { identifyProcess, readStartTicks } from "../../../src/base/process/pid.ts";
 import { SupervisedProcess } from "../../../src/base/process/supervised.ts";
-import { runProgram } from "../../../src/base/process/run.ts";
 import { waitForProcessExit } from "../../support/real/processes.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 /** Resolves when `holds`, which something outside of this process brings about. */
 async function until(holds: () => boolean): Promise<void> {
@@ -27,7 +27,7 @@ function watch(t: Test, script: string, folder: string) {
     },
   };
   const pidPath = join(folder, "run", "program.pid");
-  const options = { what: "the test's program", program: "sh", args: ["-c", script], pidPath };
+  const options = { ...UNCONFINED, what: "the test's program", program: "sh", args: ["-c", script], pidPath };
   const program = new SupervisedProcess(options, { clock, log: silentLogger });
   t.teardown(() => program.stop());
   return { program, delays, pidPath, pass: () => next(), pid: () => Number(readFileSync(pidPath, "utf8").split(" ")[0]) };
@@ -52,7 +52,7 @@ t.test("a restart that fails for lack of file descriptors is tried again", async
   await program.start();
   await until(() => delays.length === 1);
   const descriptors: number[] = [];
-  await runProgram("prlimit", ["--pid", String(process.pid), "--nofile=512:"], { timeoutMs: 60_000 });
+  await runUnconfined("prlimit", ["--pid", String(process.pid), "--nofile=512:"], { timeoutMs: 60_000 });
   t.throws(() => {
     for (;;) descriptors.push(openSync("/dev/null", "r"));
   }, /EMFILE/);

@@ -220,7 +220,7 @@ export async function startRoost(
         [program, ...(options.nodeFlags ?? []), ...before, ...words, ...options_, ...tick],
         join(root, `roost-${name}.log`),
         // As `roost up` starts it without --foreground.
-        daemonEnvironment({ ROOST_ETC: join(root, "etc"), ...env }),
+        { ...daemonEnvironment(), ROOST_ETC: join(root, "etc"), ...env },
       ),
     );
   };

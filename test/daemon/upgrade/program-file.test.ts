@@ -3,8 +3,8 @@ import { chmod, mkdir, mkdtemp, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
-import { runProgram } from "../../../src/base/process/run.ts";
 import { openProgramFile } from "../../../src/daemon/upgrade/program-file.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 const LIMITS = { timeoutMs: 60_000 };
 
@@ -19,13 +19,13 @@ t.test("apt-get accepts a package that came from another node", async (t) => {
   const program = join(contents, "usr/bin/roost");
   await writeFile(program, `#!/bin/sh\necho '{"version": "9.0.0", "commit": "abc", "level": 9}'\n`);
   await chmod(program, 0o755);
-  await runProgram("dpkg-deb", ["--build", contents, join(folder, "built.deb")], LIMITS);
+  await runUnconfined("dpkg-deb", ["--build", contents, join(folder, "built.deb")], LIMITS);
   // Files that come from another node have their checksum as their name.
   const sent = join(folder, "0123abcd");
   await rename(join(folder, "built.deb"), sent);
 
   await using file = await openProgramFile(sent, folder);
   t.match(file, { text: "9.0.0 (abc)", level: 9 });
-  const { stdout } = await runProgram("apt-get", ["install", "--simulate", file.package ?? sent], LIMITS);
+  const { stdout } = await runUnconfined("apt-get", ["install", "--simulate", file.package ?? sent], LIMITS);
   t.match(stdout, /^Inst roost-of-a-test/m);
 });

@@ -18,6 +18,7 @@ async function writePlugin(name: string, body: string): Promise<string> {
   return join(dir, name);
 }
 
+const COMPUTE = { kind: "compute" } as const;
 const reply = (id: number, result: object): string => `read -r request; printf '%s\\n' '${JSON.stringify({ id, result })}'`;
 const hello = (more: object): string => reply(1, { protocol: 1, name: "test", version: "1", ...more });
 
@@ -32,7 +33,7 @@ t.test("a plugin that breaks the protocol is killed, and the error says why", as
     [`${hello({ protocol: 2 })}; sleep 100`, /uses protocol version 2, but this version of roost supports 1/],
   ];
   for (const [i, [body, expected]] of cases.entries()) {
-    using plugin = await Plugin.start(await writePlugin(`p${i}`, body));
+    using plugin = await Plugin.start(await writePlugin(`p${i}`, body), COMPUTE);
     await t.rejects(plugin.hello({}, 60_000), expected, body);
     t.ok(plugin.ended.aborted);
     await waitUntil("its exit", () => readStartTicks(plugin.pid!) === null);
@@ -40,7 +41,7 @@ t.test("a plugin that breaks the protocol is killed, and the error says why", as
 });
 
 t.test("a timeout kills the plugin and its children, and fails the other calls", async (t) => {
-  using plugin = await Plugin.start(await writePlugin("hang", `sleep 100 & echo $! > ${dir}/child; ${hello({})}; yes >&2`));
+  using plugin = await Plugin.start(await writePlugin("hang", `sleep 100 & echo $! > ${dir}/child; ${hello({})}; yes >&2`), COMPUTE);
   await plugin.hello({}, 60_000);
   const other = t.rejects(plugin.call("list", {}, { timeoutMs: 60_000 }), /was killed: `probe` of plugin hang timed out/);
   await t.rejects(plugin.call("probe", {}, { timeoutMs: 50 }), /timed out after/);
@@ -52,14 +53,14 @@ t.test("a timeout kills the plugin and its children, and fails the other calls",
 t.test("a program that another user could replace is refused", async (t) => {
   const program = await writePlugin("loose", "");
   await chmod(program, 0o775);
-  await t.rejects(Plugin.start(program), /writable by other users/);
+  await t.rejects(Plugin.start(program, COMPUTE), /writable by other users/);
   await chmod(program, 0o644);
-  await t.rejects(Plugin.start(program), /not an executable file/);
-  await t.rejects(Plugin.start(join(dir, "none")), /does not exist/);
+  await t.rejects(Plugin.start(program, COMPUTE), /not an executable file/);
+  await t.rejects(Plugin.start(join(dir, "none"), COMPUTE), /does not exist/);
   await mkdir(join(dir, "open"));
   await symlink(await writePlugin("open/inner", ""), join(dir, "link"));
   await chmod(join(dir, "open"), 0o777);
-  await t.rejects(Plugin.start(join(dir, "link")), /because \S+\/open is writable by other users/);
+  await t.rejects(Plugin.start(join(dir, "link"), COMPUTE), /because \S+\/open is writable by other users/);
   await chmod(join(dir, "open"), 0o1777);
   await t.resolves(requireTrustedProgram(join(dir, "link")), "others cannot replace a file in a sticky directory");
 });

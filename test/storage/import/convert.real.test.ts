@@ -3,8 +3,8 @@ import { readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import t from "tap";
-import { sandbox } from "../../../src/base/process/jail.ts";
 import { runProgram } from "../../../src/base/process/run.ts";
+import { sandbox } from "../../../src/storage/import/sandbox.ts";
 import { describeExtent, DISK, MIB, setUp } from "./support.ts";
 
 await t.test("a vmdk is read from inside an archive, and never beyond its end", async (t) => {
@@ -50,8 +50,8 @@ await t.test("the sandbox has only the given files, and no network", { skip: pro
   const { root, dir } = await setUp(t);
   const script = `for step in 'cat ${root}/secret.vmdk' 'touch ${dir}/disk.raw' 'touch /usr/roost-test' 'mount -o remount,rw /usr' 'chroot / true' \
     'head -c1 ${dir}/disk.raw'; do $step >/dev/null 2>&1 && echo "$step"; done; ip -o link show up`;
-  const [tool, ...args] = sandbox(["sh", "-c", script], { read: [join(dir, "disk.raw")], write: [] });
-  const [allowed, ...rest] = (await runProgram(tool, args, { timeoutMs: 60_000 })).stdout.trim().split("\n");
+  const options = { ...sandbox({ read: [join(dir, "disk.raw")] }), timeoutMs: 60_000 };
+  const [allowed, ...rest] = (await runProgram("sh", ["-c", script], options)).stdout.trim().split("\n");
   t.match(allowed, /^head/);
   t.same(rest, []);
 });

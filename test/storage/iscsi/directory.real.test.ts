@@ -11,7 +11,8 @@ import { storageFenceContract } from "../../contract/storage-fence.ts";
 import { connectWriter, openIscsiNodes, QEMU_BYTES, runQemuIo, tgtMissing } from "../../support/real/iscsi.ts";
 import { testPool } from "../../support/cluster/builders.ts";
 import { faultOf } from "../support.ts";
-import { type ProgramError, runProgram } from "../../../src/base/process/run.ts";
+import { type ProgramError } from "../../../src/base/process/run.ts";
+import { runUnconfined } from "../../support/real/programs.ts";
 
 const MIB = 2 ** 20;
 const RECONNECT_MS = 30_000;
@@ -59,7 +60,7 @@ await t.test(
 
     const mode = ["-C", "0", "-L", "iscsi", "-m", "target", "-o"];
     const tgtadm = (...args: string[]) =>
-      runProgram("/usr/sbin/tgtadm", [...mode, ...args], { timeoutMs: 8_000, env: { TGT_IPC_SOCKET: join(dir, "a/run/tgtd") } });
+      runUnconfined("/usr/sbin/tgtadm", [...mode, ...args], { timeoutMs: 8_000, env: { TGT_IPC_SOCKET: join(dir, "a/run/tgtd") } });
     const [, id = ""] = /^Target (\d+)/.exec((await tgtadm("show")).stdout) ?? [];
     await tgtadm("update", "-t", id, "-n", "state", "-v", "offline");
     t.same(await restarted.restore(), []);

@@ -17,7 +17,7 @@ export interface FakeAgent {
 
 export function fakeAgent(): FakeAgent {
   const folder = mkdtempSync(join(tmpdir(), "roost-fence-"));
-  const plug = join(folder, "plug");
+  const plug = join(folder, "fence_fake.d");
   mkdirSync(plug);
   const program = join(folder, "fence_fake");
   copyFileSync(join(import.meta.dirname, "../../fencing/fixtures/fence_fake"), program);

@@ -2,12 +2,12 @@
 import { createHash, randomBytes } from "node:crypto";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { runProgram } from "../../../src/base/process/run.ts";
+import { runUnconfined } from "./programs.ts";
 
 export const MIB = 2 ** 20;
 
 export async function run(cwd: string, program: string, ...args: string[]): Promise<string> {
-  return (await runProgram(program, args, { cwd, timeoutMs: 600_000 })).stdout;
+  return (await runUnconfined(program, args, { cwd, timeoutMs: 600_000 })).stdout;
 }
 
 /** Random data at both ends, and a hole between them. */

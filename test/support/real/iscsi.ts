@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
 import { runProgram } from "../../../src/base/process/run.ts";
+import { confine } from "../../../src/base/process/jail.ts";
 import type { ServiceManager } from "../../../src/base/process/services.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
 import { toQemuImage } from "../../../src/model/volume/qemu-image.ts";
@@ -50,9 +51,11 @@ export async function openIscsiNodes(
     rmSync(dir, { recursive: true, force: true });
   });
   const services: ServiceManager = {
-    async ensure({ name, command, env }) {
-      if (!daemons.has(name)) daemons.set(name, spawn("/usr/bin/setpriv", ["--pdeathsig", "KILL", ...command], { env, stdio: "ignore" }));
-      return { pid: daemons.get(name)?.pid ?? null, command, problem: null };
+    async ensure(spec) {
+      const { name } = spec;
+      const { command, env } = confine(spec.command, { ...spec, parentDeathSignal: "KILL" });
+      if (!daemons.has(name)) daemons.set(name, spawn(command[0], command.slice(1), { env, stdio: "ignore" }));
+      return { pid: daemons.get(name)?.pid ?? null, command: spec.command, problem: null };
     },
     stop,
     list: async () => [...daemons.keys()],

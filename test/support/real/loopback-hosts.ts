@@ -189,7 +189,12 @@ export class Host {
     const [command = "", ...flags] = words;
     const all = [...before, command, "--foreground", ...dropOverridden(["--driver", "simulated", "--guardian", "none", ...flags])];
     const child = spawn(program ?? "", all, {
-      env: { ...daemonEnvironment(process.env), ROOST_ETC: `${this.data}-etc`, NODE_OPTIONS: "--disable-warning=ExperimentalWarning" },
+      env: {
+        ...process.env,
+        ...daemonEnvironment(process.env),
+        ROOST_ETC: `${this.data}-etc`,
+        NODE_OPTIONS: "--disable-warning=ExperimentalWarning",
+      },
       stdio: ["ignore", "pipe", "pipe"],
     });
     const note = (data: Buffer): void => void (this.log += data.toString());

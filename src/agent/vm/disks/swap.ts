@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 import { mkdtempDisposable, truncate, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { PRIVILEGES } from "../../../base/process/privileges.ts";
 import { runProgram } from "../../../base/process/run.ts";
 import type { DiskDefinition } from "../../../model/vm/vm.ts";
 
@@ -15,6 +16,10 @@ export async function withNewSwap<T>(disk: DiskDefinition, signal: AbortSignal |
   await writeFile(path, "", { mode: 0o600 });
   await truncate(path, disk.sizeBytes ?? 0);
   const limits = { what: "creating a swap disk", timeoutMs: 30_000, signal, package: "util-linux" };
-  await runProgram("mkswap", ["--label", "swap", "--uuid", uuid, path], limits);
+  await runProgram("mkswap", ["--label", "swap", "--uuid", uuid, path], {
+    ...limits,
+    privileges: PRIVILEGES.fileTool,
+    files: { trusted: [path] },
+  });
   return await use(path);
 }

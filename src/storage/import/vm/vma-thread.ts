@@ -3,10 +3,11 @@ import { writeSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
 import { asRoostError, type ErrorInfo } from "../../../base/errors.ts";
 import { open } from "../../../base/files/no-follow.ts";
-import { COMMAND_NOT_FOUND, sandbox } from "../../../base/process/jail.ts";
+import { COMMAND_NOT_FOUND } from "../../../base/process/jail.ts";
 import { lastOutputLine, ProgramError, runProgram } from "../../../base/process/run.ts";
 import { corruptError } from "../source.ts";
 import { extractVma } from "./vma.ts";
+import { sandbox } from "../sandbox.ts";
 
 export interface VmaRequest {
   name: string;
@@ -47,8 +48,8 @@ async function extract({ name, path, compression, disks }: VmaRequest, signal: A
   };
   // zstd ignores a link unless it is forced, so each program reads its standard input.
   const script = `exec ${compression === undefined ? "cat" : `${compression} -dc`} < "$0"`;
-  const [tool, ...args] = sandbox(["sh", "-c", script, path], { read: [path] });
-  await runProgram(tool, args, { what: `reading ${name}`, signal, onData }).catch((error: unknown) => {
+  const options = { ...sandbox({ read: [path] }), what: `reading ${name}`, signal, onData };
+  await runProgram("sh", ["-c", script, path], options).catch((error: unknown) => {
     const isCorrupt =
       error instanceof ProgramError && error.exit !== COMMAND_NOT_FOUND && /^(?:gzip|zstd|lzop|\/\*stdin)/m.test(error.stderr);
     throw isCorrupt ? corruptError(name, lastOutputLine(error.stderr)) : error;

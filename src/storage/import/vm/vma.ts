@@ -2,10 +2,9 @@
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
 import { createGunzip, createZstdDecompress } from "node:zlib";
-import { precondition } from "../../../base/errors.ts";
-import { COMMAND_NOT_FOUND, sandbox } from "../../../base/process/jail.ts";
 import { ProgramError, runProgram } from "../../../base/process/run.ts";
 import { corruptError } from "../source.ts";
+import { sandbox } from "../sandbox.ts";
 
 const BLOCK = 4_096;
 const CLUSTER = 65_536;
@@ -28,14 +27,12 @@ export async function decompressHead(head: Buffer, compression: string): Promise
   };
   try {
     if (compression === "lzop") {
-      const [tool, ...args] = sandbox(["lzop", "-dc"], {});
-      await runProgram(tool, args, { what: "unpacking a backup", input: Readable.from([head]), onData, timeoutMs: 10_000 });
+      const options = { what: "unpacking a backup", package: "lzop", input: Readable.from([head]), onData, timeoutMs: 10_000 };
+      await runProgram("lzop", ["-dc"], { ...sandbox({}), ...options });
     } else if (compression === "gzip" || compression === "zstd")
       for await (const part of (compression === "gzip" ? createGunzip() : createZstdDecompress()).end(head)) onData(part as Buffer);
   } catch (error) {
     // The header has its own checksum, so only a program that did not run is worth reporting.
-    if (error instanceof ProgramError && error.exit === COMMAND_NOT_FOUND)
-      throw precondition("program-not-installed", "lzop is not installed", "run `apt install lzop`");
     if (error instanceof ProgramError && error.exit === null) throw error;
   }
   return Buffer.concat(parts);

@@ -104,8 +104,8 @@ export const exportVolume: typeof exporter.exportVolume = async (volume, { socke
 };
 
 /** Only for the raw files that are imported. */
-export const serveImage: typeof exporter.serveImage = (_name, socketPath, _signal, complete) => {
-  const [, path] = /"filename":"(.*?)"/.exec(complete(["qemu-nbd"]).at(-1)!)!;
+export const serveImage: typeof exporter.serveImage = (_name, socketPath, _signal, imageArgs) => {
+  const [, path] = /"filename":"(.*?)"/.exec(imageArgs.at(-1)!)!;
   return exportVolume({ kind: "file", path: path!, format: "raw" }, { socketPath });
 };
 

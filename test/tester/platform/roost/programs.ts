@@ -3,10 +3,8 @@ import { createHash } from "node:crypto";
 import { basename } from "node:path";
 import { parseArgs } from "node:util";
 import { asRoostError } from "../../../../src/base/errors.ts";
-import type * as jail from "../../../../src/base/process/jail.ts";
 import * as real from "../../../../src/base/process/run.ts";
 import { roundUp } from "../../../../src/storage/block/raw-device.ts";
-import type * as confine from "../../../../src/storage/confine.ts";
 import { isListening, requireListener } from "../connection.ts";
 import { blkdiscard, dmsetup } from "../device-mapper.ts";
 import type { Inode } from "../filesystem.ts";
@@ -197,7 +195,6 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
   },
 
   sync: async (args) => void (await open(args.at(-1)!)),
-  setpriv: ([, name = "", ...args], input) => PROGRAMS[name]!(args, input),
   blkdiscard,
   dmsetup,
   dd: async () => {},
@@ -240,7 +237,3 @@ export const runProgram: typeof real.runProgram = async (name, args, options) =>
     kill();
   }
 };
-
-export const runTool: typeof confine.runTool = ([name, ...args], options) => runProgram(name, args, options);
-
-export const sandbox: typeof jail.sandbox = ([name, ...args]) => [name!, ...args];
