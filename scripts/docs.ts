@@ -8,6 +8,7 @@ import { deletionsPage } from "./docs/deletions.ts";
 import { errorCodesPage } from "./docs/error-codes.ts";
 import { lifecyclePage } from "./docs/lifecycle.ts";
 import { storagePage } from "./docs/pool-drivers.ts";
+import { programsPage } from "./docs/programs.ts";
 import { cliPage, metricsPage, settingsPage, vmDefinitionPage } from "./docs/reference.ts";
 
 /** By path under docs/. */
@@ -18,6 +19,7 @@ export const GENERATED_PAGES: Readonly<Record<string, () => string>> = {
   "reference/cli.md": cliPage,
   "reference/error-codes.md": errorCodesPage,
   "reference/metrics.md": metricsPage,
+  "reference/programs.md": programsPage,
   "reference/settings.md": settingsPage,
   "reference/vm-definition.md": vmDefinitionPage,
 };

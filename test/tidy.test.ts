@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import t from "tap";
+import { PRIVILEGES } from "../src/base/process/privileges.ts";
 import { WORKERS } from "../src/base/process/worker.ts";
 import { POOL_DRIVERS } from "../src/model/pool/drivers.ts";
 import {
@@ -23,6 +24,7 @@ import { fileAccessFindings } from "../scripts/tidy/file-access.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
 import { silentErrorFindings } from "../scripts/tidy/silent-errors.ts";
+import { programFindings } from "../scripts/tidy/programs.ts";
 import { poolDriverFindings } from "../scripts/tidy/pool-drivers.ts";
 
 const ROOT = join(import.meta.dirname, "..");
@@ -82,8 +84,6 @@ t.test("layers: imports from lower layers are allowed, and all others are findin
   t.same(visibleFrom("state"), ["base", "model"]);
   t.same(visibleFrom("raft"), ["gen", "base", "model"]);
   t.equal(check("src/scheduler/plan.ts", "../gen/descriptor.ts").length, 1, "generated types stop at the converters");
-  t.equal(check("src/daemon/a.ts", "node:child_process").length, 1, "only base starts subprocesses");
-  t.same(check("src/base/process/a.ts", "node:child_process"), []);
   t.equal(layerFindings(made({ "src/ui/a.tsx": 'import type { A } from "../api/a.ts";' })).length, 1, "type imports and .tsx files count");
   t.equal(new Set(LAYERS.flat()).size, LAYERS.flat().length, "no directory is in two layers");
   t.same(layerFindings(FILES), []);
@@ -123,15 +123,45 @@ t.test("purity: no clock, randomness, effects, async or node: modules, not even 
   t.end();
 });
 
-t.test("files in pools are reached only through no-follow.ts and confine.ts", (t) => {
+t.test("files in pools are reached only through no-follow.ts", (t) => {
   const check = (source: string): number => fileAccessFindings(made({ "src/storage/new.ts": source })).length;
   t.equal(check('import { type FileHandle, open, stat as lstat } from "node:fs/promises";'), 2);
   t.equal(check('import * as fs from "node:fs";'), 1);
   t.equal(check('const fs = await import("node:fs");'), 1);
-  t.equal(check('import { ProgramError, runProgram } from "../base/process/run.ts";'), 1);
   t.equal(check('import { syncPath } from "../base/files/atomic-write.ts";'), 1);
   t.equal(check('import { open } from "../base/files/no-follow.ts";\nimport type { Stats } from "node:fs";'), 0);
   t.same(fileAccessFindings(FILES), []);
+  t.end();
+});
+
+t.test("a program leaves the jail only through a row that lists its caller", (t) => {
+  const table = { hook: { usedIn: ["agent/hook.ts"] } };
+  const hook = { "src/agent/hook.ts": "runProgram(path, [], { privileges: PRIVILEGES.hook });" };
+  const check = (source: string): string[] => programFindings(made({ ...hook, "src/web/new.ts": source }), table);
+  t.same(check('runProgram("date", [], { timeoutMs });'), [], "it is confined");
+  t.same(check("let a: Command<typeof PRIVILEGES.hook>;"), []);
+  t.match(check(hook["src/agent/hook.ts"]), [/src\/web\/new.ts: may not use PRIVILEGES.hook/]);
+  for (const source of [
+    'import { spawn } from "node:child_process";',
+    'await import("child_process");',
+    'import cluster from "node:cluster";',
+    "process.execve(path);",
+    'import { runInteractive } from "../base/process/interactive.ts";',
+    "const { hook } = PRIVILEGES;",
+    'const row = PRIVILEGES["hook"];',
+    'import { PRIVILEGES as ROWS } from "../base/process/privileges.ts";',
+    'const row = { unconfined: "" } as Privileges;',
+  ])
+    t.equal(check(source).length, 1, source);
+  t.match(programFindings(made({}), table), [/no longer uses PRIVILEGES.hook/]);
+  t.same(programFindings(FILES), []);
+  t.same(
+    Object.entries(PRIVILEGES).flatMap(([name, row]) => ("unconfined" in row ? name : [])),
+    "computePlugin keeper killPath hook roost release userCommand systemd mount blockDevice zfsChanges openFiles guestFilesAppliance".split(
+      " ",
+    ),
+    "each of these is root on the host, and is named in SECURITY.md",
+  );
   t.end();
 });
 

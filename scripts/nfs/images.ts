@@ -1,11 +1,13 @@
 /** Builds the file systems for scripts/nfs.ts on each run, with Debian's cloud kernel, its NFS tools, qemu-io and roost's code. */
 import { writeFile } from "node:fs/promises";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { unpackKernel, unpackPackages } from "../guest.ts";
 import { cpioArchive, type CpioEntry } from "../guest/cpio.ts";
 import { CHECKOUT } from "../lab/paths.ts";
 import { run } from "../lab/run.ts";
 import { baseSystem, fileEntry, findKernel, withLibraries } from "../machine/files.ts";
+import { listImports, resolveImport } from "../tidy/checks.ts";
 
 export interface Images {
   kernelPath: string;
@@ -15,16 +17,8 @@ export interface Images {
 
 const DRIVERS = ["virtio_pci", "virtio_net", "virtio_blk", "crc32c_generic", "ext4", "nfsd", "nfsv4"];
 const TOOLS = ["exportfs", "rpc.nfsd", "rpc.mountd", "nfsdcld", "mount.nfs"];
-/** The roost sources that the client runs. */
-const SOURCES = [
-  "scripts/nfs/ask.ts",
-  "src/base/files/pending-writes.ts",
-  "src/base/process/run.ts",
-  "src/base/errors.ts",
-  "src/base/units.ts",
-  "src/storage/dir/mount.ts",
-  "src/storage/dir/nfs.ts",
-];
+/** What the client runs. */
+const ENTRY = "scripts/nfs/ask.ts";
 
 export async function buildImages(work: string): Promise<Images> {
   const tree = await unpackKernel(work);
@@ -41,7 +35,7 @@ export async function buildImages(work: string): Promise<Images> {
   // qemu-io does not lock raw images against a second writer.
   await run(["qemu-img", "create", "-q", "-f", "qcow2", diskPath, "1M"]);
   await writeFile(serverPath, cpioArchive([...common, await fileEntry("disk.qcow2", diskPath)]));
-  const ours = await Promise.all(SOURCES.map((path) => fileEntry(`roost/${path}`, join(CHECKOUT, path))));
+  const ours = await Promise.all(listSources().map((path) => fileEntry(`roost/${path}`, join(CHECKOUT, path))));
   const node = await withLibraries([["bin/node", process.execPath]], tree);
   const known = new Set(common.map(({ path }) => path));
   const module = { path: "roost/package.json", kind: "file", content: '{"type":"module"}' } as const;
@@ -90,4 +84,13 @@ function foldersOf(files: readonly { path: string }[]): CpioEntry[] {
       .map((_, i, parts) => parts.slice(0, i + 1).join("/")),
   );
   return [...new Set(folders)].map((path) => ({ path, kind: "folder" }));
+}
+
+/** The entry, and every source that it loads. */
+function listSources(): string[] {
+  const sources = new Set([ENTRY]);
+  for (const path of sources)
+    for (const { specifier, typeOnly } of listImports(readFileSync(join(CHECKOUT, path), "utf8")))
+      if (!typeOnly) sources.add(resolveImport(path, specifier) ?? ENTRY);
+  return [...sources];
 }

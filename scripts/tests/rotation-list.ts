@@ -159,6 +159,7 @@ export const EXCLUDED_TESTS: Readonly<Record<string, readonly string[]>> = {
 
 /** The arguments make each as small as it can be. */
 export const BENCHMARKS: Readonly<Record<string, { args: readonly string[]; seconds: number }>> = {
+  jail: { args: ["3"], seconds: 2 },
   backup: { args: ["--data-mib", "40", "--size-gib", "1", "--no-peers"], seconds: 10 },
   checkpoint: { args: ["5"], seconds: 18 },
   digest: { args: [], seconds: 8 },

@@ -35,7 +35,7 @@ export function resolveImport(from: string, specifier: string): string | undefin
   return specifier.startsWith(".") ? posix.normalize(posix.join(posix.dirname(from), specifier)) : undefined;
 }
 
-/** Imports that go sideways or up, subprocesses started outside src/base, and directories of src that are in no layer. */
+/** Imports that go sideways or up, and directories of src that are in no layer. */
 export function layerFindings(files: Files): string[] {
   const findings: string[] = [];
   for (const [path, source] of files) {
@@ -47,7 +47,6 @@ export function layerFindings(files: Files): string[] {
       continue;
     }
     for (const { specifier } of listImports(source)) {
-      if (/^(node:)?child_process$/.test(specifier) && folder !== "base") findings.push(`${path}: only src/base may import ${specifier}`);
       const target = resolveImport(path, specifier);
       if (target === undefined) continue;
       const module = folderOf(target);

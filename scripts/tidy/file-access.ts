@@ -1,5 +1,5 @@
 /**
- * Code that handles pools may touch their files only through src/base/files/no-follow.ts and src/storage/confine.ts. So every other way to reach
+ * Code that handles pools may touch their files only through src/base/files/no-follow.ts and in a jail (programs.ts). So every other way to reach
  * a file is listed here, with what it is for. Before you extend a line, make sure that no path in a pool or a backup store can get there.
  */
 import type { Files } from "./checks.ts";
@@ -9,7 +9,7 @@ const SCOPE = /^src\/(?:storage|agent|hypervisor)\//;
 
 /** Within those, the parts that never see such a path. */
 const EXEMPT =
-  /^src\/(?:agent\/(?:ceph|edge|keeper|network|node|runs|self-test|usage|vm\/console)|hypervisor\/(?:script|simulated)|storage\/confine\.ts)(?:\/|$)/;
+  /^src\/(?:agent\/(?:ceph|edge|keeper|network|node|runs|self-test|usage|vm\/console)|hypervisor\/(?:script|simulated))(?:\/|$)/;
 
 const ALLOWED: Readonly<Record<string, string>> = {
   // The node's data directory.
@@ -29,12 +29,12 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "storage/rbd/connection.ts": "mkdir rm writeDurably",
   // Private temporary directories.
   "agent/migration/local-disks.ts": "mkdtempDisposable writeFile",
-  "agent/vm/disks/swap.ts": "mkdtempDisposable truncate writeFile runProgram",
+  "agent/vm/disks/swap.ts": "mkdtempDisposable truncate writeFile",
   "hypervisor/libvirt/health.ts": "existsSync access mkdtempDisposable",
-  "hypervisor/libvirt/kvm-probe.ts": "mkdtempDisposable readFile writeFile runProgram",
-  "storage/backup/guest-files.ts": "glob mkdir mkdtemp rm writeFile runProgram",
+  "hypervisor/libvirt/kvm-probe.ts": "mkdtempDisposable readFile writeFile",
+  "storage/backup/guest-files.ts": "glob mkdir mkdtemp rm writeFile",
   "storage/copy/mask-damage.ts": "mkdtempDisposable",
-  "storage/images/cloud-images.ts": "existsSync mkdtempDisposable readFile runProgram",
+  "storage/images/cloud-images.ts": "existsSync mkdtempDisposable readFile realpath writeFile",
   // The host's /proc, /sys, /dev, /etc and software.
   "agent/vm/disks/host-disks.ts": "open realpath stat",
   "hypervisor/firmware.ts": "existsSync",
@@ -42,52 +42,43 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/consoles.ts": "open",
   "hypervisor/libvirt/driver.ts": "existsSync",
   "hypervisor/libvirt/host-devices.ts": "readFile",
-  "hypervisor/libvirt/io-uring.ts": "readFile runProgram",
-  "hypervisor/libvirt/limits.ts": "existsSync mkdir rm writeFile runProgram",
+  "hypervisor/libvirt/io-uring.ts": "readFile",
+  "hypervisor/libvirt/limits.ts": "existsSync mkdir rm writeFile",
   "hypervisor/libvirt/setup.ts": "existsSync",
   "hypervisor/process/kill.ts": "readFile unlink",
   "hypervisor/process/processes.ts": "readdirSync readFileSync readFile",
-  "storage/block/host.ts": "existsSync mkdir open readdir readFile realpath writeDurably runProgram",
+  "storage/block/host.ts": "existsSync mkdir open readdir readFile realpath writeDurably",
   "storage/block/increments.ts": "open",
-  "storage/zfs/changes.ts": "runProgram",
   "storage/zfs/foreign.ts": "open readdir readlink realpath",
   "storage/zfs/host.ts": "readFile",
   "storage/arc.ts": "readFile writeFile",
   "storage/zfs/store.ts": "realpath",
   "storage/block/raw-device.ts": "open",
   "storage/lvm-thin/store.ts": "rm",
-  "storage/lvm/nvme.ts": "existsSync readFile runProgram writeFile",
-  "storage/lvm/scsi.ts": "existsSync readdir readFile realpath rm runProgram",
-  "storage/lvm/volume-group.ts": "existsSync runProgram",
-  "storage/dir/mount.ts": "readdir readFile readlink stat runProgram",
-  "storage/dir/nfs.ts": "runProgram",
-  "storage/rbd/status.ts": "runProgram",
-  // Commands that `confine` or `sandbox` has built, and descriptors that no-follow.ts has opened.
-  "storage/copy/export.ts": "mkdtemp rm runProgram",
-  "storage/images/curl.ts": "runProgram",
-  "storage/import/convert.ts": "mkdtemp rm runProgram",
-  "storage/import/unpack.ts": "runProgram",
-  "storage/import/vm/vma-thread.ts": "writeSync runProgram",
-  "storage/import/vm/vma.ts": "runProgram",
+  "storage/lvm/nvme.ts": "existsSync readFile writeFile",
+  "storage/lvm/scsi.ts": "existsSync readdir readFile realpath rm",
+  "storage/lvm/volume-group.ts": "existsSync",
+  "storage/dir/mount.ts": "readdir readFile readlink stat",
+  // Directories for sockets, and descriptors that no-follow.ts has opened.
+  "storage/copy/export.ts": "mkdtemp rm",
+  "storage/import/convert.ts": "mkdtemp rm",
+  "storage/import/vm/vma-thread.ts": "writeSync",
   // These see paths in pools, but only ask for metadata.
-  "hypervisor/libvirt/detached-disks.ts": "readdir readFile readlink runProgram",
+  "hypervisor/libvirt/detached-disks.ts": "readdir readFile readlink",
   "hypervisor/libvirt/session.ts": "access",
   "storage/backup/header.ts": "statfs",
   "storage/dir/pool.ts": "access statfs",
   // swtpm opens its state by name, as QEMU does its disks, and relies on `protectMount`.
-  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readFile rm writeFile startDetached runProgram",
+  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readFile rm writeFile",
 };
 
-/** What a source imports to open files or start programs. `*` stands for an import that hides the names. */
+/** What a source imports to open files. `*` stands for an import that hides the names. */
 function listAccess(source: string): string[] {
   return [...source.matchAll(/^import (?!type )([^;]*?) from "([^"]+)";|\bimport\("([^"]+)"\)/gm)].flatMap(
     ([, clause = "", ...modules]) => {
       const module = modules.join("");
       const names = clause.startsWith("{") ? (clause.match(/(?<=[{,]\s*)(?!type |constants\b)\w+/g) ?? []) : ["*"];
-      if (/^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|pending-writes|iso)/.test(module)) return names;
-      return /\/base\/process\/(?:run|detached)\.ts$/.test(module)
-        ? names.filter((name) => /^(?:\*|runProgram|startDetached)$/.test(name))
-        : [];
+      return /^(?:node:)?fs(?:\/promises)?$|\/base\/files\/(?!no-follow|pending-writes|iso)/.test(module) ? names : [];
     },
   );
 }

@@ -1,5 +1,5 @@
 /** The cloud driver for plugins, with the example that plugin authors copy. */
-import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
@@ -15,11 +15,12 @@ const dir = mkdtempSync(join(tmpdir(), "roost-cloud-plugin-"));
 t.teardown(() => rmSync(dir, { recursive: true }));
 const program = join(dir, "directory-cloud.py");
 copyFileSync(join(import.meta.dirname, "../../examples/plugins/directory-cloud.py"), program);
-mkdirSync(join(dir, "images"));
-writeFileSync(join(dir, "images/base"), "");
-writeFileSync(join(dir, "secret"), "hunter2\n");
+const endpoint = `${program}.d`;
+mkdirSync(join(endpoint, "images"), { recursive: true });
+writeFileSync(join(endpoint, "images/base"), "");
+writeFileSync(join(endpoint, "secret"), "hunter2\n", { mode: 0o600 });
 
-const cloud = { name: "demo", driver: "plugin", plugin: "directory-cloud.py", endpoint: dir, secret: "hunter2" } as CloudSpec;
+const cloud = { name: "demo", driver: "plugin", plugin: "directory-cloud.py", endpoint, secret: "hunter2" } as CloudSpec;
 const callPlugin: CloudContext["callPlugin"] = (...call) => callCloudPlugin([program], ...call);
 const open = (changes: Partial<CloudContext>) => createPluginDriver({ ...IDLE_CONTEXT, cloud, clusterId: "c", callPlugin, ...changes });
 
@@ -31,6 +32,12 @@ cloudContract(t, {
 t.test("a cloud cannot name a program that the node has not enabled", async (t) => {
   for (const plugin of ["/bin/sh", program, ""])
     await t.rejects(open({ cloud: { ...cloud, plugin } }).check(), { message: /has no plugin named/ });
+});
+
+t.test("an admin cannot point a plugin at other files of the host", { skip: process.getuid?.() !== 0 }, async (t) => {
+  writeFileSync(join(dir, "secret"), "hunter2\n");
+  await t.rejects(open({ cloud: { ...cloud, endpoint: dir } }).check());
+  t.same(readdirSync(dir).toSorted(), ["directory-cloud.py", "directory-cloud.py.d", "secret"]);
 });
 
 t.test("an invalid response means that the outcome is unknown", async (t) => {

@@ -56,3 +56,17 @@ t.test("a fence agent that others can write to is not run, and a missing one is 
   await t.rejects(findAgent("fence_fake", [agent.folder]), /is writable by users other than its owner/);
   await t.rejects(findAgent("fence_none", ["/nowhere"]), errorWith("program-not-installed", "fence_none", "/nowhere"));
 });
+
+t.test("a script that fails with the exit code for off proves nothing", async (t) => {
+  const agent = fakeAgent();
+  t.teardown(() => agent.remove());
+  const readStatus = (script: string) => {
+    const path = join(agent.folder, "fence_own");
+    writeFileSync(path, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    return agentFence({ name: "fence_own", path }, { password: PASSWORD }, ["password"]).status(new AbortController().signal);
+  };
+  await t.rejects(readStatus(". /etc/no-such-settings"), /exited with code 2, but with an error: .*no-such-settings/);
+  await t.rejects(readStatus(`echo ${PASSWORD} >&2; exit 2`), /error: \*\*\*$/);
+  t.equal(await readStatus("echo 'the certificate is not verified' >&2; echo 'Status: OFF'; exit 2"), "off");
+  t.equal(await readStatus("exit 2"), "off");
+});

@@ -3,7 +3,8 @@ import "../support/real/private-network.ts";
 import { spawn } from "node:child_process";
 import type { X509Certificate } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
+import { createServer } from "node:https";
 import { connect } from "node:tls";
 import t from "tap";
 import { waitFor } from "../../scripts/lab/wait.ts";
@@ -16,13 +17,13 @@ import { createCertificateController } from "../../src/controllers/edge/certific
 import { openWeb } from "../../src/daemon/parts/web.ts";
 import { checkEdgeNode } from "../../src/model/edge/info.ts";
 import { tlsCertificateFindings } from "../../src/model/health/resources.ts";
+import { generateAccount, orderCertificate } from "../../src/network/edge/certificates.ts";
 import type { EdgeNamespace } from "../../src/network/edge/namespace.ts";
-import { isInstalled } from "../../src/network/programs.ts";
+import { createNetworkRunner, isInstalled } from "../../src/network/programs.ts";
 import { catchError, create, LIMITS, openTestApi } from "../support/api/users.ts";
 import { createNetwork } from "../support/cluster/commands.ts";
 import { createControllers, reconcileAll } from "../support/cluster/controllers.ts";
 import { selfSign } from "../support/real/self-signed.ts";
-import { runUnconfined } from "../support/real/programs.ts";
 
 const ACME = { email: "ann@example.org", acmeDirectory: "https://localhost:14000/dir" };
 
@@ -84,6 +85,35 @@ const missing = ["haproxy", "lego", "pebble"].find((program) => !isInstalled(pro
 const skip =
   process.env["TEST_IN_OWN_NETWORK"] === undefined ? "needs a network namespace" : missing !== undefined && `${missing} is not installed`;
 
+await t.test("a hostile CA cannot make the ACME client write to the host", { skip }, async (t) => {
+  const { chain, key } = selfSign("localhost");
+  const dir = t.testdir({ chain, marker: "untouched" });
+  process.env["LEGO_CA_CERTIFICATES"] = `${dir}/chain`;
+  const origin = "https://localhost:14001";
+  const identifier = { type: "dns", value: "a.example.org" };
+  // lego uses the token as a path, and as the start of the file's content.
+  const challenge = { type: "http-01", url: `${origin}/challenge`, status: "pending", token: `${"/..".repeat(20)}${dir}/marker` };
+  const responses: Record<string, object> = {
+    "/dir": { newNonce: `${origin}/nonce`, newAccount: `${origin}/account`, newOrder: `${origin}/order` },
+    "/account": { status: "valid" },
+    "/order": { status: "pending", identifiers: [identifier], authorizations: [`${origin}/authz`], finalize: `${origin}/finalize` },
+    "/authz": { status: "pending", identifier, challenges: [challenge] },
+    "/challenge": { ...challenge, status: "invalid", error: { type: "urn:ietf:params:acme:error:unauthorized" } },
+  };
+  const requested: string[] = [];
+  const server = createServer({ cert: chain, key }, ({ url = "" }, response) => {
+    requested.push(url);
+    response.writeHead(200, { "replay-nonce": `n${requested.length}`, location: origin + url, "content-type": "application/json" });
+    response.end(JSON.stringify(responses[url] ?? {}));
+  });
+  await once(server.listen(14_001, "127.0.0.1"), "listening");
+  t.teardown(() => void server.close());
+  const acme = { domains: [identifier.value], email: ACME.email, directory: `${origin}/dir` };
+  await t.rejects(orderCertificate(acme, generateAccount().key, `${dir}/order`, new AbortController().signal));
+  t.ok(requested.includes("/authz"), "it has received the token");
+  t.equal(readFileSync(`${dir}/marker`, "utf8"), "untouched");
+});
+
 await t.test("ACME", { skip }, async (t) => {
   const { chain, key } = selfSign("localhost");
   const pebble = { listenAddress: "127.0.0.1:14000", certificate: "chain", privateKey: "key", httpPort: 80, tlsPort: 443 };
@@ -104,8 +134,7 @@ await t.test("ACME", { skip }, async (t) => {
   const order = (): Promise<void> => reconcileAll(createCertificateController(store, { vault, clock, dir }), store.term);
 
   await t.test("a load balancer gets a certificate, keeps it if a renewal fails, and serves the renewed one", async (t) => {
-    const run = ([program = "", ...args]: string[]) => runUnconfined(program, args, { timeoutMs: 30_000 });
-    const namespace = { dir: `${dir}/lb`, run } as unknown as EdgeNamespace;
+    const namespace = { dir: `${dir}/lb`, runWith: createNetworkRunner("configuring an edge", []) } as unknown as EdgeNamespace;
     const service = new LoadBalancerService({ namespace, readEdgeKey: async (view, id) => decryptEdgeKey(vault, view, id) });
     t.teardown(() => service.stop());
     await call("CreateCertificate", { name: "www", domains: ["www.example.org", "example.org"], ...ACME });

@@ -1,10 +1,11 @@
 /** Virtual networks on three hosts of one LAN, with real packets. */
-import { chmod, mkdtemp, rm } from "node:fs/promises";
+import { chmod, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { systemClock } from "../../src/base/clock.ts";
 import { silentLogger } from "../../src/base/log.ts";
+import { FIRST_JAIL_UID } from "../../src/base/process/jail.ts";
 import type { ResolvedRule } from "../../src/model/network/firewall-policy.ts";
 import { ipToMac, tapName } from "../../src/model/network/network.ts";
 import type { GuestNic, LocalNetwork, NodeNetworks } from "../../src/network/fabric.ts";
@@ -86,6 +87,14 @@ t.test("guests on three hosts", async (t) => {
     const asked = await hosts.output("g1", ["busybox", "udhcpc", "-i", "eth0", "-f", "-n", "-q", "-t3", "-T1", "-s", "/bin/true"]);
     t.match(asked, /lease of 10\.200\.0\.1 obtained/);
     t.match(await hosts.output("g1", ["busybox", "nslookup", "g3.roost.internal", GATEWAY]), /10\.200\.0\.3/);
+  });
+
+  t.test("talk to a DHCP server that is not root, and sees only its own settings", async (t) => {
+    const dir = join(folder, "h1", "servers", BRIDGE);
+    const pid = Number.parseInt(await readFile(join(dir, "pid"), "utf8"));
+    t.match(await readFile(`/proc/${pid}/status`, "utf8"), new RegExp(`^Uid:\\t${FIRST_JAIL_UID + pid}\\t`, "m"));
+    t.same(await readdir(`/proc/${pid}/root${join(folder, "h1")}`), ["servers"]);
+    t.equal(await readFile(join(dir, "upstream"), "utf8"), await readFile("/etc/resolv.conf", "utf8"), "and the host's resolvers");
   });
 
   t.test("can send only from their own addresses", async (t) => {

@@ -265,7 +265,7 @@ export const PRIVILEGES = declare({
     capabilities: OPENS_GIVEN_FILES,
   },
   networkVolumeTool: {
-    purpose: "The same for a volume in Ceph or on an iSCSI target",
+    purpose: "Create, copy, check or serve a volume in Ceph or on an iSCSI target",
     programs: ["qemu-img", "qemu-io", "qemu-nbd", "cp", "dd", "sync", "sha256sum", "sha512sum"],
     usedIn: ["storage/confine.ts"],
     root: FOR_NFS,

@@ -132,7 +132,11 @@ export function runProgram<P extends Privileges = NoPrivileges>(
         // The exit code of a jail that failed means nothing to the caller.
         const jailFailure = code === 0 ? null : findJailFailure(stderr);
         if (jailFailure === "not-installed" && !program.includes("/")) return reject(notInstalledError(program, options, null));
-        if (jailFailure === null && code !== null && okExitCodes.includes(code))
+        if (jailFailure !== null)
+          return reject(
+            failure({ kind: "unavailable", code: "program-failed", reason: `${what} failed to start: ${lastOutputLine(stderr)}` }),
+          );
+        if (code !== null && okExitCodes.includes(code))
           return resolve({ code, stdout: Buffer.concat(out).toString("utf8"), stderr: maskSecrets(stderr, secrets) });
         const words = lastOutputLine(maskSecrets(stderr, secrets));
         const reason = `${what} ${describeExit(code, by)}${words === "" ? "" : `: ${words}`}`;

@@ -21,7 +21,7 @@ import { defaultSettings } from "../../model/settings.ts";
 import { EMULATION_HINT, EMULATION_PROBLEM } from "../../model/node/node.ts";
 
 export interface HostFinding {
-  code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall";
+  code: "hypervisor" | "kvm" | "clock" | "name" | "address" | "space" | "console" | "guardian" | "network" | "firewall" | "jail";
   /** `error`: the host cannot be a node, or cannot run VMs, until this is fixed. */
   severity: "error" | "warning";
   what: string;
@@ -50,11 +50,14 @@ export interface HostInspection {
   /** Missing packages that virtual networks require. */
   missingForNetworks: string[];
   closedFirewalls: BlockingFirewall[];
+  /** Why no program starts in a jail; null if one does. */
+  jailProblem: string | null;
 }
 
 const SPACE_ERROR_BYTES = 2 ** 30;
 const SPACE_WARNING_BYTES = 5 * 2 ** 30;
 const PROBE_TIMEOUT_MS = 3_000;
+const JAIL_TIMEOUT_MS = 30_000;
 const MAX_RULESET_BYTES = 64 * 2 ** 20;
 
 export function hostFindings(facts: HostInspection): HostFinding[] {
@@ -117,6 +120,13 @@ export function hostFindings(facts: HostInspection): HostFinding[] {
       `VM networking is unavailable on this host: missing ${missing.replace(" ", " and ")}`,
       `run \`apt install ${missing}\` (Debian, Ubuntu)`,
     );
+  if (facts.jailProblem !== null)
+    add(
+      "jail",
+      "error",
+      `roost cannot confine the programs that it runs, so fencing, networks and volumes would fail on this host: ${facts.jailProblem}`,
+      "use Linux 5.14 or later with perl-base and util-linux; in a container, allow CAP_SYS_ADMIN and mounts, or run roost as another user",
+    );
   for (const { what, do: todo } of facts.closedFirewalls) add("firewall", "warning", what, todo);
   return found;
 }
@@ -137,6 +147,7 @@ export async function inspectHost(config: NodeConfig): Promise<HostInspection> {
     hasVirtlogd: !runsOnHost(config.driver) || !existsSync("/run/libvirt") || existsSync("/run/libvirt/virtlogd-sock"),
     missingForNetworks: runsOnHost(config.driver) ? missingPackages() : [],
     closedFirewalls: await inspectHostFirewalls(config),
+    jailProblem: await checkJail(),
   };
 }
 
@@ -193,6 +204,13 @@ async function checkNameAndAddress(config: NodeConfig): Promise<Pick<HostInspect
     (thrown: unknown) => asRoostError(thrown).message,
   );
   return { nameProblem: null, addressProblem: problem };
+}
+
+function checkJail(): Promise<string | null> {
+  return runProgram("true", [], { what: "a test program", timeoutMs: JAIL_TIMEOUT_MS }).then(
+    () => null,
+    (thrown: unknown) => asRoostError(thrown).message,
+  );
 }
 
 function kvmState(): HostInspection["kvm"] {

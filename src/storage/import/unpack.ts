@@ -37,7 +37,7 @@ export async function unpack(
   try {
     await runProgram("bash", ["-o", "pipefail", "-c", script, path], options);
   } catch (error) {
-    if (!(error instanceof ProgramError) || error.exit === null || /^(dd|unshare|jail):/m.test(error.stderr)) throw error;
+    if (!(error instanceof ProgramError) || error.exit === null || /^dd:/m.test(error.stderr)) throw error;
     if (error.exit === COMMAND_NOT_FOUND)
       throw invalid(
         "file",

@@ -7,7 +7,7 @@ import { silentLogger } from "../../../src/base/log.ts";
 import { identifyProcess, readStartTicks } from "../../../src/base/process/pid.ts";
 import { SupervisedProcess } from "../../../src/base/process/supervised.ts";
 import { waitForProcessExit } from "../../support/real/processes.ts";
-import { runUnconfined } from "../../support/real/programs.ts";
+import { runUnconfined, UNCONFINED } from "../../support/real/programs.ts";
 
 /** Resolves when `holds`, which something outside of this process brings about. */
 async function until(holds: () => boolean): Promise<void> {

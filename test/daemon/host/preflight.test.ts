@@ -16,6 +16,7 @@ const GOOD: HostInspection = {
   hasVirtlogd: true,
   missingForNetworks: [],
   closedFirewalls: [],
+  jailProblem: null,
 };
 
 t.test("each missing prerequisite is reported with its remedy", (t) => {
@@ -36,6 +37,7 @@ t.test("each missing prerequisite is reported with its remedy", (t) => {
     [{ freeBytes: 2 ** 29 }, { code: "space", severity: "error" }],
     [{ hasVirtlogd: false }, { code: "console", do: /virtlogd\.socket/ }],
     [{ guardianProblem: checkSoftdog(undefined, 3_250) }, { code: "guardian", do: /modprobe softdog/ }],
+    [{ jailProblem: "unshare: Operation not permitted" }, { code: "jail", severity: "error", do: /CAP_SYS_ADMIN/ }],
     [{ closedFirewalls: [{ what: "ufw", do: "ufw allow" }] }, { code: "firewall", do: "ufw allow" }],
     [{ missingForNetworks: ["nftables"] }, { code: "network", do: /apt install nftables/ }],
   ];

@@ -86,6 +86,7 @@ t.test("a transfer goes to the plugin with the URL's scheme, and stops when it i
   const s3 = await writePlugin("s3", `${hello({ schemes: ["s3"] })}; ${reply(2, {})}; cat`);
   const slow = await writePlugin("slow", `${hello({ schemes: ["slow"] })}; read -r request; echo "$request" > ${path}; cat`);
   const programs = [join(dir, "none"), slow, s3];
+  await writeFile(path, "");
   await t.resolves(transferImage(programs, "S3://bucket/a", path, never));
   await t.rejects(transferImage(programs, "gs://bucket/a", path, never), errorWith("no-plugin", "gs", "; plugin", "does not exist"));
   const cancel = new AbortController();

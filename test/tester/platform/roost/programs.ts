@@ -30,7 +30,20 @@ class Exit extends Error {
   }
 }
 
-const open = (path: string): Promise<Inode> => access(path, () => getInode(path).open(currentProcess()));
+/** The files that each confined program was given. */
+const jails = new WeakMap<object, readonly string[]>();
+
+/** In a real jail, any other file is missing. */
+function requireInJail(path: string): void {
+  const process = currentProcess();
+  if (jails.get(process)?.some((given) => path === given || path.startsWith(`${given}/`)) === false)
+    process.simulation.observer.onLog(process, "error", "fatal", { error: `${process.name} opened ${path}, which is not in its jail` });
+}
+
+function open(path: string): Promise<Inode> {
+  requireInJail(path);
+  return access(path, () => getInode(path).open(currentProcess()));
+}
 
 async function openImage(name: string, format: string, mode: "read" | "write" | null): Promise<Image> {
   const blockdev = name.startsWith("json:") ? (JSON.parse(name.slice(5)) as Blockdev) : null;
@@ -201,6 +214,7 @@ const PROGRAMS: Readonly<Record<string, Program>> = {
 };
 
 function createFile(path: string): Promise<Inode> {
+  requireInJail(path);
   const { mounts } = currentProcess().machine;
   return access(path, () => mounts.find(path) ?? mounts.create(path, "file"));
 }
@@ -211,6 +225,7 @@ export const runProgram: typeof real.runProgram = async (name, args, options) =>
   if (program === undefined) throw real.notInstalledError(name, options, null);
   signal?.throwIfAborted();
   const [parent, child] = [currentProcess(), currentProcess().spawn(name)];
+  if (options.privileges?.unconfined === undefined) jails.set(child, Object.values(options.files ?? {}).flat());
   const kill = (): void => child.exit();
   let isLate = false;
   const cancelTimeout = timeoutMs === undefined ? null : parent.after(timeoutMs, () => ((isLate = true), kill()));
