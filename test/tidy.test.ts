@@ -146,6 +146,8 @@ t.test("a program leaves the jail only through a row that lists its caller", (t)
     'await import("child_process");',
     'import cluster from "node:cluster";',
     "process.execve(path);",
+    'process.getBuiltinModule("node:child_process");',
+    'await runHostTool("util-linux", "flock", lock, program);',
     'import { runInteractive } from "../base/process/interactive.ts";',
     "const { hook } = PRIVILEGES;",
     'const row = PRIVILEGES["hook"];',

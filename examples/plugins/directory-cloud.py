@@ -1,10 +1,10 @@
 #!/usr/bin/python3
 """A cloud driver for roost whose instances are only entries in a file. Replace `Cloud` with calls to your provider.
 
-    roost cloud create demo --driver plugin --plugin directory-cloud.py --endpoint /usr/local/lib/roost/directory-cloud.py.d \
+    roost cloud create demo --driver plugin --plugin directory-cloud.py --endpoint /etc/roost/programs/directory-cloud.py/state \
         --secret-file secret.txt --image debian-13=base
 
-That is the only directory that a plugin sees. It must contain the file `secret`, and an empty file for each image, such as `images/base`.
+That is the only directory that it can write to. It must contain the file `secret`, and an empty file for each image, such as `images/base`.
 """
 import fcntl
 import json

@@ -81,7 +81,7 @@ const CALLERS: Readonly<Record<Reason, Readonly<Record<string, number>>>> = {
     "hypervisor/libvirt/limits.ts": 1,
     "hypervisor/libvirt/migration.ts": 2,
     "hypervisor/process/kill.ts": 1,
-    "hypervisor/process/tpm.ts": 2,
+    "hypervisor/process/tpm.ts": 3,
     "hypervisor/script/driver.ts": 1,
     "hypervisor/script/records.ts": 1,
     "network/cleanup.ts": 1,

@@ -68,8 +68,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/session.ts": "access",
   "storage/backup/header.ts": "statfs",
   "storage/dir/pool.ts": "access statfs",
-  // swtpm opens its state by name, as QEMU does its disks, and relies on `protectMount`.
-  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readFile rm writeFile",
+  // The TPMs' runtime directories.
+  "hypervisor/process/tpm.ts": "existsSync mkdir mkdtempDisposable readdir readFile rm rmdir unlink writeFile",
 };
 
 /** What a source imports to open files. `*` stands for an import that hides the names. */

@@ -16,6 +16,8 @@ const SPAWNERS = ["src/base/process/detached.ts", "src/base/process/interactive.
 const BYPASSES: readonly { pattern: RegExp; what: string; allowed: RegExp }[] = [
   { pattern: /\bexecve\b/, what: "execve", allowed: /^src\/base\/process\/self\.ts$/ },
   { pattern: /\/process\/interactive\.ts"/, what: "the user's terminal", allowed: /^src\/cli\// },
+  { pattern: /\bgetBuiltinModule\b/, what: "a module that is not imported", allowed: /^$/ },
+  { pattern: /\brunHostTool\b/, what: "the block drivers' row", allowed: /^src\/storage\/(?:block|lvm|lvm-thin|zfs)\// },
   { pattern: /\bstartKeeperUnit\b/, what: "the keeper's unit", allowed: /^src\/daemon\/(?:parts\/keeper|systemd\/systemd)\.ts$/ },
 ];
 

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { XMLParser } from "fast-xml-parser";
 import { RoostError, unavailable, type Violation } from "../base/errors.ts";
 import { ignore } from "../base/failures.ts";
+import { locateOwnFiles } from "../base/process/own-files.ts";
 import { PRIVILEGES } from "../base/process/privileges.ts";
 import { lastOutputLine, type RunResult, type RunOptions, runProgram } from "../base/process/run.ts";
 import { suggest } from "../base/text/suggest.ts";
@@ -129,6 +130,11 @@ function runAgent(
   how: Pick<RunOptions, "secrets" | "okExitCodes"> & { signal: AbortSignal },
 ): Promise<RunResult> {
   const input = Object.entries(options).map(([key, value]) => `${key}=${value}\n`);
-  const confinement = { privileges: PRIVILEGES.fenceAgent, files: { trustedReadOnly: [path], trusted: [`${path}.d`] } };
+  const { settings, state } = locateOwnFiles(path);
+  const confinement = {
+    privileges: PRIVILEGES.fenceAgent,
+    files: { trustedReadOnly: [path, settings], trusted: [state] },
+    env: { HOME: settings },
+  };
   return runProgram(path, [], { ...how, ...confinement, what: `${name} ${options.action}`, input: input.join(""), graceMs: GRACE_MS });
 }

@@ -122,7 +122,9 @@ export class DhcpServers {
 
   #createProcess(key: string, what: string): Dnsmasq {
     const dir = join(this.#dir, key);
-    const confinement = { privileges: PRIVILEGES.dhcpServer, enter: this.#effects.enter, files: { trustedReadOnly: [dir] } };
+    // A reload must not kill it while its jail is being set up. It reads its files only after it has installed its own handler.
+    const enter = ["env", "--ignore-signal=HUP", ...this.#effects.enter];
+    const confinement = { privileges: PRIVILEGES.dhcpServer, enter, files: { trustedReadOnly: [dir] } };
     const args = ["--keep-in-foreground", `--conf-file=${dir}/options`, `--resolv-file=${dir}/upstream`];
     return new SupervisedProcess({ ...confinement, what, program: "dnsmasq", args, pidPath: pidFilePath(dir) }, this.#effects);
   }

@@ -31,6 +31,12 @@ export async function* testPlugin(program: string, { url, guest, signal }: Drive
     throw precondition("plugin-unusable", "the plugin declares none of `compute`, `cloud`, `probe` and `schemes`", hint);
   }
   const dir = cleanup.adopt(await mkdtemp(join(tmpdir(), "roost-")), (made) => rm(made, { recursive: true, force: true }));
+  if (cloud || schemes.length > 0)
+    yield await attempt("hello works in the jail", async () => {
+      using confined = await Plugin.start(program, { kind: "unknown" });
+      await confined.hello();
+      return "passed";
+    });
   // They would need an account, and cost money.
   if (cloud) yield await attempt("the cloud methods follow the contract", async () => "skipped");
   if (probe)

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t from "tap";
 import { callCloudPlugin } from "../../src/agent/node/plugins.ts";
+import { locateOwnFiles } from "../../src/base/process/own-files.ts";
 import type { CloudContext } from "../../src/cloud/driver.ts";
 import { createPluginDriver } from "../../src/cloud/plugin.ts";
 import type { CloudSpec } from "../../src/model/cloud/cloud.ts";
@@ -15,7 +16,8 @@ const dir = mkdtempSync(join(tmpdir(), "roost-cloud-plugin-"));
 t.teardown(() => rmSync(dir, { recursive: true }));
 const program = join(dir, "directory-cloud.py");
 copyFileSync(join(import.meta.dirname, "../../examples/plugins/directory-cloud.py"), program);
-const endpoint = `${program}.d`;
+process.env["ROOST_ETC"] = dir;
+const endpoint = locateOwnFiles(program).state;
 mkdirSync(join(endpoint, "images"), { recursive: true });
 writeFileSync(join(endpoint, "images/base"), "");
 writeFileSync(join(endpoint, "secret"), "hunter2\n", { mode: 0o600 });
@@ -37,7 +39,7 @@ t.test("a cloud cannot name a program that the node has not enabled", async (t) 
 t.test("an admin cannot point a plugin at other files of the host", { skip: process.getuid?.() !== 0 }, async (t) => {
   writeFileSync(join(dir, "secret"), "hunter2\n");
   await t.rejects(open({ cloud: { ...cloud, endpoint: dir } }).check());
-  t.same(readdirSync(dir).toSorted(), ["directory-cloud.py", "directory-cloud.py.d", "secret"]);
+  t.same(readdirSync(dir).toSorted(), ["directory-cloud.py", "programs", "secret"]);
 });
 
 t.test("an invalid response means that the outcome is unknown", async (t) => {

@@ -4,8 +4,9 @@
  */
 // @lane exclusive: checks the keeper's and the guardian's deadlines
 import { chmodSync, copyFileSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import t from "tap";
+import { nodeDirsEnv } from "../../scripts/lab/agent.ts";
 import { type LabNode, waitFor } from "../../scripts/lab/lab.ts";
 import { type Cluster, clusterForTest, SOON_MS, type VmRow } from "../support/real/e2e.ts";
 import { labSkipReason } from "../support/real/lab.ts";
@@ -163,7 +164,9 @@ class LabBmc {
       mkdirSync(path, { recursive: true });
       copyFileSync(AGENT, join(path, "fence_lab"));
       chmodSync(join(path, "fence_lab"), 0o755);
-      if (!existsSync(join(path, "fence_lab.d"))) symlinkSync(devices, join(path, "fence_lab.d"));
+      const state = join(nodeDirsEnv(one).ROOST_ETC, "programs", "fence_lab", "state");
+      mkdirSync(dirname(state), { recursive: true });
+      if (!existsSync(state)) symlinkSync(devices, state);
     }
     this.#timer = setInterval(() => void this.#look(), 50);
   }

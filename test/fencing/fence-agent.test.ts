@@ -30,7 +30,7 @@ t.test("options are passed only on stdin, and the environment is not inherited",
   t.teardown(() => agent.remove());
   const program = await findAgent("fence_fake", [agent.folder]);
   await agentFence(program, { plug: agent.plug, username: "u", password: PASSWORD }, ["password"]).off(new AbortController().signal);
-  t.strictSame(agent.actions(), ["off"], "the agent would note arguments and HOME");
+  t.strictSame(agent.actions(), ["off"], "the agent would note arguments and variables");
 });
 
 t.test("options that the fence agent's metadata does not list are refused", async (t) => {

@@ -5,8 +5,9 @@ import { join } from "node:path";
 import { conflict, unavailable } from "../../base/errors.ts";
 import { ANY_ERRNO, ignore } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
+import { resolveLinks } from "../../base/files/no-follow.ts";
 import type { Logger } from "../../base/log.ts";
-import { canJail } from "../../base/process/jail.ts";
+import { canJail, type JailFiles } from "../../base/process/jail.ts";
 import { type Command, PRIVILEGES } from "../../base/process/privileges.ts";
 import { lastOutputLine, runProgram } from "../../base/process/run.ts";
 import type { ServiceManager, ServiceStatus } from "../../base/process/services.ts";
@@ -127,7 +128,7 @@ export class Workspace {
   }
 
   async runTool(program: Command<typeof PRIVILEGES.cephTool>[0], args: readonly string[], timeoutMs = TOOL_TIMEOUT_MS): Promise<string> {
-    const confinement = { privileges: PRIVILEGES.cephTool, files: { trusted: [this.path()] }, env: { CEPH_CONF: this.path("ceph.conf") } };
+    const confinement = { privileges: PRIVILEGES.cephTool, files: await this.#listFiles(), env: { CEPH_CONF: this.path("ceph.conf") } };
     return (await runProgram(program, args, { ...confinement, timeoutMs })).stdout;
   }
 
@@ -161,7 +162,7 @@ export class Workspace {
       description: `Ceph ${type}.${id} of the cluster storage`,
       command: [...identity, ...(isUnprivileged ? ["--setuser", USER, "--setgroup", USER] : [])],
       privileges: PRIVILEGES.cephDaemon,
-      files: { trusted: [this.path()] },
+      files: await this.#listFiles(),
       // By default, a daemon's address includes its PID. If that repeats after a reboot, its peers miss the restart and never finish peering.
       env: { CEPH_USE_RANDOM_NONCE: "1", ROOST_CEPH_PROFILE: this.local.profile },
       explainExit: (output) => explainExit?.(output) ?? describeExit(lastOutputLine(output)),
@@ -176,6 +177,11 @@ export class Workspace {
     });
     if (status.command !== null && !isDeepEqual(status.command.slice(0, identity.length), identity)) await this.stop(name);
     return status;
+  }
+
+  /** The data directory may be behind a link, and an OSD records the resolved path of its file. */
+  async #listFiles(): Promise<JailFiles> {
+    return { trusted: [this.path(), await resolveLinks(this.path())] };
   }
 
   async stop(name: string): Promise<void> {

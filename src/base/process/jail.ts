@@ -3,7 +3,7 @@
  * files. Unlike bubblewrap, it keeps the PID, so signals reach the program. Only root can create one.
  */
 import { assert } from "../errors.ts";
-import type { Command, Confined, NoPrivileges, Privileges } from "./privileges.ts";
+import { type Command, type Confined, isDeclared, type NoPrivileges, type Privileges } from "./privileges.ts";
 
 /** Absolute paths of files or directories. Each appears in the jail under its own name. */
 export interface JailFiles {
@@ -52,7 +52,7 @@ const NETWORK_SETTINGS = ["hosts", "resolv.conf", "nsswitch.conf", "ssl/certs", 
 
 /**
  * A program's user ID is this plus its PID, so that no two can trace or signal each other. The range is above those of systemd's containers,
- * SSSD and subuid(5). In a user namespace that lacks it, all are `nobody`.
+ * SSSD and subuid(5). In a user namespace that lacks it, all are `nobody`. Programs in PID namespaces share one ID, but cannot see each other.
  */
 export const FIRST_JAIL_UID = 0x78_00_00_00;
 
@@ -119,7 +119,8 @@ my $umask = umask 022;
 mount_new(tmpfs => "", mode => "755", size => "256m");
 mkdir("$ROOT/$_") for qw(dev etc proc run tmp);
 chmod(01777, "$ROOT/tmp");
-create("/etc/passwd", "root:x:0:0::/tmp:\nnobody:x:65534:65534::/tmp:\n" . ($uid ? "roost-jail:x:$uid:$uid" . "::/tmp:/bin/sh\n" : ""));
+my $own = $uid ? join(":", "roost-jail", "x", $uid, $uid, "", $ENV{HOME} // "/tmp", "/bin/sh\n") : ""; # ssh looks up its home here
+create("/etc/passwd", "root:x:0:0::/tmp:\nnobody:x:65534:65534::/tmp:\n$own");
 if ($uid) { # root could leave through /proc/PID/root
   mount_new(proc => "/run/proc", subset => "pid", hidepid => "invisible");
   symlink("/run/proc/self", "$ROOT/proc/self");
@@ -147,14 +148,15 @@ export const canJail = (): boolean => process.getuid?.() === 0;
 /** Every way to start a program passes through here. */
 export function confine(command: Command, confinement: AnyConfinement): Launch {
   const { privileges, enter = [], cwd = "/", parentDeathSignal } = confinement;
+  assert(privileges === undefined || isDeclared(privileges), `the privileges of ${command[0]} are not a row of the table`);
   const env = { ...buildEnvironment(privileges), ...confinement.env };
   const deathOptions = parentDeathSignal === undefined ? [] : [`--pdeathsig=${parentDeathSignal}`];
   const endWithParent = deathOptions.length === 0 ? [] : ["setpriv", ...deathOptions];
   if (privileges?.unconfined !== undefined) return { command: prefix([...enter, ...endWithParent], command), env, cwd };
 
   const grants: Partial<Confined> = privileges ?? {};
-  const outside = [...enter, ...listLimits(grants)];
-  if (!canJail()) return { command: prefix([...outside, ...endWithParent], command), env, cwd };
+  const outside = [...enter, ...endWithParent, ...listLimits(grants)];
+  if (!canJail()) return { command: prefix(outside, command), env, cwd };
 
   const entries = [
     ...listFiles(grants, confinement.files ?? {}),
@@ -163,11 +165,10 @@ export function confine(command: Command, confinement: AnyConfinement): Launch {
     ...(grants.terminals === undefined ? [] : ["terminals:own", "trusted:/dev/tty"]),
     ...(grants.capabilities?.kill === undefined ? ["scope:own"] : []),
   ];
-  // In a PID namespace, the program's parent is unshare.
-  const parent = grants.limits?.killsChildren === true ? endWithParent : [];
   const unshare = ["unshare", ...listNamespaces(grants), "--propagation=slave"];
+  // Changing the user clears the parent death signal.
   const setpriv = [...listCapabilityOptions(grants), ...deathOptions, "--"];
-  const words = [...outside, ...parent, ...unshare, "perl", "-e", ENTER_SCRIPT, ...new Set(entries), "--", ...setpriv];
+  const words = [...outside, ...unshare, "perl", "-e", ENTER_SCRIPT, ...new Set(entries), "--", ...setpriv];
   return { command: prefix(words, command), env, cwd: "/" };
 }
 
@@ -213,8 +214,8 @@ function listFiles(grants: Partial<Confined>, files: JailFiles): string[] {
   );
 }
 
-function listNamespaces({ network, limits }: Partial<Confined>): string[] {
-  return ["--mount", "--ipc", ...(network === undefined ? ["--net"] : []), ...(limits?.killsChildren ? ["--pid", "--kill-child"] : [])];
+function listNamespaces({ network, hidesProcesses }: Partial<Confined>): string[] {
+  return ["--mount", "--ipc", ...(network === undefined ? ["--net"] : []), ...(hidesProcesses ? ["--pid", "--kill-child"] : [])];
 }
 
 function listLimits({ limits }: Partial<Confined>): string[] {

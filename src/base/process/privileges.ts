@@ -49,8 +49,9 @@ export interface Confined extends Declaration {
   writes?: Readonly<Record<string, Reason>>;
   /** Inherited from this process, if set. The program can read a file that one of them names. */
   environment?: { variables: readonly string[]; reason: Reason };
-  /** With `killsChildren`, it gets a PID namespace, so that nothing that it starts outlives it. Its PID is then that of a parent. */
-  limits?: { memoryBytes: number; fileBytes?: number; killsChildren?: true };
+  /** A PID namespace: it sees no other process, and nothing that it starts outlives it. It then ignores a SIGTERM that it does not handle. */
+  hidesProcesses?: true;
+  limits?: { memoryBytes: number; fileBytes?: number };
 }
 
 export interface Unconfined extends Declaration {
@@ -82,7 +83,7 @@ const FOR_NFS = "An NFS server checks the user ID, and knows nothing of capabili
 const CONFIGURES_NETWORK = { network: "It configures that network.", capabilities: { net_admin: "Netlink requires it." } };
 const PROXY_VARIABLES = ["http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 const CURL_SETTINGS = { variables: [...PROXY_VARIABLES, "CURL_CA_BUNDLE"], reason: "The host may need a proxy or a private CA." };
-const OWN_DIRECTORY = "The program, and its settings in the directory `PROGRAM.d` beside it.";
+const OWN_DIRECTORY = "The program, and its settings in `/etc/roost/programs/NAME`.";
 const CEPH_HOST_PATHS = {
   reads: {
     "/etc/passwd": "It looks up the user `ceph`.",
@@ -100,6 +101,7 @@ export const PRIVILEGES = declare({
     purpose: "Order a certificate",
     programs: ["lego"],
     usedIn: ["network/edge/certificates.ts"],
+    hidesProcesses: true,
     network: "It calls the CA.",
     files: "A new directory, with the account's key.",
     capabilities: OPENS_GIVEN_FILES,
@@ -120,6 +122,7 @@ export const PRIVILEGES = declare({
     programs: ["curl"],
     usedIn: ["storage/images/curl.ts"],
     root: FOR_NFS,
+    hidesProcesses: true,
     network: "It calls the web server.",
     files: "The new file, and the socket of a transfer from another node.",
     capabilities: OPENS_GIVEN_FILES,
@@ -141,6 +144,7 @@ export const PRIVILEGES = declare({
     files: OWN_DIRECTORY,
     capabilities: OPENS_GIVEN_FILES,
     reads: {
+      "/etc/cluster/fence_xvm.key": "fence_xvm signs its requests with it.",
       "/etc/ssh/ssh_config": "Older devices need older algorithms.",
       "/etc/ssh/ssh_config.d": "Older devices need older algorithms.",
       "/etc/ssh/ssh_known_hosts": "ssh recognizes the device.",
@@ -161,6 +165,7 @@ export const PRIVILEGES = declare({
     programs: CHOSEN_BY_HOST,
     usedIn: ["hypervisor/script/plugin.ts"],
     root: FOR_NFS,
+    hidesProcesses: true,
     network: "It calls the image's server.",
     files: `The new file. ${OWN_DIRECTORY}`,
     capabilities: OPENS_GIVEN_FILES,
@@ -172,7 +177,10 @@ export const PRIVILEGES = declare({
     network: "It may describe the host's interfaces.",
     files: "Its own directory.",
     reads: Object.fromEntries(
-      ["/dev", "/etc", "/opt", "/proc", "/sys"].map((path) => [path, "It describes the host, as far as an ordinary user can."]),
+      ["/dev", "/etc", "/opt", "/proc", "/run/systemd/resolve", "/sys"].map((path) => [
+        path,
+        "It describes the host, as far as an ordinary user can.",
+      ]),
     ),
   },
   computePlugin: {
@@ -289,7 +297,8 @@ export const PRIVILEGES = declare({
     files: "The appliance, the sockets of the disks, a new directory, and /dev/kvm.",
     capabilities: OPENS_GIVEN_FILES,
     // A hostile appliance could otherwise fill the host's memory, or its disk with the overlays in which it replays journals.
-    limits: { memoryBytes: 3 * GIB, fileBytes: 2 * GIB, killsChildren: true },
+    limits: { memoryBytes: 3 * GIB, fileBytes: 2 * GIB },
+    hidesProcesses: true,
   },
   fileTool: {
     purpose: "Read a log or the signatures on a disk, or format a swap file",
@@ -302,7 +311,7 @@ export const PRIVILEGES = declare({
       "daemon/systemd/logs.ts",
       "storage/block/host.ts",
     ],
-    files: "That file or disk.",
+    files: "That file or disk, or the directories of the logs.",
     capabilities: OPENS_GIVEN_FILES,
     reads: { "/sys": "It asks whether a device is a disk or a partition." },
   },
@@ -312,7 +321,7 @@ export const PRIVILEGES = declare({
     usedIn: ["storage/iscsi/gateway.ts"],
     root: FOR_NFS,
     network: "It serves the other nodes, and may call Ceph.",
-    files: "Its control socket and keys, and the directories of the pools that it exports.",
+    files: "Its control socket, this node's storage keys, and the directories of the pools that it exports.",
     capabilities: { ...OPENS_GIVEN_FILES, sys_resource: "It protects itself from the OOM killer, and raises its limit of open files." },
     writes: { "/proc/self/oom_score_adj": "It protects itself from the OOM killer." },
   },
@@ -386,7 +395,7 @@ export const PRIVILEGES = declare({
     programs: ["swtpm"],
     usedIn: ["hypervisor/process/tpm.ts"],
     root: FOR_NFS,
-    files: "Its state, and the directory of its socket.",
+    files: "Its state, and a directory of its own for its socket.",
     capabilities: { ...OPENS_GIVEN_FILES, chown: "It hands its socket to QEMU's user." },
   },
   networkTpm: {
@@ -395,7 +404,7 @@ export const PRIVILEGES = declare({
     usedIn: ["hypervisor/process/tpm.ts"],
     root: "qemu-storage-daemon mounts the state as a file.",
     network: "It calls the storage.",
-    files: "The device or the storage's key, and the directory of its socket.",
+    files: "The device or the storage's key, and a directory of its own for its socket.",
     capabilities: {
       ...OPENS_GIVEN_FILES,
       chown: "swtpm hands its socket to QEMU's user.",
@@ -502,3 +511,10 @@ export const PRIVILEGES = declare({
     unconfined: "It copies the kernel and the files of installed packages, and reads nothing else.",
   },
 });
+
+const ROWS = new Set<Privileges>(Object.values(PRIVILEGES));
+
+/** False for a changed copy of a row, which the compiler cannot tell from the row. */
+export function isDeclared(privileges: Privileges): boolean {
+  return ROWS.has(privileges);
+}

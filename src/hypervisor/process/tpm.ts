@@ -3,12 +3,15 @@
  * TPM state is a single volume that the caller stores. swtpm needs a file, so a network disk is mounted with FUSE
  * (docs/design/network-storage.md). So is a device, which swtpm would read through the page cache.
  */
+import { hash } from "node:crypto";
 import { existsSync } from "node:fs";
-import { mkdir, mkdtempDisposable, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtempDisposable, readdir, readFile, rm, rmdir, unlink, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { sleep } from "../../base/async/timeout.ts";
 import { nullIfGone, nullIfMissing, unavailable } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
+import * as noFollow from "../../base/files/no-follow.ts";
 import { startDetached } from "../../base/process/detached.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { killProcessGroup, lastOutputLine, runProgram } from "../../base/process/run.ts";
@@ -19,14 +22,15 @@ import { toQemuImage } from "../../model/volume/qemu-image.ts";
 import type { DomainRef, DomainSpec } from "../driver.ts";
 import { domainName } from "../libvirt/domain-mark.ts";
 
+/** The pid files of swtpm and of the export, and the export's mount point. */
+type RunFile = "pid" | "export" | "state";
+
 const START_TIMEOUT_MS = 10_000;
 /** Version 1 of swtpm's state file (swtpm_nvstore_linear.h). Each entry begins with the offset of its data. */
 const HEADER = { signature: "nilmptws\x01", sizeAt: 10, entriesAt: 12, entryBytes: 12 };
 const PAGE_BYTES = 4_096;
 const EXPORT_EXIT_MS = 2_000;
 const POLL_MS = 20;
-/** The pid files of swtpm and of the export, and the export's mount point and log. */
-const RUN_FILES = ["pid", "export", "state", "log"] as const;
 /** Setup generates several keys, which takes seconds on a busy host. */
 const SETUP_TIMEOUT_MS = 120_000;
 
@@ -70,16 +74,15 @@ function alignState(file: Buffer): Buffer {
 
 /** Where a domain's QEMU finds its TPM. libvirt's AppArmor profile allows the QEMU to use a socket with this name (virt-aa-helper.c). */
 export function tpmSocket(dir: string, spec: Pick<DomainSpec, "vmId" | "generation" | "name">): string {
-  return join(dir, `tpm.tunnelmigrate.dest.${domainName(spec, spec.name)}`);
+  return join(runDir(dir, spec), `t.tunnelmigrate.dest.${domainName(spec, spec.name)}`);
 }
 
 /** @param owner the user as which QEMU runs; null: the same as this process */
 export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: number; gid: number } | null): Promise<void> {
   if (spec.tpm === undefined) return;
   await stopTpm(dir, spec);
-  await mkdir(dir, { recursive: true, mode: 0o711 });
+  await mkdir(runDir(dir, spec), { recursive: true, mode: 0o711 });
   const socket = tpmSocket(dir, spec);
-  await rm(socket, { force: true });
   const access = owner === null ? "" : `,uid=${owner.uid},gid=${owner.gid}`;
   const { state } = spec.tpm;
   const path = state.kind === "file" ? state.path : runFile(dir, spec, "state");
@@ -88,7 +91,7 @@ export async function startTpm(dir: string, spec: DomainSpec, owner: { uid: numb
   if (state.kind !== "file") return await startOnExport(dir, spec, state, args);
   await runProgram("swtpm", [...args, "--daemon"], {
     privileges: PRIVILEGES.tpm,
-    files: { write: [path], trusted: [dir] },
+    files: { write: [path], trusted: [runDir(dir, spec)] },
     what: "starting the VM's TPM",
     timeoutMs: START_TIMEOUT_MS,
     package: "swtpm",
@@ -105,8 +108,9 @@ until [ -s "$PID_FILE" ]; do kill -0 $! 2>/dev/null || exit 1; sleep 0.02; done
 exec setpriv --bounding-set=-all,+dac_override,+chown swtpm "$@"`;
 
 async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, swtpmArgs: readonly string[]): Promise<void> {
-  const [mountpoint, logPath] = [runFile(dir, ref, "state"), runFile(dir, ref, "log")];
-  await writeFile(mountpoint, "", { mode: 0o600 });
+  const mountpoint = runFile(dir, ref, "state");
+  const logPath = `${runDir(dir, ref)}.log`;
+  await writeFile(mountpoint, "", { mode: 0o600, flag: "wx" });
   const { objects, blockdev } = toQemuImage({ ...state, format: "raw" });
   const env = {
     PID_FILE: runFile(dir, ref, "export"),
@@ -117,7 +121,7 @@ async function startOnExport(dir: string, ref: DomainRef, state: DiskAddress, sw
   };
   const started = startDetached(["sh", "-c", EXPORT_SCRIPT, "sh", ...swtpmArgs], {
     privileges: PRIVILEGES.networkTpm,
-    files: { trusted: [dir, ...listLocalPaths(state)] },
+    files: { trusted: [runDir(dir, ref), ...listLocalPaths(state)] },
     logPath,
     env,
   });
@@ -137,7 +141,14 @@ export async function stopTpm(dir: string, ref: DomainRef): Promise<void> {
   const deadlineMs = performance.now() + EXPORT_EXIT_MS;
   while ((await findProcess(runFile(dir, ref, "export"))) !== null && performance.now() < deadlineMs) await sleep(POLL_MS);
   killProcess(await findProcess(runFile(dir, ref, "export")));
-  for (const kind of RUN_FILES) await rm(runFile(dir, ref, kind), { force: true });
+  await rm(`${runDir(dir, ref)}.log`, { force: true });
+  await removeRunDir(runDir(dir, ref)).catch(ignore(["ENOENT", "EISDIR", "ENOTEMPTY"]));
+}
+
+/** Not recursive, because a guest that has taken over its swtpm could turn a subdirectory into a link meanwhile. */
+async function removeRunDir(path: string): Promise<void> {
+  for (const name of await readdir(path)) await nullIfMissing(unlink(join(path, name)));
+  await rmdir(path);
 }
 
 /** The domain's swtpm and its state file. Null if it has none, or if the state is not a file. */
@@ -149,15 +160,20 @@ export async function findTpmState(dir: string, ref: DomainRef): Promise<{ pid: 
 }
 
 async function findProcess(pidFile: string): Promise<number | null> {
-  const pid = Number(await nullIfMissing(readFile(pidFile, "utf8")));
+  const pid = Number(String(await noFollow.readFile(pidFile).catch(ignore(["ENOENT", "ENXIO", "path-not-allowed"], "0"))));
   // The pid may have been reused.
-  return pid !== 0 && (await nullIfGone(readFile(`/proc/${pid}/cmdline`, "utf8")))?.includes(pidFile) === true ? pid : null;
+  return pid > 0 && (await nullIfGone(readFile(`/proc/${pid}/cmdline`, "utf8")))?.includes(pidFile) === true ? pid : null;
 }
 
 function killProcess(pid: number | null): void {
   if (pid !== null) sendSignal(pid, "SIGKILL");
 }
 
-function runFile(dir: string, { vmId, generation }: DomainRef, kind: (typeof RUN_FILES)[number]): string {
-  return join(dir, `tpm-${vmId}-g${generation}.${kind}`);
+/** The only directory that this domain's swtpm can write to. Its name is short, because a socket's path is limited to 107 bytes. */
+function runDir(dir: string, { vmId, generation }: DomainRef): string {
+  return join(dir, `t${hash("sha256", `${vmId}/${generation}`, "base64url").slice(0, 9)}`);
+}
+
+function runFile(dir: string, ref: DomainRef, name: RunFile): string {
+  return join(runDir(dir, ref), name);
 }

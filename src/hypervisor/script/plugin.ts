@@ -6,6 +6,7 @@ import { asRoostError, denied, exhausted, invalid, precondition, type RoostError
 import { ignore, tryParseJson } from "../../base/failures.ts";
 import { type Coprocess, type CoprocessListener, startCoprocess } from "../../base/process/coprocess.ts";
 import type { Confinement } from "../../base/process/jail.ts";
+import { locateOwnFiles } from "../../base/process/own-files.ts";
 import { PRIVILEGES, type Privileges } from "../../base/process/privileges.ts";
 import { checkTrustedFile, type RunLimit } from "../../base/process/run.ts";
 import { type Infer, object, validateSchema } from "../../base/schema.ts";
@@ -38,7 +39,7 @@ export class Plugin implements Disposable {
       onLine: (line: string) => this.#receive(line),
       onExit: (reason: string) => void this.#fail(`exited: ${clean(reason)}`),
     };
-    this.#process = startProcess(path, role, listener);
+    this.#process = startProcess(path, label, role, listener);
   }
 
   get pid(): number | undefined {
@@ -99,20 +100,22 @@ export class Plugin implements Disposable {
   }
 }
 
-function startProcess(path: string, role: PluginRole, listener: CoprocessListener): Coprocess {
+function startProcess(path: string, name: string, role: PluginRole, listener: CoprocessListener): Coprocess {
   const start = <P extends Privileges>(confinement: Confinement<P>): Coprocess =>
     startCoprocess<P>(path, [], listener, { ...confinement, maxLineLength: MAX_LINE_LENGTH, keepsParentAlive: true });
-  const ownDir = `${path}.d`;
+  const { settings, state } = locateOwnFiles(name);
+  const trustedReadOnly = [path, settings];
+  const env = { HOME: settings };
   switch (role.kind) {
     case "compute":
       return start({ privileges: PRIVILEGES.computePlugin });
     case "unknown":
     case "cloud":
-      return start({ privileges: PRIVILEGES.plugin, files: { trustedReadOnly: [path], trusted: [ownDir] } });
+      return start({ privileges: PRIVILEGES.plugin, files: { trustedReadOnly, trusted: [state] }, env });
     case "probe":
-      return start({ privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly: [path, ownDir] } });
+      return start({ privileges: PRIVILEGES.hostProbe, files: { trustedReadOnly }, env });
     case "transfer":
-      return start({ privileges: PRIVILEGES.transferPlugin, files: { trustedReadOnly: [path, ownDir], write: [role.path] } });
+      return start({ privileges: PRIVILEGES.transferPlugin, files: { trustedReadOnly, write: [role.path] }, env });
   }
 }
 

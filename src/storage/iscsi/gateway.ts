@@ -71,6 +71,8 @@ export interface Retention {
   keepsFence(entry: Fence): boolean;
 }
 
+/** In a directory of its own, because tgtd can write there. */
+const CONTROL_SOCKET = "tgt/s";
 const TGTD = "/usr/sbin/tgtd";
 const RBD_MODULE = "/usr/lib/tgt/backing-store/bs_rbd.so";
 const START_TIMEOUT_MS = 8_000;
@@ -84,7 +86,7 @@ export class Gateway {
 
   private constructor(deps: GatewayDeps, config: Config) {
     this.#deps = deps;
-    this.#tgtd = new Tgtd(join(deps.runDir, "tgtd"));
+    this.#tgtd = new Tgtd(join(deps.runDir, CONTROL_SOCKET));
     this.#config = config;
   }
 
@@ -243,7 +245,7 @@ export class Gateway {
     const { services, runDir } = this.#deps;
     const running = await this.#tgtd.listTargets();
     if (running !== null) return running;
-    await mkdir(runDir, { recursive: true });
+    await mkdir(dirname(join(runDir, CONTROL_SOCKET)), { recursive: true });
     let problem: string | null = null;
     for (const deadlineMs = performance.now() + START_TIMEOUT_MS; performance.now() < deadlineMs; await sleep(50)) {
       ({ problem } = await services.ensure(this.#describeService()));
@@ -258,8 +260,9 @@ export class Gateway {
     const { serviceName: name, runDir } = this.#deps;
     // If tgtd cannot bind its first portal, it listens on port 3260 of all addresses. So that one is a free port on loopback.
     const command = [TGTD, "--foreground", `--nr_iothreads=${THREADS_PER_LUN}`, "--iscsi", "portal=127.0.0.1:0"] as const;
-    const confinement = { privileges: PRIVILEGES.iscsiTarget, files: { trusted: [runDir] } };
-    return { ...confinement, name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: join(runDir, "tgtd") } };
+    const socket = join(runDir, CONTROL_SOCKET);
+    const confinement = { privileges: PRIVILEGES.iscsiTarget, files: { trustedReadOnly: [runDir], trusted: [dirname(socket)] } };
+    return { ...confinement, name, description: "roost iSCSI target", command, env: { TGT_IPC_SOCKET: socket } };
   }
 
   async #open(entry: Export, targets: readonly TargetStatus[]): Promise<void> {

@@ -100,6 +100,17 @@ await t.test("a jail that cannot be set up is a failure, whatever exit codes the
   await t.rejects(runProgram("sync", [], options), /jail: \S+missing/);
 });
 
+await t.test("a row that is not in the table is refused", async (t) => {
+  await t.rejects(sh("true", { privileges: { ...PRIVILEGES.acmeClient, root: "It is easier." } }), /not a row of the table/);
+});
+
+await t.test("a program behind a link is shared like any other", { skip }, async (t) => {
+  const path = join(dir, "program");
+  symlinkSync("/usr/bin/echo", path);
+  const files = { trustedReadOnly: [path, "/usr/bin/sh", "/usr/bin/awk"] };
+  t.equal(await sh(`${path} a | awk 1`, { privileges: PRIVILEGES.fenceAgent, files }), "a");
+});
+
 await t.test("the program keeps the PID, so that signals reach it", { skip }, async (t) => {
   const stop = new AbortController();
   let program = "";

@@ -3,7 +3,7 @@ import "../../support/real/private-network.ts";
 import { execFileSync } from "node:child_process";
 import { randomBytes, randomUUID } from "node:crypto";
 import { copyFileSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import t from "tap";
 import { sleep } from "../../../src/base/async/timeout.ts";
 import { silentLogger } from "../../../src/base/log.ts";
@@ -11,7 +11,7 @@ import type { DiskAttachment, DomainSpec } from "../../../src/hypervisor/driver.
 import { FIRMWARE_FILES, installedFirmwares } from "../../../src/hypervisor/firmware.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { kill } from "../../../src/hypervisor/process/kill.ts";
-import { hasSwtpm, stopTpm, withNewTpm } from "../../../src/hypervisor/process/tpm.ts";
+import { hasSwtpm, stopTpm, tpmSocket, withNewTpm } from "../../../src/hypervisor/process/tpm.ts";
 import { NETWORK_TPM_BYTES } from "../../../src/model/volume/nvram.ts";
 import { copyVolume, findDifference, measureVolume } from "../../../src/storage/copy/copy-volume.ts";
 import type { VolumeLocation } from "../../../src/storage/pool.ts";
@@ -113,11 +113,11 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
   await session.plug(spec, { disk: cd });
   t.ok((await session.devices(spec)).disks.includes("sda"));
 
-  t.equal(findCommandLines(join(dir, "tpm-")).length, 2, "swtpm and its export");
+  t.equal(findCommandLines(dirname(tpmSocket(dir, spec))).length, 2, "swtpm and its export");
   t.notMatch(readFileSync("/proc/self/mounts", "utf8"), dir, "the export is mounted only for them");
   // As the keeper does it, which knows only QEMU.
   await kill(driver.killRecipe(spec), { libvirtTimeoutMs: 5_000, timeoutMs: 30_000, log: silentLogger });
-  await waitUntil(() => findCommandLines(join(dir, "tpm-")).length === 0);
+  await waitUntil(() => findCommandLines(dirname(tpmSocket(dir, spec))).length === 0);
   t.pass("they end with QEMU");
 });
 

@@ -60,7 +60,7 @@ await t.test(
 
     const mode = ["-C", "0", "-L", "iscsi", "-m", "target", "-o"];
     const tgtadm = (...args: string[]) =>
-      runUnconfined("/usr/sbin/tgtadm", [...mode, ...args], { timeoutMs: 8_000, env: { TGT_IPC_SOCKET: join(dir, "a/run/tgtd") } });
+      runUnconfined("/usr/sbin/tgtadm", [...mode, ...args], { timeoutMs: 8_000, env: { TGT_IPC_SOCKET: join(dir, "a/run/tgt/s") } });
     const [, id = ""] = /^Target (\d+)/.exec((await tgtadm("show")).stdout) ?? [];
     await tgtadm("update", "-t", id, "-n", "state", "-v", "offline");
     t.same(await restarted.restore(), []);

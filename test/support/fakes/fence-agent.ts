@@ -2,6 +2,7 @@
 import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { locateOwnFiles } from "../../../src/base/process/own-files.ts";
 
 export interface FakeAgent {
   /** Has the program. */
@@ -15,10 +16,16 @@ export interface FakeAgent {
   remove(): void;
 }
 
+const etc = mkdtempSync(join(tmpdir(), "roost-etc-"));
+process.env["ROOST_ETC"] = etc;
+process.once("exit", () => rmSync(etc, { recursive: true }));
+
 export function fakeAgent(): FakeAgent {
   const folder = mkdtempSync(join(tmpdir(), "roost-fence-"));
-  const plug = join(folder, "fence_fake.d");
-  mkdirSync(plug);
+  // The only directory that the agent can write to.
+  const { state } = locateOwnFiles("fence_fake");
+  mkdirSync(state, { recursive: true });
+  const plug = mkdtempSync(join(state, "plug-"));
   const program = join(folder, "fence_fake");
   copyFileSync(join(import.meta.dirname, "../../fencing/fixtures/fence_fake"), program);
   chmodSync(program, 0o755);

@@ -6,7 +6,6 @@ import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Test } from "tap";
-import { runProgram } from "../../../src/base/process/run.ts";
 import { confine } from "../../../src/base/process/jail.ts";
 import type { ServiceManager } from "../../../src/base/process/services.ts";
 import type { Pool } from "../../../src/model/pool/pool.ts";
@@ -17,6 +16,7 @@ import { parseRequest } from "../../../src/storage/iscsi/protocol.ts";
 import type { OpenOptions, StoragePool, VolumeLocation } from "../../../src/storage/pool.ts";
 import type { VolumeBytes } from "../../contract/pool.ts";
 import { testNode, testPool, testView } from "../cluster/builders.ts";
+import { runUnconfined } from "./programs.ts";
 
 /** For tap's `skip` option. */
 export const tgtMissing =
@@ -95,14 +95,14 @@ export async function openIscsiNodes(
 
 export async function runQemuIo(at: VolumeLocation, command: string, flags: readonly string[] = []): Promise<string> {
   const { objects, filename } = toQemuImage(at);
-  return (await runProgram("qemu-io", [...objects, ...flags, "-c", command, filename], { timeoutMs: 30_000 })).stdout;
+  return (await runUnconfined("qemu-io", [...objects, ...flags, "-c", command, filename], { timeoutMs: 30_000 })).stdout;
 }
 
 export const QEMU_BYTES: VolumeBytes = {
   async write(at, position, text) {
     const { objects, filename } = toQemuImage(at);
     const commands = [...Buffer.from(text)].flatMap((byte, i) => ["-c", `write -P ${byte} ${position + i} 1`]);
-    await runProgram("qemu-io", [...objects, ...commands, filename], { timeoutMs: 30_000 });
+    await runUnconfined("qemu-io", [...objects, ...commands, filename], { timeoutMs: 30_000 });
   },
   async read(at, position, bytes) {
     const dump = await runQemuIo(at, `read -v ${position} ${bytes}`, ["-r"]);
