@@ -113,7 +113,7 @@ t.test("a guest with its disks, UEFI variables and TPM state on RBD", { skip }, 
   await session.plug(spec, { disk: cd });
   t.ok((await session.devices(spec)).disks.includes("sda"));
 
-  t.equal(findCommandLines(dirname(tpmSocket(dir, spec))).length, 2, "swtpm and its export");
+  t.equal(findCommandLines(dirname(tpmSocket(dir, spec))).length, 3, "QEMU, swtpm and its export");
   t.notMatch(readFileSync("/proc/self/mounts", "utf8"), dir, "the export is mounted only for them");
   // As the keeper does it, which knows only QEMU.
   await kill(driver.killRecipe(spec), { libvirtTimeoutMs: 5_000, timeoutMs: 30_000, log: silentLogger });
