@@ -1,5 +1,5 @@
 /**
- * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover|ha-edges|san] [--long] [--jobs J] [--trace]`.
+ * Runs simulations: `node scripts/sim.ts [--seed S] [--seeds N] [--scenario raft|core|ha|ha-fencing|ha-recover|ha-edges|san|stalls] [--long] [--jobs J] [--trace]`.
  * The seed fully determines a run, so you can reproduce a failure with it. `--mutation NAME` (or `all`) breaks a rule and searches for the
  * first seed that detects it.
  */
@@ -12,6 +12,7 @@ import { runFencingSeed } from "../test/sim/ha/fencing.ts";
 import { runRecoverSeed } from "../test/sim/ha/recover.ts";
 import { MUTATIONS, runMutation } from "../test/sim/replica/mutations.ts";
 import { SimFailure, simulateRaft } from "../test/sim/replica/simulation.ts";
+import { simulateStalls } from "../test/sim/replica/stalls.ts";
 import { runEdgeSeed } from "../test/sim/ha/edges.ts";
 import { simulate as simulateSan } from "../test/sim/san/simulation.ts";
 
@@ -24,6 +25,7 @@ interface Run {
 /** Each throws when an invariant does not hold. */
 const SCENARIOS: Record<string, (seed: number, run: Run) => object | Promise<object>> = {
   raft: (seed, { long, trace }) => simulateRaft(seed, { long, ...(trace ? { print: (line) => console.log(line) } : {}) }),
+  stalls: (seed, { trace }) => simulateStalls(seed, trace ? (line) => console.log(line) : null),
   core: (seed) => simulateCore(seed),
   ha: (seed) => {
     const result = runHaSeed(seed);

@@ -1,6 +1,6 @@
-/** The agent's latency histograms. They count from the start of the process and belong to its main thread. */
+/** The agent's latency histograms, and its count of stalls. They count from the start of the process and belong to its main thread. */
 import grpc from "@grpc/grpc-js";
-import { Histogram, Registry } from "prom-client";
+import { Counter, Histogram, Registry } from "prom-client";
 import { asRoostError } from "../base/errors.ts";
 import { GRPC_STATUS } from "./grpc-status.ts";
 
@@ -20,6 +20,12 @@ export const fsyncDuration = new Histogram({
   ...common,
   name: "roost_raft_fsync_duration_seconds",
   help: "Time to write a batch to the Raft log and sync it to disk.",
+});
+
+export const stallTakeovers = new Counter({
+  registers: [latencyRegistry],
+  name: "roost_raft_stall_takeovers_total",
+  help: "Times that this node was asked to take over from a leader whose main thread had stalled.",
 });
 
 const apiCallDuration = new Histogram({

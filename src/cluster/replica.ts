@@ -98,6 +98,7 @@ export class Replica implements Store {
   #cancelSweep: () => void = () => {};
   #sweeping = false;
   #halted = false;
+  #hasPostedClaims = false;
 
   constructor(nodeId: string, loaded: { state: State; position: Position }, effects: ReplicaEffects) {
     this.nodeId = nodeId;
@@ -328,6 +329,11 @@ export class Replica implements Store {
         this.#grantingMs = message.grantingMs;
         this.#peers = message.peers;
         return;
+      case "ping":
+        if (!this.#hasPostedClaims) this.#postClaims();
+        return this.#post({ kind: "pong", appliedIndex: this.#position.index });
+      case "taking-over":
+        return this.#effects.log.warn("taking over from a leader whose main thread has stalled", { from: this.#getPeerName(message.from) });
       case "inspected":
         return this.#inspections.resolve(message.id, message);
       case "left-out":
@@ -378,9 +384,12 @@ export class Replica implements Store {
 
   #onLeaderChange({ leaderPeerId, term }: ConsensusStatus): void {
     if (leaderPeerId === 0) return this.#effects.log.info("no leader", { term });
-    const leader = [...this.#state.nodes.values()].find(({ peerId }) => peerId === leaderPeerId)?.name ?? leaderPeerId;
-    this.#effects.log.info("leader elected", { leader, term });
+    this.#effects.log.info("leader elected", { leader: this.#getPeerName(leaderPeerId), term });
     this.#proposals.retryAll();
+  }
+
+  #getPeerName(peerId: number): string | number {
+    return [...this.#state.nodes.values()].find((node) => node.peerId === peerId)?.name ?? peerId;
   }
 
   #apply(batch: number, entries: readonly CommittedEntry[]): void {
@@ -510,6 +519,7 @@ export class Replica implements Store {
 
   /** Sends the consensus thread the claim sets, settings and peers that changed since the last time. */
   #postClaims(): void {
+    this.#hasPostedClaims = true;
     const { sets, settings, peers, removed } = this.#claimFeed.changes(this.#state);
     if (sets.length > 0 || settings !== null) this.#post({ kind: "claims", sets, settings: settings ?? this.#claimFeed.settings });
     if (peers !== null) this.#post({ kind: "peers", peers, removed });

@@ -1,5 +1,6 @@
 /** Frames between nodes: Raft's messages, heartbeats and their acknowledgements, and the feeds to followers. The first byte tells the kind. */
 import { damaged, type RoostError } from "../../base/errors.ts";
+import { validateSchema } from "../../base/schema.ts";
 import type { Acknowledgement, Heartbeat, VmGeneration } from "../../model/ha/heartbeat.ts";
 import { decodeMessage, encodeMessage } from "../../raft/codec.ts";
 import { NO_DATA } from "../../raft/core/message.ts";
@@ -15,6 +16,7 @@ import {
   type FollowRequest,
   type LeaderHint,
 } from "./followers/messages.ts";
+import { HANDOVER_MESSAGE, type HandoverMessage } from "./stall-handover.ts";
 
 export type PeerFrame =
   | { kind: "raft"; message: Message }
@@ -23,7 +25,8 @@ export type PeerFrame =
   | { kind: "follow"; follow: FollowRequest }
   | { kind: "feed"; feed: Feed }
   | { kind: "ask" }
-  | { kind: "hint"; hint: LeaderHint };
+  | { kind: "hint"; hint: LeaderHint }
+  | { kind: "handover"; handover: HandoverMessage };
 
 const RAFT = 1;
 const BEAT = 2;
@@ -32,6 +35,7 @@ const FOLLOW = 4;
 const FEED = 5;
 const ASK = 6;
 const HINT = 7;
+const HANDOVER = 8;
 
 const encoder = new TextEncoder();
 
@@ -51,6 +55,8 @@ export function encodeFrame(frame: PeerFrame): Uint8Array {
       return withTag(ASK, NO_DATA);
     case "hint":
       return withTag(HINT, encodeJson(frame.hint));
+    case "handover":
+      return withTag(HANDOVER, encoder.encode(JSON.stringify(frame.handover)));
   }
 }
 
@@ -72,6 +78,8 @@ export function decodeFrame(bytes: Uint8Array): PeerFrame {
       return { kind: "ask" };
     case HINT:
       return { kind: "hint", hint: decodeHint(body) };
+    case HANDOVER:
+      return { kind: "handover", handover: decodeHandover(body) };
     default:
       throw damaged("a frame from a peer");
   }
@@ -107,6 +115,12 @@ function decodeAck(body: Uint8Array): Acknowledgement {
   const areClaims = claims === null || (Array.isArray(claims) && claims.every(isClaim));
   if (!hasBeatFields(ack) || !Number.isFinite(ack.grantedMs) || !areClaims) throw malformedError();
   return ack as Acknowledgement;
+}
+
+function decodeHandover(body: Uint8Array): HandoverMessage {
+  const message = parseFrame(body);
+  if (validateSchema(HANDOVER_MESSAGE, message) !== null) throw damaged("a handover frame from a peer");
+  return message as HandoverMessage;
 }
 
 /** Checks the fields that heartbeats and acknowledgements share. */

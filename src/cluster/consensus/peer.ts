@@ -29,6 +29,7 @@ import { type RoundCallback, QuorumRounds } from "./quorum-rounds.ts";
 import { isLeaderQuery, checkSender } from "./authorize-sender.ts";
 import type { StatusPublisher } from "./thread/status.ts";
 import { FastElection } from "./fast-election.ts";
+import { StallHandover } from "./stall-handover.ts";
 import type { VoterTrust } from "./voter-trust.ts";
 import { LogWriter } from "./log/writer.ts";
 
@@ -80,6 +81,7 @@ export interface PeerEffects {
 }
 
 export class RaftPeer {
+  readonly handover: StallHandover;
   readonly #config: ConsensusConfig;
   readonly #effects: PeerEffects;
   readonly #log: LogView;
@@ -218,15 +220,28 @@ export class RaftPeer {
       electionMs,
       node: this.#node,
       voters: () => [...applying.membership.voters, ...applying.membership.outgoing],
-      canLead: () => !this.#disk.stuck,
+      canLead: () => !this.#disk.stuck && !this.handover.isStalled,
       onLeaderLost: effects.onLeaderLost,
       pump: () => this.pump(),
+    });
+    this.handover = new StallHandover({
+      peerId: config.peerId,
+      tickMs: config.tickMs,
+      log,
+      node: this.#node,
+      nowMs: () => clock.monotonicMs(),
+      voters: () => applying.membership.voters,
+      canLead: () => !this.#disk.stuck,
+      post: effects.post,
+      send: (to, handover) => effects.send(to, "beat", { kind: "handover", handover }),
+      transfer: (to) => this.#transferTo(to),
     });
   }
 
   start(): void {
     this.#lifetime.every(this.#config.tickMs, () => {
       this.#tick();
+      this.handover.tick();
       this.#rounds.tick(this.#effects.clock.monotonicMs());
       this.#leaderDiscovery.tick(this.lead, this.#effects.status.leaderHeardMs);
       this.pump();
@@ -306,7 +321,7 @@ export class RaftPeer {
 
   /** Proposes commands. Those that can neither be taken nor passed to a leader now are dropped; the main thread proposes them again. */
   propose(data: readonly Uint8Array[]): void {
-    if (this.#lifetime.stopped) return;
+    if (this.#lifetime.stopped || this.handover.holdsProposals) return;
     this.#applyQueue.markUrgent();
     // While the leader's disk writes, gather proposals and append them together: they could not be committed earlier, and one write costs
     // less.
@@ -344,14 +359,18 @@ export class RaftPeer {
 
   transferLeadership(among: readonly number[] | null): void {
     const { progress } = this.#node.status();
+    const mayBeStalled = ({ id }: { id: number }): number => Number(id === this.handover.lastStalledPeerId);
     const target = progress
       .filter((peer) => peer.id !== this.#config.peerId && !peer.learner && peer.recentActive)
       .filter((peer) => among === null || among.includes(peer.id))
-      .toSorted((a, b) => b.match - a.match)[0];
-    if (target === undefined) return;
+      .toSorted((a, b) => mayBeStalled(a) - mayBeStalled(b) || b.match - a.match)[0];
+    if (target !== undefined) this.#transferTo(target.id);
+  }
+
+  #transferTo(peerId: number): void {
     // The target campaigns at once. Send it first what waits in the outbox, so that it knows the newest commit index.
     this.#outbox.markUrgent();
-    this.#node.transferLeader(target.id);
+    this.#node.transferLeader(peerId);
   }
 
   onDurable(position: Position): void {
@@ -367,6 +386,7 @@ export class RaftPeer {
   step(from: Peer, message: Message): void {
     if (this.#lifetime.stopped) return;
     if (this.#muted || (message.type === "append" && this.#writer.full)) return;
+    if (message.type === "propose" && this.handover.holdsProposals) return;
     // A peer whose disk is stuck cannot write its own vote, so it must not take the leadership over.
     if (message.type === "timeout-now" && this.#disk.stuck) return;
     const refusal = checkSender(from, message);
@@ -432,10 +452,18 @@ export class RaftPeer {
     return this.#node.soft.role === "leader" ? this.#node.term : 0;
   }
 
-  /** True if this peer is the leader, has applied an entry of its own term, and is not transferring leadership. */
+  /** True if this peer is the leader, has applied all entries of earlier terms, and is not transferring leadership. */
   canAcknowledge(): boolean {
     if (this.#disk.stuck) return false;
-    return this.leadingTerm !== 0 && this.#effects.applying.appliedTerm === this.leadingTerm && this.#node.status().transferee === NONE;
+    return this.leadingTerm !== 0 && this.#hasAppliedEarlierTerms() && this.#node.status().transferee === NONE;
+  }
+
+  #hasAppliedEarlierTerms(): boolean {
+    const term = this.leadingTerm;
+    if (this.#effects.applying.appliedTerm === term) return true;
+    // The main thread may stall just after this node took over. Claims must not wait for it to apply the term's first entry, which is empty.
+    const readyIndex = this.handover.findReadyIndex(term);
+    return readyIndex !== null && this.#log.term(readyIndex + 1) === term;
   }
 
   /** When this leader last heard each peer, and which learners have caught up; null unless it leads. */

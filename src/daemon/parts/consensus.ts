@@ -1,7 +1,7 @@
 /** Starts the consensus thread and the replica, its main-thread counterpart. All other parts access the state through the replica. */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { commitDuration, fsyncDuration } from "../../api/latency.ts";
+import { commitDuration, fsyncDuration, stallTakeovers } from "../../api/latency.ts";
 import { precondition } from "../../base/errors.ts";
 import { newId, newSecret } from "../../base/ids.ts";
 import { startWorker } from "../../base/process/worker.ts";
@@ -74,6 +74,7 @@ export async function openConsensus(context: PartContext, loaded: LoadedState, b
     port.on("message", (message) => {
       if (message.kind === "placed") placings.resolve(message.id, message.problem);
       if (message.kind === "fsyncs") for (const seconds of message.seconds) fsyncDuration.observe(seconds);
+      if (message.kind === "taking-over") stallTakeovers.inc();
       if (message.kind === "removed") resolve();
     });
   });

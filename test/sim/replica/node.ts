@@ -6,6 +6,7 @@ import { asRoostError, type RoostError } from "../../../src/base/errors.ts";
 import { silentLogger } from "../../../src/base/log.ts";
 import type { Random } from "../../../src/base/random.ts";
 import { ConsensusDriver } from "../../../src/cluster/consensus/thread/driver.ts";
+import type { KeeperLink } from "../../../src/cluster/consensus/thread/effects.ts";
 import { APPLY_FAILED_MESSAGE } from "../../../src/cluster/errors.ts";
 import { openRaftLog } from "../../../src/cluster/consensus/log/open.ts";
 import type { ConsensusConfig, FromConsensus, ToConsensus } from "../../../src/cluster/consensus/thread/protocol.ts";
@@ -36,6 +37,8 @@ export interface NodeWorld {
   readonly signsProofs: boolean;
   /** Whose code runs now. */
   enter(node: SimNode): void;
+  /** The consensus thread has sent this, which a stalled main thread hears much later. */
+  posts?(node: SimNode, message: FromConsensus): void;
   /** On its way from the consensus thread to the main thread; what is returned arrives. */
   hears(node: SimNode, message: FromConsensus): FromConsensus[];
   /** The other way. */
@@ -75,16 +78,19 @@ export class SimNode {
   peers: Peer[] = [];
   readonly #world: NodeWorld;
   readonly #random: Random;
+  /** Absent: one that only numbers the heartbeats. */
+  readonly #keeper: KeeperLink | undefined;
   #beats = 0;
   #heard = 0;
 
-  constructor(peer: Peer, world: NodeWorld, options: { disk: SimDisk; random: Random; rate: number; limits: LogLimits }) {
+  constructor(peer: Peer, world: NodeWorld, options: { disk: SimDisk; random: Random; rate: number; limits: LogLimits; keeper?: KeeperLink }) {
     this.peer = peer;
     this.#world = world;
     this.disk = options.disk;
     this.#random = options.random;
     this.skew = { rate: options.rate, beginMs: options.random.below(1_000_000) };
     this.limits = options.limits;
+    this.#keeper = options.keeper;
   }
 
   get up(): boolean {
@@ -239,7 +245,7 @@ export class SimNode {
       logLimits: this.limits,
       openLinks: (events) => Promise.resolve(network.open(this.peer, thread, events)),
       inbox: this.disk.inbox,
-      keeper: {
+      keeper: this.#keeper ?? {
         beat: () =>
           Promise.resolve({ bootId: `${config.peerId}`, nonce: `${this.life}`, seq: ++this.#beats, claimRevision: 0, heard: this.#heard }),
         ack: ({ nonce, seq }) => {
@@ -249,7 +255,10 @@ export class SimNode {
       },
       isSignedByCa: (text, signature) => signature === `signed ${text}`,
       random: (limit) => this.#random.below(limit),
-      post,
+      post: (message) => {
+        this.#world.posts?.(this, message);
+        post(message);
+      },
       // The network takes what it is given at once.
       soon: (run) => run(),
       fatal,

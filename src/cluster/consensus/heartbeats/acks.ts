@@ -1,6 +1,6 @@
 /**
  * The leader's side of claims: takes the nodes' heartbeats and acknowledges them. An acknowledgement is sent only by a leader that
- * has applied an entry of its own term, and only after a quorum round that began after the heartbeat arrived. A node whose expiry is being
+ * has applied all entries of earlier terms, and only after a quorum round that began after the heartbeat arrived. A node whose expiry is being
  * proposed gets none.
  */
 import type { Acknowledgement, Heartbeat } from "../../../model/ha/heartbeat.ts";
@@ -9,7 +9,7 @@ import type { AckingStopped, BeatSettings, ClaimSet, NodeBeat } from "../thread/
 
 export interface AckEffects {
   nowMs(): number;
-  /** This node leads, has applied an entry of its own term, and no transfer of leadership is pending. */
+  /** This node leads, has applied all entries of earlier terms, and no transfer of leadership is pending. */
   canAcknowledge(): boolean;
   term(): number;
   /** Calls `end` when a quorum round that began after this call has ended. */

@@ -254,6 +254,9 @@ export class ConsensusDriver {
       case "inspect":
         this.#effects.post({ kind: "inspected", id: message.id, ...this.#lastEntry() });
         break;
+      case "pong":
+        this.#peer?.handover.onPong(message.appliedIndex);
+        return;
       case "place":
         runInBackground("changing the peer address", this.#readdress(message.id, message.place));
         return;
@@ -390,6 +393,9 @@ export class ConsensusDriver {
         case "hint":
           this.#trust.onHint(from, frame.hint);
           this.#role.onHint(from, frame.hint);
+          break;
+        case "handover":
+          this.#peer?.handover.onMessage(from.peerId, frame.handover);
           break;
       }
     } catch (thrown) {

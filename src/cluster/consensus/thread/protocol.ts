@@ -125,6 +125,8 @@ export type ToConsensus =
   /** Hands the leadership to the voter of `among` that has most of the log; null: of all voters. */
   | { kind: "transfer-leadership"; among: number[] | null }
   | { kind: "inspect"; id: number }
+  /** The answer to `ping`. The claim sets as of `appliedIndex` were sent before it. */
+  | { kind: "pong"; appliedIndex: number }
   /** Where this node listens for other nodes, and the address that it tells them. */
   | { kind: "place"; id: number; place: LinkAddresses }
   /** The node's certificate was renewed. */
@@ -154,6 +156,10 @@ export type FromConsensus =
   | { kind: "acking-stopped"; id: number; stopped: AckingStopped }
   /** A write of the log takes longer than it may (src/cluster/consensus/log/disk-stall.ts), or no longer does. */
   | { kind: "disk"; stuck: boolean }
+  /** Tests whether the main thread is responsive (src/cluster/consensus/stall-handover.ts). */
+  | { kind: "ping" }
+  /** The leader with this peer ID has stalled, and is handing over to this node. */
+  | { kind: "taking-over"; from: number }
   | { kind: "inspected"; id: number; lastIndex: number; lastTerm: number }
   /** The answer to `place`. `problem`: why nothing was changed; null if it was. */
   | { kind: "placed"; id: number; problem: string | null }
