@@ -17,6 +17,8 @@ export interface LibvirtDriverContext {
   readonly pushed: Map<string, NonnullDomain>;
   /** Domains that arrive from another node and are not complete yet, by `refKey`. */
   readonly arriving: Set<string>;
+  /** Domains whose images have passed data-files.ts since QEMU last opened one, by `refKey`. Any other is checked before it resumes. */
+  readonly checked: Set<string>;
   /** Directory for the sockets of migrations and TPMs. The daemon and QEMU must see it under the same path. */
   readonly migrationDir: string;
   readonly startTimeoutMs: number;

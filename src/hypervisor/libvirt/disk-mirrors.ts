@@ -7,6 +7,7 @@ import type { DiskStatus } from "../disk-mirrors.ts";
 import type { DiskAttachment, DomainRef } from "../driver.ts";
 import { findProcesses } from "../process/kill.ts";
 import type { LibvirtDriverContext } from "./context.ts";
+import { checkDataFiles } from "./data-files.ts";
 import { hasFileOpen } from "./detached-disks.ts";
 import { processMark } from "./domain-mark.ts";
 import { chownForQemu, qemuOwner } from "./file-ownership.ts";
@@ -59,6 +60,7 @@ async function queryNvmeSizes(
 export async function startMirror(
   context: LibvirtDriverContext,
   dom: NonnullDomain,
+  ref: DomainRef,
   target: string,
   to: DiskAttachment["source"],
 ): Promise<void> {
@@ -72,6 +74,10 @@ export async function startMirror(
   const disk: DiskAttachment = { source: to, target, bus: "virtio", device: "disk", readonly: false, cache: "default" };
   const destxml = buildDiskXml(disk, { isHandedOver: await chownForQemu(await qemuOwner(client), { disks: [disk] }) });
   await client.call("DOMAIN_BLOCK_COPY", { dom, path: target, destxml, params: [], flags: COPY_FLAGS });
+  const error = to.format === "raw" ? null : await checkDataFiles(context, dom);
+  if (error === null) return;
+  await endMirror(context, dom, ref, target, "abort");
+  throw error;
 }
 
 export async function endMirror(
@@ -83,7 +89,8 @@ export async function endMirror(
 ): Promise<string> {
   const deadlineMs = performance.now() + END_TIMEOUT_MS;
   let copy: string | null = null;
-  let mayPivot = how === "pivot";
+  // The agent that started the mirror may have exited before it checked the copy.
+  let mayPivot = how === "pivot" && (await checkDataFiles({ client }, dom)) === null;
   for (;;) {
     const { address, aio, mirror } = await readDisk(client, dom, target);
     // libvirt's records must agree with the files that QEMU has open.

@@ -113,6 +113,7 @@ export class LibvirtDriver implements Driver {
       defined: new Map(),
       pushed: new Map(),
       arriving: new Set(),
+      checked: new Set(),
       migrationDir,
       startTimeoutMs: options.startTimeoutMs ?? 60_000,
       destroyTimeoutMs: options.destroyTimeoutMs ?? 30_000,

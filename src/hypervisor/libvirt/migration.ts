@@ -22,10 +22,12 @@ import { killEmulator } from "../process/kill.ts";
 import { stopTpm, startTpm } from "../process/tpm.ts";
 import { endCurrentBackup } from "./backups.ts";
 import type { LibvirtDriverContext } from "./context.ts";
+import { requireNoDataFiles } from "./data-files.ts";
 import { domainName, processMark } from "./domain-mark.ts";
 import { buildMigratedXml } from "./xml/migrated.ts";
 import { createSocketDir, prepareHost, qemuOwner } from "./file-ownership.ts";
 import { constants, type NonnullDomain, type TypedParam } from "./rpc/protocol.gen.ts";
+import { rebuildMigrationCookie } from "./xml/migration-cookie.ts";
 import { requireSameCpu, skipCpuCheck } from "./xml/guest-cpu.ts";
 
 /**
@@ -167,6 +169,7 @@ export async function migrateIn(
     if (path.length > UNIX_PATH_MAX) throw invalid("migrationDir", `${path} is too long for a socket path`);
     inventory.expect(mark);
     arriving.add(refKey(spec));
+    context.checked.delete(refKey(spec));
     const params = [
       stringParam("destination_name", name),
       stringParam("destination_xml", dom_xml),
@@ -190,6 +193,9 @@ export async function migrateIn(
         if (stage !== "incoming") throw precondition("migration-aborted", "the migration was aborted");
         try {
           await finish(decodeHandshake(receipt).cookie, 0);
+          // libvirt keeps the monitor to itself until now. After the handover, the VM could no longer continue on the source.
+          await requireNoDataFiles(context, dom);
+          context.checked.add(refKey(spec));
           stage = "complete";
           arriving.delete(refKey(spec));
         } catch (error) {
@@ -316,6 +322,10 @@ function encodeHandshake({ xml, cookie, streams }: Handshake): Uint8Array {
 function decodeHandshake(bytes: Uint8Array): Handshake {
   const { libvirt, xml, cookie, streams } = parseJsonFields(new TextDecoder().decode(bytes));
   if (libvirt === 1 && typeof xml === "string" && typeof cookie === "string")
-    return { xml, cookie: Buffer.from(cookie, "base64"), streams: Math.min(Math.trunc(Number(streams)) || 1, MAX_STREAMS) };
+    return {
+      xml,
+      cookie: rebuildMigrationCookie(Buffer.from(cookie, "base64")),
+      streams: Math.min(Math.trunc(Number(streams)) || 1, MAX_STREAMS),
+    };
   throw new RoostError({ kind: "unsupported", what: "migration between libvirt and another hypervisor driver" });
 }

@@ -41,6 +41,7 @@ import { buildAdoptedXml } from "./xml/adopted.ts";
 import { buildDomainXml, type DomainXmlOptions } from "./xml/domain.ts";
 import { describeUnmanaged, listUnmanaged, undefineOriginal } from "./unmanaged-domains.ts";
 import type { LibvirtDriverContext } from "./context.ts";
+import { requireNoDataFiles } from "./data-files.ts";
 import { getDevices, grow, hotAdd, plug, unplug } from "./hotplug.ts";
 import { clearNicLimits, setCpuShare, setLimits } from "./limits.ts";
 import { applyHardware } from "./xml/hardware.ts";
@@ -93,6 +94,7 @@ export class LibvirtSession implements Session {
     this.requireOpen();
     if ((await this.context.inventory.find(ref)) !== null) throw domainRunningError(ref);
     this.context.defined.delete(refKey(ref));
+    this.context.checked.delete(refKey(ref));
     await backups.clearCapturePause(this.context.migrationDir, ref);
     await stopTpm(this.context.migrationDir, ref);
     await clearNicLimits(this.context.migrationDir, ref).catch(ignore(ANY_OPERATIONAL)); // the rules match nothing once the NICs are gone
@@ -100,7 +102,7 @@ export class LibvirtSession implements Session {
 
   async start(ref: DomainRef, options: { paused: boolean } & StartLimit): Promise<void> {
     const { client, startTimeoutMs } = this.context;
-    const flags = options.paused ? constants.VIR_DOMAIN_START_PAUSED : 0;
+    const flags = constants.VIR_DOMAIN_START_PAUSED;
     await this.launch(
       ref,
       async (spec, host) => {
@@ -111,6 +113,7 @@ export class LibvirtSession implements Session {
       },
       (xml) => client.call("DOMAIN_CREATE_XML", { xml_desc: xml, flags }, { timeoutMs: options.timeoutMs ?? startTimeoutMs }),
     );
+    if (!options.paused) await this.resume(ref);
   }
 
   async restore(ref: DomainRef, image: SavedDomain): Promise<void> {
@@ -160,6 +163,7 @@ export class LibvirtSession implements Session {
     const giveBack = spec.hardware === undefined ? null : await undefineOriginal(client, ref);
     const expected = { vmId: spec.vmId, generation: spec.generation, clusterId: spec.clusterId, name: spec.name };
     inventory.expect(expected);
+    this.context.checked.delete(refKey(ref));
     if (spec.tpm !== undefined) await startTpm(migrationDir, spec, host.owner);
     try {
       await create(xml);
@@ -175,6 +179,13 @@ export class LibvirtSession implements Session {
         ? new RoostError({ kind: "internal", reason: error.message }, error.hint, { cause: error })
         : error;
     }
+    await this.checkImages(ref, await this.require(ref));
+  }
+
+  private async checkImages(ref: DomainRef, dom: NonnullDomain): Promise<void> {
+    if (this.context.checked.has(refKey(ref))) return;
+    await requireNoDataFiles(this.context, dom);
+    this.context.checked.add(refKey(ref));
   }
 
   async shutdown(ref: DomainRef): Promise<void> {
@@ -252,6 +263,7 @@ export class LibvirtSession implements Session {
     if (await rollbackMigration(this.context, ref)) {
       if ((await this.context.inventory.status(dom))?.state === "running") return;
     }
+    await this.checkImages(ref, dom);
     try {
       await this.context.client.call("DOMAIN_RESUME", { dom });
     } catch (error) {
@@ -310,7 +322,17 @@ export class LibvirtSession implements Session {
   }
 
   async plug(ref: DomainRef, device: Device): Promise<void> {
-    await plug(this.context, await this.require(ref), device);
+    const dom = await this.require(ref);
+    if ("nic" in device || device.disk.source.format === "raw" || device.disk.isLocal === true) return await plug(this.context, dom, device);
+    // The guest must not reach an image that others can write to before it has been checked.
+    const wasRunning = (await this.context.inventory.status(dom))?.state !== "paused";
+    await this.pauseForCapture(ref);
+    this.context.checked.delete(refKey(ref));
+    try {
+      await plug(this.context, dom, device);
+    } finally {
+      await (wasRunning ? this.resume(ref) : this.checkImages(ref, dom));
+    }
   }
 
   async unplug(ref: DomainRef, device: DeviceName): Promise<void> {
@@ -351,7 +373,7 @@ export class LibvirtSession implements Session {
   }
 
   async startMirror(ref: DomainRef, target: string, to: DiskAttachment["source"]): Promise<void> {
-    await startMirror(this.context, await this.require(ref), target, to);
+    await startMirror(this.context, await this.require(ref), ref, target, to);
   }
 
   async endMirror(ref: DomainRef, target: string, how: "pivot" | "abort"): Promise<string> {
