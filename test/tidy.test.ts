@@ -25,6 +25,7 @@ import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
 import { silentErrorFindings } from "../scripts/tidy/silent-errors.ts";
 import { programFindings } from "../scripts/tidy/programs.ts";
+import { uncheckedJsonFindings } from "../scripts/tidy/unchecked-json.ts";
 import { poolDriverFindings } from "../scripts/tidy/pool-drivers.ts";
 
 const ROOT = join(import.meta.dirname, "..");
@@ -164,6 +165,16 @@ t.test("a program leaves the jail only through a row that lists its caller", (t)
     ),
     "each of these is root on the host, and is named in SECURITY.md",
   );
+  t.end();
+});
+
+t.test("JSON is parsed with a schema, unless no other machine can have written it", (t) => {
+  const check = (path: string, added: string): string[] =>
+    uncheckedJsonFindings(new Map(FILES).set(path, `${FILES.get(path) ?? ""}${added}`));
+  t.match(check("src/storage/new.ts", "const a = JSON.parse(text) as A;"), [/^src\/storage\/new.ts: .*use parseJsonAs/]);
+  t.equal(check("src/agent/new.ts", "lines.map(tryParseJson);").length, 1);
+  t.equal(check("src/network/linux.ts", "JSON.parse(text);").length, 1, "one more in a listed file");
+  t.same(check("src/storage/new.ts", "parseJsonAs(schema, text, what); // not JSON.parse"), []);
   t.end();
 });
 

@@ -143,8 +143,9 @@ interface Hotplug {
   /**
    * Hot plugs a disk or a NIC. A CD-ROM replaces the medium in the drive with the same target. Throws `precondition` or `unsupported` if the
    * device can only be added at the next start.
+   * @param beforeResume called if the driver had to pause the guest. If it rejects, the guest stays paused, as after `pauseForCapture`.
    */
-  plug(ref: DomainRef, device: Device): Promise<void>;
+  plug(ref: DomainRef, device: Device, beforeResume?: () => Promise<unknown>): Promise<void>;
   /** Detaches a device or ejects a medium, if present, from a running domain. Throws `precondition` if the guest holds on to it. */
   unplug(ref: DomainRef, device: DeviceName): Promise<void>;
   /** Grows a disk online. Does nothing if it already has that size. */

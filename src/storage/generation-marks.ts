@@ -2,6 +2,7 @@
  * The contract of generation marks. A node marks its generation in the storage itself before it touches an owner's volumes, so a node that the
  * cluster has given up finds the newer mark there and stops (docs/explanation/never-twice.md). Every implementation passes test/contract/generation-marks.ts.
  */
+import { list, objectSchema, readonlyList, record, type Schema, text, wholeNumber } from "../base/schema.ts";
 import { staleError } from "./errors.ts";
 import { checkVolumeName } from "./names.ts";
 
@@ -41,6 +42,15 @@ export interface Mark extends VolumeRecord {
 
 /** The marks of one owner, in ascending order of generation. */
 export type MarkRecord = Omit<Mark, "owner" | "previous">[];
+
+export const markRecordSchema: Schema<MarkRecord> = list(
+  objectSchema<MarkRecord[number]>({
+    generation: wholeNumber,
+    nodeId: text,
+    volumes: readonlyList(text),
+    making: record(text) as Schema<VolumeRecord["making"]>,
+  }),
+);
 
 interface MarkRecords {
   read(owner: string): Promise<MarkRecord | null>;

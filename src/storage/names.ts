@@ -6,10 +6,15 @@ import { invalid } from "../base/errors.ts";
 const SEGMENT = /^[A-Za-z0-9_][A-Za-z0-9._+@=-]{0,199}$/;
 const MAX_DEPTH = 4;
 
-/** Throws `invalid` on `name` if it is not a relative path of plain segments, `alpine.qcow2` or `images/alpine.qcow2`. */
-export function checkFileName(name: string): void {
+/** True for a relative path of plain segments, `alpine.qcow2` or `images/alpine.qcow2`. */
+export function isFileName(name: string): boolean {
   const segments = name.split("/");
-  if (segments.length > MAX_DEPTH || !segments.every((segment) => SEGMENT.test(segment))) {
+  return segments.length <= MAX_DEPTH && segments.every((segment) => SEGMENT.test(segment));
+}
+
+/** Throws `invalid` on `name` unless `isFileName`. */
+export function checkFileName(name: string): void {
+  if (!isFileName(name)) {
     throw invalid(
       "name",
       `${JSON.stringify(name)} is not a valid file name in a pool`,

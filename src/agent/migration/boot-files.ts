@@ -1,6 +1,7 @@
 /**
  * Takes a kernel and an initrd in a local pool along in a live migration. QEMU reads them again on the target, and so does every later start.
- * The source keeps its files, and the target never replaces one, because other VMs may boot them.
+ * The source keeps its files, and the target never replaces one, because other VMs may boot them. For the same reason, it accepts a new file
+ * only from a voter: the state has no checksum of such a file.
  */
 import { once } from "node:events";
 import { get, type IncomingMessage } from "node:http";
@@ -8,6 +9,8 @@ import { deferAsync } from "../../base/defer.ts";
 import { invalid, precondition, unavailable } from "../../base/errors.ts";
 import { ignore } from "../../base/failures.ts";
 import { lstat, open } from "../../base/files/no-follow.ts";
+import { type Infer, object, text, wholeNumber } from "../../base/schema.ts";
+import { nodeName } from "../../model/placement/constraints.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { listLocalBootFiles } from "../../model/volume/disk-transfer.ts";
@@ -18,13 +21,15 @@ import type { Tunnels } from "../transfer/transport.ts";
 import { type Pools, requirePool } from "../vm/disks/disks.ts";
 import { requireSpaceFor } from "../volume/new-file.ts";
 
-export interface BootFile {
-  reference: string;
-  sizeBytes: number;
-  sha256: string;
+export const bootFileSchema = object({
+  reference: text,
+  sizeBytes: wholeNumber,
+  sha256: text,
   /** Of a tunnel that serves it over HTTP. */
-  ticket: string;
-}
+  ticket: text,
+});
+
+export type BootFile = Infer<typeof bootFileSchema>;
 
 /** The other node of the migration. */
 interface Peer {
@@ -60,6 +65,11 @@ export async function receiveBootFiles(view: View, vm: Vm, pools: Pools, offered
     const matches = async (path: string): Promise<boolean> =>
       (await computeChecksum(path, "sha256", `reading ${reference}`, peer)) === wanted.sha256;
     if ((await pool.file(file).catch(ignore("not-found", null))) === null) {
+      if (view.nodes.get(peer.peerId)?.role !== "voter")
+        throw precondition(
+          "boot-file-missing",
+          `${reference} is missing here, and is not accepted from ${nodeName(view, peer.peerId)}, which does not vote; copy it into this node's pool, or use a shared pool`,
+        );
       await requireSpaceFor(pool, wanted.sizeBytes, `copying ${reference}`);
       const write = async (path: string): Promise<void> => {
         await download(wanted, path, peer);

@@ -6,6 +6,7 @@ import { promisify } from "node:util";
 import { gunzip, gzip } from "node:zlib";
 import { readFile } from "../../base/files/no-follow.ts";
 import { invalid } from "../../base/errors.ts";
+import { number, objectSchema, optional, text, wholeNumber } from "../../base/schema.ts";
 import type { DomainRef, Session } from "../../hypervisor/driver.ts";
 import type { Settings } from "../../model/settings.ts";
 import { resolveTransfers } from "../../model/volume/disk-transfer.ts";
@@ -29,6 +30,13 @@ export interface LocalFile {
    */
   content?: string;
 }
+
+export const localFileSchema = objectSchema<LocalFile>({
+  target: text,
+  sizeBytes: wholeNumber,
+  allocatedBytes: number,
+  content: optional(text),
+});
 
 type Rows = Pick<View, "volumes">;
 

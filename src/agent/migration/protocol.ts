@@ -3,16 +3,17 @@
  * its peer is gone. The guest's memory goes through a tunnel (agent/transfer).
  */
 import type { Duplex } from "node:stream";
-import { asRoostError, type ErrorInfo, RoostError, unavailable } from "../../base/errors.ts";
-import { tryParseJson } from "../../base/failures.ts";
+import { asRoostError, RoostError, unavailable } from "../../base/errors.ts";
+import { ignoring } from "../../base/failures.ts";
+import { type Infer, list, number, optional, readonlyList, record, tagged, text, wholeNumber } from "../../base/schema.ts";
+import { parseJsonAs } from "../../base/text/json.ts";
 import { frameMessage, MessageReader } from "../../base/rpc/grpc-call.ts";
 import { withTimeout } from "../../base/async/timeout.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import type { Tunnels } from "../transfer/transport.ts";
-import type { BootFile } from "./boot-files.ts";
-import type { LocalFile } from "./local-disks.ts";
-import type { Flows } from "../../network/fabric.ts";
+import { bootFileSchema } from "./boot-files.ts";
+import { localFileSchema } from "./local-disks.ts";
 
 /** Looks like a gRPC method. Only nodes may call it. */
 export const MIGRATION_METHOD = "/roost.agent.Migration/Immigrate";
@@ -21,16 +22,26 @@ export const MIGRATION_METHOD = "/roost.agent.Migration/Immigrate";
 const MAX_MESSAGE_BYTES = 2 ** 20;
 const MAX_QUEUED_MESSAGES = 16;
 
-/** The messages of each side, in order. `over` and `failed` may come at any time. */
-export type WireMessage =
+/** The messages of each side, in order. `failed` may come at any time. */
+const WIRE_MESSAGE = tagged("say", {
   /** `streams`: how many parallel connections the source would like. */
-  | { say: "offer"; vmId: string; generation: number; offer: string; streams: number; files: LocalFile[]; bootFiles: BootFile[] }
+  offer: {
+    vmId: text,
+    generation: wholeNumber,
+    offer: text,
+    streams: wholeNumber,
+    files: list(localFileSchema),
+    bootFiles: list(bootFileSchema),
+  },
   /** `ticket` is for the hypervisor driver, and the tunnels are for the transport. */
-  | { say: "ticket"; ticket: string; tunnel: string; diskTunnel?: string | undefined }
+  ticket: { ticket: text, tunnel: text, diskTunnel: optional(text) },
   /** With the last output on its serial console, the connections that its firewalls know, and how long it has been paused. */
-  | { say: "receipt"; receipt: string; printed?: string; flows?: Flows; pausedMs?: number | undefined }
-  | { say: "complete" }
-  | { say: "failed"; fault: ErrorInfo };
+  receipt: { receipt: text, printed: optional(text), flows: optional(record(readonlyList(text))), pausedMs: optional(number) },
+  complete: {},
+  failed: { reason: text },
+});
+
+export type WireMessage = Infer<typeof WIRE_MESSAGE>;
 
 /** What the other node is doing until it sends each message. */
 const AWAITED = {
@@ -46,7 +57,7 @@ export class MigrationWire {
   readonly #stream: Duplex;
   readonly #closed = new AbortController();
   readonly #inbox: WireMessage[] = [];
-  #peerFailure: Extract<WireMessage, { say: "failed" }> | null = null;
+  #peerFailure: string | null = null;
   #wake: () => void = () => {};
 
   constructor(stream: Duplex) {
@@ -82,7 +93,7 @@ export class MigrationWire {
       what: `waiting for ${AWAITED[expected]}`,
       ...(setting !== undefined && { setting }),
     });
-    if (word.say === "failed") throw new RoostError(word.fault);
+    if (word.say === "failed") throw unavailable("migration-failed", word.reason);
     if (word.say !== expected)
       throw new RoostError({ kind: "internal", reason: `expected "${expected}" from the other node, got "${word.say}"` });
     return word as Extract<WireMessage, { say: S }>;
@@ -93,10 +104,10 @@ export class MigrationWire {
    * closed connection that this one ran into.
    */
   fail(error: unknown, node: string): RoostError {
-    const cause = this.#peerFailure?.fault ?? unavailable("migration-failed", `on ${node}: ${asRoostError(error).message}`).fault;
-    this.send({ say: "failed", fault: cause });
+    const reason = this.#peerFailure ?? `on ${node}: ${asRoostError(error).message}`;
+    this.send({ say: "failed", reason });
     this.close();
-    return new RoostError(cause);
+    return unavailable("migration-failed", reason);
   }
 
   close(reason = "closed by this node"): void {
@@ -118,10 +129,9 @@ export class MigrationWire {
 
   #onFrame(message: Buffer): string | null {
     if (this.#inbox.length >= MAX_QUEUED_MESSAGES) return "the other node sent a message that is too long";
-    const parsed = tryParseJson(message.toString());
-    if (parsed === undefined) return "the other node sent a malformed message";
-    const word = parsed as WireMessage;
-    if (word?.say === "failed") this.#peerFailure = word;
+    const word = ignoring("damaged", () => parseJsonAs(WIRE_MESSAGE, message.toString(), "a migration message"));
+    if (word === undefined) return "the other node sent a malformed message";
+    if (word.say === "failed") this.#peerFailure = word.reason;
     this.#inbox.push(word);
     this.#wake();
     return null;

@@ -144,8 +144,8 @@ export async function sendMigration(
       const path = deps.serialLogPath(vm);
       // The guest is paused, so its console output here is complete. An unreadable log is no reason to fail the migration.
       const printed = path === null ? Buffer.alloc(0) : await readBacklog(path).catch(ignore(ANY_OPERATIONAL, Buffer.alloc(0)));
-      const pausedMs = pausedAtMs === undefined ? undefined : performance.now() - pausedAtMs;
-      wire.send({ say: "receipt", receipt: toBase64(receipt), printed: toBase64(printed), flows, pausedMs });
+      const pause = pausedAtMs === undefined ? {} : { pausedMs: performance.now() - pausedAtMs };
+      wire.send({ say: "receipt", receipt: toBase64(receipt), printed: toBase64(printed), flows, ...pause });
       await wire.receive("complete", COMPLETE_TIMEOUT_MS);
       log.info("pushed", { tookMs: Math.round(performance.now() - startedMs), transferMs });
       return { over };

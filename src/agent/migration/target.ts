@@ -60,7 +60,7 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
     const log = deps.log.child("migration", { vmId, from: caller });
     const settings = getSettings(view);
     const { afterMs, setting } = getMigrationTimeout(settings, vm);
-    const streams = Math.max(1, Math.min(Math.trunc(Number(wantedStreams)) || 1, chooseStreams(settings, vm, deps.transport)));
+    const streams = Math.max(1, Math.min(wantedStreams, chooseStreams(settings, vm, deps.transport)));
     for (let polls = 0, obstacle; (obstacle = await deps.findObstacle(ref)) !== null; polls++) {
       if (polls === OBSTACLE_POLLS) throw conflict("vm-busy", obstacle);
       await sleep(OBSTACLE_POLL_MS);
@@ -86,7 +86,12 @@ export async function receiveMigration(deps: TargetDeps, caller: string, stream:
           const { diskSocketPath } = immigration;
           const disks =
             diskSocketPath === undefined ? null : await deps.transport.offer(diskSocketPath, { peerId: caller, signal: wire.closed });
-          wire.send({ say: "ticket", ticket: Buffer.from(immigration.ticket).toString("base64"), tunnel, diskTunnel: disks?.ticket });
+          wire.send({
+            say: "ticket",
+            ticket: Buffer.from(immigration.ticket).toString("base64"),
+            tunnel,
+            ...(disks !== null && { diskTunnel: disks.ticket }),
+          });
           const { receipt, printed = "", flows = {}, pausedMs = -1 } = await abortable(wire.receive("receipt", afterMs, setting), ended);
           // An invalid number from the other node would get the report of the resume rejected.
           if (pausedMs >= 0 && pausedMs <= afterMs) deps.onPaused(ref, pausedMs);

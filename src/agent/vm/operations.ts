@@ -382,7 +382,8 @@ export class Operations {
         await this.#deps.volumes.grow?.(this.#requireVm(), disk);
         await session.grow(ref, disk);
       });
-    for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }));
+    const confirm = (): Promise<unknown> => this.#callKeeper(this.#deps.keeper.confirm(ref));
+    for (const disk of this.#newDisks) await change(disk.target, STEPS.plugged, () => session.plug(ref, { disk }, confirm));
     // Skip a NIC if one with the same MAC address could not be removed.
     for (const nic of addedNics.filter(({ mac }) => !this.#skippedDevices.has(mac)))
       await change(nic.mac, STEPS.plugged, () => this.#plugNic(session, nic));

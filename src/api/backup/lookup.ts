@@ -5,6 +5,7 @@ import { isCopy, type VmBackup } from "../../model/backup/backup.ts";
 import { listStoreNodes } from "../../model/backup/store.ts";
 import type { View } from "../../model/view.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
+import { parseRelayedManifest } from "../../storage/backup/format.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
 import { type CallContext, nodeCaller, timeLeftMs } from "../context.ts";
 import type { Purpose } from "../lookup.ts";
@@ -42,5 +43,5 @@ export async function readBackupManifest(context: CallContext, { id, storeId }: 
     throw unavailable("store-unreachable", `no node can reach backup store ${store.name}`, `see \`roost backup store show ${store.name}\``);
   const limits = { timeoutMs: timeLeftMs(context), signal: context.signal };
   const { json } = await nodeCaller(context.hooks, node)("BackupService", "GetBackupManifest", { backupId: id }, limits);
-  return JSON.parse(json) as BackupManifest;
+  return parseRelayedManifest(json, id, node.name);
 }

@@ -2,6 +2,7 @@
 import { forEachConcurrently } from "../../base/async/concurrency.ts";
 import { markHandled } from "../../base/failures.ts";
 import { formatCount, formatList } from "../../base/text/words.ts";
+import { parseJsonFields } from "../../base/text/input-shape.ts";
 import { formatDuration } from "../../base/units.ts";
 import { runsOnHost } from "../../hypervisor/drivers.ts";
 import { findNetworkByName, MTU, type Network, VXLAN_OVERHEAD_BYTES } from "../../model/network/network.ts";
@@ -180,10 +181,10 @@ async function checkMigration(run: TestRun, canary: Canary, peer: Node): Promise
   for (const { id, name } of [peer, canary.node]) {
     const seed = await canary.write();
     const { task } = await run.call("VmService", "MigrateVm", { vm: canary.name, node: id, mode: "live", force: true });
-    const results = (await run.waitForTask(task))?.jobs.map(({ resultJson }) => JSON.parse(resultJson || "{}") as { downtimeMs?: number });
+    const results = (await run.waitForTask(task))?.jobs.map(({ resultJson }) => parseJsonFields(resultJson)["downtimeMs"]);
     if ((await canary.ask({ operation: "recall" })) !== seed) return fail(`the guest lost its memory on the way to ${name}`);
     await canary.verify(seed, `after its migration to ${name}`);
-    const { downtimeMs } = results?.find((result) => result.downtimeMs !== undefined) ?? {};
+    const downtimeMs = results?.find((result) => typeof result === "number");
     downtimes.push(downtimeMs === undefined ? "unknown" : formatDuration(downtimeMs));
   }
   return `to ${peer.name} and back, with downtimes of ${downtimes.join(" and ")}`;

@@ -321,9 +321,10 @@ export class LibvirtSession implements Session {
     return readGuestCpu(await this.definition(ref));
   }
 
-  async plug(ref: DomainRef, device: Device): Promise<void> {
+  async plug(ref: DomainRef, device: Device, beforeResume?: () => Promise<unknown>): Promise<void> {
     const dom = await this.require(ref);
-    if ("nic" in device || device.disk.source.format === "raw" || device.disk.isLocal === true) return await plug(this.context, dom, device);
+    if ("nic" in device || device.disk.source.format === "raw" || device.disk.isLocal === true)
+      return await plug(this.context, dom, device);
     // The guest must not reach an image that others can write to before it has been checked.
     const wasRunning = (await this.context.inventory.status(dom))?.state !== "paused";
     await this.pauseForCapture(ref);
@@ -331,7 +332,11 @@ export class LibvirtSession implements Session {
     try {
       await plug(this.context, dom, device);
     } finally {
-      await (wasRunning ? this.resume(ref) : this.checkImages(ref, dom));
+      await this.checkImages(ref, dom);
+      if (wasRunning) {
+        await beforeResume?.();
+        await this.resume(ref);
+      }
     }
   }
 

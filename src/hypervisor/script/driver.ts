@@ -8,7 +8,7 @@ import { availableParallelism, machine, totalmem } from "node:os";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { SerialQueue } from "../../base/async/concurrency.ts";
-import { asRoostError, precondition, RoostError, unavailable } from "../../base/errors.ts";
+import { asRoostError, precondition, RoostError, unavailable, type Violation } from "../../base/errors.ts";
 import type { NotReadyReason } from "../../model/node/node.ts";
 import { definedStatus, noSuchDomain, refKey, SessionCounter } from "../driver-helpers.ts";
 import type {
@@ -157,7 +157,7 @@ class ScriptDriver implements Driver {
       list: guard(null, () => this.#list()),
       state: guard(null, async (ref: DomainRef) => (await this.#list()).find((one) => refKey(one) === refKey(ref)) ?? null),
       define: guard(null, (spec: DomainSpec) => {
-        requireValidSpec(spec, this.#options.clusterId);
+        requireValidSpec(spec, this.#options.clusterId, validateDiskFormats(spec));
         this.#defined.set(refKey(spec), structuredClone(spec));
       }),
       undefine: guard(null, async (ref: DomainRef) => {
@@ -340,6 +340,12 @@ class ScriptDriver implements Driver {
     this.#cancelPoll();
     if (this.#listeners.size > 0) this.#cancelPoll = this.#options.clock.after(this.#options.pollMs ?? POLL_MS, () => void this.check());
   }
+}
+
+/** Placement keeps such VMs away (`shared-qcow2`). This also covers the disks that the agent adds or resolves itself. */
+function validateDiskFormats({ disks }: DomainSpec): Violation[] {
+  const message = "a plugin gets only raw disks from shared pools; move the disk to a local pool, or create it with `format: raw`";
+  return disks.flatMap(({ source, isLocal }, i) => (source.format === "raw" || isLocal === true ? [] : { field: `disks[${i}]`, message }));
 }
 
 /** Makes any name one that a VM definition accepts. */

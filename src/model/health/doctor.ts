@@ -19,7 +19,7 @@ import { describeDetached, describeRescue, describeUnreadable, type DetachedDisk
 import { listDefinitions, type Vm } from "../vm/vm.ts";
 import { getBackingPool, getStorageNodeName, listStorageNodeFindings } from "../pool/backing.ts";
 import { missingPoolFindings } from "./pools.ts";
-import { describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
+import { awaitedSurveyFindings, describeNewerFile, heldTrashFindings, unsearchedPoolFindings } from "./recovery.ts";
 import { describeFailover } from "./replicas.ts";
 import type { FindingCode } from "./titles.ts";
 import { type Finding, findingKey, findingSubject, type Subject } from "./finding.ts";
@@ -82,6 +82,7 @@ export function diagnose(view: View, inspections: readonly Inspection[]): Findin
     ...macFindings(view),
     ...volumeFindings(view, inspections),
     ...heldTrashFindings(view),
+    ...awaitedSurveyFindings(view),
     ...unsearchedPoolFindings(view),
     ...holdFindings(view),
     ...taskFindings(view),

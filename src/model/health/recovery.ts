@@ -1,10 +1,19 @@
 /** Findings about data that may be newer than a restored or recovered state (../volume/newer-data.ts). Pure. */
 import { formatList } from "../../base/text/words.ts";
 import type { Finding } from "./finding.ts";
-import { describeSwitch, findContinuedDisk, findSurvey, predatesRecovery, recoveredVolumeName } from "../volume/newer-data.ts";
+import {
+  describeAwaitedSurvey,
+  describeSwitch,
+  findContinuedDisk,
+  findSurvey,
+  listAwaitedNodes,
+  predatesRecovery,
+  recoveredVolumeName,
+} from "../volume/newer-data.ts";
 import { describeSnapshot } from "../snapshot/snapshot.ts";
 import { volumeName } from "../volume/volume.ts";
 import type { View } from "../view.ts";
+import type { Vm } from "../vm/vm.ts";
 import { listTrashedBackups } from "../backup/backup.ts";
 import { findSnapshotEntryTime } from "../retention/trash.ts";
 
@@ -41,6 +50,21 @@ export function unsearchedPoolFindings(view: View): Finding[] {
         scope: { vmIds: [] },
       })),
   );
+}
+
+export function awaitedSurveyFindings(view: View): Finding[] {
+  const { cluster } = view;
+  const isHeldBack = (vm: Vm): boolean => vm.desired.power === "on" && vm.state !== "running" && predatesRecovery(cluster, vm.createdAtMs);
+  if (![...view.vms.values()].some(isHeldBack)) return [];
+  return listAwaitedNodes(view).map(({ name }) => ({
+    code: "newer-data",
+    severity: "warning",
+    where: name,
+    subject: `node ${name}`,
+    what: "the node has not yet searched its pools for files that are newer than the restored state, and older VMs do not start until it has",
+    do: describeAwaitedSurvey(name),
+    scope: { vmIds: [] },
+  }));
 }
 
 export function heldTrashFindings(view: View): Finding[] {

@@ -8,6 +8,7 @@ import { formatList } from "../../base/text/words.ts";
 import { findIoCaps } from "../access/io-caps.ts";
 import type { NodeInfo } from "../node/node.ts";
 import { getPoolDriver } from "../pool/drivers.ts";
+import { findPoolByName } from "../pool/pool.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_HYPERVISOR, listVmFieldNames } from "../vm/fields.ts";
 import type { Vm, VmDefinition } from "../vm/vm.ts";
@@ -27,6 +28,9 @@ const OTHER_FEATURES: Readonly<Record<string, (vm: Guest, view: View) => boolean
   "disk-serials": ({ definition }) => definition.disks.some(({ serial }) => serial !== undefined),
   "network-disks": ({ definition }, { pools, poolIdByName }) =>
     definition.disks.some(({ pool }) => getPoolDriver(pools.get(poolIdByName.get(pool) ?? "")).hasNetworkDisks === true),
+  // Another node could make the header name a file of this host, and a plugin opens it again at each reboot without roost's check.
+  "shared-qcow2": ({ definition }, view) =>
+    definition.disks.some((disk) => disk.format !== "raw" && findPoolByName(view, disk.pool)?.shared === true),
   "io-limits": (vm, view) =>
     Object.keys(findIoCaps(view, vm)).length > 0 || [...vm.definition.disks, ...vm.definition.nics].some(({ limits }) => limits),
   replication: ({ definition }) => definition.ha.maxLoss !== undefined,

@@ -51,7 +51,9 @@ export function validateDisks(
     const takesUsual = from.source === "" || (isImageCopy(disk) && context.pool !== DEFAULT_POOL);
     const pool = from.pool === "" && takesUsual ? (context.pool ?? "") : from.pool;
     const storedIn = pool === "" || !(from.clone ?? from.device !== "cdrom") ? (splitReference(from.source)?.pool ?? "") : pool;
-    const format = ["", "qcow2"].includes(from.format) ? chooseFormat(context.findPool?.(storedIn), from.format) : from.format;
+    const storage = context.findPool?.(storedIn);
+    const wanted = from.format === "" && context.isForPlugin === true && storage?.shared === true ? "raw" : from.format;
+    const format = ["", "qcow2"].includes(wanted) ? chooseFormat(storage, wanted) : wanted;
     return validateDiskType(validateDisk({ ...from, pool, format }, `${key}[${i}]`, taken, errors), disk, `${key}[${i}]`, errors);
   });
 }

@@ -22,7 +22,7 @@ import { type DefinitionContext, quote, Validator } from "./validator.ts";
 import { normalizeMaxLoss } from "./max-loss.ts";
 import { validateRoot } from "./root-device.ts";
 import { MAX_INLINE_USER_DATA } from "./stored-user-data.ts";
-import { ALL_VM_FIELDS, MIN_MEMORY_MIB, type VmFieldName } from "./fields.ts";
+import { ALL_VM_FIELDS, DEFAULT_HYPERVISOR, MIN_MEMORY_MIB, type VmFieldName } from "./fields.ts";
 
 /** `partial` has the valid fields and placeholders for the rest. Use it only to find more violations. */
 export type DefinitionResult = { ok: true; definition: VmDefinition } | { ok: false; violations: Violation[]; partial: VmDefinition };
@@ -113,8 +113,9 @@ export function validateDefinition(input: ReceivedDefinition, context: Definitio
   // A share that limits nothing is not stored.
   const cpuShare = input.cpuShare >= input.cpus ? 0 : input.cpuShare;
   const value = { ...input, cpuShare, nics: nicsOrDefault(input, context), context: contextOrDefault(input) };
+  const fieldContext = { ...context, isForPlugin: (input.hypervisor || DEFAULT_HYPERVISOR) !== DEFAULT_HYPERVISOR };
   for (const [field, { check }] of RULES) {
-    const kept = check(...([value[field as keyof ReceivedDefinition], toYamlKey(field), errors, context] as never[]));
+    const kept = check(...([value[field as keyof ReceivedDefinition], toYamlKey(field), errors, fieldContext] as never[]));
     if (kept !== undefined) row[field] = kept;
   }
   // RULES has a rule for each field, which returns what the row has there.

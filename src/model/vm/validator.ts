@@ -18,6 +18,8 @@ export interface DefinitionContext {
   pool?: string | null;
   /** Finds a pool by name. Absent: disks keep the format that they ask for. */
   findPool?: (name: string) => Pool | undefined;
+  /** The VM is for a compute plugin, which gets only raw disks from shared pools. Set by `validateDefinition`. */
+  isForPlugin?: boolean;
   /** Image name → `POOL/FILE` to copy disks from. */
   images?: ReadonlyMap<string, string>;
   /** Targets of removed disks whose data still exists. They are not assigned to new disks. */

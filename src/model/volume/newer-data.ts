@@ -4,6 +4,7 @@
  */
 import type { NodeSurvey } from "../pool/survey.ts";
 import type { Cluster } from "../cluster/cluster.ts";
+import { isResponsive, type Node } from "../node/node.ts";
 import type { View } from "../view.ts";
 import type { DiskDefinition, Vm } from "../vm/vm.ts";
 import { isSuccessorFile } from "./names.ts";
@@ -40,4 +41,17 @@ export function describeSwitch(vm: Vm, { target }: DiskDefinition, file: string)
   const { name } = vm.definition;
   const stop = vm.claim === null || vm.state !== "running" ? "" : `stop ${name} and `;
   return `register the file with \`roost doctor --fix\`; to use it, ${stop}run \`roost volume attach ${recoveredVolumeName(file)} ${name} --instead-of ${target}\`, which keeps the older data too`;
+}
+
+/** The nodes whose search keeps older VMs from starting. A node that is down may never return, so nothing waits for it. */
+export function listAwaitedNodes(view: Pick<View, "cluster" | "nodes">): Node[] {
+  if (view.cluster?.recoveredAtMs === undefined) return [];
+  return [...view.nodes.values()].filter((node) => {
+    const survey = findSurvey(view, node.id);
+    return isResponsive(node) && node.witness !== true && (survey === undefined || survey.failed?.isAwaited === true);
+  });
+}
+
+export function describeAwaitedSurvey(nodeName: string): string {
+  return `this takes up to two minutes. After that, check its pools with \`roost pool list\`, or power ${nodeName} off: VMs do not wait for a node that is down`;
 }

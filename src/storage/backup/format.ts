@@ -1,5 +1,7 @@
 /** Version 1 of the store's layout (docs/reference/backup-format.md). Everything that is read from a store is untrusted. */
+import { damaged } from "../../base/errors.ts";
 import { list, nullable, number, objectSchema, oneOf, optional, text, wholeNumber } from "../../base/schema.ts";
+import { parseJsonAs } from "../../base/text/json.ts";
 import { vmConfigSchema } from "../../model/snapshot/snapshot.ts";
 import { isValidLayout } from "../../model/vm/machine-layout.ts";
 import type { BackupDisk, BackupManifest } from "./contract.ts";
@@ -64,8 +66,9 @@ export interface StoredManifest extends BackupManifest {
   disks: StoredDisk[];
 }
 
-export const manifestSchema = objectSchema<StoredManifest>({
-  version: oneOf(FORMAT_VERSION),
+const diskFields = { target: text, volumeId: text, sizeBytes: wholeNumber };
+
+const manifestFields = {
   id: text,
   clusterId: text,
   vmId: text,
@@ -76,18 +79,41 @@ export const manifestSchema = objectSchema<StoredManifest>({
   freezeError: optional(text),
   schedule: nullable(text),
   description: text,
-  disks: list(objectSchema<StoredDisk>({ target: text, volumeId: text, sizeBytes: wholeNumber, index: text })),
   readBytes: wholeNumber,
   addedBytes: wholeNumber,
   lockedUntilMs: optional(wholeNumber),
+};
+
+export const manifestSchema = objectSchema<StoredManifest>({
+  ...manifestFields,
+  version: oneOf(FORMAT_VERSION),
+  disks: list(objectSchema<StoredDisk>({ ...diskFields, index: text })),
 });
 
+const relayedManifestSchema = objectSchema<BackupManifest>({ ...manifestFields, disks: list(objectSchema<BackupDisk>(diskFields)) });
+
+/** Applies a store's checks to a manifest that another node has read from it. Throws `damaged`. */
+export function parseRelayedManifest(json: string, backupId: string, nodeName: string): BackupManifest {
+  const what = `the manifest of backup ${backupId} from node ${nodeName}`;
+  const manifest = parseJsonAs(relayedManifestSchema, json, what);
+  if (manifest.id !== backupId || !hasValidFields(manifest)) throw damaged(what);
+  return manifest;
+}
+
 export function isValidRoot({ sizeBytes, index }: DiskRoot): boolean {
-  return sizeBytes >= 0 && sizeBytes <= MAX_BACKUP_DISK_BYTES && isChunkId(index);
+  return isValidSize(sizeBytes) && isChunkId(index);
+}
+
+function isValidSize(sizeBytes: number): boolean {
+  return sizeBytes >= 0 && sizeBytes <= MAX_BACKUP_DISK_BYTES;
 }
 
 /** Checks what the schema cannot. Whether this cluster accepts the definition is decided when a VM is restored from it. */
-export function isValidManifest({ id, clusterId, vmId, config, atMs, disks, readBytes, addedBytes }: StoredManifest): boolean {
+export function isValidManifest(manifest: StoredManifest): boolean {
+  return hasValidFields(manifest) && manifest.disks.every(isValidRoot);
+}
+
+function hasValidFields({ id, clusterId, vmId, config, atMs, disks, readBytes, addedBytes }: BackupManifest): boolean {
   return (
     isBackupId(id) &&
     [clusterId, vmId, ...disks.map((disk) => disk.volumeId)].every((name) => /^[ -~]{0,256}$/.test(name)) &&
@@ -95,7 +121,7 @@ export function isValidManifest({ id, clusterId, vmId, config, atMs, disks, read
     !Number.isNaN(new Date(atMs).getTime()) &&
     (config.layout === undefined || isValidLayout(config.layout)) &&
     disks.length <= MAX_DISKS &&
-    disks.every((disk) => /^[a-z][a-z0-9]{0,31}$/.test(disk.target) && isValidRoot(disk)) &&
+    disks.every((disk) => /^[a-z][a-z0-9]{0,31}$/.test(disk.target) && isValidSize(disk.sizeBytes)) &&
     new Set(disks.map((disk) => disk.target)).size === disks.length
   );
 }

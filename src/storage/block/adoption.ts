@@ -49,14 +49,15 @@ export function createAdoption(devices: Devices, foreign: ForeignDevices): Adopt
 
 /** Needs the lock. Makes an adopted volume the pool's own for good. */
 export async function endLoan({ store }: Devices, volume: BlockVolume): Promise<void> {
-  if (volume.loan !== undefined) await store.foreign!.keep?.(volume.device);
+  if (volume.loan !== undefined) await store.foreign?.keep?.(volume.device);
   delete volume.loan;
 }
 
 /** Needs the lock. Returns false unless the volume is on loan. After a crash, its device may have either name. */
 export async function giveBack({ store }: Devices, { volumes }: Catalog, name: string): Promise<boolean> {
   const { device = "", loan } = volumes.get(name) ?? {};
-  if (loan === undefined) return false;
-  for (const { id } of await store.foreign!.find(device)) await store.foreign!.rename(id, loan.id);
+  // A shared pool adopts nothing, whatever another node has written to its catalog.
+  if (loan === undefined || store.foreign === undefined) return false;
+  for (const { id } of await store.foreign.find(device)) await store.foreign.rename(id, loan.id);
   return volumes.delete(name);
 }

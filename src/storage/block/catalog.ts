@@ -3,9 +3,12 @@
  * survives a torn write or a corrupted sector, and an operator can read it with `head`.
  */
 import { hash } from "node:crypto";
-import { exhausted, unavailable } from "../../base/errors.ts";
+import { damaged, exhausted, unavailable } from "../../base/errors.ts";
+import { flag, list, object, objectSchema, oneOf, optional, text, tuple, wholeNumber } from "../../base/schema.ts";
+import { parseJsonAs } from "../../base/text/json.ts";
 import { MIB } from "../../base/units.ts";
-import type { MarkRecord } from "../generation-marks.ts";
+import { type MarkRecord, markRecordSchema } from "../generation-marks.ts";
+import { isFileName } from "../names.ts";
 import type { VolumeFormat, VolumeHolder } from "../pool.ts";
 import { BLOCK_BYTES, type RawDevice } from "./raw-device.ts";
 
@@ -49,6 +52,44 @@ export interface DeviceUser extends VolumeHolder {
   formerly?: VolumeHolder;
 }
 
+const holder = { owner: text, generation: wholeNumber };
+
+const volumeSchema = objectSchema<BlockVolume>({
+  device: text,
+  format: oneOf("raw", "qcow2"),
+  sizeBytes: wholeNumber,
+  isPristine: optional(oneOf(true)),
+  isAmbiguous: optional(oneOf(true)),
+  loan: optional(object({ id: text, taskId: text })),
+});
+
+/** Each map is stored as a list of its entries. */
+const storedSchema = object({
+  poolId: text,
+  volumes: list(tuple(text, volumeSchema)),
+  scratch: list(tuple(text, text)),
+  users: list(objectSchema<DeviceUser>({ ...holder, device: text, nodeId: text, isWriter: flag, formerly: optional(object(holder)) })),
+  marks: list(tuple(text, markRecordSchema)),
+  fences: list(tuple(text, wholeNumber)),
+});
+
+/** What `createDeviceName` returns. Such a name is safe in a path, an argument and a device-mapper table, and is never the catalog's own. */
+const DEVICE_NAME = /^roost-[\da-f]{12}-[A-Za-z\d.]{0,52}$/;
+
+const RESCUE_HINT = "its volumes are untouched, and `qemu-img convert` can copy them from their devices";
+
+/** Every node that sees a shared pool's LUN can write its catalog, with a valid checksum. Throws `damaged`. */
+function parseCatalog(json: string): Catalog {
+  const what = "the pool's catalog";
+  const { poolId, volumes, scratch, users, marks, fences } = parseJsonAs(storedSchema, json, what, RESCUE_HINT);
+  const devices = [...volumes.map(([, { device }]) => device), ...scratch.map(([device]) => device), ...users.map(({ device }) => device)];
+  if (!devices.every((device) => DEVICE_NAME.test(device))) throw damaged(`${what} (invalid device name)`, RESCUE_HINT);
+  // The pool's own volumes never leave it under their names.
+  if (!volumes.every(([name, { sizeBytes }]) => (name.startsWith(".roost-") || isFileName(name)) && sizeBytes >= 0))
+    throw damaged(`${what} (invalid volume name or size)`, RESCUE_HINT);
+  return { poolId, users, volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) };
+}
+
 export function createCatalog(poolId: string): Catalog {
   return { poolId, volumes: new Map(), scratch: new Map(), users: [], marks: new Map(), fences: new Map() };
 }
@@ -86,6 +127,8 @@ export class CatalogFile {
   /** Needs the pool's lock. */
   async write(catalog: Catalog): Promise<void> {
     const body = Buffer.from(`${JSON.stringify(catalog, (_key, value: unknown) => (value instanceof Map ? [...value] : value))}\n`);
+    // A catalog that this would refuse to read would take the whole pool down.
+    parseCatalog(body.toString());
     // Not from the cache, because the copy that is written last must be intact now.
     const { offset = 0, sequence = 0 } = (await this.#readNewest(null)) ?? {};
     const data = Buffer.concat([Buffer.from(`roost-catalog ${sequence + 1} ${body.length} ${hash("sha256", body)}\n`), body]);
@@ -107,17 +150,9 @@ export class CatalogFile {
       if (header.checksum === cached?.checksum && header.sequence === cached.sequence) return cached;
       const body = (await this.#device.read(header.offset, Math.min(start + length, COPY_BYTES))).subarray(start);
       if (hash("sha256", body) !== header.checksum) continue;
-      const { volumes, scratch, marks, fences, ...rest } = JSON.parse(body.toString()) as Catalog;
-      return (this.#cached = {
-        ...header,
-        catalog: { ...rest, volumes: new Map(volumes), scratch: new Map(scratch), marks: new Map(marks), fences: new Map(fences) },
-      });
+      return (this.#cached = { ...header, catalog: parseCatalog(body.toString()) });
     }
     if (attempts > 1) return await this.#readNewest(cached, attempts - 1);
-    throw unavailable(
-      "pool-unavailable",
-      "both copies of the pool's catalog are damaged",
-      "its volumes are untouched, and `qemu-img convert` can copy them from their devices",
-    );
+    throw unavailable("pool-unavailable", "both copies of the pool's catalog are damaged", RESCUE_HINT);
   }
 }

@@ -4,6 +4,7 @@
  */
 import { sleep } from "../../base/async/timeout.ts";
 import { conflict, unavailable } from "../../base/errors.ts";
+import { flag, list, objectSchema, record, text, wholeNumber } from "../../base/schema.ts";
 import type { AttachRequest, VolumeHolder } from "../pool.ts";
 import { staleError } from "../errors.ts";
 import { BLOCKLIST_SECONDS, type RbdConnection } from "./connection.ts";
@@ -29,6 +30,8 @@ interface Writer extends VolumeHolder {
   isShared: boolean;
 }
 
+const writersSchema = list(objectSchema<Writer>({ owner: text, generation: wholeNumber, addresses: list(text), isShared: flag }));
+
 interface OwnerRecord {
   /** Lower generations are fenced. */
   generation: number;
@@ -36,8 +39,10 @@ interface OwnerRecord {
   volumes: string[];
 }
 
+const ownerSchema = objectSchema<OwnerRecord>({ generation: wholeNumber, volumes: list(text) });
+
 /** By node: the client of its agent, which opens images only briefly and writes no data to a volume in use. */
-type Agents = Record<string, number>;
+const agentsSchema = record(wholeNumber);
 
 /** A running client replies in milliseconds. */
 const PING_TIMEOUT_MS = 2_000;
@@ -56,7 +61,7 @@ export class RbdClients {
   /** Lets all nodes tell this agent's client from those of guests. */
   async register(): Promise<void> {
     const id = await (await this.#ceph.client()).call<number>("client_id", {});
-    await this.#ceph.update<Agents>("agents", (agents) => ({ ...agents, [this.#ceph.options.nodeId]: id }));
+    await this.#ceph.update("agents", agentsSchema, (agents) => ({ ...agents, [this.#ceph.options.nodeId]: id }));
   }
 
   /** Returns false if the volume does not exist. */
@@ -101,7 +106,7 @@ export class RbdClients {
   /** The holder's hypervisor has exited. If it crashed, its watch and its lock would keep the volume busy for 30 s. */
   async detach(holder: VolumeHolder): Promise<void> {
     this.#opening.delete(toKey(holder));
-    await forAll((await this.#ceph.read<OwnerRecord>(`owner.${holder.owner}`))?.volumes ?? [], async (volume) => {
+    await forAll((await this.#ceph.read(`owner.${holder.owner}`, ownerSchema))?.volumes ?? [], async (volume) => {
       const writer = (await this.#readWriters(volume)).find((one) => isSame(one, holder));
       if (writer === undefined) return;
       const found = await this.#list(volume);
@@ -115,7 +120,7 @@ export class RbdClients {
   }
 
   async fence({ owner, generation }: VolumeHolder, signal: AbortSignal): Promise<void> {
-    const record = await this.#ceph.update<OwnerRecord>(`owner.${owner}`, (now) => ({
+    const record = await this.#ceph.update(`owner.${owner}`, ownerSchema, (now) => ({
       generation: Math.max(generation, now?.generation ?? 0),
       volumes: now?.volumes ?? [],
     }));
@@ -160,11 +165,11 @@ export class RbdClients {
   }
 
   async forgetOwner(owner: string): Promise<void> {
-    await this.#ceph.update(`owner.${owner}`, () => null);
+    await this.#ceph.update(`owner.${owner}`, ownerSchema, () => null);
   }
 
   async #addVolume({ owner, generation }: VolumeHolder, volume: string): Promise<void> {
-    await this.#ceph.update<OwnerRecord>(`owner.${owner}`, (now) => {
+    await this.#ceph.update(`owner.${owner}`, ownerSchema, (now) => {
       if (now !== null && now.generation > generation)
         throw staleError(`pool ${JSON.stringify(this.#ceph.pool.name)} has fenced generation ${generation} of ${owner}`);
       return { generation: now?.generation ?? 0, volumes: [...new Set([...(now?.volumes ?? []), volume])] };
@@ -223,16 +228,16 @@ export class RbdClients {
   }
 
   async #withoutAgents(clients: readonly Client[]): Promise<Client[]> {
-    const agents = clients.length === 0 ? [] : Object.values((await this.#ceph.read<Agents>("agents")) ?? {});
+    const agents = clients.length === 0 ? [] : Object.values((await this.#ceph.read("agents", agentsSchema)) ?? {});
     return clients.filter(({ id }) => !agents.includes(id));
   }
 
   async #readWriters(volume: string): Promise<Writer[]> {
-    return (await this.#ceph.read<Writer[]>(`writers.${volume}`)) ?? [];
+    return (await this.#ceph.read(`writers.${volume}`, writersSchema)) ?? [];
   }
 
   async #updateWriters(volume: string, change: (writers: Writer[]) => Writer[]): Promise<void> {
-    await this.#ceph.update<Writer[]>(`writers.${volume}`, (before) => {
+    await this.#ceph.update(`writers.${volume}`, writersSchema, (before) => {
       const writers = change(before ?? []);
       return writers.length === 0 ? null : writers;
     });

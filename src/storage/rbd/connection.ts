@@ -6,6 +6,8 @@ import { createHash } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
 import { settled } from "../../base/failures.ts";
 import { writeDurably } from "../../base/files/atomic-write.ts";
+import type { Schema } from "../../base/schema.ts";
+import { parseJsonAs } from "../../base/text/json.ts";
 import type { NetworkAddress } from "../../model/volume/disk.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { parseMonitors } from "../../model/pool/drivers/rbd.ts";
@@ -79,16 +81,16 @@ export class RbdConnection {
     });
   }
 
-  async read<T>(record: string): Promise<T | null> {
+  async read<T>(record: string, schema: Schema<T>): Promise<T | null> {
     const found = await this.#readObject(record);
-    return found === null ? null : (JSON.parse(found.text) as T);
+    return found === null ? null : this.#parse(record, schema, found.text);
   }
 
   /** Replaces a record atomically, and returns its new value. Null means that it does not exist. `change` runs again if another node was faster. */
-  async update<T>(record: string, change: (value: T | null) => T | null): Promise<T | null> {
+  async update<T>(record: string, schema: Schema<T>, change: (value: T | null) => T | null): Promise<T | null> {
     for (;;) {
       const { text: before = null, version = null } = (await this.#readObject(record)) ?? {};
-      const value = change(before === null ? null : (JSON.parse(before) as T));
+      const value = change(before === null ? null : this.#parse(record, schema, before));
       const text = value === null ? null : JSON.stringify(value);
       if (text === before || (await this.call<boolean>("swap_object", { name: this.prefix + record, text, version }))) return value;
     }
@@ -99,6 +101,12 @@ export class RbdConnection {
     this.#login = null;
     login?.client.close();
     if (login !== null) await rm(login.auth.secretPath, { force: true });
+  }
+
+  /** Every node has a key that can write these records. */
+  #parse<T>(record: string, schema: Schema<T>, json: string): T {
+    const hint = `inspect it with \`rados --pool ${this.cephPool} get ${this.prefix}${record} -\``;
+    return parseJsonAs(schema, json, `the record ${record} in pool ${this.pool.name}`, hint);
   }
 
   #readObject(record: string): Promise<{ text: string; version: number } | null> {

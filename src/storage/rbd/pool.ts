@@ -7,7 +7,7 @@ import type { PoolStatus } from "../../model/node/node.ts";
 import type { Pool } from "../../model/pool/pool.ts";
 import { getDataPool } from "../../model/pool/storage-policy.ts";
 import { compareVolumes, copyVolume, measureVolume } from "../copy/copy-volume.ts";
-import { createRecordedMarks, type GenerationMarks } from "../generation-marks.ts";
+import { createRecordedMarks, markRecordSchema, type GenerationMarks } from "../generation-marks.ts";
 import { checkFileName, checkVolumeName } from "../names.ts";
 import {
   type AttachRequest,
@@ -83,9 +83,9 @@ class RbdPool implements StoragePool {
     this.#images = new RbdImages(ceph, this.#clients);
     this.#status = new RbdStatus(ceph, () => this.#clients.register());
     this.marks = createRecordedMarks(ceph.pool.name, ceph.options.nodeId, {
-      read: (owner) => ceph.read(`marks.${owner}`),
+      read: (owner) => ceph.read(`marks.${owner}`, markRecordSchema),
       update: async (owner, change) => {
-        const record = await ceph.update(`marks.${owner}`, change);
+        const record = await ceph.update(`marks.${owner}`, markRecordSchema, change);
         if (record === null) await this.#clients.forgetOwner(owner);
         return record;
       },

@@ -26,7 +26,7 @@ t.test("a file is measured by its blocks, not by the highest offset that the gue
 t.test("a writable file is held before its mirror starts, even if it is not known to be lost", async (t) => {
   for (const isReadOnly of [false, true]) {
     const { context, commands } = fakeLibvirt(isReadOnly);
-    await t.rejects(startMirror(context, {} as never, "vda", { kind: "file", path: "/new", format: "raw" }));
+    await t.rejects(startMirror(context, {} as never, {} as never, "vda", { kind: "file", path: "/new", format: "raw" }));
     t.equal(commands.includes("blockdev-add"), !isReadOnly);
   }
 });

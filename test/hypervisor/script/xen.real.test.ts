@@ -112,6 +112,13 @@ await t.test("a request to shut down that fails may be repeated", async (t) => {
   t.match(await session.shutdown(spec).catch((error: unknown) => error), { fault: { kind: "unavailable" } });
 });
 
+await t.test("a qcow2 image that other nodes can write never reaches Xen, which would open it again at each reboot", async (t) => {
+  const { start } = await setUp(t);
+  const source = { kind: "file", path: "/shared/a.qcow2", format: "qcow2" } as const;
+  const disk = { source, target: "vda", bus: "virtio", device: "disk", readonly: false, cache: "none" } as const;
+  await t.rejects(start({ disks: [disk] }), /only raw disks from shared pools/);
+});
+
 await t.test("the configuration", async (t) => {
   const { dir, start } = await setUp(t);
   const disk = { bus: "virtio", device: "disk", readonly: false, cache: "none" } as const;
@@ -119,7 +126,7 @@ await t.test("the configuration", async (t) => {
     boot: { ...boot, cmdline: 'a" disk = ["/dev/sda"] \\' },
     disks: [
       { ...disk, target: "sda", bus: "sata", device: "cdrom", cache: "default", source: { kind: "file", path: "/a,b.iso", format: "raw" } },
-      { ...disk, target: "vda", source: { kind: "file", path: "/a.qcow2", format: "qcow2" } },
+      { ...disk, target: "vda", isLocal: true, source: { kind: "file", path: "/a.qcow2", format: "qcow2" } },
       { ...disk, target: "vdc", source: { kind: "block", path: "/dev/vg/a", format: "raw" } },
     ],
     nics: [{ mac: "02:00:00:00:00:01", bridge: "br0", model: "virtio", port: "port1", mtu: 1_450 }],

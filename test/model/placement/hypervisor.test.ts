@@ -88,6 +88,7 @@ t.test("a definition that the plugin cannot run is refused", async (t) => {
     "cpu-share": { cpuShare: 0.5 },
     "emulated-disks": { disks: [{ ...diskIn("shared"), bus: "sata" }] },
     "network-disks": { disks: [diskIn("ceph")] },
+    "shared-qcow2": { disks: [{ ...diskIn("shared"), format: "qcow2" }] },
     "io-limits": { disks: [{ ...diskIn("shared"), limits: { iops: 100 } }] },
     replication: { ha: { ...HA.ha, maxLoss: "5m" } },
   };

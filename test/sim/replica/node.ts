@@ -83,7 +83,11 @@ export class SimNode {
   #beats = 0;
   #heard = 0;
 
-  constructor(peer: Peer, world: NodeWorld, options: { disk: SimDisk; random: Random; rate: number; limits: LogLimits; keeper?: KeeperLink }) {
+  constructor(
+    peer: Peer,
+    world: NodeWorld,
+    options: { disk: SimDisk; random: Random; rate: number; limits: LogLimits; keeper?: KeeperLink },
+  ) {
     this.peer = peer;
     this.#world = world;
     this.disk = options.disk;

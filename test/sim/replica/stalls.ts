@@ -23,7 +23,15 @@ import { type NodeWorld, SimNode } from "./node.ts";
 import { SimFailure } from "./simulation.ts";
 
 /** The seed chooses one. */
-export const STALL_PATTERNS = ["leader", "all-voters", "all-but-one", "each-new-leader", "successor-when-ready", "brief", "random"] as const;
+export const STALL_PATTERNS = [
+  "leader",
+  "all-voters",
+  "all-but-one",
+  "each-new-leader",
+  "successor-when-ready",
+  "brief",
+  "random",
+] as const;
 
 export interface StallResult {
   pattern: (typeof STALL_PATTERNS)[number];
@@ -171,7 +179,9 @@ class StallSimulation implements NodeWorld {
     if (times.some((atMs, i) => i > 0 && atMs - times[i - 1]! < HANDOVER_INTERVAL_MS * (1 - CLOCK_ERROR)))
       throw new Violation(`two handovers within a minute: at ${times.map(Math.round).join(", ")} ms`);
     if (this.#pattern === "random") return;
-    const expected = { leader: 1, "all-voters": 0, "all-but-one": 1, "each-new-leader": 2, "successor-when-ready": 2, brief: 0 }[this.#pattern];
+    const expected = { leader: 1, "all-voters": 0, "all-but-one": 1, "each-new-leader": 2, "successor-when-ready": 2, brief: 0 }[
+      this.#pattern
+    ];
     if (times.length !== expected) throw new Violation(`expected ${expected} handovers from ${first.peer.peerId}, got ${times.length}`);
     if (expected > 0 && times[0]! - startMs > HANDOVER_WITHIN_MS) throw new Violation(`the handover took ${times[0]! - startMs} ms`);
   }

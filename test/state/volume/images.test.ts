@@ -165,6 +165,12 @@ t.test("the first node with an image reports its checksum, against which copies 
   log.ok({ type: "task.answer", ...job, outcome: { ok: true }, steps: [], result: { volume: facts } }, { origin: "n1" });
   log.ok({ type: "image.copy", volumeId: "i2", name: "debian", nodeId: "n2" });
   t.match(log.state.volumes.get("i2"), { copy: true, checksum: facts.checksum });
+  log.sent("i2");
+  const copying = log.head("i2");
+  const forged = { volume: { ...facts, checksum: "cd".repeat(32) } };
+  const answer = { ...job, taskId: copying.id, path: copying.jobs[0]!.path, nodeId: "n2", outcome: { ok: true }, steps: [] } as const;
+  log.ok({ type: "task.answer", ...answer, steps: [], result: forged }, { origin: "n2" });
+  t.match(log.state.volumes.get("i2"), { state: "ready", checksum: facts.checksum }, "a node cannot redefine the image through its copy");
   t.end();
 });
 

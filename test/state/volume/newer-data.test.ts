@@ -7,7 +7,7 @@ import { unavailable } from "../../../src/base/errors.ts";
 import { DAY_MS } from "../../../src/base/units.ts";
 import { rebuild } from "../../../src/cluster/persistence/rebuild.ts";
 import { diagnose, type Inspection } from "../../../src/model/health/doctor.ts";
-import { unsearchedPoolFindings } from "../../../src/model/health/recovery.ts";
+import { awaitedSurveyFindings, unsearchedPoolFindings } from "../../../src/model/health/recovery.ts";
 import { listRepairs } from "../../../src/model/health/repairs.ts";
 import { recoveredVolumeName } from "../../../src/model/volume/newer-data.ts";
 import { listNvramDisks } from "../../../src/model/volume/nvram.ts";
@@ -193,6 +193,16 @@ t.test("a VM waits until the other nodes have searched their local pools, and do
   log.suspect(origin);
   log.ok(fencing(origin));
   t.match(await check(), { hint: /^bring node n3 back.*`roost node delete n3 --dead`/ });
+});
+
+t.test("the operator is told which node's search is awaited, and how to go on without it", async (t) => {
+  const log = restore(cluster("local"), ["n1", "n2"]);
+  log.ok({ type: "node.survey", generation: 2, pools: [], failed: { poolIds: [], isAwaited: true } }, { origin: "n3" });
+  t.match(await checkNewerFiles(log.state, log.vm("v"), []).catch((error: unknown) => error), { message: /node n3/, hint: /power n3 off/ });
+  t.match(awaitedSurveyFindings(log.state), [{ where: "n3", do: /power n3 off/ }]);
+  log.suspect("n3");
+  t.same(awaitedSurveyFindings(log.state), []);
+  t.equal(await checkNewerFiles(log.state, log.vm("v"), []), null);
 });
 
 t.test("a VM waits a while for a local pool that could not be searched, and then there is a warning", async (t) => {

@@ -1,6 +1,8 @@
+import { hash } from "node:crypto";
 import t from "tap";
 import { settled } from "../../../src/base/failures.ts";
 import { CATALOG_BYTES, CatalogFile, createCatalog } from "../../../src/storage/block/catalog.ts";
+import { createDeviceName } from "../../../src/storage/block/devices.ts";
 
 const SECOND_COPY = CATALOG_BYTES / 2;
 
@@ -39,4 +41,30 @@ t.test("damage neither brings back an old version, nor looks like a new pool", a
   for (const id of ["old", "new"]) await open(disk).write(createCatalog(id));
   for (const offset of [0, SECOND_COPY]) t.equal(await readPoolId(Buffer.from(disk).fill(0, offset, offset + 512)), "new");
   await t.rejects(readPoolId(disk.fill(1, 100, SECOND_COPY + 100)), /both copies/);
+});
+
+t.test("a catalog that another node has forged is refused", async (t) => {
+  const device = createDeviceName("web.vda");
+  const volume = { device, format: "raw", sizeBytes: 512 };
+  const user = { device, nodeId: "n1", owner: "vm", generation: 1, isWriter: true };
+  const honest = { poolId: "p", volumes: [["a.raw", volume]], scratch: [[device, "n1"]], users: [user], marks: [], fences: [["vm", 1]] };
+  const read = (changes: object): Promise<unknown> => {
+    const body = JSON.stringify({ ...honest, ...changes });
+    const disk = Buffer.alloc(CATALOG_BYTES);
+    disk.write(`roost-catalog 1 ${body.length} ${hash("sha256", body)}\n${body}`);
+    return open(disk).read();
+  };
+  await t.resolves(read({}));
+  const forgeries = [
+    ...["roost-catalog", "", "../sda", `${device} 0\n0 1 linear /dev/sda`].flatMap((other) => [
+      { volumes: [["a.raw", { ...volume, device: other }]] },
+      { scratch: [[other, "n1"]] },
+      { users: [{ ...user, device: other }] },
+    ]),
+    ...[{ format: "vmdk" }, { sizeBytes: -512 }, { sizeBytes: "1" }].map((change) => ({ volumes: [["a.raw", { ...volume, ...change }]] })),
+    { volumes: [["../../etc/passwd", volume]] },
+    { marks: [["vm", [null]]] },
+    { users: null },
+  ];
+  for (const forgery of forgeries) await t.rejects(read(forgery), /catalog is damaged/, JSON.stringify(forgery));
 });

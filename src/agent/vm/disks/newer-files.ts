@@ -1,5 +1,12 @@
 /** Finds a file that replaced one of a VM's disks after the time of a restored state. Starting from the old file would fork the guest's data. */
-import { describeSwitch, findContinuedDisk, findSurvey, predatesRecovery } from "../../../model/volume/newer-data.ts";
+import {
+  describeAwaitedSurvey,
+  describeSwitch,
+  findContinuedDisk,
+  findSurvey,
+  listAwaitedNodes,
+  predatesRecovery,
+} from "../../../model/volume/newer-data.ts";
 import { unavailable } from "../../../base/errors.ts";
 import { isResponsive } from "../../../model/node/node.ts";
 import { PoolStalledError } from "../../../storage/errors.ts";
@@ -48,14 +55,13 @@ function checkOtherNodes(view: Rows, vm: Vm): Objection | null {
       const giveUp = `If the node is gone for good, give up its files with \`roost node delete ${node.name} --dead\`, and start the VM from its older data`;
       return { ...objection, hint: `bring node ${node.name} back, and ${objection.hint}. ${giveUp}` };
     }
-  // A node that is down may never return, so the VM does not wait for it.
-  const awaited = members.filter(isResponsive).find(({ id }) => {
-    const survey = findSurvey({ cluster, nodes }, id);
-    return survey === undefined ? id !== vm.claim?.nodeId : survey.failed?.isAwaited === true;
-  });
+  // This node has just searched what it can.
+  const awaited = listAwaitedNodes({ cluster, nodes }).find(
+    ({ id }) => id !== vm.claim?.nodeId || findSurvey({ cluster, nodes }, id) !== undefined,
+  );
   if (awaited === undefined) return null;
   const reason = `node ${awaited.name} has not yet searched its pools for files that are newer than the restored state`;
-  throw new PoolStalledError(unavailable("pool-unavailable", reason).fault, "check the node with `roost doctor`");
+  throw new PoolStalledError(unavailable("pool-unavailable", reason).fault, describeAwaitedSurvey(awaited.name));
 }
 
 /** @param where follows the file's location in the message */
