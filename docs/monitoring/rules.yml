@@ -70,6 +70,12 @@ groups:
         annotations:
           summary: Syncing the Raft log on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (99th percentile)
           description: Move the data directory to a faster disk, or to one that VMs do not use.
+      - alert: RoostLeaderStalled
+        expr: increase(roost_raft_stall_takeovers_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} took over from a leader whose main thread had stalled"
+          description: Its log names that node. Check the node's memory and load.
       - alert: RoostNodeMemoryFull
         expr: roost_node_memory_used_bytes / roost_node_memory_size_bytes > 0.95
         for: 10m
