@@ -449,3 +449,10 @@ t.test("a disk that is stored in a network pool is raw", async (t) => {
   const result = validateDefinition(asReceived(readDefinition({ ...MINIMAL, disks }).input), { ...CONTEXT, findPool });
   t.same(result.ok && result.definition.disks.map(({ format }) => format), ["raw", "raw", "raw", "raw", "qcow2", "qcow2"]);
 });
+
+t.test("a plugin's VM gets raw disks in shared pools by default", async (t) => {
+  const findPool = (name: string) => ({ id: name, name, kind: "dir", shared: name === "nfs", createdAtMs: 0, revision: 1 });
+  const disks = ["nfs", "local"].map((pool) => ({ pool, size: "1GiB" }));
+  const result = validateDefinition(asReceived(readDefinition({ ...MINIMAL, hypervisor: "xen", disks }).input), { ...CONTEXT, findPool });
+  t.same(result.ok && result.definition.disks.map(({ format }) => format), ["raw", "qcow2"]);
+});
