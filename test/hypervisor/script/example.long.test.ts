@@ -53,7 +53,7 @@ t.test("the example plugins", { skip: isPossible ? false : "needs QEMU and a net
     t.match((await n1.roost("image", "import", "x", "s3://bucket/x", "--pool", "shared")).err, /no node has a plugin for s3:\/\/ URLs/);
     await n1.must("image", "import", "tiny", url, "--pool", "shared", "--wait");
     const file = join(dir, "web.yaml");
-    await writeFile(file, "name: web\ncpus: 1\nmemory: 64MiB\ndisks: [{image: tiny, pool: shared}]\nrank: probe.GPUS + 1\n");
+    await writeFile(file, "name: web\ncpus: 1\nmemory: 64MiB\ndisks: [{image: tiny, pool: shared, format: raw}]\nrank: probe.GPUS + 1\n");
     await n1.must("vm", "create", "-f", file, "--node", "n2", "--wait");
     await n1.until("booted", async () => (await n1.must("vm", "logs", "web")).includes(GUEST_UP));
     t.match(await show(), { state: "running", node: "n2" });
