@@ -45,6 +45,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   "hypervisor/libvirt/io-uring.ts": "readFile",
   "hypervisor/libvirt/limits.ts": "existsSync mkdir rm writeFile",
   "hypervisor/libvirt/setup.ts": "existsSync",
+  "hypervisor/libvirt/suspend.ts": "readFile",
   "hypervisor/process/kill.ts": "readFile unlink",
   "hypervisor/process/processes.ts": "readdirSync readFileSync readFile",
   "storage/block/host.ts": "existsSync mkdir open readdir readFile realpath writeDurably",

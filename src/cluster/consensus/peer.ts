@@ -232,6 +232,7 @@ export class RaftPeer {
       nowMs: () => clock.monotonicMs(),
       voters: () => applying.membership.voters,
       canLead: () => !this.#disk.stuck,
+      hasAppliedEarlierTerms: () => this.#hasAppliedEarlierTerms(),
       post: effects.post,
       send: (to, handover) => effects.send(to, "beat", { kind: "handover", handover }),
       transfer: (to) => this.#transferTo(to),
@@ -387,8 +388,8 @@ export class RaftPeer {
     if (this.#lifetime.stopped) return;
     if (this.#muted || (message.type === "append" && this.#writer.full)) return;
     if (message.type === "propose" && this.handover.holdsProposals) return;
-    // A peer whose disk is stuck cannot write its own vote, so it must not take the leadership over.
-    if (message.type === "timeout-now" && this.#disk.stuck) return;
+    // A peer whose disk is stuck cannot write its own vote, and one whose main thread is stalled could not renew claims.
+    if (message.type === "timeout-now" && (this.#disk.stuck || this.handover.isStalled)) return;
     const refusal = checkSender(from, message);
     if (refusal !== null) return this.#effects.log.warn(refusal, { from: from.nodeId, claimed: message.from });
     const isAsking = isLeaderQuery(message);

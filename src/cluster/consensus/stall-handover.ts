@@ -7,7 +7,7 @@
  * 3. If that is the end of the leader's log, the leader sends `begin` to all voters, and transfers the leadership.
  */
 import type { Logger } from "../../base/log.ts";
-import { type Infer, tagged, wholeNumber } from "../../base/schema.ts";
+import { flag, type Infer, tagged, wholeNumber } from "../../base/schema.ts";
 import type { RaftNode } from "../../raft/core/node.ts";
 import { NONE } from "../../raft/core/types.ts";
 import type { FromConsensus } from "./thread/protocol.ts";
@@ -16,14 +16,17 @@ import type { FromConsensus } from "./thread/protocol.ts";
 const STALL_MS = 3_000;
 /** Whatever stalled one leader may stall the next, and an election is not free. */
 export const HANDOVER_INTERVAL_MS = 60_000;
-/** A leader pings its main thread this often. An answer that takes longer does not make a voter ready. */
+/** A transfer that has not led to a new term is tried again after this long. */
+const RETRY_MS = 5_000;
+/** A voter pings its main thread this often. An answer that takes longer does not make a voter ready. */
 const PING_MS = 500;
 /** The leader drops proposals for at most this long, so that a ready voter can reach the end of its log. Their senders repeat them. */
 const HOLD_MS = 1_000;
 const HOLD_INTERVAL_MS = 5_000;
 
 export const HANDOVER_MESSAGE = tagged("step", {
-  ask: { term: wholeNumber },
+  /** `isUrgent`: the leader cannot renew claims, so the limit of one handover in a minute does not apply. */
+  ask: { term: wholeNumber, isUrgent: flag },
   ready: { term: wholeNumber, appliedIndex: wholeNumber },
   begin: { term: wholeNumber, to: wholeNumber },
 });
@@ -39,6 +42,8 @@ export interface HandoverEffects {
   voters: () => readonly number[];
   /** False while this peer's disk is stalled. */
   canLead: () => boolean;
+  /** False for a leader that was elected while its main thread was stalled. It cannot acknowledge heartbeats. */
+  hasAppliedEarlierTerms: () => boolean;
   post: (message: FromConsensus) => void;
   send: (to: number, message: HandoverMessage) => void;
   transfer: (to: number) => void;
@@ -51,7 +56,7 @@ export class StallHandover {
   #isPinging = false;
   /** The term of the leader that is waiting for this voter's answer; 0 if none is. */
   #askedInTerm = 0;
-  #lastHandoverMs = -Infinity;
+  #lastHandover = { term: 0, atMs: -Infinity };
   #holdingSinceMs = -Infinity;
   /** What this voter last answered. */
   #ready = { term: 0, appliedIndex: 0 };
@@ -77,9 +82,9 @@ export class StallHandover {
 
   tick(): void {
     this.#sincePingMs += this.#effects.tickMs;
-    if (!this.#isLeading) return;
+    // Also as a follower, so that a stall is known by the time of an election.
     if (this.#sincePingMs >= PING_MS) this.#ping();
-    if (this.isStalled && this.#isAllowed()) this.#broadcast({ step: "ask", term: this.#effects.node.term });
+    if (this.#wantsHandover()) this.#broadcast({ step: "ask", term: this.#effects.node.term, isUrgent: this.#isUrgent });
   }
 
   /** The main thread has answered, and has sent the claim sets as of this index. */
@@ -99,14 +104,14 @@ export class StallHandover {
     if (message.step === "ready") return this.#onReady(from, message.appliedIndex);
     if (from !== node.soft.lead) return;
     if (message.step === "begin") return this.#onBegin(from, message.to);
-    if (!this.#isAllowed()) return;
+    if (!this.#isAllowed(message.isUrgent)) return;
     this.#askedInTerm = message.term;
     this.#ping();
   }
 
   #onReady(from: number, appliedIndex: number): void {
     const { log, node, nowMs, transfer } = this.#effects;
-    if (!this.#isLeading || !this.isStalled || !this.#isAllowed()) return;
+    if (!this.#wantsHandover()) return;
     const { lastIndex, transferee } = node.status();
     if (transferee !== NONE) return;
     if (appliedIndex !== lastIndex) {
@@ -114,16 +119,16 @@ export class StallHandover {
       return;
     }
     log.warn("the main thread has stalled; transferring leadership", { stalledMs: this.#sincePingMs, to: from });
-    this.#lastHandoverMs = nowMs();
+    this.#lastHandover = { term: node.term, atMs: nowMs() };
     this.#broadcast({ step: "begin", term: node.term, to: from });
     transfer(from);
   }
 
   /** Every voter notes the time, so that the limit holds whichever of them leads next. */
   #onBegin(from: number, to: number): void {
-    const { nowMs, peerId, post } = this.#effects;
-    if (to === peerId && this.#isAllowed()) post({ kind: "taking-over", from });
-    this.#lastHandoverMs = nowMs();
+    const { node, nowMs, peerId, post } = this.#effects;
+    if (to === peerId) post({ kind: "taking-over", from });
+    this.#lastHandover = { term: node.term, atMs: nowMs() };
     this.lastStalledPeerId = from;
   }
 
@@ -131,8 +136,19 @@ export class StallHandover {
     return this.#effects.node.soft.role === "leader";
   }
 
-  #isAllowed(): boolean {
-    return this.#effects.canLead() && this.#effects.nowMs() - this.#lastHandoverMs >= HANDOVER_INTERVAL_MS;
+  get #isUrgent(): boolean {
+    return !this.#effects.hasAppliedEarlierTerms();
+  }
+
+  #wantsHandover(): boolean {
+    return this.#isLeading && this.isStalled && this.#isAllowed(this.#isUrgent);
+  }
+
+  #isAllowed(isUrgent: boolean): boolean {
+    const { canLead, node, nowMs } = this.#effects;
+    const { term, atMs } = this.#lastHandover;
+    const intervalMs = isUrgent ? 0 : term === node.term ? RETRY_MS : HANDOVER_INTERVAL_MS;
+    return canLead() && nowMs() - atMs >= intervalMs;
   }
 
   #ping(): void {

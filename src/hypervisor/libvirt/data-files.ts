@@ -4,6 +4,7 @@
  * it has opened, before the guest can use it.
  */
 import { precondition, type RoostError } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import { runQmp } from "./qmp.ts";
 import type { NonnullDomain } from "./rpc/protocol.gen.ts";
@@ -20,12 +21,21 @@ interface BlockNode {
 export async function checkDataFiles(calls: Calls, dom: NonnullDomain): Promise<RoostError | null> {
   const nodes = (await runQmp(calls, dom, "query-named-block-nodes", { flat: true })) as BlockNode[];
   const forged = nodes.find(({ image }) => image["format-specific"]?.data["data-file"] !== undefined);
-  if (forged === undefined) return null;
+  if (forged === undefined && !(await hasDataFileEdge(calls, dom))) return null;
   return precondition(
     "image-forged",
-    `the qcow2 image ${forged.file} was changed to use an external data file while it was being opened`,
+    `the qcow2 image ${forged?.file ?? "of a disk"} was changed to use an external data file while it was being opened`,
     "a node or server that can write to its pool may be compromised; see `roost docs stolen-credentials`",
   );
+}
+
+/**
+ * After loading a guest's memory, QEMU reads each header again but keeps the files that it has open, so the header may look honest by then.
+ * The command is not a stable one. A QEMU without it must still be able to start VMs, so it is left with the check of the header.
+ */
+async function hasDataFileEdge(calls: Calls, dom: NonnullDomain): Promise<boolean> {
+  const graph = await runQmp(calls, dom, "x-debug-query-block-graph").catch(ignore("unsupported", { edges: [] }));
+  return (graph as { edges: { name: string }[] }).edges.some(({ name }) => name === "data-file");
 }
 
 /**

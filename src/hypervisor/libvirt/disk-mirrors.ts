@@ -74,7 +74,12 @@ export async function startMirror(
   const disk: DiskAttachment = { source: to, target, bus: "virtio", device: "disk", readonly: false, cache: "default" };
   const destxml = buildDiskXml(disk, { isHandedOver: await chownForQemu(await qemuOwner(client), { disks: [disk] }) });
   await client.call("DOMAIN_BLOCK_COPY", { dom, path: target, destxml, params: [], flags: COPY_FLAGS });
-  const error = to.format === "raw" ? null : await checkDataFiles(context, dom);
+  if (to.format !== "raw") await abortIfForged(context, dom, ref, target);
+}
+
+/** Ends a mirror that is writing into an external data file, and throws. */
+export async function abortIfForged(context: LibvirtDriverContext, dom: NonnullDomain, ref: DomainRef, target: string): Promise<void> {
+  const error = await checkDataFiles(context, dom);
   if (error === null) return;
   await endMirror(context, dom, ref, target, "abort");
   throw error;

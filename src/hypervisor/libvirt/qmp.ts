@@ -1,5 +1,5 @@
 /** QEMU's monitor, for what libvirt has no call for. */
-import { unavailable } from "../../base/errors.ts";
+import { RoostError, unavailable } from "../../base/errors.ts";
 import type { LibvirtDriverContext } from "./context.ts";
 import type { NonnullDomain } from "./rpc/protocol.gen.ts";
 
@@ -15,7 +15,8 @@ export async function runQmp(
     { dom, cmd: JSON.stringify({ execute, arguments: args }), flags: 0 },
     limit,
   );
-  const reply = JSON.parse(result) as { return?: unknown; error?: { desc: string } };
+  const reply = JSON.parse(result) as { return?: unknown; error?: { class: string; desc: string } };
+  if (reply.error?.class === "CommandNotFound") throw new RoostError({ kind: "unsupported", what: `${execute} in this version of QEMU` });
   if (reply.error !== undefined) throw unavailable("hypervisor-failed", `QEMU rejected ${execute}: ${reply.error.desc}`);
   return reply.return;
 }

@@ -58,7 +58,7 @@ import { findExportSocket, getPull, startPull } from "./block-pull.ts";
 import { prepareHost } from "./file-ownership.ts";
 import { abortSave, isSaved, NO_TIMEOUT_MS, prepareRestore, save } from "./suspend.ts";
 import type { DiskStatus } from "../disk-mirrors.ts";
-import { endMirror, getDiskStatus, startMirror } from "./disk-mirrors.ts";
+import { abortIfForged, endMirror, getDiskStatus, startMirror } from "./disk-mirrors.ts";
 import { addHostDevices } from "./host-devices.ts";
 import { readGuestCpu, requireSameCpu } from "./xml/guest-cpu.ts";
 
@@ -374,7 +374,11 @@ export class LibvirtSession implements Session {
   }
 
   async diskStatus(ref: DomainRef, target: string): Promise<DiskStatus> {
-    return await getDiskStatus(this.context, await this.require(ref), target);
+    const dom = await this.require(ref);
+    const status = await getDiskStatus(this.context, dom, target);
+    // Whoever started the mirror may have failed before it had checked the copy.
+    if (status.mirror !== null) await abortIfForged(this.context, dom, ref, target);
+    return status;
   }
 
   async startMirror(ref: DomainRef, target: string, to: DiskAttachment["source"]): Promise<void> {

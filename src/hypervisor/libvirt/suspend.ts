@@ -2,10 +2,11 @@
  * Suspend to disk with libvirt's save files: a header, the domain's XML with spare space after it, and QEMU's migration stream
  * (src/qemu/qemu_saveimage.h, libvirt 9.0). Any node may have written the file, so its XML is treated like that of an incoming migration.
  */
-import type { FileHandle } from "node:fs/promises";
+import { type FileHandle, readFile } from "node:fs/promises";
 import { open } from "../../base/files/no-follow.ts";
 import { sleep } from "../../base/async/timeout.ts";
 import { invalid, RoostError } from "../../base/errors.ts";
+import { ignore } from "../../base/failures.ts";
 import type { DomainRef, DomainSpec, SavedDomain, SaveOptions } from "../driver.ts";
 import { invalidImageError } from "../driver-helpers.ts";
 import { endCurrentBackup } from "./backups.ts";
@@ -17,7 +18,7 @@ import { constants, type NonnullDomain } from "./rpc/protocol.gen.ts";
 import { type DomainXmlOptions, readMark } from "./xml/domain.ts";
 import { buildMigratedXml } from "./xml/migrated.ts";
 import { formatList } from "../../base/text/words.ts";
-import { childElements, parseXml, tagName, writeXml } from "./xml/elements.ts";
+import { childElements, MAX_FOREIGN_LENGTH, parseForeignXml, tagName, writeXml } from "./xml/elements.ts";
 import { findUnexpectedParts } from "./xml/guest-hardware.ts";
 import { skipCpuCheck } from "./xml/guest-cpu.ts";
 
@@ -27,7 +28,8 @@ const ABORT_TIMEOUT_MS = 15_000;
 const ABORT_POLL_MS = 50;
 
 /** libvirt writes this magic last, after it has flushed the memory. */
-const HEADER = { magic: "LibvirtQemudSave", bytes: 92, dataLengthAt: 20, cookieOffsetAt: 32, maxDataBytes: 2 ** 22 };
+const HEADER = { magic: "LibvirtQemudSave", bytes: 92, dataLengthAt: 20, formatAt: 28, cookieOffsetAt: 32, maxDataBytes: 2 ** 22 };
+const QEMU_CONF = "/etc/libvirt/qemu.conf";
 
 export async function save(context: LibvirtDriverContext, dom: NonnullDomain, path: string, options: SaveOptions): Promise<void> {
   const { client } = context;
@@ -79,6 +81,7 @@ export async function prepareRestore(
   await using file = await open(path, "r+");
   const head = await readHead(file, { vmId: spec.vmId, generation });
   if (head === null) throw invalidImageError(path);
+  if (head.header.readUInt32LE(HEADER.formatAt) !== 0 && !(await compressesImages())) throw invalidImageError(path);
   const renamed = head.xml.replace(/<name>[^<]*<\/name>/, `<name>${domainName(spec, spec.name)}</name>`);
   // With its own mark, the image stays usable if this restore fails.
   const xml = buildMigratedXml(renamed, { ...spec, generation }, host);
@@ -91,9 +94,15 @@ export async function prepareRestore(
   return { xml: buildMigratedXml(renamed, spec, host), cookie };
 }
 
+/** The header chooses a decompressor, which libvirt runs as root and in no jail. Only a host that is set up to compress takes that risk. */
+async function compressesImages(): Promise<boolean> {
+  const settings = await readFile(QEMU_CONF, "utf8").catch(ignore(["ENOENT", "EACCES"], ""));
+  return /^[ \t]*save_image_format[ \t]*=[ \t]*"(?!raw")/m.test(settings);
+}
+
 /** Keeps the CPU as the guest knows it, which is all that a cookie says about roost's domains. */
 function rebuildCookie(cookie: string): string {
-  const cpu = childElements(parseXml(cookie)[0]).filter((child) => tagName(child) === "cpu");
+  const cpu = childElements(parseForeignXml(cookie)[0]).filter((child) => tagName(child) === "cpu");
   const unexpected = findUnexpectedParts({ domain: cpu }, { domain: [] });
   if (unexpected.length > 0) throw invalid("definition", `the memory image describes an unknown CPU: ${formatList(unexpected)}`);
   return cookie === "" ? "" : skipCpuCheck(writeXml([{ cookie: cpu }]));
@@ -108,7 +117,7 @@ async function readHead(file: FileHandle, ref: DomainRef): Promise<{ header: Buf
   const textAt = (offset: number): string => data.toString("utf8", offset, Math.max(offset, data.indexOf(0, offset)));
   const cookieOffset = header.readUInt32LE(HEADER.cookieOffsetAt);
   const xml = textAt(0);
-  const mark = readMark(xml);
+  const mark = xml.length > MAX_FOREIGN_LENGTH ? null : readMark(xml);
   if (mark?.vmId !== ref.vmId || mark.generation !== ref.generation) return null;
   return { header, xml, cookie: cookieOffset === 0 ? "" : textAt(cookieOffset) };
 }

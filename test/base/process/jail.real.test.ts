@@ -101,7 +101,7 @@ await t.test("a jail that cannot be set up is a failure, whatever exit codes the
 });
 
 await t.test("a row that is not in the table is refused", async (t) => {
-  await t.rejects(sh("true", { privileges: { ...PRIVILEGES.acmeClient, root: "It is easier." } }), /not a row of the table/);
+  await t.rejects(sh("true", { privileges: { ...PRIVILEGES.acmeClient } }), /not a row of the table/);
 });
 
 await t.test("a program behind a link is shared like any other", { skip }, async (t) => {

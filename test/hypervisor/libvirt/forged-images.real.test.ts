@@ -5,6 +5,8 @@ import { join } from "node:path";
 import t from "tap";
 import { settled } from "../../../src/base/failures.ts";
 import { silentLogger } from "../../../src/base/log.ts";
+import { waitUntil } from "../../../src/hypervisor/contract/cases.ts";
+import { invalidImageError } from "../../../src/hypervisor/driver-helpers.ts";
 import type { DiskAttachment, DomainSpec, Session } from "../../../src/hypervisor/driver.ts";
 import { LibvirtDriver } from "../../../src/hypervisor/libvirt/driver.ts";
 import { createGuestDir, type PrivateLibvirtd, startLibvirtd } from "../../support/real/libvirtd.ts";
@@ -113,6 +115,48 @@ t.test("forged qcow2 headers", { timeout: 300_000 }, async (t) => {
     libvirtd.virsh("attach-disk", spec.vmId, path, "vdb", "--subdriver", "qcow2");
     await t.rejects((await login(libvirtd)).resume(spec), REFUSED);
     t.equal(await getState(spec), "defined");
+  });
+
+  t.test("a header that looks honest again once QEMU has opened the data file", async (t) => {
+    const spec = await run();
+    await session.pause(spec);
+    const { source } = forge("data", 0o666);
+    const qmp = (execute: string, args: object): unknown =>
+      libvirtd.virsh("qemu-monitor-command", spec.vmId, JSON.stringify({ execute, arguments: args }));
+    chmodSync(source.path, 0o666);
+    qmp("blockdev-add", { driver: "qcow2", "node-name": "forged", file: { driver: "file", filename: source.path } });
+    // Saving the memory deactivates the images, and continuing reads their headers again, as at the end of a restore.
+    qmp("migrate", { uri: "exec:cat > /dev/null" });
+    await waitUntil("the migration", () => String(qmp("query-migrate", {})).includes('"completed"'));
+    const header = readFileSync(source.path);
+    header.write("XXXX", header.indexOf("DATA"));
+    writeFileSync(source.path, header, { flag: "r+" });
+    qmp("cont", {});
+    qmp("stop", {});
+    t.notMatch(String(qmp("query-named-block-nodes", { flat: true })), '"data-file":');
+    await t.rejects((await login(libvirtd)).resume(spec), REFUSED);
+  });
+
+  t.test("a mirror that was started without the check", async (t) => {
+    const spec = await run();
+    const { path } = forge("data", 0o666).source;
+    libvirtd.virsh("blockcopy", spec.vmId, "vda", path, "--format", "qcow2", "--reuse-external", "--transient-job");
+    await t.rejects(session.diskStatus(spec, "vda"), REFUSED);
+    t.match(await session.diskStatus(spec, "vda"), { mirror: null });
+    await session.destroy(spec);
+  });
+
+  t.test("a memory image cannot choose a decompressor", async (t) => {
+    const spec = await run();
+    const path = join(root, "memory");
+    writeFileSync(path, "");
+    await session.save(spec, path, { signal: new AbortController().signal, progress() {} });
+    const image = readFileSync(path);
+    image.writeUInt32LE(1, 28);
+    writeFileSync(path, image);
+    const next = { ...spec, generation: ++generation };
+    await session.define(next);
+    await t.rejects(session.restore(next, { path, generation: spec.generation }), { message: invalidImageError(path).message });
   });
 
   t.test("the target of a migration", async (t) => {

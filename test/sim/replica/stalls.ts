@@ -1,5 +1,5 @@
 /**
- * Main threads stall, and nothing else fails. Each node has the real keeper's state machine with one HA-protected VM. No keeper may kill its VM,
+ * Main threads stall, and in one pattern a node fails as well. Each node has the real keeper's state machine with one HA-protected VM. No keeper may kill its VM,
  * no node may be suspected, and leadership must move exactly when src/cluster/consensus/stall-handover.ts promises it.
  */
 import { initialKeeperState, type KeeperInput, type KeeperState, step } from "../../../src/agent/keeper/machine.ts";
@@ -29,6 +29,7 @@ export const STALL_PATTERNS = [
   "all-but-one",
   "each-new-leader",
   "successor-when-ready",
+  "successor-fails",
   "brief",
   "random",
 ] as const;
@@ -103,6 +104,8 @@ class StallSimulation implements NodeWorld {
   #leader: SimNode | null = null;
   #term = 0;
   #hasBegun = false;
+  /** Cut off from all others. Its own VM is rightly killed. */
+  #failed: SimNode | null = null;
   #failure: unknown = null;
 
   constructor(seed: number, print: ((line: string) => void) | null) {
@@ -175,6 +178,10 @@ class StallSimulation implements NodeWorld {
   }
 
   #checkHandovers(startMs: number, first: SimNode): void {
+    if (this.#pattern === "successor-fails") {
+      if (this.#leader === first || this.#leader === this.#failed) throw new Violation("no responsive voter has taken over");
+      return;
+    }
     const times = this.#handovers.map(({ atMs }) => atMs);
     if (times.some((atMs, i) => i > 0 && atMs - times[i - 1]! < HANDOVER_INTERVAL_MS * (1 - CLOCK_ERROR)))
       throw new Violation(`two handovers within a minute: at ${times.map(Math.round).join(", ")} ms`);
@@ -188,10 +195,12 @@ class StallSimulation implements NodeWorld {
 
   #checkClaims(): void {
     for (const [node, keeper] of this.#keepers) {
+      if (node === this.#failed) continue;
       keeper.run({ kind: "tick" });
       if (keeper.hasKilled) this.#failure ??= new Violation(`the keeper of ${node.peer.peerId} killed its VM`);
       // A node is suspected before its claims can expire.
-      const silent = [...node.replica!.view().nodes.values()].find(({ state }) => state === "unreachable" || state === "fenced");
+      const healthy = [...node.replica!.view().nodes.values()].filter(({ peerId }) => peerId !== this.#failed?.peer.peerId);
+      const silent = healthy.find(({ state }) => state === "unreachable" || state === "fenced");
       if (silent !== undefined) this.#failure ??= new Violation(`${silent.name} is ${silent.state}`);
     }
   }
@@ -211,6 +220,15 @@ class StallSimulation implements NodeWorld {
     this.#trace.add(`the main thread of ${node.peer.peerId} stalls for ${forMs} ms`);
     this.#stalledUntilMs.set(node, this.queue.now + forMs);
     node.main!.pause(forMs);
+  }
+
+  #cutOff(node: SimNode): void {
+    this.#trace.add(`${node.peer.peerId} is cut off`);
+    this.#failed = node;
+    for (const { peer } of this.#keepers.keys()) {
+      this.network.cut(node.peer.peerId, peer.peerId);
+      this.network.cut(peer.peerId, node.peer.peerId);
+    }
   }
 
   #isStalled(node: SimNode): boolean {
@@ -243,6 +261,8 @@ class StallSimulation implements NodeWorld {
     this.#term = message.status.term;
     if (!this.#hasBegun) return;
     this.#handovers.push({ atMs: this.queue.now, to: node });
+    if (this.#pattern === "successor-fails" && this.#handovers.length === 1)
+      this.queue.after(2_000 + this.#random.below(20_000), () => this.#cutOff(node));
     if (this.#pattern === "each-new-leader") this.queue.after(this.#random.below(500), () => this.#stall(node, STALLS_MS));
   }
 

@@ -26,6 +26,15 @@ export function parseXml(xml: string): Element[] {
   return document;
 }
 
+/** Parsing takes about a millisecond for each KiB, on the main thread. A domain with the most devices that roost allows is far smaller. */
+export const MAX_FOREIGN_LENGTH = 2 ** 18;
+
+/** For XML that another node may have written. Also throws `damaged` if it is too long. */
+export function parseForeignXml(xml: string): Element[] {
+  if (xml.length > MAX_FOREIGN_LENGTH) throw damagedError();
+  return parseXml(xml);
+}
+
 export function writeXml(elements: readonly Element[], indent = ""): string {
   const escape = (value: unknown): string => {
     if (typeof value !== "string") throw damagedError();
@@ -51,8 +60,8 @@ function damagedError(): RoostError {
   return damaged("the domain XML");
 }
 
-export function parseDomain(xml: string): Element {
-  return rootElement(parseXml(xml));
+export function parseDomain(xml: string, parse = parseXml): Element {
+  return rootElement(parse(xml));
 }
 
 export function rootElement(document: Element[]): Element {

@@ -21,7 +21,9 @@ export function readGuestCpu(xml: string): GuestCpu {
 
 /** Turns off libvirt's check in the XML or cookie of an incoming guest. The caller must use `requireSameCpu` instead. */
 export function skipCpuCheck(xml: string): string {
-  return xml.replaceAll(TOPOLOGY_FEATURES, "").replaceAll(/(?<=<cpu [^>]*check=["'])(?:full|partial)/g, "none");
+  return xml
+    .replaceAll(TOPOLOGY_FEATURES, "")
+    .replaceAll(/<cpu [^<>]*/g, (tag) => tag.replaceAll(/(?<=check=["'])(?:full|partial)/g, "none"));
 }
 
 /**

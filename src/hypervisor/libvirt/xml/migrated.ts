@@ -15,6 +15,7 @@ import {
   getAttributes,
   childElements,
   parseDomain,
+  parseForeignXml,
   type Element,
   findChild,
   listenOnSocket,
@@ -43,7 +44,7 @@ export function buildMigratedXml(source: string, spec: DomainSpec, options: Doma
     spec.hardware === undefined ? buildDomainXml(spec, options) : buildAdoptedXml(spec.hardware, spec, options),
   );
   const own = childElements(ownDomain);
-  const domain = parseDomain(source);
+  const domain = parseDomain(source, parseForeignXml);
   domain[":@"] = { ...getAttributes(ownDomain), "@_type": getAttributes(domain)["@_type"] === "kvm" ? "kvm" : "qemu" };
   const theirs = childElements(domain).filter((child) => !LOCAL_ELEMENTS.includes(tagName(child)));
   const named = (name: string): Element[] => own.filter((child) => tagName(child) === name);

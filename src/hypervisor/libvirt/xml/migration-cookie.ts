@@ -1,5 +1,5 @@
 /** The XML that the two libvirt daemons of a migration exchange (src/qemu/qemu_migration_cookie.c). The other node may be hostile. */
-import { childElements, parseXml, tagName, writeXml } from "./elements.ts";
+import { childElements, parseForeignXml, tagName, writeXml } from "./elements.ts";
 
 /**
  * These describe the guest and the transfer. Others make libvirt parse a whole `domain` of the sender's choice, configure the host's `network`
@@ -12,7 +12,7 @@ const KEPT_ELEMENTS = new Set(
 /** Returns a cookie that roost has rendered. Like libvirt's own, it ends with a zero byte. */
 export function rebuildMigrationCookie(cookie: Buffer): Uint8Array {
   if (cookie.length === 0) return cookie;
-  const [root] = parseXml(cookie.toString().replace(/\0$/, ""));
+  const [root] = parseForeignXml(cookie.toString().replace(/\0$/, ""));
   const kept = childElements(root).filter((child) => KEPT_ELEMENTS.has(tagName(child)));
   return Buffer.from(`${writeXml([{ "qemu-migration": kept }])}\0`);
 }
