@@ -88,10 +88,13 @@ sub detach {
   my $tree = call($path, open_tree => $file, $EMPTY, $flags | 0x80001); # OPEN_TREE_CLONE and _CLOEXEC
   my $attributes = pack("QQQQ", $ATTRIBUTES{$kind}, 0, 0, 0);
   call($path, mount_setattr => $tree, $EMPTY, $flags, $attributes, length $attributes);
-  [$tree, $path, $is_directory];
+  [$tree, $path, $is_directory, $is_untrusted];
 }
 sub attach {
-  my ($tree, $path, $is_directory) = @_;
+  my ($tree, $path, $is_directory, $is_untrusted) = @_;
+  while (not $is_untrusted and defined(my $target = readlink("$ROOT$path"))) { # a link in a directory that is shared already
+    $path = $target =~ m{^/} ? $target : $path =~ s{[^/]*$}{$target}r;
+  }
   mkdir($ROOT . substr($path, 0, pos $path)) while $path =~ m{/}g;
   -e "$ROOT$path" or ($is_directory ? mkdir("$ROOT$path") : open(my $empty, ">", "$ROOT$path")) or fail("$path: $!");
   call($path, move_mount => $tree, $EMPTY, $CWD, "$ROOT$path", 0x4); # MOVE_MOUNT_F_EMPTY_PATH

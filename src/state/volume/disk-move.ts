@@ -24,6 +24,7 @@ import { requireNotSuspended } from "../vm/suspended.ts";
 import { requireReportedVm } from "../vm/guest-agent.ts";
 import { getDiskVolume } from "./copy-rows.ts";
 import { checkHypervisor, getHypervisor, requireHypervisorSupport } from "../../model/placement/hypervisor.ts";
+import { getPoolDriver } from "../../model/pool/drivers.ts";
 
 export function moveDisks(tx: Transaction, command: Command<"vm.move-disks">): CommandResult {
   const vm = tx.requireVm(command.vmId);
@@ -79,7 +80,14 @@ function requirePoolSupport(tx: Transaction, { definition }: Vm, pool: Pool): vo
   const canRun = (vm: Pick<Vm, "definition">): boolean =>
     tx.rows("nodes", ({ info, witness }) => info !== null && witness !== true && checkHypervisor(tx.state, vm, info) === null).length > 0;
   if (canRun(moved) || !canRun({ definition })) return;
-  const reason = `the ${getHypervisor(definition)} plugin does not support network-disks, such as those in pool ${pool.name}`;
+  const plugin = `the ${getHypervisor(definition)} plugin`;
+  if (getPoolDriver(pool).hasNetworkDisks !== true)
+    throw precondition(
+      "hypervisor-unsupported",
+      `${plugin} gets only raw disks from shared pools, such as ${pool.name}`,
+      "choose a local pool",
+    );
+  const reason = `${plugin} does not support network-disks, such as those in pool ${pool.name}`;
   throw precondition("hypervisor-unsupported", reason, "choose a pool of files or block devices");
 }
 

@@ -109,6 +109,13 @@ await t.test("a program behind a link is shared like any other", { skip }, async
   symlinkSync("/usr/bin/echo", path);
   const files = { trustedReadOnly: [path, "/usr/bin/sh", "/usr/bin/awk"] };
   t.equal(await sh(`${path} a | awk 1`, { privileges: PRIVILEGES.fenceAgent, files }), "a");
+
+  mkdirSync(join(dir, "settings"));
+  mkdirSync(join(dir, "elsewhere"));
+  symlinkSync(join(dir, "elsewhere"), join(dir, "settings", "state"));
+  const nested = { trustedReadOnly: [join(dir, "settings")], trusted: [join(dir, "settings", "state")] };
+  await sh(`touch ${dir}/settings/state/mark`, { privileges: PRIVILEGES.fenceAgent, files: nested });
+  t.ok(existsSync(join(dir, "elsewhere", "mark")), "also inside a directory that is shared too");
 });
 
 await t.test("the program keeps the PID, so that signals reach it", { skip }, async (t) => {
