@@ -7,6 +7,8 @@
  * - It tags what it creates with the cluster's id, and never changes anything else, unless the cluster has adopted it.
  * - It throws RoostError: `denied` for wrong credentials, `exhausted` if the cloud has no capacity, `unavailable` or `timeout` if the request was
  *   throttled or its outcome is unknown, and `invalid` if a retry cannot help.
+ * - Its credentials reach more than any one tenant may use. It launches only an image that the cloud's `images` lists, or that it has proved
+ *   to be public there.
  * - Responses are untrusted input.
  */
 import type { Clock } from "../base/clock.ts";

@@ -100,6 +100,19 @@ t.test("with a tenant's token, the tunnel goes to a routed network that is share
   t.match(tunnelEndpoint, /^192\.0\.2\.\d+:51820$/);
 });
 
+t.test("an image must be public there, or mapped by an admin", async (t) => {
+  const { cloud, cluster, tenantToken } = await startOtherCluster(t);
+  const { state } = cluster.store;
+  const debian = state.volumes.get("debian-13")!;
+  state.write({ table: "volumes", key: debian.id, row: { ...debian, vdc: "east" } });
+  const spec = { ...SPEC, tunnelPort: null };
+  for (const secret of [cloud.secret, tenantToken])
+    for (const image of ["debian-13", "missing"])
+      await t.rejects(open(t, { ...cloud, secret }).launch({ ...spec, image }), { message: /has no public image named/ });
+  t.equal(state.vms.size, 0);
+  t.match(await open(t, { ...cloud, secret: tenantToken, images: { base: "debian-13" } }).launch(spec), { id: /^east\// });
+});
+
 t.test("a VM that the token cannot see anymore is not terminated", async (t) => {
   const { cloud, cluster, tenantToken } = await startOtherCluster(t);
   const { id } = await open(t, cloud).launch(SPEC);

@@ -3,7 +3,10 @@ import type { Operations } from "./operations.ts";
 import type { Picker } from "./picker.ts";
 import { isTenant, TENANTS } from "./invariants.ts";
 
-export const CREATE_CLOUD = `cloud create vc --driver vsphere --endpoint vc --username root --secret-file - --image base=template --vdcs default,${TENANTS.join()} <<< hunter2`;
+/** The last tenant has no port group. */
+const NETWORKS = ["default", ...TENANTS.slice(0, -1)].map((vdc) => `${vdc}=pg-${vdc}`).join();
+
+export const CREATE_CLOUD = `cloud create vc --driver vsphere --endpoint vc --username root --secret-file - --image base=template --network ${NETWORKS} --vdcs default,${TENANTS.join()} <<< hunter2`;
 
 /** Every fourth seed, except those that the mutations and the coverage of all methods rely on. */
 export function hasCloud(seed: number): boolean {

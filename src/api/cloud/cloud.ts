@@ -51,9 +51,11 @@ export const cloudService: ApiHandlers<"CloudService"> = {
 
 const CONNECTION_FIELDS = ["endpoint", "accessKeyId", "caFingerprint", "username", "fingerprint", "plugin", "options", "secret"] as const;
 
-/** Tries new credentials before they are saved. Other changes, such as a lower cap, must work while the cloud is down. */
+/** Tries new credentials and port groups before they are saved. Other changes, such as a lower cap, must work while the cloud is down. */
 export async function checkCloud(spec: Cloud, before: Cloud | undefined, view: View, context: CallContext): Promise<string[]> {
-  if (CONNECTION_FIELDS.every((field) => isDeepEqual(spec[field], before?.[field]))) return [];
+  const portGroups = Object.values(before?.networks ?? {});
+  const hasNewPortGroup = Object.values(spec.networks ?? {}).some((name) => !portGroups.includes(name));
+  if (!hasNewPortGroup && CONNECTION_FIELDS.every((field) => isDeepEqual(spec[field], before?.[field]))) return [];
   // A secret that was carried over from the row is still encrypted.
   const driver = await context.hooks.openCloud(spec.secret === before?.secret ? decryptCloud(context.vault, view, spec) : spec);
   try {

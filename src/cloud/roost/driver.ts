@@ -136,6 +136,7 @@ export class RoostDriver implements CloudDriver {
   }
 
   async #create(name: string, spec: InstanceSpec, access: Access): Promise<RemoteVm> {
+    await this.#requireOffered(spec.image);
     const network = spec.tunnelPort === null ? null : await chooseNetwork(this.#remote, access);
     // It has no `clouds`, so the other cluster never passes it on.
     const definition: VmDefinition = {
@@ -168,6 +169,16 @@ export class RoostDriver implements CloudDriver {
       if (existing === null) throw error;
       return existing;
     }
+  }
+
+  /** The token may reach private images, which no tenant of this cluster may boot unless an admin has mapped them. */
+  async #requireOffered(name: string): Promise<void> {
+    const { cloud } = this.#context;
+    if (Object.values(cloud.images).includes(name)) return;
+    const found = await this.#remote.call("ImageService", "GetImage", { ...LINEARIZABLE, image: name }).catch(nullIf("not-found"));
+    if (found?.image?.name === name && found.image.vdc === DEFAULT_VDC) return;
+    const hint = `import it there, or ask an admin to map it with \`roost cloud set ${cloud.name} --image ${name}=IMAGE\``;
+    throw invalid("image", `cloud ${cloud.name} has no public image named ${name}`, hint);
   }
 
   async #getVm(vm: string): Promise<RemoteVm | null> {

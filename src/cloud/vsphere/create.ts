@@ -5,6 +5,7 @@ import { isExpected, settled } from "../../base/failures.ts";
 import { DATASTORE_PATH, findByName, findDatacenter } from "./datastores.ts";
 import { makeDirectory } from "./images.ts";
 import { findVms, readName } from "./inventory.ts";
+import { formatNewNic, formatNicReplacement, type PortGroup } from "./port-groups.ts";
 import { formatArguments, formatElement, formatOptions, type Ref, type SoapSession } from "./soap.ts";
 
 export interface NewVm {
@@ -12,6 +13,7 @@ export interface NewVm {
   name: string;
   /** The name or ID of a template, or the datastore path of a disk. */
   image: string;
+  portGroup: PortGroup;
   extraConfig: Record<string, string>;
 }
 
@@ -19,7 +21,7 @@ export function createVm(session: SoapSession, vm: NewVm): Promise<Ref> {
   return DATASTORE_PATH.test(vm.image) ? createFromDisk(session, vm) : cloneTemplate(session, vm);
 }
 
-async function cloneTemplate(session: SoapSession, { name, image, extraConfig }: NewVm): Promise<Ref> {
+async function cloneTemplate(session: SoapSession, { name, image, portGroup, extraConfig }: NewVm): Promise<Ref> {
   const { options = {}, endpoint } = session.cloud;
   if (!session.isVcenter)
     throw invalid(
@@ -27,21 +29,25 @@ async function cloneTemplate(session: SoapSession, { name, image, extraConfig }:
       `${endpoint} is an ESXi host, which cannot clone ${image}; map the image to a disk, such as \`[datastore1] base/base.vmdk\``,
     );
   const template = (await findVms(session, [image]))[0]!;
-  const properties = await session.read(template, ["runtime.host", "runtime.powerState"]);
+  const properties = await session.read(template, ["config", "runtime.host", "runtime.powerState"]);
   if (properties.text("runtime.powerState") !== "poweredOff") throw invalid("image", `${image} is not a template or a stopped VM`);
   const { folder, pool, host } = await choosePlace(session, properties.get("runtime.host").ref);
   const datastore = options["datastore"] === undefined ? undefined : (await findByName(session, "datastore", options["datastore"])).ref;
   const spec = formatElement("spec", [
     formatElement("location", [formatArguments({ datastore, pool, host })]),
     formatArguments({ template: false }),
-    // Otherwise cloud-init would prefer the OVF datasource in a template that came from an OVA.
-    formatElement("config", [formatOptions(extraConfig), formatArguments({ vAppConfigRemoved: true })]),
+    formatElement("config", [
+      formatNicReplacement(properties.get("config"), portGroup),
+      formatOptions(extraConfig),
+      // Otherwise cloud-init would prefer the OVF datasource in a template that came from an OVA.
+      formatArguments({ vAppConfigRemoved: true }),
+    ]),
     formatArguments({ powerOn: false }),
   ]);
   return (await session.runTask("CloneVM_Task", template, formatArguments({ folder, name }) + spec)).ref;
 }
 
-async function createFromDisk(session: SoapSession, { name, image, extraConfig }: NewVm): Promise<Ref> {
+async function createFromDisk(session: SoapSession, { name, image, portGroup, extraConfig }: NewVm): Promise<Ref> {
   const { options = {} } = session.cloud;
   const { properties } = await findByName(session, "datastore", options["datastore"] ?? DATASTORE_PATH.exec(image)![1]);
   const { datacenter, folder, pool, host } = await choosePlace(session, properties.get("host", "DatastoreHostMount", "key").ref);
@@ -56,7 +62,7 @@ async function createFromDisk(session: SoapSession, { name, image, extraConfig }
     formatArguments({ name, guestId: "otherLinux64Guest" }),
     formatElement("files", [formatArguments({ vmPathName: `${dir}/${name}.vmx` })]),
     formatArguments({ numCPUs: 1, memoryMB: 512 }),
-    formatDevices(fileName, options["network"] ?? "VM Network"),
+    formatDevices(fileName, portGroup),
     formatOptions(extraConfig),
   ]);
   const created = await session.runTask("CreateVM_Task", folder, config + formatArguments({ pool, host })).catch(async (error: unknown) => {
@@ -79,7 +85,7 @@ async function choosePlace(session: SoapSession, defaultHost: Ref): Promise<Reco
 }
 
 /** Linux has drivers for the paravirtual controller and NIC. Negative keys are placeholders. */
-function formatDevices(fileName: string, deviceName: string): string {
+function formatDevices(fileName: string, portGroup: PortGroup): string {
   const add = (type: string, ...fields: string[]): string =>
     formatElement("deviceChange", [formatArguments({ operation: "add" }), formatElement("device", fields, type)]);
   return [
@@ -90,12 +96,6 @@ function formatDevices(fileName: string, deviceName: string): string {
       formatElement("backing", [formatArguments({ fileName, diskMode: "persistent" })], "VirtualDiskFlatVer2BackingInfo"),
       formatArguments({ controllerKey: -1, unitNumber: 0, capacityInKB: 0 }),
     ),
-    add(
-      "VirtualVmxnet3",
-      formatArguments({ key: -3 }),
-      formatElement("backing", [formatArguments({ deviceName })], "VirtualEthernetCardNetworkBackingInfo"),
-      formatElement("connectable", [formatArguments({ startConnected: true, allowGuestControl: true, connected: false })]),
-      formatArguments({ addressType: "generated" }),
-    ),
+    formatNewNic(portGroup, "VirtualVmxnet3"),
   ].join("");
 }

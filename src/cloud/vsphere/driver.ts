@@ -7,6 +7,7 @@ import { isIPv4 } from "node:net";
 import { asRoostError, invalid, isRetryable, precondition, unavailable } from "../../base/errors.ts";
 import { ignore, isExpected } from "../../base/failures.ts";
 import { type Infer, nullable, object, text, wholeNumber } from "../../base/schema.ts";
+import { checkPortGroup } from "../../model/cloud/cloud.ts";
 import type { InstanceSize, VmInstance } from "../../model/vm/records.ts";
 import type {
   CloudContext,
@@ -26,6 +27,7 @@ import { findByName } from "./datastores.ts";
 import { describeVm, listDisks } from "./hardware.ts";
 import { openImages } from "./images.ts";
 import { findVms, formatInstanceId, parseInstanceId, readInventory, readName, setPower } from "./inventory.ts";
+import { findPortGroup, type PortGroup, requireOnlyIn } from "./port-groups.ts";
 import { type Element, formatArguments, formatElement, GONE, type ManagedObject, type Ref, SoapSession } from "./soap.ts";
 
 const PATHS = ["name", "config.uuid", "runtime.powerState", "runtime.connectionState", "guest.net"];
@@ -86,6 +88,7 @@ export class VsphereDriver implements CloudDriver {
       const name = this.#context.cloud.options?.[option];
       if (name !== undefined) await findByName(this.#session, option, name);
     }
+    for (const name of new Set(Object.values(this.#context.cloud.networks ?? {}))) await findPortGroup(this.#session, name);
   }
 
   async list(): Promise<Instance[]> {
@@ -98,10 +101,19 @@ export class VsphereDriver implements CloudDriver {
 
   /** It never starts the VM. So a request that arrives after the termination leaves a stray that has not run. */
   async launch(spec: InstanceSpec): Promise<Instance> {
+    const { cloud } = this.#context;
+    const refusal = checkPortGroup(cloud, spec.vdc);
+    if (refusal !== null) throw invalid("networks", refusal);
+    const portGroup = await findPortGroup(this.#session, cloud.networks![spec.vdc]!);
+    const existing = (await this.list()).find((one) => one.vmId === spec.vmId && one.generation === spec.generation);
+    const instance = existing ?? (await this.#create(spec, portGroup));
+    await requireOnlyIn(this.#session, parseInstanceId(instance.id), portGroup);
+    return instance;
+  }
+
+  async #create(spec: InstanceSpec, portGroup: PortGroup): Promise<Instance> {
     const { clusterId } = this.#context;
     const { vmId, generation, tunnelPort, image } = spec;
-    const existing = (await this.list()).find((one) => one.vmId === vmId && one.generation === generation);
-    if (existing !== undefined) return existing;
     const name = `${spec.name}-${createHash("sha256").update(`${clusterId}/${vmId}/${generation}`).digest("hex").slice(0, 12)}`;
     const metadata = JSON.stringify({ "instance-id": `${vmId}-${generation}`, "local-hostname": spec.context.hostname ?? spec.name });
     const extraConfig = {
@@ -112,7 +124,7 @@ export class VsphereDriver implements CloudDriver {
       "guestinfo.userdata": Buffer.from(renderUserData(spec)).toString("base64"),
       "guestinfo.userdata.encoding": "base64",
     };
-    const vm = await createVm(this.#session, { name, image, extraConfig }).catch((thrown: unknown) => {
+    const vm = await createVm(this.#session, { name, image, portGroup, extraConfig }).catch((thrown: unknown) => {
       const error = asRoostError(thrown);
       // The caller learns from the kind of error that no instance exists.
       throw isRetryable(error.fault) || isExpected(error, ["exhausted", "invalid"]) ? error : invalid("image", error.message, error.hint);

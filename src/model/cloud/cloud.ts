@@ -68,9 +68,11 @@ export const cloudSchema = object({
   plugin: optional(text),
   /** Only the driver reads these. */
   options: optional(record(text)),
+  /** Only for `vsphere`: the port group of each vdc's new VMs. A vdc without one cannot create any there. */
+  networks: optional(record(text)),
   /** The secret access key, API token or password. Encrypted in the state. */
   secret: text,
-  /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. With the `roost` driver, the default is the same name. */
+  /** The cloud's image for each of this cluster's, by name or `POOL/FILE`. With the `roost` driver, the default is its public image of that name. */
   images: record(text),
   /** A VM gets the cheapest type that is large enough. If there are none, which `ec2` does not allow, it gets the size that it asks for. */
   instanceTypes: list(instanceTypeSchema),
@@ -108,6 +110,12 @@ export function findCloud(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">):
 export function isInHypervisor(view: Pick<View, "clouds">, vm: Pick<Vm, "instance">): boolean {
   const cloud = findCloud(view, vm);
   return cloud !== undefined && CLOUD_TRAITS[cloud.driver].hypervisor;
+}
+
+/** Why the vdc's new VMs would have no network in vSphere, or null if they have one or need none. */
+export function checkPortGroup({ name, driver, networks = {} }: CloudSpec, vdc: string): string | null {
+  if (driver !== "vsphere" || Object.hasOwn(networks, vdc)) return null;
+  return `cloud ${name} has no network for vdc ${vdc}`;
 }
 
 /** Its disks are being copied to the hosts. */

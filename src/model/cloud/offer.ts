@@ -10,7 +10,7 @@ import { allowsCloud, type Policy } from "../placement/policy.ts";
 import type { Micros } from "../pricing/money.ts";
 import type { View } from "../view.ts";
 import type { VmDefinition } from "../vm/vm.ts";
-import { ANY_CLOUD, type Cloud, type InstanceType } from "./cloud.ts";
+import { ANY_CLOUD, checkPortGroup, type Cloud, type InstanceType } from "./cloud.ts";
 import { isCloudInitText } from "../vm/user-data.ts";
 
 export type Offer = { ok: true; image: string; type: InstanceType } | { ok: false; detail: string };
@@ -42,9 +42,11 @@ export function getOffer(cloud: Cloud, definition: VmDefinition): Offer {
   const source = getBootSource(definition) ?? "";
   const name = definition.targetImage ?? parseImageName(source);
   const images = new Map(Object.entries(cloud.images));
+  // Only the other cluster knows whether its image is public, so that driver checks a name that is not mapped.
   const image = images.get(source) ?? images.get(name ?? source) ?? (cloud.driver === "roost" ? name : null);
   if (image === null) return { ok: false, detail: `cloud ${cloud.name} has no image for ${name ?? source}` };
-  return chooseType(cloud, definition, image);
+  const refusal = checkPortGroup(cloud, getVdcName(definition));
+  return refusal === null ? chooseType(cloud, definition, image) : { ok: false, detail: refusal };
 }
 
 /** The cheapest instance type that is large enough. */

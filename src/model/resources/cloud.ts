@@ -26,13 +26,13 @@ import { DEFAULT_VDC } from "../vm/vm.ts";
 
 const DEFAULT_MAX_VMS = 10;
 const MAX_VMS = 1_000;
-const VSPHERE_OPTIONS = ["host", "datastore", "network"];
+const VSPHERE_OPTIONS = ["host", "datastore"];
 
 /** The fields that only some drivers have. */
 const DRIVER_FIELDS = {
   ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId", "instanceTypes"], allows: ["endpoint", "devices"] },
   roost: { label: "Another roost cluster", needs: ["endpoint", "caFingerprint"], allows: [] },
-  vsphere: { label: "VMware ESXi or vCenter (experimental)", needs: ["endpoint", "username"], allows: ["fingerprint", "options"] },
+  vsphere: { label: "VMware ESXi or vCenter (experimental)", needs: ["endpoint", "username"], allows: ["fingerprint", "options", "networks"] },
   plugin: { label: "Plugin", needs: ["plugin"], allows: ["endpoint", "options"] },
 } as const satisfies Record<CloudDriverName, Answer<keyof CloudSpec> & { label: string }>;
 
@@ -89,6 +89,13 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       help: `for vsphere: the ${formatList(VSPHERE_OPTIONS)} of new VMs; for plugin: whatever it accepts`,
       example: "datastore=ssd1",
     },
+    networks: {
+      type: "labels",
+      flag: "--network",
+      label: "Networks",
+      help: "for vsphere: the port group of each vdc's new VMs, as VDC=PORTGROUP",
+      example: "default=Servers",
+    },
     images: {
       type: "labels",
       flag: "--image",
@@ -136,7 +143,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
 
   schema: cloudSchema,
   toSpec(input, { before, newId }) {
-    const { name, region, accessKeyId, caFingerprint, username, plugin, options, images, maxCostPerHour } = input;
+    const { name, region, accessKeyId, caFingerprint, username, plugin, options, networks, images, maxCostPerHour } = input;
     const driver = CLOUD_DRIVERS.find((one) => one === input.driver);
     if (driver === undefined) throw invalid("driver", `expected one of ${CLOUD_DRIVERS.join(", ")}`);
     if (maxCostPerHour !== undefined && !isValidAmount(maxCostPerHour)) throw invalid("maxCostPerHour", "expected an amount such as 2.50");
@@ -155,6 +162,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       ...(input.fingerprint !== "" && { fingerprint: input.fingerprint.replaceAll(":", "").toLowerCase() }),
       ...(plugin !== "" && { plugin }),
       ...(!isUnset(options) && { options: sortKeys(options) }),
+      ...(!isUnset(networks) && { networks: sortKeys(networks) }),
       // A password may begin or end with a space.
       secret: driver === "vsphere" ? input.secret.replace(/\r?\n$/, "") : input.secret.trim(),
       images,
@@ -182,6 +190,7 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       fingerprint: cloud.fingerprint ?? "",
       plugin: cloud.plugin ?? "",
       options: cloud.options ?? {},
+      networks: cloud.networks ?? {},
       secret: "",
       images,
       maxVms,
@@ -198,6 +207,11 @@ export const CLOUD: ResourceKind<Cloud, Cloud__Output, CloudSpec> = {
       createdAtMs,
       revision,
     };
+  },
+  warnings({ name, driver, vdcs, networks }) {
+    const unmapped = driver === "vsphere" ? vdcs.filter((vdc) => !Object.hasOwn(networks, vdc)) : [];
+    if (unmapped.length === 0) return [];
+    return [`vdc ${formatList(unmapped)} cannot create VMs there until you run \`roost cloud set ${name} --network VDC=PORTGROUP\``];
   },
   validate: (cloud, view) => [
     ...validateCloud(cloud),
@@ -263,6 +277,11 @@ function validateCloud(cloud: CloudSpec): Violation[] {
       "options",
       `expected only ${formatList(VSPHERE_OPTIONS)}`,
     ],
+    // A vdc that the cloud lists cannot be deleted, so no later vdc of the same name inherits its port group.
+    ...Object.entries(cloud.networks ?? {}).flatMap(([vdc, portGroup]) => [
+      [!cloud.vdcs.includes(vdc), "networks", `vdc ${vdc} may not use this cloud; add it to \`--vdcs\`, or remove its network`] as const,
+      [portGroup === "", "networks", `expected the name of a port group for vdc ${vdc}`] as const,
+    ]),
     [!/^[a-z0-9-]{0,32}$/.test(region), "region", "expected a region such as eu-west-1"],
     [new Set(instanceTypes.map((type) => type.name)).size < instanceTypes.length, "instanceTypes", "lists a type twice"],
     [maxVms < 0 || maxVms > MAX_VMS, "maxVms", `expected a number from 0 to ${MAX_VMS}`],

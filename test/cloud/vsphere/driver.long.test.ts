@@ -88,6 +88,30 @@ for (const kind of ["esx", "vcenter"] as const)
       await admin.terminate(id);
     });
 
+    await t.test("a new VM is only in the port group of its vdc", async (t) => {
+      const readNetworks = async (id: string) => (await admin.inventory.describeVms([id]))[0]!.vm.nics.map(({ network }) => network);
+      // The template's own NIC is in the distributed port group.
+      const networks = { web: "VM Network", ...(kind === "vcenter" && { db: "DC0_DVPG0" }) };
+      const driver = open(t, { networks });
+      for (const image of kind === "esx" ? [disk] : [disk, template.name]) {
+        for (const [vdc, portGroup] of Object.entries(networks)) {
+          const { id } = await driver.launch(newInstanceSpec({ image, vdc }));
+          t.same(await readNetworks(id), [portGroup], `${image} in ${vdc}`);
+          await driver.terminate(id);
+        }
+        for (const vdc of ["default", "constructor"])
+          await t.rejects(driver.launch(newInstanceSpec({ image, vdc })), { message: /has no network for vdc/ });
+      }
+      t.same(await driver.list(), []);
+      await t.rejects(open(t, { networks: { web: "typo" } }).check(), { message: /has no port group named typo; it has .*VM Network/ });
+
+      const spec = newInstanceSpec({ image: disk, vdc: "web" });
+      host.rewrite = (xml) => xml.replaceAll("<deviceName>VM Network", "<deviceName>Management");
+      await t.rejects(driver.launch(spec), { message: /is not connected to port group VM Network alone/ });
+      host.rewrite = (xml) => xml;
+      await driver.terminate((await driver.launch(spec)).id);
+    });
+
     await t.test("a VM that is not the cluster's cannot be changed, even if it has a copy of the tag", async (t) => {
       const { id } = await admin.launch(newInstanceSpec({ image: disk }));
       const tag = (await readConfig(id)).list("extraConfig").find((one) => one.text("key") === "roost.instance")!;

@@ -74,7 +74,7 @@ t.test("VMs are adopted, driven, created and moved home", { skip: vcsimMissing, 
 
   await t.test("VMs are created from a template and from an exported image", async (t) => {
     await vcenter.asAdmin((session) => setPower(session, toRef(template.id), "off"));
-    await roost(`cloud set vc --image windows=${template.name}`);
+    await roost(`cloud set vc --image windows=${template.name} --network default=DC0_DVPG0`);
     await roost("vm create win --target vc --target-image windows --memory 64MiB --network none --wait");
     const [file, data] = [join(hosts.root, "tiny.raw"), randomBytes(2 ** 20)];
     await writeFile(file, data);

@@ -131,7 +131,7 @@ export async function cloudCluster(t: Test) {
       const cloud = new FakeHypervisor(clock, () => listCloudVms(store.state, findId()));
       byName.set(name, cloud);
       await roost(
-        `cloud create ${name} --driver vsphere --endpoint vc --username root --secret-file secret --image debian=tpl ${flags}`.trim(),
+        `cloud create ${name} --driver vsphere --endpoint vc --username root --secret-file secret --image debian=tpl --network default=lan ${flags}`.trim(),
       );
       return cloud;
     },

@@ -120,6 +120,7 @@ export class StrictHost {
       ...login,
       fingerprint: this.fingerprint.replaceAll(":", "").toLowerCase(),
       ...unused,
+      networks: { default: "VM Network" },
     };
   }
 

@@ -140,11 +140,13 @@ export interface Cloud__Output {
   fingerprint: string;
   /** Only for plugin: the file name of a program in the `plugins` of every voter. */
   plugin: string;
-  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  /** For vsphere: the `host` and `datastore` of new VMs. For plugin: whatever that accepts. */
   options: { [key: string]: string };
+  /** Only for vsphere: the port group of new VMs, by vdc. A vdc without one cannot create VMs there. */
+  networks: { [key: string]: string };
   /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
-  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is its public image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
   instanceTypes: string[];

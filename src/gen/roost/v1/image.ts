@@ -37,7 +37,7 @@ export interface Image__Output {
   /** The SHA-256 or SHA-512 of its file, in hex. Empty until it is known. */
   checksum: string;
   createdAtMs: number;
-  /** The only vdc that can use it. Empty for all vdcs. */
+  /** The only vdc that can use it, or `default` if all vdcs can. */
   vdc: string;
 }
 export type Image = Sent<Image__Output>;

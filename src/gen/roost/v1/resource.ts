@@ -537,9 +537,11 @@ export interface CreateCloudRequest__Output {
   plugin: string;
   /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
-  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  /** For vsphere: the `host` and `datastore` of new VMs. For plugin: whatever that accepts. */
   options: { [key: string]: string };
-  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
+  /** Only for vsphere: the port group of new VMs, by vdc. A vdc without one cannot create VMs there. */
+  networks: { [key: string]: string };
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is its public image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
   instanceTypes: string[];
@@ -587,9 +589,11 @@ export interface UpdateCloudRequest__Output {
   plugin: string;
   /** The secret access key, API token or password. Stored encrypted, and always empty in responses. */
   secret: string;
-  /** For vsphere: the `host`, `datastore` and `network` of new VMs. For plugin: whatever that accepts. */
+  /** For vsphere: the `host` and `datastore` of new VMs. For plugin: whatever that accepts. */
   options: { [key: string]: string };
-  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is the image of the same name. */
+  /** Only for vsphere: the port group of new VMs, by vdc. A vdc without one cannot create VMs there. */
+  networks: { [key: string]: string };
+  /** The cloud's image for each of this cluster's images, by name or POOL/FILE. With the `roost` driver, the default is its public image of the same name. */
   images: { [key: string]: string };
   /** Each is NAME:CPUS:MEMORY:PRICE, with the price per hour. A VM gets the cheapest type that is large enough. */
   instanceTypes: string[];
