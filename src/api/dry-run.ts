@@ -15,6 +15,7 @@ import { diffVmEffects } from "../controllers/placement/change-effects.ts";
 import { simulateCommand } from "../controllers/placement/what-if.ts";
 import type { State } from "../state/state.ts";
 import { authorize } from "./auth/authorize.ts";
+import { requireRequestReferences } from "./auth/request-references.ts";
 import type { ApiHandlers, CallContext, Hooks } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { supportsDryRun } from "./methods.ts";
@@ -200,6 +201,7 @@ export function createDryRunService(findService: (name: ServiceName) => object):
       authorize(context.identity, path, asState(context.store.view()));
       const request = decodeRequest(withPartLimit<unknown>(codec.requestDeserialize), bytes);
       requireAcceptable(name, request);
+      requireRequestReferences(context.identity, context.store.view(), path, request);
       const method = (findService(service as ServiceName) as Record<string, Method>)[name]!;
       const { response, ...result } = await dryRun(context, name, method, request);
       return response === null ? result : { ...result, response: codec.responseSerialize(response) };

@@ -42,16 +42,20 @@ export interface MethodRule {
   alsoAt?: Readonly<Record<string, NonNullable<RestRoute>>>;
 }
 
-const user = (rest: RestRoute): MethodRule => ({ right: "user", about: "user", rest });
-const self = (rest: RestRoute): MethodRule => ({ right: "self", about: "user", rest });
+/** The types record which methods tenants can call, so that auth/request-references.ts must declare their fields. */
+type TenantRule = MethodRule & { inVdc: true };
+type AccountRule = MethodRule & { right: "user" | "self" };
+
+const user = (rest: RestRoute): AccountRule => ({ right: "user", about: "user", rest });
+const self = (rest: RestRoute): AccountRule => ({ right: "self", about: "user", rest });
 const view = (about: string, rest: RestRoute): MethodRule => ({ right: "viewer", about, rest });
 const operate = (about: string, rest: RestRoute): MethodRule => ({ right: "operator", about, rest });
 const admin = (about: string, rest: RestRoute): MethodRule => ({ right: "admin", about, rest });
-const needsRecentLogin = (rule: MethodRule): MethodRule => ({ ...rule, proof: "recent" });
-const needsCertificate = (rule: MethodRule): MethodRule => ({ ...rule, proof: "certificate" });
-const inVdc = (rule: MethodRule): MethodRule => ({ ...rule, inVdc: true });
-const allowNodes = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "all" });
-const allowVoters = (rule: MethodRule): MethodRule => ({ ...rule, nodes: "voters" });
+const needsRecentLogin = <Rule extends MethodRule>(rule: Rule): Rule => ({ ...rule, proof: "recent" });
+const needsCertificate = <Rule extends MethodRule>(rule: Rule): Rule => ({ ...rule, proof: "certificate" });
+const inVdc = (rule: MethodRule): TenantRule => ({ ...rule, inVdc: true });
+const allowNodes = <Rule extends MethodRule>(rule: Rule): Rule => ({ ...rule, nodes: "all" });
+const allowVoters = <Rule extends MethodRule>(rule: Rule): Rule => ({ ...rule, nodes: "voters" });
 
 function listResourceRules(kind: ResourceKind): [method: string, rule: MethodRule][] {
   const { type, typePlural } = apiNames(kind);
@@ -78,15 +82,19 @@ function listResourceRules(kind: ResourceKind): [method: string, rule: MethodRul
   ];
 }
 
-function getActionRules<Kind extends ActionKind>(kind: Kind): Record<ActionMethod<Kind>, MethodRule> {
+type ActionRules<Kind extends ActionKind> = Record<ActionMethod<Kind>, Kind extends "node" ? MethodRule : TenantRule>;
+
+function getActionRules<Kind extends ActionKind>(kind: Kind): ActionRules<Kind> {
   const rules = listActions(kind).map(({ method, permission, route }) => [
     method,
     permission === "admin" ? admin(kind, route) : inVdc(operate(kind, route)),
   ]);
-  return Object.fromEntries(rules) as Record<ActionMethod<Kind>, MethodRule>;
+  return Object.fromEntries(rules) as ActionRules<Kind>;
 }
 
-export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName<S>]: MethodRule } } = {
+type MethodTable = { readonly [S in ServiceName]: { readonly [M in MethodName<S>]: MethodRule } };
+
+const RULES = {
   ClusterService: {
     Join: { right: null, about: "cluster", open: true },
     ConfirmJoin: { right: null, about: "cluster", nodes: "all" },
@@ -411,7 +419,14 @@ export const METHODS: { readonly [S in ServiceName]: { readonly [M in MethodName
   // The rule of the method that it runs applies as well. REST has it under /v1/dry-run.
   DryRunService: { DryRun: user(null) },
   BenchService: { Put: admin("bench", null), Get: view("bench", null) },
-};
+} satisfies MethodTable;
+
+export const METHODS: MethodTable = RULES;
+
+/** The methods of a service that a user without a cluster-wide role can call. Those of resources are not known by type. */
+export type TenantMethod<S extends ServiceName> = {
+  [M in keyof (typeof RULES)[S]]: (typeof RULES)[S][M] extends TenantRule ? M : (typeof RULES)[S][M] extends AccountRule ? M : never;
+}[keyof (typeof RULES)[S]];
 
 /** The rule of a gRPC path, `/roost.v1.VmService/CreateVm`; undefined for paths outside of the API, such as health checks. */
 export function findMethodRule(path: string): MethodRule | undefined {

@@ -52,6 +52,7 @@ import { volumeService } from "./volume/volume.ts";
 import { serveHealth, serveReflection } from "./health-reflection.ts";
 import { toGrpcStatus } from "./grpc-status.ts";
 import { UserConcurrencyLimiter } from "./auth/user-concurrency.ts";
+import { requireRequestReferences } from "./auth/request-references.ts";
 import { scopeStore } from "./auth/vdc-scope.ts";
 import { snapshotService } from "./snapshot/snapshot.ts";
 import { exportService } from "./vm/export.ts";
@@ -243,9 +244,11 @@ function createAdapter(context: ServerContext, identify: (info: CallInfo) => Ide
       authorize(identity, info.path, context.store.view());
       const method = info.path.split("/")[2] ?? "";
       requireAcceptable(method, request);
+      const store = scopeStore(context.store, identity, method);
+      requireRequestReferences(identity, store.view(), info.path, request);
       return {
         ...context,
-        store: scopeStore(context.store, identity, method),
+        store,
         identity,
         fingerprint: () => requestFingerprint(actorName(identity), info.path, request),
         reauthenticate: () => recheck(identity, info),

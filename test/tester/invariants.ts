@@ -85,6 +85,22 @@ export function findLeak(view: View, user: string, command: string, output: stri
   return names.find((name) => shown.has(name) && !typed.has(name));
 }
 
+/** A new instance has an image that an admin has mapped, and in vSphere its vdc has a port group. */
+function watchInstances(view: View, fail: Fail): Watcher {
+  return () => {
+    const known = new Set([...view.vms.values()].flatMap(({ id, instance }) => (instance === undefined ? [] : id)));
+    return () => {
+      for (const { id, instance, definition } of view.vms.values()) {
+        if (instance === undefined || instance.isAdopted === true || known.has(id)) continue;
+        const { name, driver, images, networks = {} } = view.clouds.get(instance.cloudId)!;
+        if (!Object.values(images).includes(instance.image)) fail(`clouds: ${definition.name} got an image that ${name} does not offer`);
+        if (driver === "vsphere" && networks[definition.vdc ?? "default"] === undefined)
+          fail(`clouds: ${definition.name} is in ${name}, where its vdc has no port group`);
+      }
+    };
+  };
+}
+
 /** A VM with deletion protection stays, and so do its disks. */
 function watchProtection(view: View, fail: Fail): Watcher {
   return ({ command }) => {
@@ -154,4 +170,4 @@ function watchAddresses(view: View, fail: Fail): Watcher {
   };
 }
 
-export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses, watchSlots];
+export const INVARIANTS = [watchTenants, watchProtection, watchServices, watchFailovers, watchAddresses, watchSlots, watchInstances];

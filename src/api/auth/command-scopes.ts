@@ -19,7 +19,7 @@ import { findAnyBackup } from "../../model/backup/backup.ts";
 interface CommandScope<Fields> {
   /** Where the caller must be an operator. Null is the whole cluster, which also stands for an object that does not exist. */
   vdcs: (command: Fields, view: View) => readonly Scope[];
-  /** The VM definitions that it would introduce, or their new parts. The caller must be allowed to use their files, networks and devices. */
+  /** The VM definitions that it would introduce, or their new parts. definition-references.ts checks what they name. */
   definitions: ((command: Fields, view: View) => VmDefinition[]) | null;
 }
 
@@ -355,7 +355,7 @@ function listReplacedDisks({ vmId, targets }: Command<"vm.replace-disks">, view:
   const definition = view.vms.get(vmId)?.definition;
   if (definition === undefined) return [];
   const disks = definition.disks.filter(({ target }) => targets.includes(target));
-  return [{ ...definition, ha: { ...definition.ha, priority: 0 }, boot: null, nics: [], disks }];
+  return [{ ...addedByChange(view, { vmId, definition }), disks }];
 }
 
 /** An admin may have taken something away from the VM since. The applier checks the sources of own disks and CDs. */
@@ -390,9 +390,15 @@ function listGrownRoles(service: Service | undefined, counts: Record<string, num
 function addedByChange(view: View, { vmId, definition }: { vmId: string; definition: VmDefinition }): VmDefinition {
   const vm = view.vms.get(vmId);
   const present = vm === undefined ? [] : listDefinitions(vm);
+  const { target, targetImage, ...rest } = definition;
+  const { replicaNode, ...ha } = definition.ha;
+  const isSameTarget = present.some((has) => has.target === target && has.targetImage === targetImage);
   return {
-    ...definition,
-    ha: present.some(({ ha }) => ha.priority >= definition.ha.priority) ? { ...definition.ha, priority: 0 } : definition.ha,
+    ...(isSameTarget ? rest : definition),
+    ha: {
+      ...(present.some((has) => has.ha.replicaNode === replicaNode) ? ha : definition.ha),
+      priority: present.some((has) => has.ha.priority >= ha.priority) ? 0 : ha.priority,
+    },
     boot: present.some(({ boot }) => isDeepEqual(boot, definition.boot)) ? null : definition.boot,
     disks: definition.disks.filter(
       (disk) => !present.some(({ disks }) => disks.some((has) => isDeepEqual(has, disk) || isSameCopy(has, disk))),

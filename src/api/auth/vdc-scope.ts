@@ -7,26 +7,22 @@ import { formatList } from "../../base/text/words.ts";
 import type { Store } from "../../cluster/store.ts";
 import { hasRole, listVdcsWithRole } from "../../model/access/rbac.ts";
 import type { Cloud } from "../../model/cloud/cloud.ts";
-import { findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
-import { VRRP_MAC_PREFIX } from "../../model/network/mac.ts";
-import { ALL_VDCS, getNetworkVdc } from "../../model/network/tenancy.ts";
+import { ALL_VDCS } from "../../model/network/tenancy.ts";
 import { isRoot, rootUserName } from "../../model/access/user.ts";
 import { apiNames, type ResourceKind, type ResourceRow, type ResourceSpec } from "../../model/resource.ts";
 import { findKind, RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
 import { isInternalVolume, parseCaptureSource, volumeReference, type Volume } from "../../model/volume/volume.ts";
-import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { DEFAULT_VDC, type VmDefinition } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
 import type { Event } from "../../state/outcome.ts";
 import { State } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import { listAffectedVdcs, listRequestedDefinitions } from "./command-scopes.ts";
-import { findVolumes, indexWriters, isPublicImage, isUsedInVdc, type Writers } from "./file-owners.ts";
+import { requireDefinitionReferences, requireSanAccess } from "./definition-references.ts";
+import { findVolumes, indexWriters, isPublicImage } from "./file-owners.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
-import { isHostDisk } from "../../model/volume/host-disk.ts";
-import { isForeignSource } from "../../model/pool/pool.ts";
 
 /** Null: the caller sees all vdcs. */
 export function visibleVdcs(identity: Identity): ReadonlySet<string> | null {
@@ -116,7 +112,7 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
     filterRows<ResourceRow>(view[apiNames(kind).table as ResourceTable], (row) => isVisible(identity, kind, row));
   const filters: { [Part in keyof State]?: () => ReadonlyMap<string, unknown> } = {
     ...Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, () => filterResources(kind)])),
-    clouds: () => new Map([...filterResources(findKind("cloud")!)].map(([id, cloud]) => [id, withoutInstances(cloud as Cloud)])),
+    clouds: () => new Map([...filterResources(findKind("cloud")!)].map(([id, cloud]) => [id, scopeCloud(cloud as Cloud, vdcs)])),
     networkIdByName: () => filterRows(view.networkIdByName, (id) => scoped.networks.has(id)),
     vms: () => filterRows(view.vms, ({ definition }) => vdcs.has(getVdcName(definition))),
     vmIdByName: () => new Map([...scoped.vms.values()].map(({ id, definition }) => [definition.name, id])),
@@ -151,9 +147,10 @@ function filterVolumes(view: View, vdcs: ReadonlySet<string>): Map<string, Volum
   );
 }
 
-/** These fields describe the instances and addresses of all tenants. */
-function withoutInstances({ resources: _, strays: _strays, deviceProblem: _problem, ...cloud }: Cloud): Cloud {
-  return cloud;
+/** Leaves out the other tenants, with their port groups, instances and addresses. */
+function scopeCloud({ resources: _, strays: _strays, deviceProblem: _problem, ...cloud }: Cloud, vdcs: ReadonlySet<string>): Cloud {
+  const networks = Object.entries(cloud.networks ?? {}).filter(([vdc]) => vdcs.has(vdc));
+  return { ...cloud, vdcs: cloud.vdcs.filter((vdc) => vdcs.has(vdc)), networks: Object.fromEntries(networks) };
 }
 
 const sources = new WeakMap<View, View>();
@@ -198,34 +195,15 @@ export function isEventVisible(identity: Identity, event: Event): boolean {
 
 /** Throws `denied` unless the caller may make this change. */
 export function requireInVdcs(identity: Identity, callerView: View, { command, what }: { command: Command; what: string }): void {
-  if (identity.kind === "user") requireSanAccess(identity, unfiltered(callerView), command);
-  if (identity.kind !== "user" || hasRole(identity.grants, "operator", null)) return;
+  if (identity.kind !== "user") return;
   // Other tenants' volumes are hidden from the caller, but they decide what the caller may use.
   const view = unfiltered(callerView);
-  for (const vdc of new Set(listAffectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
-  if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
-  let writers: Writers | undefined;
-  for (const definition of listRequestedDefinitions(view, command)) {
-    requirePriority(identity, view, definition);
-    requireNetworks(identity, view, definition);
-    requireSources(identity, view, definition, (writers ??= indexWriters(view)));
+  if (command.type === "volume.import") requireSanAccess(identity, view, parseCaptureSource(command.volume.source)?.reference ?? "");
+  if (!hasRole(identity.grants, "operator", null)) {
+    for (const vdc of new Set(listAffectedVdcs(view, command))) requireRole(identity, view, { right: "operator", scope: vdc, what });
+    if (command.type === "vm.change") requireFirewallsKept(identity, view, command);
   }
-}
-
-/** The cluster does not know whose data is on a SAN's LUN or a host's block device. */
-function requireSanAccess(identity: UserIdentity, view: View, command: Command): void {
-  const sources =
-    command.type === "volume.import"
-      ? [parseCaptureSource(command.volume.source)?.reference]
-      : listRequestedDefinitions(view, command).flatMap(({ boot, disks }) => [
-          boot?.kernel,
-          boot?.initrd,
-          ...disks.map((disk) => disk.source),
-        ]);
-  for (const source of sources)
-    if (isForeignSource(view, source)) requireRole(identity, view, { right: "admin", scope: null, what: `using the SAN LUN ${source}` });
-    else if (isHostDisk({ source: source ?? null }))
-      requireRole(identity, view, { right: "admin", scope: null, what: `using the host block device ${source}` });
+  requireDefinitionReferences(identity, view, listRequestedDefinitions(view, command));
 }
 
 /** A rename also updates the firewalls that name the VM, and drops the old name, which may have been meant for another VM. */
@@ -234,69 +212,6 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
   if (before === definition.name) return;
   if ([...view.firewalls.values()].some(({ vdc, vms }) => vdc === undefined && (vms.includes(before) || vms.includes(definition.name))))
     requireRole(identity, view, { right: "operator", scope: null, what: "renaming a VM to or from a name that a firewall refers to" });
-}
-
-/** When a failover cannot restart every VM, the priority decides between the VMs of all tenants. */
-function requirePriority(identity: UserIdentity, view: View, { ha }: VmDefinition): void {
-  if (ha.priority > 0) requireRole(identity, view, { right: "operator", scope: null, what: "raising ha.priority" });
-}
-
-/**
- * roost does not filter host bridges, so a VM there can spoof any address, including another tenant's. Virtual networks have anti-spoofing
- * rules. So do LAN networks, but there a VM could request the MAC address of any machine on the LAN, so a tenant needs an explicit grant and
- * cannot choose one. On a LAN with its own DHCP server, a VM could take any IP address.
- */
-function requireNetworks(identity: UserIdentity, view: View, definition: VmDefinition): void {
-  for (const { network, bridge, script, mac } of definition.nics) {
-    if (script !== undefined)
-      requireRole(identity, view, { right: "operator", scope: null, what: "setting a NIC script (which runs on the hosts)" });
-    const row = findNetworkByName(view, network ?? "");
-    // The VM would get the traffic of the owner's VRRP group.
-    if (row !== null && mac.startsWith(VRRP_MAC_PREFIX) && getNetworkVdc(row) !== getVdcName(definition))
-      requireRole(identity, view, { right: "operator", scope: null, what: `using a VRRP MAC address in network ${row.name}` });
-    if (network !== undefined && (row?.lan === undefined || (mac === "" && !hasExternalDhcp(row)))) continue;
-    const what = network === undefined ? `attaching a NIC to host bridge ${bridge}` : `attaching a NIC to LAN network ${network}`;
-    requireRole(identity, view, { right: "operator", scope: null, what });
-  }
-}
-
-/**
- * Copying or attaching another vdc's volume would expose its data. Writing to an image in place would affect the VMs that others create
- * from it.
- */
-function requireSources(identity: UserIdentity, view: View, definition: VmDefinition, writers: Writers): void {
-  const { boot, disks } = definition;
-  // The error must not say whose file it is.
-  const requireOwner = (vdc: string | null, what: string): void =>
-    requireRole(identity, view, { right: "operator", scope: hasRole(identity.grants, "viewer", vdc) ? vdc : null, what });
-  const named = [boot?.kernel, boot?.initrd, ...disks.map(({ source }) => source)];
-  for (const reference of named) {
-    if (reference === null || reference === undefined) continue;
-    const volumes = findVolumes(view, reference);
-    const owners = [...volumes.filter((volume) => !isPublicImage(volume)).map(({ vdc }) => vdc), ...(writers.get(reference) ?? [])];
-    for (const scope of owners) requireOwner(scope, `creating a disk from ${reference}`);
-    // Nobody knows whose data a file holds that roost does not manage. A deleted VM may have written to it.
-    const isUnknown = owners.length === 0 && volumes.every(({ role }) => role.kind === "in-place");
-    if (isUnknown && !isUsedInVdc(view, reference, getVdcName(definition))) requireOwner(null, `creating a disk from ${reference}`);
-  }
-  for (const disk of disks) {
-    // The applier checks that the volume is in the VM's vdc. Attaching a shared one would take it away from all other tenants.
-    const attached = view.volumes.get(disk.volumeId ?? "");
-    if (attached !== undefined && isPublicImage(attached))
-      requireRole(identity, view, { right: "operator", scope: null, what: `attaching ${volumeReference(attached)}` });
-    if (disk.save !== undefined) {
-      // A tenant could otherwise claim a file name that others are about to use.
-      const owners = findVolumes(view, disk.save).map((volume) => (isPublicImage(volume) ? null : volume.vdc));
-      for (const scope of owners.length === 0 ? [null] : owners) requireOwner(scope, `saving a disk to ${disk.save}`);
-    }
-    if (disk.source === null || isOwnDisk(disk) || disk.readonly) continue;
-    const volumes = findVolumes(view, disk.source);
-    // An image's format is detected from its first bytes. A guest could write a qcow2 header there that references any file on the host.
-    const scopes =
-      volumes.length === 0 ? [null] : volumes.map((volume) => (isPublicImage(volume) || volume.image !== undefined ? null : volume.vdc));
-    const what = `writing directly to ${disk.source} (clone: false without readonly: true)`;
-    for (const scope of scopes) requireOwner(scope, what);
-  }
 }
 
 /** True if `POOL/FILE` holds the data of another vdc, a snapshot or a suspended VM. */

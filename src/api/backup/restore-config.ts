@@ -25,6 +25,7 @@ import {
   type VmDefinition,
 } from "../../model/vm/vm.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
+import { isInVmPartition } from "../auth/definition-references.ts";
 import { listUsedFiles } from "../auth/file-owners.ts";
 import { isPrivateFile, unfiltered } from "../auth/vdc-scope.ts";
 import { toDefinition } from "../messages/convert.ts";
@@ -114,12 +115,22 @@ class Adapter {
       ...rest,
       name: this.#request.name,
       vdc,
+      ha: this.#adaptHa(original),
       boot: boot && { ...boot, kernel: mapBootFile(boot.kernel), initrd: boot.initrd && mapBootFile(boot.initrd) },
       disks,
       nics: original.nics.flatMap((nic) => this.#adaptNic(nic) ?? []),
       ...(order !== undefined && { bootOrder: order }),
       ...(smbiosUuid !== undefined && !isUuidTaken && { smbiosUuid }),
     };
+  }
+
+  /** A tenant may not name a node outside the VM's partition, and a node that has gone since must not block their restore. */
+  #adaptHa(original: VmDefinition): VmDefinition["ha"] {
+    const { replicaNode, ...ha } = original.ha;
+    const isKept = replicaNode === undefined || replicaNode === this.#current?.definition.ha.replicaNode;
+    if (isKept || isInVmPartition(this.#view, replicaNode, original)) return original.ha;
+    this.warnings.add(`${replicaNode} is not a node in the VM's partition, so roost chooses the node for its replica`);
+    return ha;
   }
 
   /** Undefined if the guest will be a second machine, beside the original or beside another restore of it. */

@@ -68,7 +68,7 @@ function listImages(view: View): Map<string, Volume[]> {
   return new Map([...groupImageCopies(view)].filter(([, copies]) => copies.every(({ role }) => role.kind !== "snapshot")));
 }
 
-function findImage(view: View, name: string): Volume[] {
+export function findImage(view: View, name: string): Volume[] {
   const images = listImages(view);
   const copies = images.get(name);
   if (copies !== undefined) return copies;

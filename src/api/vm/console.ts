@@ -22,6 +22,7 @@ import { withViewerUpdates } from "./console-viewers.ts";
 import { type ApiHandlers, type CallContext, readState } from "../context.ts";
 import { connectToGuest, hasNoLease } from "../../network/guest-port.ts";
 import { actorName } from "../auth/authenticate.ts";
+import { requireRequestReferences } from "../auth/request-references.ts";
 import { findVm } from "../lookup.ts";
 import { waitForChange } from "../watch.ts";
 import { formatVmState } from "../../model/vm/lifecycle.ts";
@@ -43,6 +44,8 @@ export const consoleService: ApiHandlers<"ConsoleService"> = {
     const typed = new SharedIterator(requests);
     const { identity } = context;
     const firstRequest = await readFirstRequest(typed, context.signal);
+    // The server checks only requests that are not streams.
+    requireRequestReferences(identity, context.store.view(), "/roost.v1.ConsoleService/ConnectVm", { target: firstRequest });
     const wanted = firstRequest.ticket === "" ? firstRequest : redeemTicket(context, actorName(identity), firstRequest.ticket);
     const target = identity.kind === "user" ? { ...wanted, watcher: identity.name } : wanted;
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");

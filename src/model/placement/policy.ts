@@ -74,7 +74,7 @@ export function isTargetNode(target: PolicyTarget & { kind: "nodes" }, node: Nod
 }
 
 /** True if `labels` has everything in `wanted`. If nothing is wanted, no labels match. */
-function matchesLabels(labels: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>> | undefined): boolean {
+export function matchesLabels(labels: Readonly<Record<string, string>>, wanted: Readonly<Record<string, string>> | undefined): boolean {
   if (isEmpty(wanted)) return false;
   return Object.entries(wanted ?? {}).every(([key, value]) => labels[key] === value);
 }

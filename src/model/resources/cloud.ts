@@ -32,7 +32,11 @@ const VSPHERE_OPTIONS = ["host", "datastore"];
 const DRIVER_FIELDS = {
   ec2: { label: "Amazon EC2, or compatible", needs: ["region", "accessKeyId", "instanceTypes"], allows: ["endpoint", "devices"] },
   roost: { label: "Another roost cluster", needs: ["endpoint", "caFingerprint"], allows: [] },
-  vsphere: { label: "VMware ESXi or vCenter (experimental)", needs: ["endpoint", "username"], allows: ["fingerprint", "options", "networks"] },
+  vsphere: {
+    label: "VMware ESXi or vCenter (experimental)",
+    needs: ["endpoint", "username"],
+    allows: ["fingerprint", "options", "networks"],
+  },
   plugin: { label: "Plugin", needs: ["plugin"], allows: ["endpoint", "options"] },
 } as const satisfies Record<CloudDriverName, Answer<keyof CloudSpec> & { label: string }>;
 

@@ -1,134 +1,72 @@
 /**
  * A tenant calls every API method. Each text field in turn gets another tenant's names and IDs, and hostile values. Nothing of the other tenant
  * may change or be revealed, and no call may fail with an internal error. The fields come from proto/, so new methods are covered by themselves.
+ * Each method's request must succeed with the tenant's own things, or the hostile values would not get far.
  */
 // @slow
+import { TOTP } from "otpauth";
 import protobuf from "protobufjs";
 import t from "tap";
 import { COMMAND_SCOPES } from "../../../src/api/auth/command-scopes.ts";
-import { METHODS, type MethodRule } from "../../../src/api/methods.ts";
+import type { MethodRule } from "../../../src/api/methods.ts";
 import { createKeyAndRequest } from "../../../src/base/crypto/certificate-request.ts";
 import { asRoostError } from "../../../src/base/errors.ts";
 import { seededRandom } from "../../../src/base/random.ts";
 import type { RpcClient } from "../../../src/base/rpc/client.ts";
-import { messageType, type MethodDeclaration, serviceMethods } from "../../../src/base/rpc/message-types.ts";
+import { messageType } from "../../../src/base/rpc/message-types.ts";
 import type { SchemaNode } from "../../../src/base/schema.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
-import { vmDefinitionSchema } from "../../../src/model/vm/vm.ts";
+import { RoostDriver } from "../../../src/cloud/roost/driver.ts";
+import { getOffer, listAllowedClouds } from "../../../src/model/cloud/offer.ts";
+import { matchesLabels } from "../../../src/model/placement/policy.ts";
+import { type Vm, vmDefinitionSchema } from "../../../src/model/vm/vm.ts";
 import { isNodeReport } from "../../../src/state/authorization.ts";
 import { type Command, COMMANDS, type CommandType } from "../../../src/state/commands.ts";
 import type { RowChange } from "../../../src/state/state.ts";
 import { TABLE_NAMES, TABLES } from "../../../src/state/tables.ts";
-import type { BackupManifest } from "../../../src/storage/backup/contract.ts";
-import { startFakeAgents } from "../../support/api/cli.ts";
-import { nodeInfo } from "../../support/api/cluster.ts";
-import { catchError, create, LIMITS, openTestApi } from "../../support/api/users.ts";
-import { storeBackup } from "../../support/fakes/stored-backups.ts";
-import { randomValue } from "../../support/fuzz/values.ts";
+import { startOtherCluster } from "../../cloud/other-cluster.ts";
+import { newInstanceSpec } from "../../contract/cloud.ts";
+import {
+  ALL_METHODS,
+  findMethod,
+  GUEST_SECRET,
+  type Method,
+  openTwoTenants,
+  OUR_BACKUP,
+  OURS,
+  SECRET,
+  send,
+  THEIRS,
+} from "../../support/api/two-tenants.ts";
+import { catchError, create, LIMITS } from "../../support/api/users.ts";
 import { createPool } from "../../support/cluster/commands.ts";
+import { IDLE_CONTEXT } from "../../support/fakes/cloud-context.ts";
+import { randomValue } from "../../support/fuzz/values.ts";
 
 t.setTimeout(600_000);
 
-/** The vdc, the user and one object of each kind have the tenant's name. */
-const [OURS, THEIRS] = ["ours", "theirs"];
-/** In descriptions, labels and user data. No request contains it. */
-const SECRET = "classified";
-const GUEST_SECRET = "hunter2";
 const HOSTILE = ["__proto__", "x".repeat(8_000)];
+/** A name that nothing has. */
+const NOBODY = "nobody";
 const MAX_DEPTH = 3;
+const PASSWORD = "correct horse battery staple";
 
-const { root, certified, cluster } = await openTestApi(t, 2);
+const { root, certified, client, cluster, run, tenant } = await openTwoTenants(t);
 const { store, server } = cluster;
 const { state } = store;
-const manifests = new Map<string, BackupManifest>();
-server.hooks.backupStores.readManifest = async (id) => manifests.get(id)!;
 server.log = { ...server.log, error: (_text, fields) => t.comment(fields) };
+const succeed = async (): Promise<void> => {};
+const guest = { setPassword: succeed, changeKeys: succeed, quiesce: succeed, unquiesce: succeed };
+server.hooks.guests = { get: () => guest as never };
+server.hooks.files = { ...server.hooks.files, list: async () => ({ warnings: [] }) as never };
 
-const ALL_METHODS = Object.entries(METHODS).flatMap(([service, rules]) =>
-  Object.entries<MethodRule>(rules).map(([name, rule]) => ({ service, name, rule, ...serviceMethods(`roost.v1.${service}`)[name]! })),
-);
-type Method = MethodDeclaration & { service: string; name: string };
-
-/** Of a stream, it returns what arrives at once. */
-async function send(client: RpcClient, method: Method, request: object): Promise<unknown> {
-  const [service, name] = [method.service as never, method.name as never];
-  if (!method.responseStream) return await client.call(service, name, request as never, LIMITS);
-  const signal = AbortSignal.timeout(25);
-  const more = (async function* () {})();
-  const stream = method.requestStream
-    ? client.connect(service, name, { first: request as never, more }, { signal })
-    : client.watch(service, name, request as never, { signal });
-  const responses: unknown[] = [];
-  for await (const response of stream) responses.push(response);
-  return responses;
-}
-
-function reportNodes(): void {
-  const networks = [...state.networks.keys()].map((networkId) => ({ networkId, mode: "bridged" as const, problem: "" }));
-  const pools = [{ poolId: "p", available: true, problem: "", totalBytes: 2 ** 40, freeBytes: 2 ** 39 }];
-  for (const node of state.nodes.values()) {
-    const info = nodeInfo({ networks, pools, bridges: ["br0", "roost1", "roost2", "roost3"] });
-    state.write({ table: "nodes", key: node.id, row: { ...node, info } });
-  }
-}
-
-async function populate(tenant: string): Promise<void> {
-  const description = `${SECRET}-${tenant}`;
-  const own = { name: tenant, vdc: tenant, description, labels: { owner: description } };
-  const context = { userData: `#!/bin/sh\n# ${description} ${GUEST_SECRET}`, password: `$6$salt$${GUEST_SECRET}` };
-  const hardware = { cpus: 1, memoryMib: 64, disks: [{ sizeBytes: 2 ** 20 }], context };
-  const run = async (name: string, request: object, client = root): Promise<void> => {
-    await send(
-      client,
-      ALL_METHODS.find((method) => method.name === name)!,
-      request,
-    );
-    await agents.quiet();
-  };
-  await run("CreateVdc", { ...own, pools: ["default"] });
-  await create(root, tenant, "", { [tenant]: "admin" });
-  await run("CreateNetwork", own);
-  await run("CreateVm", { definitions: [tenant, `${tenant}-old`].map((name) => ({ ...own, ...hardware, name })) });
-  await run("DeleteVm", { vm: `${tenant}-old` });
-  await run("ShutdownVm", { vm: tenant, force: true });
-  await run("CreateVolume", { ...own, sizeBytes: 2 ** 20 });
-  await run("CreateSnapshot", { ...own, vm: tenant });
-  await run("CreateTemplate", { ...own, vm: tenant });
-  await run("ApplyService", { definition: { ...own, roles: [{ name: "app", vm: hardware }] } });
-  await run("CreateFirewall", { ...own, vms: [tenant] });
-  await run("CreateCertificate", { ...own, domains: [`${description}.example.org`], email: "ann@example.org" });
-  await run("CreateLoadBalancer", { ...own, port: 80, vms: [tenant], network: tenant });
-  await run("CreateFloatingIp", { name: tenant, vdc: tenant, network: tenant });
-  await run("CreateNatGateway", { ...own, network: tenant, lan: "lan" });
-  await run("CreateVpn", { ...own, network: "lan", innerNetwork: tenant });
-  await run("CreateVpnPeer", { ...own, vpn: tenant });
-  await run("CaptureImage", { ...own, vm: tenant });
-  await run("CreateSchedule", { ...own, action: "stop", cron: "@daily" });
-  await run("CreateSubscription", { name: tenant }, await certified(tenant));
-  const id = tenant === OURS ? "0a0a0a0a0a0a" : "0b0b0b0b0b0b";
-  manifests.set(id, storeBackup(state, state.vms.get(state.vmIdByName.get(tenant)!)!, { id, atMs: store.nowMs - 1_000 }));
-}
-
-await create(root, "boss", "admin");
-await store.propose(createPool({ id: "p", name: "default", path: "/p", shared: true }), { actor: "test" });
-reportNodes();
-// The API waits until the nodes have reported a new network.
-store.subscribe(reportNodes);
-const agents = startFakeAgents(cluster);
-const lan = {
-  name: "lan",
-  hostBridge: "br0",
-  subnet: "10.40.0.0/24",
-  first: "10.40.0.9",
-  size: 50,
-  gateway: "10.40.0.1",
-  sharedWith: ["*"],
-};
-await root.call("ResourceService", "CreateNetwork", lan, LIMITS);
-for (const tenant of [OURS, THEIRS]) await populate(tenant);
-agents();
-for (const row of state.backupStores.values()) state.write({ table: "backupStores", key: row.id, row: { ...row, vdcs: [OURS] } });
-const tenant = await certified(OURS);
+// In the other datacenter, they have a private image, which the cloud's token can reach.
+const west = await startOtherCluster(t);
+const westState = west.cluster.store.state;
+const theirImage = { ...westState.volumes.get("debian-13")!, id: THEIRS, image: THEIRS, file: `image-${THEIRS}`, vdc: "east" };
+westState.write({ table: "volumes", key: THEIRS, row: theirImage });
+const westDriver = new RoostDriver({ cloud: west.cloud, clusterId: "home", ...IDLE_CONTEXT });
+t.teardown(() => westDriver.close());
 
 const OBJECT_TABLES = TABLE_NAMES.filter(
   (table) => TABLES[table].bookkeeping !== true && !["events", "audit", "history", "nodes"].includes(table),
@@ -139,9 +77,12 @@ const listRows = (): Map<string, RowChange> =>
       [...state.table(table).keys()].map((key) => [`${table} ${key}`, { table, key, row: state.table(table).get(key) } as RowChange]),
     ),
   );
-const baseline = listRows();
-const theirRows = [...baseline.values()].filter(({ row }) => JSON.stringify(row).includes(THEIRS));
-const theirIds = [...new Set(theirRows.map(({ key }) => key).filter((key) => /^[0-9a-f-]{12,}$/.test(key)))];
+const populated = listRows();
+/** What each attempt starts from. */
+let baseline = populated;
+const theirRows = [...populated.values()].filter(({ row }) => JSON.stringify(row).includes(THEIRS));
+const isShared = ({ table, row }: RowChange): boolean => table === "clouds" && row?.vdcs.includes(OURS) === true;
+const theirIds = theirRows.flatMap((change) => (/^[0-9a-f-]{12,}$/.test(change.key) && !isShared(change) ? change.key : []));
 const theirVolume = [...state.volumes.values()].find(({ vmId }) => vmId === state.vmIdByName.get(THEIRS))!;
 const THEIR_REFERENCES = [
   ...theirIds,
@@ -149,6 +90,7 @@ const THEIR_REFERENCES = [
   `${THEIRS}-old`,
   `${THEIRS}/${THEIRS}`,
   volumeReference(theirVolume),
+  "n2",
 ];
 
 /** Returns the rows that differ from the baseline, and restores them. */
@@ -161,54 +103,139 @@ function undoChanges(): { before: RowChange | undefined; after: RowChange | unde
   return changes;
 }
 
+const RUNNING = `${OURS}-app-1`;
+const TOTP_SECRET = "A".repeat(32);
 const definition = { name: "new", vdc: OURS, cpus: 1, memoryMib: 64, disks: [{ sizeBytes: 2 ** 20 }] };
 /** Valid values by field name. */
 const FIELDS: Record<string, unknown> = {
   ...Object.fromEntries(["vm", "vdc", "volume", "service", "template", "image", "subscription"].map((field) => [field, OURS])),
-  backup: "0a0a0a0a0a0a",
-  backups: ["0a0a0a0a0a0a"],
+  backup: OUR_BACKUP,
+  backups: [OUR_BACKUP],
   store: "nas",
   task: [...state.tasks.values()].find(({ vdc }) => vdc === OURS)!.id,
   sizeBytes: 2 ** 21,
   certificateRequest: (await createKeyAndRequest()).requestPem,
   noFollow: true,
 };
-/** Requests for which those values are not enough. */
-const REQUESTS: Record<string, object> = {
-  ApplyService: { definition: { name: "new", roles: [{ name: "app", vm: { ...definition, name: "" } }] } },
+/** For the hosts, and for each kind of cloud. */
+const DEFINITIONS = [
+  definition,
+  ...Object.entries({ [OURS]: "base", west: "debian-13", vc: "base" }).map(([target, targetImage]) => ({
+    ...definition,
+    disks: [],
+    noNics: true,
+    target,
+    targetImage,
+  })),
+];
+/** Requests for which those values are not enough. A function is called after the method's preparation. */
+const REQUESTS: Record<string, object | object[] | (() => object)> = {
+  ApplyService: DEFINITIONS.map((vm) => ({ definition: { name: "new", roles: [{ name: "app", vm: { ...vm, name: "" } }] } })),
+  CancelTask: () => ({
+    task: [...state.tasks.values()].find(({ endedAtMs, object }) => endedAtMs === null && object.name === RUNNING)!.id,
+  }),
+  ChangeGuestKeys: { vm: RUNNING, user: "root", sshKeys: [`ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI${"A".repeat(43)}`] },
+  ConnectVm: { target: { vm: RUNNING, kind: "serial", noFollow: true } },
+  CreateNatGateway: { name: "new", network: "spare", lan: "lan" },
+  DeleteNetwork: { name: "spare" },
+  DetachBackup: { vm: RUNNING },
+  DryRun: {
+    method: "/roost.v1.VmService/StartVm",
+    request: messageType("roost.v1.StartVmRequest").encode({ vm: OURS }).finish(),
+  },
+  EnableTotp: () => ({
+    secret: TOTP_SECRET,
+    password: PASSWORD,
+    code: new TOTP({ secret: TOTP_SECRET }).generate({ timestamp: server.nowMs() }),
+  }),
+  GetBackupStore: { name: "nas" },
+  GetPool: { name: "default" },
+  MoveDisks: { vm: OURS, pool: "second" },
+  SetGuestPassword: { vm: RUNNING, user: "root", password: PASSWORD },
+  UndeleteSnapshot: { snapshot: `${OURS}/expired` },
+  StartTask: { vm: OURS, job: "check-disks" },
   CaptureImage: { name: "new", vdc: OURS, vm: OURS },
-  CreateConsoleTicket: { vm: `${OURS}-app-1`, kind: "serial" },
+  CreateConsoleTicket: { vm: RUNNING, kind: "serial" },
   CreatePeering: { name: "new", peer: "web" },
   CopySnapshot: { snapshot: `${OURS}/${OURS}`, name: "new" },
   ...Object.fromEntries(["GetSnapshot", "RollbackSnapshot", "DeleteSnapshot"].map((name) => [name, { snapshot: `${OURS}/${OURS}` }])),
   CreateCertificate: { name: "new", domains: ["example.org"], email: "ann@example.org" },
   CreateVpnPeer: { name: "new", vpn: OURS },
-  ExplainConnection: { source: OURS, destination: `${OURS}-app-1`, traffic: "tcp/22" },
+  ExplainConnection: { source: OURS, destination: RUNNING, traffic: "tcp/22" },
   ListInboundPaths: { vm: OURS },
   ListRelations: { kind: "vm", name: OURS },
   ListSnapshots: { vm: OURS },
   ReplaceDisks: { vm: OURS, disks: ["vda"] },
   UpdateFloatingIp: { name: OURS },
   UpdateSchedule: { name: OURS, cron: "@hourly" },
-  ...Object.fromEntries(["RestartVm", "PauseVm", "SuspendVm", "QuiesceVm"].map((name) => [name, { vm: `${OURS}-app-1` }])),
+  ...Object.fromEntries(
+    ["RestartVm", "PauseVm", "UnpauseVm", "ResumeVm", "SuspendVm", "QuiesceVm", "UnquiesceVm"].map((name) => [name, { vm: RUNNING }]),
+  ),
   CreateFirewall: { name: "new", vms: [OURS] },
   CreateFloatingIp: { name: "new", network: OURS },
   CreateLoadBalancer: { name: "new", port: 80, vms: [OURS] },
   CreateSchedule: { name: "new", action: "stop", cron: "@daily", vms: [OURS] },
   CreateSnapshot: { name: "new", vm: OURS },
   CreateUser: { name: "new", grants: { vdcs: { [OURS]: "viewer" } } },
-  CreateVm: { definitions: [definition] },
-  DefineTemplate: { definition },
+  CreateVm: DEFINITIONS.map((one) => ({ definitions: [one] })),
+  DefineTemplate: DEFINITIONS.map((one) => ({ definition: one })),
   RestoreBackup: { backup: OURS, name: "new" },
   ScaleService: { service: OURS, counts: { app: 2 } },
   UndeleteVm: { vm: `${OURS}-old` },
   UpdateVm: { vm: OURS, definition: { ...definition, name: OURS } },
 };
 
-function buildRequest({ name, requestType }: Method): object {
+const findOurVm = (): Vm => state.vms.get(state.vmIdByName.get(OURS)!)!;
+const pause = () => run("PauseVm", { vm: RUNNING });
+const createSpareNetwork = () => run("CreateNetwork", { name: "spare", vdc: OURS });
+const setPassword = () => run("SetPassword", { user: OURS, password: PASSWORD });
+
+async function logIn(): Promise<RpcClient> {
+  await setPassword();
+  return client({ token: (await client({}).call("UserService", "Login", { user: OURS, password: PASSWORD }, LIMITS)).session });
+}
+
+/** What a method needs besides the populated cluster. It may return the client to call it with. */
+const PREPARATIONS: Record<string, () => Promise<RpcClient | void>> = {
+  CancelTask: async () => void (await send(root, findMethod("RestartVm"), { vm: RUNNING })),
+  CreateHandoverLinks: logIn,
+  CreateNatGateway: createSpareNetwork,
+  CreateTotpSecret: setPassword,
+  DeleteNetwork: createSpareNetwork,
+  DeleteVpn: () => run("DeleteVpnPeer", { name: OURS }),
+  DetachBackup: () => run("AttachBackup", { backup: OUR_BACKUP, vm: RUNNING }),
+  EnableTotp: setPassword,
+  EndSession: logIn,
+  async FailOverVm() {
+    const vm = findOurVm();
+    state.write({ table: "vms", key: vm.id, row: { ...vm, homeNodeId: cluster.nodeIds[0]! } });
+    const lost = { sourceLost: { generation: vm.generation, atMs: 0 }, failover: { by: "test" } };
+    state.write({ table: "diskReplicas", key: vm.id, row: { vmId: vm.id, nodeId: null, disks: [], point: null, revision: 1, ...lost } });
+  },
+  async MoveDisks() {
+    await store.propose(createPool({ name: "second", shared: true }), { actor: "test" });
+    await run("UpdateVdc", { name: OURS, pools: ["default", "second"] });
+  },
+  async ResumeRestore() {
+    const volume = state.volumes.get(findOurVm().definition.disks[0]!.volumeId!)!;
+    state.write({ table: "volumes", key: volume.id, row: { ...volume, backing: { backupId: OUR_BACKUP, disk: "vda" } } });
+  },
+  ResumeVm: pause,
+  RevokeUserToken: () => run("CreateUserToken", { user: OURS, name: OURS }),
+  UndeleteBackups: () => run("DeleteBackups", { backups: [OUR_BACKUP] }),
+  async UndeleteSnapshot() {
+    const snapshot = [...state.snapshots.values()].find(({ kind, vdc }) => kind === "vm" && vdc === OURS)!;
+    state.write({ table: "snapshots", key: snapshot.id, row: { ...snapshot, name: "expired", inTrash: true, expiredAtMs: store.nowMs } });
+  },
+  UndeleteVolume: () => run("DeleteVolume", { volume: OURS }),
+  UnpauseVm: pause,
+};
+
+function buildRequests({ name, requestType }: Method): object[] {
   const values = { ...FIELDS, name: /^(?:Create|Clone|Copy|Capture)/.test(name) ? "new" : OURS } as Record<string, unknown>;
   const fields = messageType(requestType).fieldsArray.filter((field) => field.name in values);
-  return REQUESTS[name] ?? Object.fromEntries(fields.map((field) => [field.name, values[field.name]]));
+  const given = REQUESTS[name] ?? Object.fromEntries(fields.map((field) => [field.name, values[field.name]]));
+  return [typeof given === "function" ? (given as () => object)() : given].flat();
 }
 
 /** Each text field, as the fields that lead to it. */
@@ -227,11 +254,27 @@ function withText(message: object, [field, ...rest]: readonly protobuf.Field[], 
   return { ...message, [name]: map ? { [text]: text } : repeated ? [value] : value };
 }
 
+/** What of theirs a new or changed VM would get once it is placed. */
+async function listUses({ id, definition }: Vm): Promise<string[]> {
+  const uses: string[] = [];
+  const policy = state.policies.get(state.policyIdByName.get(THEIRS)!)!;
+  if (matchesLabels(definition.labels, policy.memberLabels)) uses.push("joins their policy");
+  if (definition.ha.replicaNode === "n2") uses.push("keeps a replica on their node");
+  for (const cloud of listAllowedClouds(state, definition)) {
+    const offer = getOffer(cloud, definition);
+    if (!offer.ok || Object.values(cloud.images).includes(offer.image) || offer.image === "debian-13") continue;
+    const spec = newInstanceSpec({ vmId: id, image: offer.image });
+    const isLaunched = cloud.driver !== "roost" || (await catchError(westDriver.launch(spec))) === null;
+    if (isLaunched) uses.push(`boots image ${offer.image} in cloud ${cloud.name}`);
+  }
+  return uses;
+}
+
 /** Returns the error's text, or null if the call succeeded, and what it did wrong. */
-async function attempt(method: Method, request: object): Promise<{ error: string | null; faults: string[] }> {
+async function attempt(method: Method, request: object, caller = tenant): Promise<{ error: string | null; faults: string[] }> {
   const { index } = state;
   const sent = JSON.stringify(request);
-  const { response, error } = await send(tenant, method, request).then(
+  const { response, error } = await send(caller, method, request).then(
     (answer) => ({ response: answer, error: null }),
     (thrown: unknown) => ({ response: null, error: asRoostError(thrown) }),
   );
@@ -240,6 +283,7 @@ async function attempt(method: Method, request: object): Promise<{ error: string
   const leaked = [`${SECRET}-${THEIRS}`, THEIRS, ...theirIds].filter((text) => seen.includes(text) && !sent.includes(text));
   const isTheirs = (change: RowChange | undefined): boolean => /"vdc":"theirs"/.test(JSON.stringify(change?.row ?? null));
   const touched = changes.filter(({ before, after }) => theirRows.includes(before!) || isTheirs(after));
+  const vms = changes.flatMap(({ after }) => (after?.table === "vms" ? (after.row ?? []) : []));
   return {
     error: error === null ? null : `${error.fault.kind}: ${error.message}`,
     faults: [
@@ -248,6 +292,7 @@ async function attempt(method: Method, request: object): Promise<{ error: string
         .slice(0, 1)
         .map((text) => `reveals or uses ${text}: …${seen.slice(Math.max(0, seen.indexOf(text) - 120), seen.indexOf(text) + 60)}…`),
       ...touched.slice(0, 1).map(({ before, after }) => `changes their ${(before ?? after)!.table}`),
+      ...(await Promise.all(vms.map(listUses))).flat(),
     ],
   };
 }
@@ -264,32 +309,46 @@ await t.test("the other methods are denied", async (t) => {
   t.same(allowed, []);
 });
 
+/** These name another tenant on purpose, and have no effect on them. */
+const OFFERS = new Set(["CreatePeering.peer", "UpdateUser.user"]);
+
+/** @param isCovered true for the fields that another request of this method has covered */
+async function sweepRequest(method: Method, valid: object, caller: RpcClient, isCovered: (field: string) => boolean): Promise<string[]> {
+  const plain = await attempt(method, valid, caller);
+  const faults = plain.faults.map((fault) => `${method.name} ${fault}`);
+  if (plain.error !== null) faults.push(`${method.name} refuses the tenant's own request: ${plain.error}`);
+  for (const path of listTextFields(messageType(method.requestType))) {
+    const field = path.map(({ name }) => name).join(".");
+    if (isCovered(field)) continue;
+    const tryText = async (text: string): Promise<string | null> => {
+      const outcome = await attempt(method, withText(valid, path, text), caller);
+      faults.push(...outcome.faults.map((fault) => `${method.name} with ${field}=${text.slice(0, 60)} ${fault}`));
+      return outcome.error;
+    };
+    const error = await tryText(THEIRS);
+    // The response need not show that a name of theirs was resolved. A name that nothing has would then fail.
+    if (error === null && !OFFERS.has(`${method.name}.${field}`) && (await tryText(NOBODY)) !== null)
+      faults.push(`${method.name} accepts their ${field}`);
+    const isReference =
+      /(?:Ids?|ids|source|save|kernel|initrd|[nN]ode)$/.test(field) || (error !== plain.error && /not.found|denied|no /.test(error ?? ""));
+    for (const text of [...HOSTILE, ...(isReference ? THEIR_REFERENCES : [])]) await tryText(text);
+  }
+  return faults;
+}
+
 await t.test("no field of a tenant's method reaches another tenant", async (t) => {
   const faults: string[] = [];
-  const refused: string[] = [];
   // The timeline goes first. Later, it would repeat the names that the tenant has sent to other methods.
   const rank = ({ name }: Method): number => (name === "ListActivity" ? 0 : 1);
   for (const method of ALL_METHODS.filter(isForTenants).toSorted((a, b) => rank(a) - rank(b))) {
-    const valid = buildRequest(method);
-    const plain = await attempt(method, valid);
-    if (plain.error !== null) refused.push(`${method.name}: ${plain.error}`);
-    faults.push(...plain.faults.map((fault) => `${method.name} ${fault}`));
-    for (const path of listTextFields(messageType(method.requestType))) {
-      const field = path.map(({ name }) => name).join(".");
-      const tryText = async (text: string): Promise<string | null> => {
-        const outcome = await attempt(method, withText(valid, path, text));
-        faults.push(...outcome.faults.map((fault) => `${method.name} with ${field}=${text.slice(0, 60)} ${fault}`));
-        return outcome.error;
-      };
-      const error = await tryText(THEIRS);
-      const isReference =
-        /(?:Ids?|ids|source|save|kernel|initrd)$/.test(field) || (error !== plain.error && /not.found|denied|no /.test(error ?? ""));
-      for (const text of [...HOSTILE, ...(isReference ? THEIR_REFERENCES : [])]) await tryText(text);
-    }
+    const caller = (await PREPARATIONS[method.name]?.()) ?? tenant;
+    baseline = listRows();
+    for (const [i, valid] of buildRequests(method).entries())
+      faults.push(...(await sweepRequest(method, valid, caller, (field) => i > 0 && !/target|cloud|image|source|network/i.test(field))));
+    baseline = populated;
+    undoChanges();
   }
   t.same(faults, []);
-  t.comment(`refused without a hostile value:\n${refused.join("\n")}`);
-  t.ok(refused.length < ALL_METHODS.filter(isForTenants).length / 3, "most valid requests succeed, so the hostile ones get far");
 });
 
 await t.test("no method shows a viewer a guest's secrets or a sealed one, whichever option is set", async (t) => {
@@ -299,7 +358,7 @@ await t.test("no method shows a viewer a guest's secrets or a sealed one, whiche
   for (const method of ALL_METHODS.filter(({ rule }) => rule.right === "viewer")) {
     const options = messageType(method.requestType).fieldsArray.filter(({ type }) => type === "bool");
     for (const option of [{}, ...options.map(({ name }) => ({ [name]: true }))]) {
-      const seen = JSON.stringify(await send(viewer, method, { ...buildRequest(method), ...option }).catch(asRoostError));
+      const seen = JSON.stringify(await send(viewer, method, { ...buildRequests(method)[0], ...option }).catch(asRoostError));
       if (seen.includes(GUEST_SECRET) || seen.includes("sealed:")) leaks.push(`${method.name} ${JSON.stringify(option)}`);
     }
   }
