@@ -1,18 +1,19 @@
-/** Writes the live cluster as a plan file (docs/reference/planfile.md), with names instead of ids and without secrets. Pure. */
+/** Writes the live cluster as a plan file (docs/reference/planfile.md), with names instead of ids. It reads only what src/model/export lets out. Pure. */
 import { pick } from "../../base/pick.ts";
 import { listRequiredPools, getSettings } from "../../model/placement/constraints.ts";
 import type { Policy } from "../../model/placement/policy.ts";
 import type { Node } from "../../model/node/node.ts";
 import { listNodes } from "../../model/node/choose.ts";
 import type { Vm } from "../../model/vm/vm.ts";
-import { redactContext } from "../../model/vm/cloud-init.ts";
-import { cloneSchedulerState } from "../../state/history.ts";
-import type { RowChange, State } from "../../state/state.ts";
+import { KEEP, type Redact, redactWithPseudonyms, SENTENCE } from "../../model/export/redact.ts";
+import { EXPORTED_ROWS, PLAN_RECORD } from "../../model/export/rows.ts";
+import type { Certificate } from "../../model/placement/plan-record.ts";
+import type { HistoryRow, Undo } from "../../state/history-rows.ts";
+import { type RowChange, State } from "../../state/state.ts";
+import type { TableName } from "../../state/tables.ts";
 import { findGroupName } from "../../model/placement/host-devices.ts";
-import { parseSealed } from "../../model/cluster/keyring.ts";
-import { mapClusterSecrets } from "../../model/cluster/secrets.ts";
 
-/** The rows of the state as they are, with the history. A replay needs them. */
+/** The rows that the scheduler reads, with the history. A replay needs them. */
 export interface Recording {
   index: number;
   term: number;
@@ -22,7 +23,10 @@ export interface Recording {
 type Fields = Record<string, unknown>;
 
 /** Returns JSON text. `history` adds the recording. */
-export function exportPlanFile(state: State, { history }: { history: boolean }): string {
+export function exportPlanFile(live: State, { history }: { history: boolean }): string {
+  const rows = redactWithPseudonyms((redact) => [...listRows(live, redact), ...(history ? listHistory(live, redact) : [])]);
+  const state = new State();
+  for (const row of rows) state.write(row);
   const settings = getSettings(state);
   const file: Fields = {
     settings: {
@@ -38,24 +42,48 @@ export function exportPlanFile(state: State, { history }: { history: boolean }):
     // A plan file has no clouds.
     policies: [...state.policies.values()].flatMap((policy) => (policy.target.kind === "clouds" ? [] : policyEntry(state, policy))),
   };
-  if (history) file["recording"] = toRecording(state);
-  return `${JSON.stringify(file, redact, 1)}\n`;
+  if (history) file["recording"] = { index: live.index, term: live.term, rows } satisfies Recording;
+  return `${JSON.stringify(file, null, 1)}\n`;
 }
 
-function toRecording(state: State): Recording {
-  const rows = [...cloneSchedulerState(state).rows()].map((change): RowChange => {
-    if (change.table !== "cluster" || change.row === null) return change;
-    const { keyring: _, ...row } = change.row;
-    return { ...change, row: mapClusterSecrets(row, () => "") };
+function listRows(state: State, redact: Redact): RowChange[] {
+  return (Object.entries(EXPORTED_ROWS) as [TableName, unknown][]).flatMap(([table, rules]) => {
+    const rows = state.table(table);
+    return [...rows.orderedKeys()].map((key) => ({ table, key, row: redact(rows.get(key), rules) }) as RowChange);
   });
-  for (const [key, row] of state.history) rows.push({ table: "history", key, row });
-  return { index: state.index, term: state.term, rows };
 }
 
-/** Any viewer may export the file. This goes by values and field names, so that it also covers the old values in the history. */
-function redact(key: string, value: unknown): unknown {
-  if (typeof value === "string") return parseSealed(value) === null ? value : "";
-  return key === "context" && typeof value === "object" && value !== null ? redactContext(value) : value;
+function listHistory(state: State, redact: Redact): RowChange[] {
+  return [...state.history].map(([key, { index, atMs, bytes, undo, certificate }]) => {
+    const row: HistoryRow = {
+      index,
+      atMs,
+      bytes,
+      undo: undo.map((one) => redactUndo(one, redact)),
+      certificate: certificate && redactCertificate(certificate, redact),
+    };
+    return { table: "history", key, row };
+  });
+}
+
+/** An old value gets the rule of its field. Its name is a path, such as `info.values`, or empty for a row that is not an object. */
+function redactUndo(undo: Undo, redact: Redact): Undo {
+  const findRules = (name: string): unknown =>
+    [undo.table, ...(name === "" ? [] : name.split("."))].reduce<unknown>(
+      (rules, key) => (typeof rules === "function" ? rules : (rules as Fields | undefined)?.[key]),
+      EXPORTED_ROWS,
+    );
+  const fields = Object.entries(undo.fields ?? {}).map(([name, value]) => [name, redact(value, findRules(name))] as const);
+  return { ...undo, fields: undo.fields && Object.fromEntries(fields) };
+}
+
+function redactCertificate({ inFlight, reserve, decisions, ...rest }: Certificate, redact: Redact): Certificate {
+  return {
+    ...redact(rest, PLAN_RECORD),
+    inFlight: inFlight.map(([nodeId, reservation]) => [nodeId, redact(reservation, { hostDevices: KEEP })]),
+    ...(reserve && { reserve: reserve.map(([vms, nodeIds, why]) => [vms, nodeIds, redact(why, SENTENCE)] as const) }),
+    decisions,
+  };
 }
 
 /** Drops fields whose value means the same as a missing field. */

@@ -1,4 +1,6 @@
 /** Replays recorded plans on their original views, so any byte that differs is due to the policy, settings or release. Pure. */
+import { REDACTED } from "../../model/export/redact.ts";
+import { isDeepEqual } from "../../model/vm/validate.ts";
 import type { Certificate } from "../../model/placement/plan-record.ts";
 import type { Settings } from "../../model/settings.ts";
 import type { View } from "../../model/view.ts";
@@ -81,10 +83,12 @@ function replayRow(past: HistoryCursor, row: HistoryRow, settings: Partial<Setti
   if (inputs === null) return { ...about, plan: null, same: false, differences: [] };
   const view = withSettings(inputs.view, settings);
   const again = planPlacements(view, inputs.request, certificate.seed, inputs.view.usage);
+  const repeated = toCertificate(again, inputs.request);
   return {
     ...about,
     plan: again,
-    same: JSON.stringify(toCertificate(again, inputs.request)) === JSON.stringify(certificate),
+    // An export has no digest, because the reasons in it quote labels.
+    same: isDeepEqual(certificate.digest === REDACTED ? { ...repeated, digest: REDACTED } : repeated, certificate),
     differences: diffPlans(certificate, again),
   };
 }

@@ -1,8 +1,7 @@
 /**
  * roost support-bundle: one archive for a bug report. It matters most when the cluster is broken, so each part fails on its own.
  *
- * Secrets stay out in two ways. The parts are lists and reports, whose only secrets are in the fields that `SECRET_FIELD` drops. And because a log
- * can quote anything, all text is searched for the shapes of credentials.
+ * src/model/export declares what it may contain.
  */
 import { gzipSync } from "node:zlib";
 import { pack } from "tar-stream";
@@ -10,62 +9,23 @@ import { forEachConcurrently } from "../../../base/async/concurrency.ts";
 import { asRoostError } from "../../../base/errors.ts";
 import type { LogLine } from "../../../base/log-format.ts";
 import { getMethodTypes, toJson } from "../../../base/rpc/json.ts";
-import type { ServiceName, UnaryMethod } from "../../../base/rpc/rpc.ts";
 import { formatCount } from "../../../base/text/words.ts";
 import { formatBytes } from "../../../base/units.ts";
 import { versionLine } from "../../../base/version.ts";
+import { type Exported, redact, redactLog, SENTENCE } from "../../../model/export/redact.ts";
+import { EXPORTED_READS } from "../../../model/export/responses.ts";
+import { keep, sentences } from "../../../model/export/rows.ts";
 import { resolveTarget } from "../../client/context.ts";
 import type { GlobalOptions, Session } from "../../client/session.ts";
 import type { RoostCommand } from "../../command.ts";
-import type { Handlers } from "../../handlers.ts";
+import type { Handlers, HostFindingResult } from "../../handlers.ts";
 import { printNote } from "../../io.ts";
-
-type Read = { [S in ServiceName]: readonly [S, UnaryMethod<S>] }[ServiceName];
-
-/** Of a long list, only the first page is included. */
-const READS: Readonly<Record<string, Read>> = {
-  status: ["StatusService", "GetStatus"],
-  cluster: ["ClusterService", "GetCluster"],
-  nodes: ["NodeService", "ListNodes"],
-  doctor: ["DoctorService", "Diagnose"],
-  alerts: ["AlertService", "ListAlerts"],
-  components: ["StatusService", "ListComponents"],
-  "self-test": ["SelfTestService", "GetSelfTest"],
-  settings: ["ClusterService", "ListSettings"],
-  ha: ["HaService", "GetHa"],
-  failovers: ["ClusterService", "ListFailovers"],
-  storage: ["StorageService", "GetStorage"],
-  pools: ["ResourceService", "ListPools"],
-  networks: ["ResourceService", "ListNetworks"],
-  vms: ["VmService", "ListVms"],
-  tasks: ["TaskService", "ListTasks"],
-};
 
 const LOG_LINES = 5_000;
 const PART_TIMEOUT_MS = 30_000;
 const CONCURRENCY = 8;
-const REDACTED = "[redacted]";
 
-/** `context` is a VM's cloud-init data. Users also keep passwords in descriptions, which a job's parameters repeat, and kernel command lines. */
-const SECRET_FIELD = /^(?:context|cmdline|description|key|paramsJson)$|secret|password|token/i;
-
-/** The first group, if any, stays. */
-const SECRET_SHAPES: readonly RegExp[] = [
-  /()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*PRIVATE KEY-----|$|(?="))/g,
-  // Join tokens, API tokens, sessions, login links, backup keys and recovery keys.
-  /()\b(?:roost(?:1\.|_[0-9a-f]{32}_|-session\.|-signed\.|-backup-key-)[\w.=@~-]+|[0-9a-f]{8}(?:-[0-9a-f]{8}){7})/g,
-  // Password hashes, and keys of Ceph and WireGuard.
-  /()(?:\$(?:[156y]|2[aby])\$[\w./$=]+|\bAQ[\w+/]{36}==|\bAg[\w+/]{57}=|(?<![\w+/])[\w+/]{43}=(?![\w=]))/g,
-  /(\b[a-z][\w+.-]*:\/\/)[^\s/@"]+(?=@)/gi,
-  /(\b[a-z][\w+.-]*:\/\/[^\s"?]*\?)[^\s"\\]+/gi,
-  /(\b(?:Bearer|Basic) )[\w.~+/=-]{8,}/g,
-  // Logs often have a field `key` that is no secret.
-  /((?:(?:password|passwd|secret|token)\w{0,20}"?(?:=|: ?)|key=))(?:"[^"\n]*"|[^\s",)]+)/gi,
-];
-
-export function redactSecrets(text: string): string {
-  return SECRET_SHAPES.reduce((result, shape) => result.replaceAll(shape, `$1${REDACTED}`), text);
-}
+const HOST_FINDING: Exported<HostFindingResult> = { ...keep("code", "severity"), ...sentences("what", "do") };
 
 export function addSupportBundleCommand(program: RoostCommand, handlers: Handlers): void {
   program
@@ -114,23 +74,28 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
       files.set(part, await read());
     } catch (thrown) {
       io.signal.throwIfAborted();
-      errors.push(redactSecrets(`${part}: ${asRoostError(thrown).message}\n`));
+      errors.push(`${part}: ${redact(asRoostError(thrown).message, SENTENCE)}\n`);
     }
   };
   let nodes: { name: string }[] = [];
-  await forEachConcurrently(Object.entries(READS), CONCURRENCY, ([part, [service, method]]) =>
+  // Of a long list, only the first page is included.
+  await forEachConcurrently(Object.entries(EXPORTED_READS), CONCURRENCY, ([part, { service, method, rules }]) =>
     add(`${part}.json`, async () => {
       // A stale read also works without quorum.
       const response = (await client.call(service, method as never, { consistency: "CONSISTENCY_STALE" } as never, limits)) as object;
       if (part === "nodes") ({ nodes } = response as { nodes: typeof nodes });
-      return formatJson(toJson(getMethodTypes(`/roost.v1.${service}/${method}`).response, response), part === "settings");
+      return formatJson(toJson(getMethodTypes(`/roost.v1.${service}/${method}`).response, response), rules);
     }),
   );
   await add("events.log", async () => {
     const stream = client.watch("ClusterService", "WatchEvents", { noFollow: true, consistency: "CONSISTENCY_STALE" }, limits);
     const events = (await Array.fromAsync(stream)).flatMap(({ event }) => event ?? []);
     return formatLog(
-      events.map(({ atMs, kind, subjectName, message }) => ({ timeMs: atMs, level: kind, text: `${subjectName}: ${message}` })),
+      events.map(({ atMs, kind, subjectName, message }) => ({
+        timeMs: atMs,
+        level: kind,
+        text: redact(`${subjectName}: ${message}`, SENTENCE),
+      })),
     );
   });
   await forEachConcurrently(nodes, CONCURRENCY, ({ name: node }) =>
@@ -138,19 +103,16 @@ async function collect({ client, io }: Session, host: Handlers | null, flags: { 
       formatLog(await Array.fromAsync(client.watch("NodeService", "WatchLog", { node, lines: LOG_LINES }, limits))),
     ),
   );
-  if (host !== null) await add("host.json", async () => formatJson(await host.checkHost(flags)));
+  if (host !== null) await add("host.json", async () => formatJson(await host.checkHost(flags), HOST_FINDING));
   if (host !== null && nodes.length === 0) await add("host.log", async () => formatLog(await host.readLog(flags, LOG_LINES, io.signal)));
   if (errors.length > 0) files.set("errors.txt", errors.toSorted().join(""));
   return { files, errors: errors.length };
 }
 
-/** @param isSettings a setting's `key` and `description` are roost's own */
-function formatJson(value: unknown, isSettings = false): string {
-  const redact = (field: string, one: unknown): unknown =>
-    !isSettings && SECRET_FIELD.test(field) && Boolean(one) ? REDACTED : typeof one === "string" ? redactSecrets(one) : one;
-  return `${JSON.stringify(value, redact, 2)}\n`;
+function formatJson(value: unknown, rules: object): string {
+  return `${JSON.stringify(redact(value, rules), null, 2)}\n`;
 }
 
 function formatLog(lines: readonly (Pick<LogLine, "timeMs" | "text"> & { level: string })[]): string {
-  return redactSecrets(lines.map(({ timeMs, level, text }) => `${new Date(timeMs).toISOString()} ${level} ${text}\n`).join(""));
+  return redactLog(lines.map(({ timeMs, level, text }) => `${new Date(timeMs).toISOString()} ${level} ${text}\n`).join(""));
 }

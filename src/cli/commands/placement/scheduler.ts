@@ -106,7 +106,9 @@ function addLive(scheduler: RoostCommand, io: Io, handlers: Handlers): void {
   scheduler
     .command("export [file]")
     .summary("Export the cluster as a plan file")
-    .description("Export the cluster as a plan file. Without a file name, write to standard output.")
+    .description(
+      "Export the cluster as a plan file, with pseudonyms for the values of labels. Without a file name, write to standard output.",
+    )
     .option("--history", "Include recorded decisions, so that the file can be replayed")
     .sessionAction(async (session, file: string | undefined, options: { history?: boolean }) => {
       const request = { history: options.history ?? false, consistency: session.consistency };
