@@ -1,6 +1,8 @@
 /** Whoever can write to a pool rewrites a qcow2 header after the agent has checked it, so that it names a file of this host. */
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
 import { chmodSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { join } from "node:path";
 import t from "tap";
 import { settled } from "../../../src/base/failures.ts";
@@ -126,7 +128,11 @@ t.test("forged qcow2 headers", { timeout: 300_000 }, async (t) => {
     chmodSync(source.path, 0o666);
     qmp("blockdev-add", { driver: "qcow2", "node-name": "forged", file: { driver: "file", filename: source.path } });
     // Saving the memory deactivates the images, and continuing reads their headers again, as at the end of a restore.
-    qmp("migrate", { uri: "exec:cat > /dev/null" });
+    const sinkPath = join(root, "sink");
+    const sink = createServer((socket) => socket.resume()).listen({ path: sinkPath, writableAll: true });
+    t.teardown(() => void sink.close());
+    await once(sink, "listening");
+    qmp("migrate", { uri: `unix:${sinkPath}` });
     await waitUntil("the migration", () => String(qmp("query-migrate", {})).includes('"completed"'));
     const header = readFileSync(source.path);
     header.write("XXXX", header.indexOf("DATA"));

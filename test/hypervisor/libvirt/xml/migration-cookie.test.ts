@@ -15,8 +15,6 @@ t.equal(rebuildMigrationCookie(Buffer.alloc(0)).length, 0);
 
 t.test("a cookie that would take long to parse is refused", (t) => {
   const attributes = Array.from({ length: 34_000 }, (_, i) => `a${i}check="full"`).join(" ");
-  t.throws(() => rebuildMigrationCookie(Buffer.from(`<qemu-migration><cpu><a ${attributes}/></cpu></qemu-migration>`)), {
-    fault: { kind: "damaged" },
-  });
+  t.throws(() => rebuildMigrationCookie(Buffer.from(`<qemu-migration><cpu><a ${attributes}/></cpu></qemu-migration>`)), /damaged/);
   t.end();
 });
