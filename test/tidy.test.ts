@@ -20,6 +20,7 @@ import {
   wordFindings,
 } from "../scripts/tidy/checks.ts";
 import { countDeletingCalls, deletionFindings } from "../scripts/tidy/deletions.ts";
+import { costlyParserFindings } from "../scripts/tidy/costly-parsers.ts";
 import { fileAccessFindings } from "../scripts/tidy/file-access.ts";
 import { LAYERS, isPure, visibleFrom } from "../scripts/tidy/layers.ts";
 import { completeLock, type Lock, lockGaps } from "../scripts/tidy/lock.ts";
@@ -187,6 +188,15 @@ t.test("no handler drops an error without looking at it", (t) => {
   t.equal(check("try { f(); } catch { throw g(); } f().catch(() => { throw g(); });"), 0);
   t.equal(check("const skip = () => {}; f().catch(skip); const warn = (error) => g(error); f().catch(warn);"), 1);
   t.same(silentErrorFindings(FILES), []);
+  t.end();
+});
+
+t.test("each use of a parser whose cost depends on its input is listed with a reason", (t) => {
+  const check = (source: string): number => costlyParserFindings(made({ "src/a.ts": source })).length;
+  t.equal(check("createPrivateKey(text);"), 1);
+  t.equal(check('import { X509Certificate as Certificate } from "node:crypto";'), 1);
+  t.equal(check("let certificate: X509Certificate; // new RegExp(text)"), 0);
+  t.same(costlyParserFindings(FILES), []);
   t.end();
 });
 

@@ -60,8 +60,8 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
       const what = "managing a certificate for the web UI or from another ACME directory";
       if (webUi || acme?.directory || before?.acme?.directory) requireRole(identity, view, { right: "admin", scope: null, what });
     },
-    complete: async (spec, _before, _view, { nowMs }) =>
-      spec.acme === undefined ? { ...spec, ...parseCertificate(spec.pem!, nowMs()) } : { account: generateAccount(), ...spec },
+    complete: async ({ upload, ...spec }, _before, _view, { nowMs }) =>
+      upload === undefined ? { account: generateAccount(), ...spec } : { ...spec, ...(await parseCertificate(upload, nowMs())) },
   },
   clouds: { admit: checkCloud, release: releaseCloud },
   clusterAddresses: {

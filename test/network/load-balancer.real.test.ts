@@ -104,8 +104,7 @@ t.test("a load balancer", { skip: !isInstalled("haproxy") && "haproxy is not ins
     const curl = (words: string): Promise<string> =>
       site.sh("client", `curl -ksS --noproxy '*' --connect-to ::${lb.address}: ${words} 2>&1; echo`);
     for (const name of ["a", "b"]) {
-      const { chain, key } = selfSign(`${name}.example.org`);
-      const spec = { id: name, name, vdc: "default", webUi: false, ...parseCertificate(chain + key, 0) };
+      const spec = { id: name, name, vdc: "default", webUi: false, ...(await parseCertificate(selfSign(`${name}.example.org`), 0)) };
       site.log.ok({ type: "resource.create", kind: "certificate", spec });
     }
     await reload({ certificates: ["a", "b"], redirectHttp: true, extraPorts: [{ port: 25, memberPort: 7 }] });

@@ -10,6 +10,7 @@ declare const __ROOST_VERSION__: string | undefined;
  */
 export const WORKERS = {
   backup: "../../storage/backup/thread.ts",
+  certificate: "../../network/edge/certificate-thread.ts",
   consensus: "../../daemon/consensus-thread.ts",
   description: "../../storage/import/vm/description-thread.ts",
   transfer: "../../agent/transfer/thread.ts",

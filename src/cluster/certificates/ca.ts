@@ -10,6 +10,7 @@ import { GeneralName, GeneralSubtree, GeneralSubtrees, id_ce_nameConstraints, Na
 import * as x509 from "@peculiar/x509";
 import { damaged, invalid } from "../../base/errors.ts";
 import { exportKey, generateKeys, KEY_ALGORITHM as ALGORITHM, normalizePem } from "../../base/crypto/certificate-request.ts";
+import { screenCertificateRequest } from "../../base/crypto/key-screening.ts";
 import { splitPem, certificateNodeId } from "../../base/rpc/peer-certificate.ts";
 import { SERVER_NAME, type TlsIdentity } from "../../base/rpc/rpc.ts";
 import { DAY_MS } from "../../base/units.ts";
@@ -159,15 +160,12 @@ export async function issueCertificate(ca: Ca, requestPem: string, options: Issu
 
 async function readRequest(pem: string): Promise<x509.PublicKey> {
   const field = "certificate_request";
+  const der = screenCertificateRequest(field, pem);
   let request: x509.Pkcs10CertificateRequest;
   try {
-    request = new x509.Pkcs10CertificateRequest(pem);
+    request = new x509.Pkcs10CertificateRequest(der);
   } catch {
     throw invalid(field, "expected a PEM-encoded PKCS#10 certificate request");
-  }
-  const algorithm = request.publicKey.algorithm as { name: string; namedCurve?: string };
-  if (algorithm.name !== ALGORITHM.name || algorithm.namedCurve !== ALGORITHM.namedCurve) {
-    throw invalid(field, "expected a request for an ECDSA P-256 key");
   }
   if (!(await request.verify())) throw invalid(field, "the request's signature does not match its public key");
   return request.publicKey;

@@ -104,8 +104,9 @@ export async function handleSigningRequest(
     throw invalid("certificate", "expected a PEM-encoded certificate");
   }
   const nodeId = certificateNodeId(shown, trustedCas(state.cluster));
-  const isItsKey = createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
-  const node = nodeId === null || !isItsKey ? undefined : state.view.nodes.get(nodeId);
+  // The key is used only once the CA's signature shows that it is one of ours. The caller could choose one that is slow to verify with.
+  const isItsKey = nodeId !== null && createVerify("sha256").update(certificateRequest).verify(shown.publicKey, signature);
+  const node = isItsKey ? state.view.nodes.get(nodeId) : undefined;
   if (node === undefined) throw denied("node-required", "only cluster nodes can request a node certificate");
   // A node whose certificate expired while it was offline must present a token first. That is unknown until it has been heard from.
   if (!isResponsive(node) || node.lapsed !== undefined)

@@ -35,7 +35,10 @@ export function createCertificateController(
       const plain = CERTIFICATE.mapSecrets!(row, (secret) => vault.open(store.view(), secret));
       const atMs = clock.wallMs();
       const outcome = await orderCertificate(plain.acme!, plain.account!.key, join(dir, `acme-${row.id}`), signal)
-        .then((pem) => ({ ...parseCertificate(pem, atMs), lastOrder: { atMs, failures: 0, problem: "" } }))
+        .then(async (pem) => ({
+          ...(await parseCertificate({ chain: pem, key: pem }, atMs)),
+          lastOrder: { atMs, failures: 0, problem: "" },
+        }))
         .catch(({ message }: Error) => ({
           lastOrder: {
             atMs,

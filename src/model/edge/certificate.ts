@@ -7,7 +7,12 @@ import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
 import type { LoadBalancer } from "./load-balancer.ts";
 
-export type Certificate = Infer<typeof certificateSchema> & { revision?: number; createdAtMs?: number };
+export type Certificate = Infer<typeof certificateSchema> & {
+  revision?: number;
+  createdAtMs?: number;
+  /** What the caller sent. The API replaces it with `pem`, so it is never stored. */
+  upload?: { chain: string; key: string };
+};
 export const certificateSchema = object({
   id: text,
   name: text,

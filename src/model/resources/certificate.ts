@@ -51,9 +51,9 @@ export const CERTIFICATE: ResourceKind<Certificate, Certificate__Output, Omit<Ce
   toSpec({ name, vdc, webUi, chain, key, email, acmeDirectory: directory, ...input }, { before, newId }) {
     const domains = [...new Set(input.domains.map((domain) => domain.toLowerCase()))];
     const common = { id: before?.id ?? newId(), name, vdc, webUi };
-    if (chain + key !== "") {
+    if (chain !== "" || key !== "") {
       if (domains.length > 0) throw invalid("domains", "must be empty for an uploaded certificate");
-      return { ...common, pem: `${chain}\n${key}` };
+      return { ...common, upload: { chain, key } };
     }
     // The old certificate serves until the new one is issued.
     const { pem, issued, account, lastOrder, acme } = before ?? {};

@@ -1,45 +1,31 @@
 /** Checks TLS certificates, and orders them with the ACME client lego. */
-import { createPrivateKey, generateKeyPairSync, hash, X509Certificate } from "node:crypto";
+import { generateKeyPairSync, hash } from "node:crypto";
 import { mkdir, realpath, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { createSecureContext } from "node:tls";
-import { invalid } from "../../base/errors.ts";
+import { screenCertificates, screenPrivateKey } from "../../base/crypto/key-screening.ts";
+import { invalid, type RoostError } from "../../base/errors.ts";
+import { readFile } from "../../base/files/no-follow.ts";
 import { PRIVILEGES } from "../../base/process/privileges.ts";
 import { runProgram } from "../../base/process/run.ts";
+import { callWorker } from "../../base/process/worker-call.ts";
 import type { Certificate } from "../../model/edge/certificate.ts";
-import { readFile } from "../../base/files/no-follow.ts";
+import type { ParsedCertificate, ScreenedCertificate } from "./certificate-thread.ts";
 
 type Complete = Required<Certificate>;
 
 const LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory";
 export const ORDER_TIMEOUT_MS = 180_000;
+/** It takes milliseconds, but a busy host may need seconds to start the thread. */
+const PARSE_TIMEOUT_MS = 10_000;
 
 /**
  * Refuses what would stop HAProxy from loading, and encodes the rest again, so that HAProxy never parses a tenant's text.
- * @param text a chain and its key @throws RoostError `invalid`
+ * @throws RoostError `invalid`
  */
-export function parseCertificate(text: string, nowMs: number): Pick<Complete, "pem" | "issued"> {
-  const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [""];
-  const chain = expect("chain", "certificates in PEM", () => [...new Set(blocks)].map((block) => new X509Certificate(block)));
-  const key = expect("key", "a private key in PEM, without a passphrase", () => createPrivateKey(text));
-  const leaf = chain[0]!;
-  if (!leaf.checkPrivateKey(key)) throw invalid("key", "does not belong to the first certificate of the chain");
-  const [startsAtMs, expiresAtMs] = [Math.max(0, Date.parse(leaf.validFrom)), Date.parse(leaf.validTo)];
-  if (expiresAtMs <= nowMs) throw invalid("chain", `the certificate expired on ${leaf.validTo}`);
-  const pem = [...chain, key.export({ type: "pkcs8", format: "pem" })].join("");
-  const options = { cert: pem, key: pem, ciphers: "DEFAULT:@SECLEVEL=2" };
-  expect("chain", "keys as strong as RSA 2048, and no SHA-1 signatures", () => createSecureContext(options));
-  const names = (leaf.subjectAltName ?? "").split(", ").flatMap((name) => /^DNS:([\w*.-]+)$/.exec(name)?.[1]?.toLowerCase() ?? []);
-  const issuer = /^CN=(.*)/m.exec(leaf.issuer)?.[1] ?? "";
-  return { pem, issued: { names, issuer, chainHash: hash("sha256", chain.join("")), startsAtMs, expiresAtMs } };
-}
-
-function expect<T>(field: string, expected: string, parse: () => T): T {
-  try {
-    return parse();
-  } catch (thrown) {
-    throw invalid(field, `expected ${expected} (${(thrown as Error).message.replace(/.*:/, "")})`);
-  }
+export async function parseCertificate({ chain, key }: Complete["upload"], nowMs: number): Promise<ParsedCertificate> {
+  const input: ScreenedCertificate = { chain: screenCertificates("chain", chain), key: screenPrivateKey("key", key), nowMs };
+  const limitError = (): RoostError => invalid("key", "the key and its chain took too long to parse", "try again, or use another key");
+  return await callWorker("certificate", input, { timeoutMs: PARSE_TIMEOUT_MS, limitError });
 }
 
 /** The thumbprint is that of RFC 7638. */
