@@ -18,16 +18,21 @@ export function chooseRotation(key: string): RotationEntry[] {
   const benchmarks = Object.entries(BENCHMARKS).map(([name, entry]) => ({ file: `test/bench/${name}.bench.ts`, ...entry }));
   if (key === "all") return [...tests, ...benchmarks];
   const rank = ({ file }: RotationEntry): string => createHash("sha256").update(`${key} ${file}`).digest("hex");
+  const sortByRank = (entries: RotationEntry[]): RotationEntry[] => entries.toSorted((a, b) => (rank(a) < rank(b) ? -1 : 1));
   const chosen: RotationEntry[] = [];
   let usedSeconds = 0;
   const fill = (entries: RotationEntry[], limitSeconds: number): void => {
-    for (const entry of entries.toSorted((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
+    for (const entry of sortByRank(entries)) {
       if (usedSeconds + entry.seconds > limitSeconds) continue;
       usedSeconds += entry.seconds;
       chosen.push(entry);
     }
   };
-  fill(tests, LONG_BUDGET_SECONDS);
-  fill(benchmarks, BUDGET_SECONDS);
+  // A benchmark that needs more than the rest would never get its turn, so it goes first when it ranks first.
+  const [first, ...others] = sortByRank(benchmarks);
+  const isLong = first!.seconds > BUDGET_SECONDS - LONG_BUDGET_SECONDS;
+  if (isLong) fill([first!], BUDGET_SECONDS);
+  fill(tests, isLong ? BUDGET_SECONDS : LONG_BUDGET_SECONDS);
+  fill(isLong ? others : benchmarks, BUDGET_SECONDS);
   return chosen;
 }

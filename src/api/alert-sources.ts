@@ -24,6 +24,8 @@ import { recoveryKeyFindings } from "../model/health/keys.ts";
 import { agentFindings } from "../model/health/component.ts";
 import { findingSubject } from "../model/health/finding.ts";
 import { formatText } from "../model/messages/format.ts";
+import { finishSteps, type Steps } from "../base/async/steps.ts";
+import { runSlicedIfSlow } from "./time-slicing.ts";
 
 /** A recovery that takes longer than this needs an operator. */
 const RECOVERY_OVERDUE_MS = 120_000;
@@ -32,13 +34,20 @@ const MAX_BLOCKED_STARTS = 25;
 
 /** @param nowMs wall clock */
 export function listProblems(view: View, nowMs: number, leftOut: number | null): Problem[] {
+  return finishSteps(listProblemsInSteps(view, nowMs, leftOut));
+}
+
+export function* listProblemsInSteps(view: View, nowMs: number, leftOut: number | null): Steps<Problem[]> {
+  const ofResources = yield* listResourceFindings(view, nowMs);
+  const diagnosed = diagnose(view, []);
+  yield;
   return dedupeFindings([
     ...quorumProblems(view),
     ...listAlarms(view, leftOut),
     ...unreachableProblems(view, nowMs),
     ...recoveryProblems(view, nowMs),
-    ...diagnose(view, []),
-    ...listResourceFindings(view, nowMs),
+    ...diagnosed,
+    ...ofResources,
     ...guardianFindings(view),
     ...failedFindings(view),
     ...certificateFindings(view, nowMs),
@@ -55,7 +64,7 @@ export function listProblems(view: View, nowMs: number, leftOut: number | null):
 export async function inspectProblems(context: CallContext): Promise<Problem[]> {
   const { findings, unreachableNodes } = await doctorService.Diagnose({}, context);
   const view = context.store.view();
-  const known = new Set(listProblems(view, context.nowMs(), null).map(problemKey));
+  const known = new Set((await runSlicedIfSlow(context, listProblemsInSteps(view, context.nowMs(), null))).map(problemKey));
   const found = (findings ?? []).map(fromFinding).filter((finding) => !known.has(problemKey(finding)));
   const unseen = (unreachableNodes ?? []).flatMap(({ node = "", reason }): Problem[] => {
     const what = `the node is up, but inspecting it failed: ${reason}`;

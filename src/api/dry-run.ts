@@ -12,7 +12,7 @@ import type { Store } from "../cluster/store.ts";
 import type { DryRunResult } from "../base/rpc/dry-run-result.ts";
 import { getVdcName } from "../model/access/vdc.ts";
 import { diffVmEffects } from "../controllers/placement/change-effects.ts";
-import { simulateCommand } from "../controllers/placement/what-if.ts";
+import { copyForSimulation, simulateCommand, type SimulationResult } from "../controllers/placement/what-if.ts";
 import type { State } from "../state/state.ts";
 import { authorize } from "./auth/authorize.ts";
 import { requireRequestReferences } from "./auth/request-references.ts";
@@ -25,6 +25,8 @@ import { formatText } from "../model/messages/format.ts";
 import type { Values } from "../model/resource-fields.ts";
 import { summarizeDryRun } from "./dry-run-summaries.ts";
 import { requireAcceptable } from "./requests.ts";
+import type { Steps } from "../base/async/steps.ts";
+import { pauseIfSlow, runSliced } from "./time-slicing.ts";
 
 type Method = (request: unknown, context: CallContext) => unknown;
 type Skip = (step: string) => never;
@@ -116,11 +118,13 @@ export async function dryRun<Request, T>(
   const isUnchanged = proposals.length > 0 ? !proposals.includes(true) : name.startsWith("Update");
   if (isUnchanged && result.skipped.length === 0) return result;
   const views = { before: context.store.view(), after: store.view() };
-  return { ...result, summary: summarizeDryRun(name, request as Values, result.response as Values | null, views) };
+  const summary = await pauseIfSlow(context, () => summarizeDryRun(name, request as Values, result.response as Values | null, views));
+  return { ...result, summary };
 }
 
 /** A store that applies proposals to a copy of the state, and records in `result` what the caller may see of them. */
-function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunResult, proposals: boolean[], skip: Skip): Store {
+function scratchStore(context: CallContext, result: DryRunResult, proposals: boolean[], skip: Skip): Store {
+  const { store, identity, nowMs } = context;
   let copy: State | null = null;
   let first: State | undefined;
   const vdcs = visibleVdcs(identity);
@@ -130,9 +134,17 @@ function scratchStore({ store, identity, nowMs }: CallContext, result: DryRunRes
     read,
     async propose(command, { actor, acceptedLosses = [], timeoutMs = 0 }) {
       // A linearizable read, because the real change would also fail without a quorum.
-      const before = await read({ timeoutMs });
-      const done = simulateCommand(before, command, { actor, atMs: nowMs(), acceptedLosses });
-      result.effects.push(...diffVmEffects(before, done.state, ({ definition }) => vdcs?.has(getVdcName(definition)) ?? true));
+      const present = await read({ timeoutMs });
+      function* simulate(): Steps<{ before: State; done: SimulationResult }> {
+        // The live state changes during the pauses.
+        const before = copy ?? copyForSimulation(present);
+        yield;
+        const done = yield* simulateCommand(before, command, { actor, atMs: nowMs(), acceptedLosses });
+        result.effects.push(...(yield* diffVmEffects(before, done.state, ({ definition }) => vdcs?.has(getVdcName(definition)) ?? true)));
+        return { before, done };
+      }
+      // Each call holds two copies of the state, so a user's calls wait for each other before they make any.
+      const { before, done } = await runSliced(context, simulate());
       const events = done.events.filter((event) => isEventVisible(identity, event));
       result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message: formatText(message) })));
       proposals.push(done.hasChanges);

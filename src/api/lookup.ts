@@ -128,12 +128,15 @@ function find<T>(rows: ReadonlyMap<string, T>, idByName: ReadonlyMap<string, str
 
 export const MAX_PAGE_SIZE = 1_000;
 
+export interface Page<Row> {
+  rows: Row[];
+  nextPageToken: string;
+  /** The token of a page that ends with this row. */
+  toToken: (row: Row) => string;
+}
+
 /** Returns one page of rows, sorted by a number that never changes. So the pages stay correct while rows are added and deleted. */
-export function paginate<T>(
-  rows: T[],
-  numberOf: (row: T) => number,
-  request: { pageSize: number; pageToken: string },
-): { rows: T[]; nextPageToken: string } {
+export function paginate<T>(rows: T[], numberOf: (row: T) => number, request: { pageSize: number; pageToken: string }): Page<T> {
   if (request.pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
   const size = request.pageSize === 0 ? MAX_PAGE_SIZE : Math.min(request.pageSize, MAX_PAGE_SIZE);
   const after = parsePageToken(request.pageToken);
@@ -141,7 +144,8 @@ export function paginate<T>(
   const shown = left.slice(0, size);
   const last = shown.at(-1);
   const more = left.length > size && last !== undefined;
-  return { rows: shown, nextPageToken: more ? Buffer.from(`1:${numberOf(last)}`).toString("base64url") : "" };
+  const toToken = (row: T): string => Buffer.from(`1:${numberOf(row)}`).toString("base64url");
+  return { rows: shown, nextPageToken: more ? toToken(last) : "", toToken };
 }
 
 /** Like `paginate`, for rows that are sorted by a unique string instead of a number. */
@@ -149,7 +153,7 @@ export function paginateByKey<T>(
   rows: readonly T[],
   textOf: (row: T) => string,
   { pageSize, pageToken }: { pageSize: number; pageToken: string },
-): { rows: T[]; nextPageToken: string } {
+): Page<T> {
   if (pageSize < 0) throw invalid("page_size", `expected 0 to ${MAX_PAGE_SIZE}`);
   const after = Buffer.from(pageToken, "base64url").toString("utf8");
   const left = rows
@@ -158,9 +162,11 @@ export function paginateByKey<T>(
     .sort((a, b) => (a.text < b.text ? -1 : 1));
   const shown = left.slice(0, Math.min(pageSize === 0 ? MAX_PAGE_SIZE : pageSize, MAX_PAGE_SIZE));
   const last = shown.at(-1);
+  const toToken = (row: T): string => Buffer.from(textOf(row)).toString("base64url");
   return {
+    toToken,
     rows: shown.map(({ row }) => row),
-    nextPageToken: last === undefined || shown.length === left.length ? "" : Buffer.from(last.text).toString("base64url"),
+    nextPageToken: last === undefined || shown.length === left.length ? "" : toToken(last.row),
   };
 }
 

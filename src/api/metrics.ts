@@ -24,6 +24,7 @@ import { getMaxLossMs } from "../model/vm/max-loss.ts";
 import { listResourceHealth } from "./resource-health.ts";
 import { isIntact } from "../model/backup/backup.ts";
 import { withoutCanaries } from "../model/self-test/canaries.ts";
+import { finishSteps } from "../base/async/steps.ts";
 
 interface Sample {
   labels?: Record<string, string>;
@@ -280,7 +281,7 @@ function resourceMetrics(view: View, nowMs: number): Metric[] {
     gauge(
       "roost_resource_health{kind,name,vdc,health}",
       "Always 1, for each load balancer, pool, service or other resource that can stop serving. Its health is ok, warning, error, unknown or unchecked.",
-      listResourceHealth(view, nowMs).map(({ findings: _, ...labels }) => ({ labels, value: 1 })),
+      finishSteps(listResourceHealth(view, nowMs)).map(({ findings: _, ...labels }) => ({ labels, value: 1 })),
     ),
   ];
 }

@@ -32,6 +32,7 @@ import type { Problem } from "../model/health/alert.ts";
 import { storeKeyFindings } from "../model/health/keys.ts";
 import { type Finding, findingKey } from "../model/health/finding.ts";
 import { listPastTicks } from "../controllers/schedule/cron.ts";
+import { mapSteps, type Steps } from "../base/async/steps.ts";
 
 /** A finding belongs to the resource that its subject ends with, such as `load balancer web`, or that it is `about`. */
 type Check = (view: View, nowMs: number) => Finding[];
@@ -78,9 +79,11 @@ const CHECKED = Object.entries<readonly Check[] | string>(RESOURCE_CHECKS).flatM
   typeof checks === "string" ? [] : [{ table: table as ResourceTable | "services", checks }],
 );
 
+const ALL_CHECKS = [...new Set(CHECKED.flatMap(({ checks }) => checks))];
+
 /** @param nowMs wall clock */
-export function listResourceFindings(view: View, nowMs: number): Finding[] {
-  return [...new Set(CHECKED.flatMap(({ checks }) => checks))].flatMap((check) => check(view, nowMs));
+export function* listResourceFindings(view: View, nowMs: number): Steps<Finding[]> {
+  return (yield* mapSteps(ALL_CHECKS, (check) => check(view, nowMs))).flat();
 }
 
 /** Keeps the first finding with each key. */
@@ -107,9 +110,10 @@ export function findResourceRef({ subject, about }: Pick<Problem, "subject" | "a
 }
 
 /** @param nowMs wall clock */
-export function listResourceHealth(view: View, nowMs: number): ResourceHealth[] {
-  const bySubject = Map.groupBy(listResourceFindings(view, nowMs), (finding) => formatRef(findResourceRef(finding)));
-  return CHECKED.flatMap(({ table }) => listSubjects(view, table)).map(({ isKnown, ...resource }) => {
+export function* listResourceHealth(view: View, nowMs: number): Steps<ResourceHealth[]> {
+  const bySubject = Map.groupBy(yield* listResourceFindings(view, nowMs), (finding) => formatRef(findResourceRef(finding)));
+  const subjects = yield* mapSteps(CHECKED, ({ table }) => listSubjects(view, table));
+  return subjects.flat().map(({ isKnown, ...resource }) => {
     const findings = bySubject.get(formatRef(resource)) ?? [];
     // A damaged backup is an error, but its store still works.
     const isBroken = findings.some(({ severity, code }) => severity === "error" && code !== "backup-damaged");

@@ -3,7 +3,7 @@ import { precondition, type Violation } from "../base/errors.ts";
 import { formatList } from "../base/text/words.ts";
 import type { PolicyViolation } from "../gen/roost/v1/policy.ts";
 import type { Network } from "../model/network/network.ts";
-import { canRoute, canUseNetwork, getNetworkVdc } from "../model/network/tenancy.ts";
+import { canRoute, canUseNetwork, getNetworkVdc, indexPeers } from "../model/network/tenancy.ts";
 import { describeAddressUse } from "../model/edge/cluster-address.ts";
 import { hasPool } from "../model/node/choose.ts";
 import { describePolicy, type Policy } from "../model/placement/policy.ts";
@@ -83,11 +83,12 @@ const HOOKS: { [Table in ResourceTable]?: Hooks<ResourceRows[Table]> } = {
           ? ["its VMs keep using the old DNS servers until they reboot; for VMs with cloud-init, also run `roost vm set VM --rerun`"]
           : [];
       }
+      const peers = indexPeers(view);
       const isCutOff = (other: Network): boolean =>
         other.id !== network.id &&
         other.lan === undefined &&
-        !canRoute(view, network, other) &&
-        (before === undefined ? canUseNetwork(other, getNetworkVdc(network)) : canRoute(view, before, other));
+        !canRoute(view, network, other, peers) &&
+        (before === undefined ? canUseNetwork(other, getNetworkVdc(network)) : canRoute(view, before, other, peers));
       const names = sortedRows(view.networks).flatMap((other) => (isCutOff(other) ? other.name : []));
       return names.length === 0
         ? []

@@ -33,6 +33,8 @@ import { getHooks } from "./resource-hooks.ts";
 import { requireRole } from "./auth/authorize.ts";
 import { inferVdc, isVisible, resourceOwner, unfiltered } from "./auth/vdc-scope.ts";
 import { waitForNodes } from "./query-nodes.ts";
+import { buildPage } from "./pages.ts";
+import { pauseIfSlow } from "./time-slicing.ts";
 
 interface ReadRequest {
   name: string;
@@ -70,8 +72,9 @@ export const resourceService = Object.fromEntries(
 async function list(kind: ResourceKind, request: ReadRequest, context: CallContext): Promise<object> {
   const { view, info } = await readState(context, request.consistency);
   const matching = listVisible(kind, view, context).filter((row) => !request.vdc || getResourceVdc(kind, row) === request.vdc);
-  const { rows, nextPageToken } = paginateByKey(matching, qualifiedName, request);
-  return { [apiNames(kind).table]: rows.map((row) => toMessage(kind, row, view, context)), nextPageToken, read: info };
+  const page = paginateByKey(matching, qualifiedName, request);
+  const { messages, nextPageToken } = await buildPage(context, page, (row) => toMessage(kind, row, view, context));
+  return { [apiNames(kind).table]: messages, nextPageToken, read: info };
 }
 
 async function get(kind: ResourceKind, { name, consistency }: ReadRequest, context: CallContext): Promise<object> {
@@ -101,7 +104,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
   const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
   const before = findVisible(kind, request.name, view, context);
-  const current = kind.toMessage(before, view);
+  const current = await pauseIfSlow(context, () => kind.toMessage(before, view));
   const changes = readChanges(kind, request, current);
   const { ifRevision = current.revision } = request;
   // Repeating the current values must succeed, even if they would no longer be valid, so that an exported manifest can be applied.
@@ -193,7 +196,7 @@ async function write(
     request.requestId,
   );
   if (before === undefined) await hooks.settle?.({ ...spec, ...(spec.id !== undefined && { id: ids?.[0] ?? spec.id }) }, context);
-  return respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined);
+  return await pauseIfSlow(context, () => respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined));
 }
 
 /** @param creation the request, if it created the resource */

@@ -1,7 +1,7 @@
-/** Runs expensive read-only work, such as what-if, in slices that together use at most a quarter of the main thread. */
+/** Runs expensive read-only work in slices, so that it does not block the main thread. */
 import { setImmediate, setTimeout } from "node:timers/promises";
-import { unavailable } from "../base/errors.ts";
-import type { Steps } from "../base/async/steps.ts";
+import { type RoostError, unavailable } from "../base/errors.ts";
+import { mapSteps, type Steps } from "../base/async/steps.ts";
 import { SerialQueue } from "../base/async/concurrency.ts";
 import type { CallContext } from "./context.ts";
 
@@ -13,35 +13,76 @@ let nextSlice: Promise<unknown> = Promise.resolve();
 /** The calls of each user. A calculation may hold a copy of the state, so each user runs one at a time. */
 const queues = new Map<string, SerialQueue>();
 
-export async function runPaced<T>(
-  { identity, signal }: Pick<CallContext, "identity" | "signal">,
-  steps: Pick<Steps<T>, "next">,
-): Promise<T> {
+type Caller = Pick<CallContext, "identity" | "signal">;
+
+function getQueue({ identity }: Caller): SerialQueue {
   const user = identity.kind === "user" ? identity.name : "";
-  const queue = queues.get(user) ?? new SerialQueue();
-  queues.set(user, queue);
-  return await queue.run(async () => {
+  if (!queues.has(user)) queues.set(user, new SerialQueue());
+  return queues.get(user)!;
+}
+
+/** For work that can take many seconds, such as what-if. Its slices together use at most a quarter of the main thread. */
+export function runPaced<T>(context: Caller, steps: Pick<Steps<T>, "next">): Promise<T> {
+  return getQueue(context).run(async () => {
     for (;;) {
-      const step = await runSlice(steps, signal);
+      const step = await runSlice(steps, context.signal);
       if (step.done === true) return step.value;
     }
   });
 }
 
 /** For a calculation that cannot be interrupted, because it reads the live state. It must limit its own work. */
-export function runPacedOnce<T>(context: Pick<CallContext, "identity" | "signal">, calculate: () => T): Promise<T> {
+export function runPacedOnce<T>(context: Caller, calculate: () => T): Promise<T> {
   return runPaced(context, { next: () => ({ done: true, value: calculate() }) });
+}
+
+/** For work that is usually short. Between its slices, it waits only for what else is ready to run. */
+export function runSliced<T>(context: Caller, steps: Steps<T>): Promise<T> {
+  return getQueue(context).run(async () => {
+    for (;;) {
+      await setImmediate();
+      if (context.signal.aborted) throw cancelledError();
+      const step = advance(steps);
+      // What the caller does with the result is not part of the last slice.
+      if (step.done === true) return await setImmediate().then(() => step.value);
+    }
+  });
+}
+
+/** Like `runSliced`, but work that fits into one slice never waits. */
+export async function runSlicedIfSlow<T>(context: Caller, steps: Steps<T>): Promise<T> {
+  const step = advance(steps);
+  return step.done === true ? step.value : await runSliced(context, steps);
+}
+
+/** Like `Array.map`, in slices if it is slow. The state may change between two items. */
+export function mapSliced<Item, T>(context: Caller, items: Iterable<Item>, convert: (item: Item) => T): Promise<T[]> {
+  return runSlicedIfSlow(context, mapSteps(items, convert));
+}
+
+/** For one step of a call that has several slow ones. If it outlasts a slice, others run before the call continues. */
+export async function pauseIfSlow<T>(context: Caller, calculate: () => T): Promise<T> {
+  return (await mapSliced(context, [calculate], (step) => step()))[0]!;
+}
+
+function cancelledError(): RoostError {
+  return unavailable("cancelled", "the call was cancelled while waiting for CPU time");
+}
+
+function advance<T>(steps: Pick<Steps<T>, "next">): IteratorResult<void, T> {
+  const startMs = performance.now();
+  let step = steps.next();
+  while (step.done !== true && performance.now() - startMs < SLICE_MS) step = steps.next();
+  return step;
 }
 
 function runSlice<T>(steps: Pick<Steps<T>, "next">, signal: AbortSignal): Promise<IteratorResult<void, T>> {
   let tookMs = 0;
   const slice = nextSlice.then(() => {
-    if (signal.aborted) throw unavailable("cancelled", "the call was cancelled while waiting for CPU time");
+    if (signal.aborted) throw cancelledError();
     const startMs = performance.now();
     try {
-      let step = steps.next();
-      while (step.done !== true && performance.now() - startMs < SLICE_MS) step = steps.next();
-      return step;
+      return advance(steps);
     } finally {
       tookMs = performance.now() - startMs;
     }

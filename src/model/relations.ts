@@ -1,8 +1,7 @@
 /** What a resource or a VM uses, and what uses it. Links between resources come from the fields that their kinds declare. Pure. */
+import { mapSteps, type Steps } from "../base/async/steps.ts";
 import { listScheduledVms } from "./backup/schedule.ts";
 import { selectVms } from "./edge/load-balancer.ts";
-import { mayUseFloatingIp } from "./edge/nat.ts";
-import { firewallAppliesTo } from "./network/firewall.ts";
 import { ENTRY_KINDS } from "./network/format-paths.ts";
 import { isPolicyMember } from "./placement/policy.ts";
 import { listFields, type Values } from "./resource-fields.ts";
@@ -11,6 +10,7 @@ import { findKind, RESOURCE_KINDS, type ResourceRows, type ResourceTable } from 
 import { selectScheduledVms } from "./schedule/schedule.ts";
 import type { View } from "./view.ts";
 import type { Vm } from "./vm/vm.ts";
+import { matchesSelector } from "./vm/selector.ts";
 
 export interface ObjectRef {
   /** `vm`, `service`, or the name of a resource kind. */
@@ -30,8 +30,8 @@ const filterVms = ({ vms }: View, isWanted: (vm: Vm) => boolean): Vm[] => [...vm
 /** The VMs that a resource acts on. Its fields do not name those that it selects by label. */
 const TARGETS: { [Table in ResourceTable]?: (view: View, row: ResourceRows[Table]) => Vm[] } = {
   backupSchedules: listScheduledVms,
-  firewalls: (view, row) => filterVms(view, ({ definition }) => firewallAppliesTo(row, definition)),
-  floatingIps: (view, row) => filterVms(view, ({ id, definition }) => row.target?.vmId === id || mayUseFloatingIp(row, definition)),
+  firewalls: (view, row) => filterVms(view, ({ definition }) => matchesSelector(row, definition)),
+  floatingIps: (view, row) => filterVms(view, ({ id, definition }) => row.target?.vmId === id || matchesSelector(row, definition)),
   loadBalancers: selectVms,
   policies: (view, row) => filterVms(view, (vm) => isPolicyMember(row, vm)),
   portForwards: (view, row) => filterVms(view, ({ id }) => row.vmId === id),
@@ -39,17 +39,17 @@ const TARGETS: { [Table in ResourceTable]?: (view: View, row: ResourceRows[Table
 };
 
 /** The result may repeat an object, or name one that does not exist or that the caller may not see. */
-export function listRelations(view: View, subject: ObjectRef): Record<"uses" | "usedBy", ObjectRef[]> {
+export function* listRelations(view: View, subject: ObjectRef): Steps<Record<"uses" | "usedBy", ObjectRef[]>> {
   const isSubject = ({ kind, name }: ObjectRef): boolean => kind === subject.kind && name === subject.name;
   const vm = subject.kind === "vm" ? view.vms.get(view.vmIdByName.get(subject.name) ?? "") : undefined;
   // Matching every VM against every other resource would take seconds in a large cluster.
   const narrow = Object.create(view, { vms: { value: new Map(vm && [[vm.id, vm]]) } }) as View;
-  const links = RESOURCE_KINDS.flatMap((kind) =>
-    listResources(kind, view).flatMap((row) => {
-      const isOwn = isSubject(toRef(kind, row));
-      return [...listFieldLinks(view, kind, row, isOwn ? null : subject.kind), ...listVmLinks(isOwn ? view : narrow, kind, row)];
-    }),
-  );
+  const rows = RESOURCE_KINDS.flatMap((kind) => listResources(kind, view).map((row) => ({ kind, row })));
+  const linksByRow = yield* mapSteps(rows, ({ kind, row }) => {
+    if (isSubject(toRef(kind, row))) return [...listFieldLinks(view, kind, row, null), ...listVmLinks(view, kind, row)];
+    return vm === undefined ? listFieldLinks(narrow, kind, row, subject.kind) : listVmLinks(narrow, kind, row);
+  });
+  const links = linksByRow.flat();
   for (const { id, name, vdc, roles } of view.services.values()) {
     const balancers = roles.flatMap(({ loadBalancerId }) => view.loadBalancers.get(loadBalancerId ?? "") ?? []);
     const parts = [{ kind: "vdc", name: vdc }, ...balancers.map((one) => ({ kind: "load-balancer", name: one.name }))];

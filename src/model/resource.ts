@@ -213,7 +213,7 @@ export function listSecrets(kind: ResourceKind, spec: ResourceSpec): Secret[] {
 
 /** Returns a table's rows in the order of their keys. A Map's own order differs between replicas, so no applier may depend on it. */
 export function sortedRows<Row>(table: ReadonlyMap<string, Row>): Row[] {
-  return [...table].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, row]) => row);
+  return [...table.keys()].toSorted().map((key) => table.get(key)!);
 }
 
 /** Returns all validation errors of a spec. */

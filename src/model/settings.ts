@@ -312,13 +312,15 @@ const RULES = {
 export const SETTING_RULES: Record<SettingKey, SettingRule> = RULES;
 export const SETTING_KEYS = Object.keys(SETTING_RULES) as SettingKey[];
 
+const DEFAULTS = pickDefaults(SETTING_KEYS) as Settings;
+
 export function defaultSettings(): Settings {
-  return pickDefaults(SETTING_KEYS) as Settings;
+  return { ...DEFAULTS };
 }
 
 /** All settings of a cluster, with defaults filled in. */
 export function resolveSettings(cluster: { settings: Settings } | null | undefined): Settings {
-  return { ...defaultSettings(), ...cluster?.settings };
+  return { ...DEFAULTS, ...cluster?.settings };
 }
 
 /** The settings in a new cluster's row. */

@@ -127,7 +127,9 @@ export function cloneSchedulerState(present: State, more: readonly TableName[] =
     if (!INPUTS[name].any && !more.includes(name)) continue;
     const rows = state.table(name);
     assert(rows instanceof Table, `table ${name} cannot be copied`);
-    rows.copyFrom(present.table(name) as typeof rows);
+    const source = present.table(name) as typeof rows;
+    // Only the scheduler may depend on the order of rows, and sorting all volumes and backups is slow.
+    rows.copyFrom(source, INPUTS[name].any ? source.orderedKeys() : source.keys());
   }
   state.cluster = state.table("cluster").get("self") ?? null;
   state.index = present.index;

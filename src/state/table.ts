@@ -57,10 +57,10 @@ export class Table<Row, IndexName extends string = never> extends Map<string, Ro
   }
 
   /** Fills this empty table as writing each row would, without computing anything again. A subclass copies what it adds. */
-  copyFrom(source: this): void {
-    for (const key of source.orderedKeys()) this.set(key, source.get(key)!);
+  copyFrom(source: this, keys = source.orderedKeys()): void {
+    for (const key of keys) this.set(key, source.get(key)!);
     for (const [name, key] of source.idByName) this.idByName.set(name, key);
-    for (const name in this.indexes) for (const [value, keys] of source.indexes[name]) this.indexes[name].set(value, new Set(keys));
+    for (const name in this.indexes) for (const [value, found] of source.indexes[name]) this.indexes[name].set(value, new Set(found));
     this.used.copyFrom(source.used);
   }
 

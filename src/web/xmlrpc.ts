@@ -1,4 +1,5 @@
 /** The endpoint for OpenNebula's XML-RPC. Unlike REST, it carries the credentials in the request body. */
+import { setImmediate } from "node:timers/promises";
 import type { ApiDispatcher } from "../api/server.ts";
 import { quotaExceededError } from "../base/rpc/caller-memory-quota.ts";
 import { type Request, type ResponseOut, serviceDefinition, type ServiceName, type UnaryMethod } from "../base/rpc/rpc.ts";
@@ -30,9 +31,10 @@ export async function acceptXmlRpcCall(calls: ApiDispatcher, exchange: Exchange,
       // Encoding gives both messages the defaults that they would have over gRPC.
       const codec = serviceDefinition(`roost.v1.${service}`)[name]!;
       const received = codec.requestDeserialize(codec.requestSerialize(request)) as object;
-      return codec.responseDeserialize(
-        codec.responseSerialize(await callMethod(calls, { ...exchange, token, signal }, codec.path, received)),
-      ) as never;
+      const response = codec.responseSerialize(await callMethod(calls, { ...exchange, token, signal }, codec.path, received));
+      // Encoding and decoding a large list would together block the main thread for too long.
+      await setImmediate();
+      return codec.responseDeserialize(response) as never;
     };
   const findToken = (head: Buffer): string | null => {
     const token = /:(roost_[\w-]+)/.exec(head.toString("latin1"))?.[1] ?? null;

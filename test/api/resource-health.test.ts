@@ -17,6 +17,7 @@ import { createBalancer, withEdgeNodes } from "../support/cluster/edges.ts";
 import { storageCluster } from "../support/cluster/storage.ts";
 import { createCa } from "../../src/cluster/certificates/ca.ts";
 import { diskIn } from "../state/log.ts";
+import { finishSteps } from "../../src/base/async/steps.ts";
 
 type Checks = typeof RESOURCE_CHECKS;
 type CheckedTable = { [Table in keyof Checks]: Checks[Table] extends string ? never : Table }[keyof Checks];
@@ -109,7 +110,7 @@ for (const [table, fail] of Object.entries(FAILURES))
     fail(log.state);
     t.ok(isReported());
     t.match(
-      listResourceHealth(log.state, NOW_MS).filter(({ name }) => name === "one"),
+      finishSteps(listResourceHealth(log.state, NOW_MS)).filter(({ name }) => name === "one"),
       [{ health: /^(?:warning|error)$/ }],
     );
   });
@@ -120,7 +121,7 @@ t.test("a port forward that a firewall blocks is not healthy", async (t) => {
   put(log.state, "firewalls", { vms: ["vm0"], labels: {}, allow: ["tcp/80"] });
   for (const vmPort of [22, 80]) put(log.state, "portForwards", { vmId: "vm0", protocol: "tcp", port: vmPort, vmPort }, `to${vmPort}`);
   t.match(
-    listResourceHealth(log.state, NOW_MS).filter(({ kind }) => kind === "port-forward"),
+    finishSteps(listResourceHealth(log.state, NOW_MS)).filter(({ kind }) => kind === "port-forward"),
     [{ findings: [{ what: "a firewall of vm0 blocks tcp/22" }] }, { health: "ok" }],
   );
 });
@@ -130,7 +131,8 @@ t.test("what no reachable node has reported is unknown", async (t) => {
   put(state, "pools", { ...testPool("one", true), id: "one" });
   put(state, "networks", { number: 2 });
   put(state, "hostDevices", { match: ["pci:10de:2204"], vdcs: [] });
-  const listHealth = (): string[] => listResourceHealth(state, NOW_MS).flatMap(({ name, health }) => (name === "one" ? health : []));
+  const listHealth = (): string[] =>
+    finishSteps(listResourceHealth(state, NOW_MS)).flatMap(({ name, health }) => (name === "one" ? health : []));
   t.same(listHealth(), ["unknown", "unknown", "unknown"]);
   reportOnN1(state, {
     pools: [{ ...poolStatus("one", true), poolId: "one" }],
@@ -145,7 +147,7 @@ t.test("what no reachable node has reported is unknown", async (t) => {
 t.test("a store is healthy only once it has been seen and read, and a silent receiver never is", async (t) => {
   const { state } = withEdgeNodes(1);
   const store = { address: { kind: "dir", path: "/mnt" }, secrets: {}, vdcs: [] };
-  const getHealth = (wanted: string) => listResourceHealth(state, NOW_MS).find(({ kind }) => kind === wanted)?.health;
+  const getHealth = (wanted: string) => finishSteps(listResourceHealth(state, NOW_MS)).find(({ kind }) => kind === wanted)?.health;
   put(state, "receivers", {});
   t.equal(getHealth("receiver"), "unchecked");
   put(state, "backupStores", { ...store, scannedAtMs: 1 });
@@ -200,7 +202,7 @@ t.test("no message shows what an unreachable node last measured", async (t) => {
   state.nodes.set("n1", { ...state.nodes.get("n1")!, state: "unreachable", parkedMs: 60_000 });
   t.notMatch(render(), /77777|"active"|draining/);
   t.match(render(), "unknown, because the node is unreachable");
-  t.match(listResourceHealth(state, NOW_MS).at(-1), { name: "one", health: "unknown" });
+  t.match(finishSteps(listResourceHealth(state, NOW_MS)).at(-1), { name: "one", health: "unknown" });
 });
 
 t.test("the storage of hosts that are off is not shown as up", async (t) => {

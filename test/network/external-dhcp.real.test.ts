@@ -57,8 +57,8 @@ t.test("a LAN with its own DHCP server", async (t) => {
     log.ok(createFirewall({ name: "web", vms: ["web"], allow: ["icmp"] }));
     await site.apply();
     for (const i of [1, 2]) await observe(i);
-    t.same(listVmAddresses(log.state, log.vm("web")), ["10.99.0.51"]);
-    t.same(listVmAddresses(log.state, log.vm("db")), ["10.99.0.52"]);
+    t.same(listVmAddresses(log.vm("web")), ["10.99.0.51"]);
+    t.same(listVmAddresses(log.vm("db")), ["10.99.0.52"]);
     t.same(await site.fabrics[0]!.listObservedLeases(), [], "a reported lease is not reported again");
     t.same(await site.apply(), []);
     await site.serve(t, "db", 5_432);

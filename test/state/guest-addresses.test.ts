@@ -75,7 +75,7 @@ t.test("observed leases", async (t) => {
     const { claim, definition } = log.vm(vmId);
     return { type: "guest.lease", vmId, generation: claim!.generation, mac: definition.nics[0]!.mac, ip } as const;
   };
-  const listAll = (): string[][] => ["a", "b"].map((name) => listVmAddresses(log.state, log.vm(name)));
+  const listAll = (): string[][] => ["a", "b"].map((name) => listVmAddresses(log.vm(name)));
   log.refused(lease("a", "192.168.1.5"), { origin: "n2" });
   for (const ip of ["192.168.1.5", "10.1.0.1", "224.0.0.1", "1.2.3.4 accept"]) log.ok(lease("a", ip), { origin: "n1" });
   t.same(listAll(), [["192.168.1.5"], []], "an address that roost manages is ignored");

@@ -10,13 +10,14 @@ import {
 } from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
 import { isIpv6 } from "../../model/network/ipv6.ts";
-import { type FloatingIp, mayUseFloatingIp } from "../../model/edge/nat.ts";
+import type { FloatingIp } from "../../model/edge/nat.ts";
 import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";
-import { listSharedAddresses, listSharedIps } from "../../model/network/vm-addresses.ts";
+import { listSharedAddresses } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ExtraAddresses, GuestNic } from "../../network/fabric.ts";
+import { groupBySelectors } from "../../model/vm/selector.ts";
 
 const NONE: ExtraAddresses = {
   onLink: [],
@@ -28,11 +29,16 @@ const NONE: ExtraAddresses = {
   isDhcpClient: false,
 };
 
-/** Protected addresses are subtracted here as well as refused by the API, because a network or a node may be added later. */
+/**
+ * Protected addresses are subtracted here as well as refused by the API, because a network or a node may be added later.
+ * @param usable the floating IPs that select the VM
+ * @param groups a cache for one view. NICs that may use the same floating IPs form a group.
+ */
 export function findExtraAddresses(
   view: View,
-  { vm, nic, network }: { vm: Vm; nic: NicDefinition; network: Network },
+  { vm, nic, network, usable }: { vm: Vm; nic: NicDefinition; network: Network; usable: readonly FloatingIp[] },
   hosts: readonly Node[],
+  groups: Map<string, { shared: string[]; vrrpPeers: string[] }>,
 ): Pick<GuestNic, "extra" | "sources"> {
   const vdc = getVdcName(vm.definition);
   if (hasExternalDhcp(network)) {
@@ -40,7 +46,11 @@ export function findExtraAddresses(
     return { extra: { ...NONE, onLink, isDhcpClient: true } };
   }
   const isTrusted = canForwardIn(network, vdc);
-  const shared = listSharedAddresses(view, vm, network.id);
+  const floatingIps = usable.filter(({ networkId }) => networkId === network.id);
+  const key = floatingIps.map(({ id }) => id).join();
+  if (!groups.has(key))
+    groups.set(key, { shared: listSharedAddresses(view, vm, network.id), vrrpPeers: listVrrpPeers(view, network, floatingIps) });
+  const { shared, vrrpPeers } = groups.get(key)!;
   const allowed = (isTrusted && nic.allowedAddresses) || [];
   if (shared.length === 0 && allowed.length === 0) return {};
   const blocks = parseBlocks(allowed);
@@ -58,7 +68,7 @@ export function findExtraAddresses(
       onLink: [...shared, ...subtractRanges(inSubnet, removed)],
       forwarded,
       serviceMacs: forwarded.length === 0 ? [] : listServiceMacs(view, network, hosts),
-      vrrpPeers: listVrrpPeers(view, network, listSharedIps(view, vm, network.id)),
+      vrrpPeers,
       isVrrpClosed: allowed.length === 0,
       // Any router of a LAN, and any other tenant of a shared network, may use the same virtual MAC address.
       hasVirtualMac: isTrusted && network.lan === undefined,
@@ -80,6 +90,6 @@ function listServiceMacs(view: View, network: Network, hosts: readonly Node[]): 
 /** The addresses of all NICs that may use one of these floating IPs. */
 function listVrrpPeers(view: View, network: Network, shared: readonly FloatingIp[]): string[] {
   if (shared.length === 0) return [];
-  const members = [...view.vms.values()].filter(({ definition }) => shared.some((row) => mayUseFloatingIp(row, definition)));
+  const members = groupBySelectors([...view.vms.values()], shared).flatMap(({ selectors, vms }) => (selectors.length === 0 ? [] : vms));
   return members.flatMap(({ definition }) => definition.nics.flatMap((nic) => (nic.network === network.name && nic.ip) || [])).toSorted();
 }

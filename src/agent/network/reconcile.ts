@@ -33,6 +33,7 @@ import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, R
 import { findExtraAddresses } from "./extra-addresses.ts";
 import { listNatEdges } from "./nat-edges.ts";
 import { separateVdcs } from "./vdcs.ts";
+import { mapSelectors } from "../../model/vm/selector.ts";
 
 /** `underlay` holds the nodes' addresses as configured, so it may contain host names. */
 export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
@@ -75,7 +76,11 @@ function listRestrictedHosts(view: View): RestrictedHosts[] {
     return {
       group,
       addresses,
-      allow: rules.map((rule) => ({ protocol: rule.protocol, ports: rule.ports, from: resolver.resolvePeer(rule, DEFAULT_VDC) })),
+      allow: rules.map((rule) => ({
+        protocol: rule.protocol,
+        ports: rule.ports,
+        from: resolver.resolvePeer(rule, DEFAULT_VDC)?.toSorted() ?? null,
+      })),
     };
   });
 }
@@ -176,9 +181,13 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
   const gateways = listNodeEdges(view, nodeId).filter(({ kind }) => kind === "cloud-gateway");
   vms.push(...gateways.flatMap((edge) => listGatewayVms(view, edge).map(({ vm }) => vm)));
   const forwardsByIp = groupForwardsByIp(view);
-  const resolver = new PolicyResolver(view);
+  const present = vms.filter((vm) => vm !== undefined);
+  const byPolicy = new PolicyResolver(view).groupByPolicy(present);
+  const policies = new Map(byPolicy.flatMap((group) => group.vms.map((vm) => [vm, group.policy] as const)));
+  const floatingIps = mapSelectors(present, [...view.floatingIps.values()]);
+  const groups: Parameters<typeof findExtraAddresses>[3] = new Map();
   const nicsOf = (vm: Vm): GuestNic[] => {
-    const policy = isUnregistered(view, vm.id, "firewall") ? CLOSED_POLICY : resolver.getPolicy(vm);
+    const policy = isUnregistered(view, vm.id, "firewall") ? CLOSED_POLICY : policies.get(vm);
     const [gateway] = findCloudGateway(view, vm)?.ports ?? [];
     // Include NICs that are about to be added, so that they are never without rules. Those of a rollback only exist after a restart.
     const { reservedDefinition: _, ...spec } = vm;
@@ -198,7 +207,11 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
       return [
         {
           ...(gateway === undefined
-            ? { port: nicPortName(nic), mac, ...findExtraAddresses(view, { vm, nic, network }, hosts) }
+            ? {
+                port: nicPortName(nic),
+                mac,
+                ...findExtraAddresses(view, { vm, nic, network, usable: floatingIps.get(vm)! }, hosts, groups),
+              }
             : { port: tapName(gateway.ip), mac: gateway.mac, isBehindGateway: true as const }),
           number: network.number,
           ip,
@@ -207,7 +220,7 @@ function listGuestNics(view: View, nodeId: string, networks: readonly Network[],
       ];
     });
   };
-  return vms.flatMap((vm) => (vm === undefined ? [] : nicsOf(vm)));
+  return present.flatMap(nicsOf);
 }
 
 function withIp6(nics: readonly GuestNic[], networks: readonly Network[]): GuestNic[] {

@@ -42,6 +42,7 @@ import { handoverMethods } from "./handover.ts";
 import { twoFactorMethods } from "./two-factor.ts";
 import { providerMethods } from "./identity-provider.ts";
 import { normalizeSerial } from "../../base/rpc/peer-certificate.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 const DEFAULT_TOKEN_MS = 90 * DAY_MS;
 const MAX_TOKEN_MS = 366 * DAY_MS;
@@ -168,7 +169,13 @@ export const userService: ApiHandlers<"UserService"> = {
     const own = listVdcsWithRole(caller.grants, "admin");
     const isShown = (user: User): boolean => canAdminister(caller, user) || own.some((vdc) => user.grants.vdcs?.[vdc] !== undefined);
     const users = [...view.users.values()].filter((user) => isActive(user) && isShown(user));
-    return { users: users.toSorted((a, b) => (a.name < b.name ? -1 : 1)).map(toUser) };
+    return {
+      users: await mapSliced(
+        context,
+        users.toSorted((a, b) => (a.name < b.name ? -1 : 1)),
+        toUser,
+      ),
+    };
   },
 
   async GetUser(request, context) {

@@ -2,9 +2,10 @@
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
-import { listVmsWithTrashed, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { listVmsWithTrashed, type Volume } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
+import { asState } from "../lookup.ts";
 
 /** The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, by `POOL/FILE`. Such a file holds their data and is not public. */
 export type Writers = ReadonlyMap<string, readonly string[]>;
@@ -27,12 +28,12 @@ function findWrittenFile(disk: DiskDefinition): string | null {
 }
 
 export function findVolumes(view: View, reference: string): Volume[] {
-  return [...view.volumes.values()].filter((volume) => volumeReference(volume) === reference);
+  return asState(view).volumes.find("byFile", reference);
 }
 
 /** True for an image that was not created with a VM or for a tenant's vdc. */
 export function isPublicImage({ vdc, vmId, lastVmId, role, file }: Volume): boolean {
-  return vmId === null && lastVmId === undefined && !isGeneratedFileName(file) && (vdc === DEFAULT_VDC || role.kind === "in-place");
+  return vmId === null && lastVmId === undefined && (vdc === DEFAULT_VDC || role.kind === "in-place") && !isGeneratedFileName(file);
 }
 
 /** The files that a VM's guest can read, besides its own disks. */

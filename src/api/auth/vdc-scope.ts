@@ -137,13 +137,17 @@ function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): V
 }
 
 function filterRows<Row>(rows: ReadonlyMap<string, Row>, isShown: (row: Row) => boolean): Map<string, Row> {
-  return new Map([...rows].filter(([, row]) => isShown(row)));
+  const shown = new Map<string, Row>();
+  for (const [key, row] of rows) if (isShown(row)) shown.set(key, row);
+  return shown;
 }
 
 function filterVolumes(view: View, vdcs: ReadonlySet<string>): Map<string, Volume> {
-  const writers = indexWriters(view);
+  let writers: Writers | undefined;
   return filterRows(view.volumes, (volume) =>
-    isPublicImage(volume) ? (writers.get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true) : vdcs.has(volume.vdc),
+    isPublicImage(volume)
+      ? ((writers ??= indexWriters(view)).get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true)
+      : vdcs.has(volume.vdc),
   );
 }
 

@@ -1,4 +1,5 @@
 /** Backups of VMs. */
+import { setImmediate } from "node:timers/promises";
 import { denied, getErrorCode, invalid, notFound, RoostError } from "../../base/errors.ts";
 import { decryptStoreSecrets } from "../../cluster/secrets/resource-secrets.ts";
 import type { Backup, Backup__Output, BackupChoice, GetBackupChoicesRequest__Output } from "../../gen/roost/v1/backup.ts";
@@ -30,9 +31,12 @@ import { fileMethods } from "./files.ts";
 import { findTrashedBackup, listBackupsInTrash, requireTrashedBackup } from "./trash.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatList } from "../../base/text/words.ts";
+import { pauseIfSlow } from "../time-slicing.ts";
 
 /** In one warning. */
 const MAX_NAMED = 50;
+/** A choice that needs no manifest does not pause by itself. */
+const CHOICES_PER_TURN = 50;
 
 export function toBackup(view: View, backup: VmBackup, uses = indexBackupUses(view)): Backup {
   const { id, vmId, vdc, consistency, sizeBytes, addedBytes, damaged, schedule = "", description = "", verifiedAtMs = 0 } = backup;
@@ -110,14 +114,16 @@ function listRequested(view: View, { vm, trash }: { vm: string; trash: boolean }
 async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRequest__Output, context: CallContext) {
   const options = { cluster, ...(store !== "" && { storeId: chooseStore(view, store).id }) };
   const chooser = new BackupChooser(context, view, options);
-  const groups = vm === "" ? groupBackupsByName(chooser.view, options) : new Map([[vm, listBackupsOfName(view, vm)]]);
+  const groups =
+    vm === "" ? await pauseIfSlow(context, () => groupBackupsByName(chooser.view, options)) : new Map([[vm, listBackupsOfName(view, vm)]]);
   // A store that has not been scanned may hold VMs that are not listed at all.
   const unscanned = checkScanned(chooser.view, options);
   if (unscanned !== null && vm === "") throw new RoostError(unscanned.fault, `${unscanned.hint}, or name another store with \`--store\``);
   if (unscanned === null && groups.get(vm)?.length === 0) throw notFound("backed-up VM", vm, "list the backups with `roost backup list`");
   const uses = indexBackupUses(view);
   const choices: BackupChoice[] = [];
-  for (const name of [...groups.keys()].toSorted()) {
+  for (const [i, name] of [...groups.keys()].toSorted().entries()) {
+    if (i % CHOICES_PER_TURN === CHOICES_PER_TURN - 1) await setImmediate();
     const choice = await chooser.choose(name, groups.get(name)!);
     const { backup, refusal } = choice;
     choices.push({

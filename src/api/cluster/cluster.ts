@@ -1,4 +1,5 @@
 /** The cluster as a whole: joining, tokens, settings, certificates, events, failovers. */
+import { setImmediate } from "node:timers/promises";
 import { conflict, denied, invalid, notFound, precondition, throwIfInvalid, unavailable, type Violation } from "../../base/errors.ts";
 import { parseAddress } from "../../base/host-port.ts";
 import { pick } from "../../base/pick.ts";
@@ -71,6 +72,8 @@ const DEFAULT_TOKEN_MS = HOUR_MS;
 const MAX_TOKEN_MS = 7 * 24 * HOUR_MS;
 const MIN_TOKEN_MS = 1_000;
 const MAX_USES = 1_000;
+/** A reader that keeps up would otherwise get all retained events without a pause. */
+const EVENTS_PER_TURN = 200;
 
 function requireCluster(view: View): Cluster {
   if (view.cluster === null)
@@ -450,7 +453,9 @@ export const clusterService: ApiHandlers<"ClusterService"> = {
     if (request.fromRevision < 0) throw invalid("from_revision", "expected 0 or a revision number");
     const from = Math.max(request.fromRevision, request.subscription === "" ? 0 : nextUnackedRevision(context, view, request.subscription));
     const wanted = new Set(request.subjectIds);
+    let count = 0;
     for await (const item of watchEvents(context.store, from, !request.noFollow, context.signal)) {
+      if (++count % EVENTS_PER_TURN === 0) await setImmediate();
       if ("upTo" in item) yield { bookmark: item.upTo };
       else if (!isEventVisible(context.identity, item.event)) continue;
       else if (wanted.size === 0 || wanted.has(item.event.subjectId) || wanted.has(item.event.objectId ?? ""))

@@ -5,6 +5,7 @@ import { type ApiHandlers, serveRead } from "../context.ts";
 import { toVm } from "../messages/convert.ts";
 import { statusService } from "./status.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 export const datacenterService: ApiHandlers<"DatacenterService"> = {
   ListDatacenters: serveRead(({ cluster, clouds }) => {
@@ -19,13 +20,12 @@ export const datacenterService: ApiHandlers<"DatacenterService"> = {
     const { health = "ok", problems = [], nodes = [] } = await statusService.GetStatus({ consistency }, context);
     const view = context.store.view();
     const datacenter = view.cluster?.name ?? "";
-    const vms = [...withoutCanaries(view).vms.values()]
-      .filter(({ state }) => state !== "deleted")
-      .map((vm) => {
-        const { name, vdc = DEFAULT_VDC, cpus, memoryMib, labels } = vm.definition;
-        const { node, addresses } = toVm(view, vm, context.identity);
-        return { name, datacenter, vdc, state: vm.state, node, cpus, memoryMib, ip: addresses?.[0]?.ip, instanceOf: labels[LABELS.name] };
-      });
+    const rows = [...withoutCanaries(view).vms.values()].filter(({ state }) => state !== "deleted");
+    const vms = await mapSliced(context, rows, (vm) => {
+      const { name, vdc = DEFAULT_VDC, cpus, memoryMib, labels } = vm.definition;
+      const { node, addresses } = toVm(view, vm, context.identity);
+      return { name, datacenter, vdc, state: vm.state, node, cpus, memoryMib, ip: addresses?.[0]?.ip, instanceOf: labels[LABELS.name] };
+    });
     return { datacenter: { name: datacenter, health, problems, nodes, vms } };
   },
 };

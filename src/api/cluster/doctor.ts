@@ -34,6 +34,7 @@ import { formatText } from "../../model/messages/format.ts";
 import { performanceHints } from "../../model/health/guest-performance.ts";
 import type { Consistency } from "../../gen/roost/v1/common.ts";
 import { unfiltered } from "../auth/vdc-scope.ts";
+import { runSlicedIfSlow } from "../time-slicing.ts";
 
 /** Delay between inspections, long enough for work in progress to finish. */
 const RECHECK_MS = 1_500;
@@ -100,7 +101,11 @@ export const doctorService: ApiHandlers<"DoctorService"> = {
     const { look, findings } = await confirmFindings(context);
     // These come from the state alone and need no confirmation.
     findings.push(...unprotectedFindings(look.view), ...replicaFindings(look.view), ...ignoredLimitFindings(look.view));
-    findings.push(...listResourceFindings(look.view, context.nowMs()).filter(({ code }) => !CONFIRMED_CODES.test(code)));
+    findings.push(
+      ...(await runSlicedIfSlow(context, listResourceFindings(look.view, context.nowMs()))).filter(
+        ({ code }) => !CONFIRMED_CODES.test(code),
+      ),
+    );
     findings.push(...recoveryKeyFindings(look.view), ...rebootFindings(look.view), ...agentFindings(look.view));
     // Advice for other findings, such as a restart, could lose these disks.
     findings.sort((a, b) => Number(b.code === "detached-disk") - Number(a.code === "detached-disk"));

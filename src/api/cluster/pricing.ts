@@ -9,9 +9,10 @@ import { getCurrency } from "../../model/pricing/rates.ts";
 import { formatMonth } from "../../controllers/pricing/metering.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { type ApiHandlers, serveRead } from "../context.ts";
+import { mapSliced, runSlicedIfSlow } from "../time-slicing.ts";
 
 export const pricingService: ApiHandlers<"PricingService"> = {
-  GetUsageReport: serveRead((view, request, context) => {
+  GetUsageReport: serveRead(async (view, request, context) => {
     const to = requireMonth("to", request.to || formatMonth(context.nowMs()));
     const from = requireMonth("from", request.from || to);
     if (from > to) throw invalid("from", `expected a month that is not after ${to}`);
@@ -19,11 +20,18 @@ export const pricingService: ApiHandlers<"PricingService"> = {
     if (by === undefined) throw invalid("by", `expected one of ${USAGE_GROUPS.join(", ")}, not ${JSON.stringify(request.by)}`);
     const visible = visibleVdcs(context.identity);
     const includesVdc = (vdc: string): boolean => (request.vdc || vdc) === vdc && (visible?.has(vdc) ?? true);
-    const rows = sumMeteredUsage(unfiltered(view), { from, to, by, includesVdc }, context.nowMs());
+    const rows = await runSlicedIfSlow(context, sumMeteredUsage(unfiltered(view), { from, to, by, includesVdc }, context.nowMs()));
     // A deleted vdc still has its usage.
     if (request.vdc !== "" && rows.length === 0 && !vdcExists(view, request.vdc)) throw notFound("vdc", request.vdc);
     const total = rows.reduce(addTotals, { vdc: "", service: "", vm: "", ...NO_USAGE });
-    return { from, to, by, currency: getCurrency(view.cluster?.settings), rows: rows.map(toRow), total: toRow(total) };
+    return {
+      from,
+      to,
+      by,
+      currency: getCurrency(view.cluster?.settings),
+      rows: await mapSliced(context, rows, toRow),
+      total: toRow(total),
+    };
   }),
 };
 

@@ -16,7 +16,7 @@ import { type ApiHandlers, type CallContext, type ReadResult, readState, serveRe
 import { nodeName } from "../messages/convert.ts";
 import { toTask } from "../messages/task.ts";
 import { callLimits, listClusterNodes, queryNodes } from "../query-nodes.ts";
-import { runPacedOnce } from "../time-slicing.ts";
+import { runSlicedIfSlow, runPacedOnce } from "../time-slicing.ts";
 import { getQuorumStatus } from "../ha/ha.ts";
 import { toAlert } from "./alert.ts";
 import { toShutdown } from "./shutdown.ts";
@@ -43,10 +43,10 @@ function listObjects(view: View, context: CallContext): (ObjectRef & { vdc: stri
 }
 
 export const statusService: ApiHandlers<"StatusService"> = {
-  ListResourceStatus: serveRead((view, request, context) => {
+  ListResourceStatus: serveRead(async (view, request, context) => {
     const vdcs = visibleVdcs(context.identity);
     // A tenant sees too little of what is only shared with them to judge it.
-    const judged = listResourceHealth(view, context.nowMs()).filter(({ vdc }) => vdcs?.has(vdc) ?? true);
+    const judged = (await runSlicedIfSlow(context, listResourceHealth(view, context.nowMs()))).filter(({ vdc }) => vdcs?.has(vdc) ?? true);
     const byRef = new Map(judged.map((one) => [formatRef(one), one]));
     const resources = listObjects(view, context)
       .filter(({ kind, name }) => ["", kind].includes(request.kind) && ["", name].includes(request.name))
@@ -58,7 +58,7 @@ export const statusService: ApiHandlers<"StatusService"> = {
     return { resources: WORST_FIRST.flatMap((wanted) => resources.filter(({ health }) => health === wanted)) };
   }),
 
-  ListRelations: serveRead((view, { kind, name }, context) => {
+  ListRelations: serveRead(async (view, { kind, name }, context) => {
     if (kind !== "vm" && findKind(kind)?.name !== kind) throw invalid("kind", "expected vm, or a resource kind such as load-balancer");
     const vms = [...view.vmIdByName.keys()].toSorted().map((vm) => ({ kind: "vm", name: vm }));
     const visible = [...listObjects(view, context), ...vms];
@@ -67,12 +67,13 @@ export const statusService: ApiHandlers<"StatusService"> = {
       return visible.filter((object) => wanted.has(formatRef(object)));
     };
     if (keepVisible([{ kind, name }]).length === 0) throw notFound(spellKind(kind), name);
-    const { uses, usedBy } = listRelations(view, { kind, name });
+    const { uses, usedBy } = await runSlicedIfSlow(context, listRelations(view, { kind, name }));
     return { uses: keepVisible(uses), usedBy: keepVisible(usedBy) };
   }),
 
   async GetStatus(request, context) {
     const { view, info, hasQuorum } = await readBestEffort(context, request.consistency);
+    const judged = await runSlicedIfSlow(context, listResourceHealth(view, context.nowMs()));
     return await runPacedOnce(context, () => {
       const vdcs = visibleVdcs(context.identity);
       const members = [...view.nodes.values()].filter(({ state }) => state !== "removed");
@@ -89,9 +90,7 @@ export const statusService: ApiHandlers<"StatusService"> = {
       const ha = evaluateClusterHa(view, listOpenAlerts(unfiltered(view)));
       const storage = vdcs === null && hasQuorum ? assessStorage(view, context.nowMs()) : null;
       // Pools and networks are counted by node. A tenant sees too little of the rest to judge it.
-      const resources = listResourceHealth(view, context.nowMs()).filter(
-        ({ kind, vdc }) => kind !== "pool" && kind !== "network" && (vdcs?.has(vdc) ?? true),
-      );
+      const resources = judged.filter(({ kind, vdc }) => kind !== "pool" && kind !== "network" && (vdcs?.has(vdc) ?? true));
       return {
         cluster: view.cluster?.name ?? "",
         node: nodeName(view, context.nodeId),

@@ -30,6 +30,7 @@ import { type ApiHandlers, type CallContext, nodeCaller, propose, proposeOnce, r
 import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "../volume/source.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 function toImage(view: View, name: string, copies: readonly Volume[]): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
@@ -201,9 +202,9 @@ function actOnImage(
 }
 
 export const imageService: ApiHandlers<"ImageService"> = {
-  ListImages: serveRead((view) => {
+  ListImages: serveRead(async (view, _request, context) => {
     const images = [...listImages(view)].toSorted(([a], [b]) => (a < b ? -1 : 1));
-    return { images: images.map(([name, copies]) => toImage(view, name, copies)) };
+    return { images: await mapSliced(context, images, ([name, copies]) => toImage(view, name, copies)) };
   }),
 
   GetImage: serveRead((view, request) => {

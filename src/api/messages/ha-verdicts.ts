@@ -5,7 +5,7 @@ import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
 import { createHaEvaluator, findHaRegressions } from "../../controllers/ha/verdict.ts";
 import type { CallContext } from "../context.ts";
-import { runPacedOnce } from "../time-slicing.ts";
+import { runSlicedIfSlow, runPacedOnce } from "../time-slicing.ts";
 import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { listOpenAlerts, type Problem } from "../../model/health/alert.ts";
 
@@ -30,9 +30,11 @@ export function addHaVerdicts(context: CallContext, view: View, messages: readon
 }
 
 /** Returns a warning for each reason why a change would cost VMs their HA protection. It names only VMs that the caller may see. */
-export function describeHaRegressions({ identity }: CallContext, before: View, after: View): string[] {
-  const vdcs = visibleVdcs(identity);
-  const losses = findHaRegressions(before, after).filter(({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true);
+export async function describeHaRegressions(context: CallContext, before: View, after: View): Promise<string[]> {
+  const vdcs = visibleVdcs(context.identity);
+  const losses = (await runSlicedIfSlow(context, findHaRegressions(before, after))).filter(
+    ({ vm }) => vdcs?.has(getVdcName(vm.definition)) ?? true,
+  );
   return [...Map.groupBy(losses, ({ reason }) => reason)].map(
     ([reason, group]) =>
       `${formatList(group.map(({ vm }) => vm.definition.name))} will no longer be HA-protected after this change: ${reason}`,

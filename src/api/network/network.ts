@@ -4,7 +4,7 @@ import { toIpv6 } from "../../model/network/network.ts";
 import { type ApiHandlers, type CallContext, readState, serveRead } from "../context.ts";
 import { listObservedLeases } from "../../model/network/vm-addresses.ts";
 import { findNetwork, findVm, paginateByKey } from "../lookup.ts";
-import { invalid, notFound } from "../../base/errors.ts";
+import { exhausted, invalid, notFound } from "../../base/errors.ts";
 import { ConnectionExplainer, parseTraffic, resolveConnection } from "../../model/network/explain-connection.ts";
 import { formatRuleKey, listRules } from "../../model/network/firewall.ts";
 import { normalizeIp6 } from "../../model/network/ipv6.ts";
@@ -17,9 +17,11 @@ import type { View } from "../../model/view.ts";
 import { generateKeys } from "../../network/wireguard.ts";
 import { describePath } from "../../model/network/format-paths.ts";
 import { PATH_STATES, PathTracer } from "../../model/network/inbound-paths.ts";
-import { formatRef } from "../../model/relations.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 const MAX_PATHS = 50;
+/** Each port of each load balancer is a path to each of its members, so a vdc can have millions. */
+const MAX_TRACED_PATHS = 20_000;
 
 export const networkService: ApiHandlers<"NetworkService"> = {
   ListLeases: serveRead((view, request) => {
@@ -79,7 +81,7 @@ export const firewallService: ApiHandlers<"FirewallService"> = {
     return { allowed: checks.every(({ allowed }) => allowed), sourceAddress, destinationAddress, checks };
   },
 
-  ListInboundPaths: serveRead((view, { vm, via, source, traffic: typed }, context) => {
+  ListInboundPaths: serveRead(async (view, { vm, via, source, traffic: typed }, context) => {
     const traffic = /^\d+$/.test(typed) ? `tcp/${typed}` : typed;
     if (traffic !== "") parseTraffic(traffic, false);
     if (source !== "" && parseIp(source) === null) throw invalid("source", "expected an IPv4 address, such as 203.0.113.7");
@@ -88,11 +90,19 @@ export const firewallService: ApiHandlers<"FirewallService"> = {
       vm === ""
         ? [...view.vms.values()].filter(({ desired }) => !desired.deleted && (via !== "" || desired.power === "on"))
         : [findVm(view, vm)];
-    const paths = vms
-      .flatMap((one) => tracer.trace(one, { source, traffic }))
-      .filter(({ hops }) => via === "" || formatRef(hops[0]) === via)
-      .toSorted((a, b) => PATH_STATES.indexOf(a.state) - PATH_STATES.indexOf(b.state) || describePath(a).localeCompare(describePath(b)));
-    return { paths: paths.slice(0, MAX_PATHS), total: paths.length };
+    let total = 0;
+    const traces = await mapSliced(context, vms, (one) => {
+      const found = tracer.listPaths(one, { source, traffic }, via);
+      total += found.length;
+      if (total <= MAX_TRACED_PATHS) return found;
+      throw exhausted("too-many-paths", `there are more than ${MAX_TRACED_PATHS} paths to check`, "name a VM, or a port");
+    });
+    const ranked = await mapSliced(context, traces.flat(), (trace) => {
+      const path = trace();
+      return { path, rank: `${PATH_STATES.indexOf(path.state)} ${describePath(path)}` };
+    });
+    const worst = ranked.toSorted((a, b) => a.rank.localeCompare(b.rank)).slice(0, MAX_PATHS);
+    return { paths: worst.map(({ path }) => path), total };
   }),
 };
 

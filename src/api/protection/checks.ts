@@ -60,10 +60,11 @@ export function createProtectionChecker(
   nowMs: number,
   inspection: DataInspection,
   suggest = createScheduleRemedies(view),
+  known = listProblems(unfiltered(view), nowMs, null),
 ): (vm: Vm) => Record<Aspect, Check> {
   // Tenants see neither the schedules that back up their VMs, nor all stores.
   const state = unfiltered(view);
-  const problems = dedupeFindings([...listProblems(state, nowMs, null), ...inspection.problems]);
+  const problems = dedupeFindings([...known, ...inspection.problems]);
   const findings = indexFindings(state, problems);
   const judge = createScopedHaEvaluator(view, problems);
   const enabled = sortedRows(state.backupSchedules).filter(({ paused }) => paused !== true);

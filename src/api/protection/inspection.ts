@@ -10,6 +10,7 @@ import { confirmFindings } from "../cluster/doctor.ts";
 import type { CallContext } from "../context.ts";
 import { isLostDisk } from "../../controllers/ha/verdict.ts";
 import { listOpenAlerts } from "../../model/health/alert.ts";
+import { runPacedOnce } from "../time-slicing.ts";
 
 export interface DataInspection {
   /** When it began. */
@@ -58,7 +59,8 @@ async function inspect(context: CallContext): Promise<DataInspection> {
   // What the inspection could not check has not healed.
   const isComplete = unasked.length === 0 && findings.every(({ code }) => code !== "unchecked");
   const lostDisks = isComplete ? [] : listOpenAlerts(look.view).filter(isLostDisk);
-  return { atMs, revision, problems: [...findings, ...unasked, ...lostDisks], seenBy: indexSeenVolumes(look.view, look.inspections) };
+  const seenBy = await runPacedOnce(context, () => indexSeenVolumes(look.view, look.inspections));
+  return { atMs, revision, problems: [...findings, ...unasked, ...lostDisks], seenBy };
 }
 
 /** A VM's own node has the last word, because what the others see is of no use to a guest that has opened something else. */

@@ -5,14 +5,16 @@ import { type Aspect, ASPECTS, isGap } from "../../model/protection/aspects.ts";
 import type { Vm } from "../../model/vm/vm.ts";
 import { type ApiHandlers, readState, serveRead } from "../context.ts";
 import { paginateByKey } from "../lookup.ts";
-import { runPacedOnce } from "../time-slicing.ts";
+import { mapSliced, runPacedOnce, runSlicedIfSlow } from "../time-slicing.ts";
 import { type Check, GAP_KINDS, type GapKind, GAPS } from "./check.ts";
 import { createProtectionChecker } from "./checks.ts";
 import { inspectData } from "./inspection.ts";
 import { listRecoveryPoints } from "./recovery-points.ts";
 import { createScheduleRemedies } from "./schedule-remedies.ts";
-import { visibleVdcs } from "../auth/vdc-scope.ts";
+import { unfiltered, visibleVdcs } from "../auth/vdc-scope.ts";
 import { withoutCanaries } from "../../model/self-test/canaries.ts";
+import { listProblemsInSteps } from "../alert-sources.ts";
+import { buildPage } from "../pages.ts";
 
 interface Row {
   vm: Vm;
@@ -51,22 +53,22 @@ export const protectionService: ApiHandlers<"ProtectionService"> = {
     const leastAgeMs = visibleVdcs(context.identity) === null ? 0 : TENANT_INSPECTION_AGE_MS;
     const { info } = await readState(context, request.consistency);
     const inspection = await inspectData(context, Math.max(request.maxInspectionAgeMs, leastAgeMs));
-    return await runPacedOnce(context, () => {
-      const view = context.store.view();
-      const suggest = createScheduleRemedies(view);
-      const check = createProtectionChecker(view, context.nowMs(), inspection, suggest);
-      const all = [...withoutCanaries(view).vms.values()]
-        .filter(({ desired, restoreTest }) => !desired.deleted && restoreTest === undefined)
-        .map((vm) => ({ vm, checks: check(vm) }));
-      const found = all.filter(({ vm }) => vm.definition.name.includes(request.search));
-      const { rows, nextPageToken } = paginateByKey(found, toSortKey, request);
-      const vms = rows.map(({ vm: { definition }, checks }) => ({
-        vm: definition.name,
-        vdc: getVdcName(definition),
-        checks: (Object.keys(ASPECTS) as Aspect[]).map((aspect) => ({ aspect, ...checks[aspect] })),
-      }));
-      return { summary: summarize(all), vms, nextPageToken, scheduleAll: suggest.scheduleAll, read: info };
-    });
+    const view = context.store.view();
+    const known = await runSlicedIfSlow(context, listProblemsInSteps(unfiltered(view), context.nowMs(), null));
+    const suggest = createScheduleRemedies(view);
+    const check = await runPacedOnce(context, () => createProtectionChecker(view, context.nowMs(), inspection, suggest, known));
+    const subjects = [...withoutCanaries(view).vms.values()].filter(
+      ({ desired, restoreTest }) => !desired.deleted && restoreTest === undefined,
+    );
+    const all = await mapSliced(context, subjects, (vm) => ({ vm, checks: check(vm) }));
+    const found = all.filter(({ vm }) => vm.definition.name.includes(request.search));
+    const page = await runPacedOnce(context, () => paginateByKey(found, toSortKey, request));
+    const { messages: vms, nextPageToken } = await buildPage(context, page, ({ vm: { definition }, checks }) => ({
+      vm: definition.name,
+      vdc: getVdcName(definition),
+      checks: (Object.keys(ASPECTS) as Aspect[]).map((aspect) => ({ aspect, ...checks[aspect] })),
+    }));
+    return { summary: summarize(all), vms, nextPageToken, scheduleAll: suggest.scheduleAll, read: info };
   },
 
   ListRecoveryPoints: serveRead(listRecoveryPoints),

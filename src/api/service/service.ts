@@ -15,6 +15,7 @@ import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeO
 import { toService, toServiceDefinition } from "../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 function tryFindService({ services }: View, text: string): Service | undefined {
   return services.get(text) ?? [...services.values()].find(({ name }) => name === text);
@@ -62,9 +63,9 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     return { ...respond(context, definition.name, result), change: outcome, warnings, losses, definition: stored };
   },
 
-  ListServices: serveRead((view, _request, context) => {
+  ListServices: serveRead(async (view, _request, context) => {
     const rows = [...view.services.values()].toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    return { services: rows.map((service) => toService(view, service, context.identity, context.nowMs())) };
+    return { services: await mapSliced(context, rows, (service) => toService(view, service, context.identity, context.nowMs())) };
   }),
 
   GetService: serveRead((view, request, context) => {

@@ -11,6 +11,7 @@ import { findVm, findVolume, paginateByKey, tryFindVolume } from "../lookup.ts";
 import { nodeName, resolveNodeNames, toDefinition } from "../messages/convert.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { buildPage } from "../pages.ts";
 
 /** The snapshots of the VM or volume with this id or name. A name also matches deleted ones. */
 export function listSourceSnapshots(view: View, kind: "vm" | "volume", text: string): Snapshot[] {
@@ -119,14 +120,15 @@ export function listCreationWarnings(view: View, row: Snapshot): string[] {
 }
 
 export const snapshotService: ApiHandlers<"SnapshotService"> = {
-  ListSnapshots: serveRead((view, { vm, volume, ...page }, context) => {
+  ListSnapshots: serveRead(async (view, { vm, volume, ...request }, context) => {
     if (vm !== "" && volume !== "") throw invalid("volume", "expected either a VM or a volume");
     const all =
       vm === "" && volume === ""
         ? [...view.snapshots.values()].filter(({ kind }) => kind !== "template")
         : listSourceSnapshots(view, vm === "" ? "volume" : "vm", vm || volume);
-    const { rows, nextPageToken } = paginateByKey(all, ({ createdAtMs, id }) => `${String(createdAtMs).padStart(16, "0")} ${id}`, page);
-    return { snapshots: rows.map((row) => toSnapshot(context, view, row)), nextPageToken };
+    const page = paginateByKey(all, ({ createdAtMs, id }) => `${String(createdAtMs).padStart(16, "0")} ${id}`, request);
+    const { messages, nextPageToken } = await buildPage(context, page, (row) => toSnapshot(context, view, row));
+    return { snapshots: messages, nextPageToken };
   }),
 
   GetSnapshot: serveRead((view, { snapshot, volume }, context) => ({

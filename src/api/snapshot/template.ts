@@ -30,6 +30,7 @@ import { findPoolByName } from "../../model/pool/pool.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { pick } from "../../base/pick.ts";
 import { listVmFieldNames } from "../../model/vm/fields.ts";
+import { mapSliced } from "../time-slicing.ts";
 
 function listTemplates(view: View): Snapshot[] {
   return [...view.snapshots.values()].filter(({ kind }) => kind === "template").toSorted((a, b) => (a.name < b.name ? -1 : 1));
@@ -111,9 +112,9 @@ function actOnTemplate(
 }
 
 export const templateService: ApiHandlers<"TemplateService"> = {
-  ListTemplates: serveRead((view, _request, context) => {
+  ListTemplates: serveRead(async (view, _request, context) => {
     const images = groupImageCopies(view);
-    return { templates: listTemplates(view).map((row) => toTemplate(context, view, row, images)) };
+    return { templates: await mapSliced(context, listTemplates(view), (row) => toTemplate(context, view, row, images)) };
   }),
 
   GetTemplate: serveRead((view, { template }, context) => ({

@@ -28,6 +28,7 @@ export function validateAll(
   const firstWithName = new Map<string, number>();
   const localViolations = createViewValidator(view, only);
   const images = imageSources(view);
+  const defaults = new Map<string, { network: string | null; pool: string | null }>();
   definitions.forEach((input, i) => {
     const add = (violation: Violation): void => {
       violations.push({
@@ -39,13 +40,14 @@ export function validateAll(
     if (other !== undefined && input.name !== "")
       add({ field: "name", message: `${JSON.stringify(input.name)} is already used by definition ${other + 1} in this request` });
     else firstWithName.set(input.name, i);
+    if (!defaults.has(input.vdc))
+      defaults.set(input.vdc, { network: findDefaultNetwork(unfiltered(view), input.vdc), pool: preferredPool(view, input.vdc) });
     const id = context.newId();
     const checked = validateDefinition(input, {
       vmId: id,
       arch: only?.info?.arch ?? context.arch,
-      network: findDefaultNetwork(unfiltered(view), input.vdc),
+      ...defaults.get(input.vdc)!,
       images,
-      pool: preferredPool(view, input.vdc),
       findPool: (name) => findPoolByName(view, name),
       findVolume: (text) => tryFindVolume(view, text),
     });

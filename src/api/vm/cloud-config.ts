@@ -6,8 +6,8 @@ import type { View } from "../../model/view.ts";
 import { mapContexts, MAX_INLINE_USER_DATA } from "../../model/vm/stored-user-data.ts";
 import type { Command } from "../../state/commands.ts";
 
-/** For all documents of a call together. Parsing blocks the main thread for up to 4 ms per kB, so the rest is left to cloud-init. */
-const MAX_CHECKED_CHARACTERS = 32 * 1024;
+/** For all documents of a call together. Parsing blocks the main thread for up to 6 ms per kB, so the rest is left to cloud-init. */
+const MAX_CHECKED_CHARACTERS = 8 * 1024;
 
 /** How many characters each call has had parsed. */
 const parsedByCall = new WeakMap<object, number>();

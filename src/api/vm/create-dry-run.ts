@@ -56,6 +56,7 @@ export async function planCreate(context: CallContext, state: State, command: Co
 
 /** An image that is still being imported, or is only on other nodes, is not an error: the VM's start waits for it. */
 function ignorePendingImages(view: View, nodeId: string, { disks }: VmDefinition, violations: readonly Violation[] = []): Violation[] {
+  if (violations.length === 0) return [];
   const isHere = (copy: Volume): boolean => copy.state === "ready" && (copy.nodeId ?? nodeId) === nodeId;
   const toCome = [...groupImageCopies(view).values()].flatMap((copies) => (copies.some(isHere) ? [] : copies.map(volumeReference)));
   return violations.filter(({ field }) => !disks.some(({ source }, i) => field === `disks[${i}].source` && toCome.includes(source ?? "")));

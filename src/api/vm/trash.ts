@@ -5,7 +5,7 @@ import type { TrashedVm as TrashedVmMessage } from "../../gen/roost/v1/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import { estimateExpiryMs, findTrashItem } from "../../model/retention/trash.ts";
 import type { TrashedVm } from "../../model/vm/trash.ts";
-import { volumeReference } from "../../model/volume/volume.ts";
+import { type Volume, volumeReference } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
 import { type ApiHandlers, findCachedResult, propose, readState, serveRead } from "../context.ts";
@@ -13,6 +13,11 @@ import { toVm, resolveNodeNames } from "../messages/convert.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { getSystemUuid, type Vm } from "../../model/vm/vm.ts";
+import { mapSliced } from "../time-slicing.ts";
+import type { Command } from "../../state/commands.ts";
+
+/** Items in one command. Every node applies a command without a pause. */
+const PURGE_BATCH = 25;
 
 /** Finds the deleted VM. If several had the same name, the user must say which. */
 function findTrashed(view: View, text: string): TrashedVm {
@@ -26,8 +31,8 @@ function findTrashed(view: View, text: string): TrashedVm {
   throw invalid("vm", `${found.length} deleted VMs are named ${text}`, `specify one by ID: ${which.join(", ")}`);
 }
 
-export function toTrashed(view: View, { vm, atMs, by }: TrashedVm): TrashedVmMessage {
-  const volumes = [...view.volumes.values()].filter(({ vmId }) => vmId === vm.id);
+export function toTrashed(view: View, { vm, atMs, by }: TrashedVm, among: Iterable<Volume> = view.volumes.values()): TrashedVmMessage {
+  const volumes = [...among].filter(({ vmId }) => vmId === vm.id);
   return {
     id: vm.id,
     name: vm.definition.name,
@@ -65,9 +70,10 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     return { vm: toVm(after, row, context.identity), warnings: listIdentityChanges(view.trash.get(id)?.vm ?? row, row) };
   },
 
-  ListTrash: serveRead((view) => {
+  ListTrash: serveRead(async (view, _request, context) => {
     const rows = [...view.trash.values()].toSorted((a, b) => a.atMs - b.atMs);
-    return { vms: rows.map((row) => toTrashed(view, row)) };
+    const volumes = Map.groupBy(view.volumes.values(), ({ vmId }) => vmId);
+    return { vms: await mapSliced(context, rows, (row) => toTrashed(view, row, volumes.get(row.vm.id) ?? [])) };
   }),
 
   async EmptyTrash({ vms, snapshots, requestId }, context) {
@@ -77,12 +83,20 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     const isAll = vms.length + snapshots.length === 0;
     const replaced = isAll
       ? [...view.snapshots.values()].filter(({ id }) => findTrashItem(view, { kind: "snapshot", id }) !== undefined)
-      : snapshots.map((text) => findSnapshot(view, text));
+      : await mapSliced(context, snapshots, (text) => findSnapshot(view, text));
     const expiring = [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs));
-    const vmIds = isAll ? expiring.map(({ vm }) => vm.id) : vms.map((text) => findTrashed(view, text).vm.id);
-    if (vmIds.length + replaced.length === 0) return { tasks: [] };
-    const ofSnapshots = replaced.length === 0 ? {} : { snapshotIds: replaced.map(({ id }) => id) };
-    const { taskIds } = await propose(context, { type: "trash.purge", vmIds: [...new Set(vmIds)], ...ofSnapshots }, requestId);
-    return { tasks: taskIds ?? [] };
+    const vmIds = isAll ? expiring.map(({ vm }) => vm.id) : await mapSliced(context, vms, (text) => findTrashed(view, text).vm.id);
+    const commands: Command<"trash.purge">[] = [];
+    const left = { vmIds: [...new Set(vmIds)], snapshotIds: replaced.map(({ id }) => id) };
+    while (left.vmIds.length + left.snapshotIds.length > 0) {
+      const batch = left.vmIds.splice(0, PURGE_BATCH);
+      const snapshotIds = left.snapshotIds.splice(0, PURGE_BATCH - batch.length);
+      commands.push({ type: "trash.purge", vmIds: batch, ...(snapshotIds.length > 0 && { snapshotIds }) });
+    }
+    const tasks: string[] = [];
+    // Only the last command carries the request's ID, so that a retry finishes what an interrupted call has left.
+    for (const command of commands)
+      tasks.push(...((await propose(context, command, command === commands.at(-1) ? requestId : "")).taskIds ?? []));
+    return { tasks };
   },
 };

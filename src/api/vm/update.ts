@@ -53,7 +53,7 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   const { taskIds } = await propose(context, command, request.requestId);
   const after = context.store.view();
   // Only a dry run has both states, and so can also name the other VMs that would lose HA protection.
-  if (context.isDryRun) warnings.push(...describeHaRegressions(context, view, asState(after)));
+  if (context.isDryRun) warnings.push(...(await describeHaRegressions(context, view, asState(after))));
   const obstacle = obstacleBefore === null && !context.isDryRun ? definitionObstacle(after, after.vms.get(vm.id) ?? vm) : null;
   if (obstacle !== null) warnings.push(`${candidate.definition.name} will no longer be HA-protected after this change: ${obstacle.why}`);
   const message = toVm(after, after.vms.get(vm.id) ?? vm, context.identity);

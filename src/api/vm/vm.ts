@@ -25,8 +25,8 @@ import { adoptMethods } from "./adopt.ts";
 import { changeVm } from "./update.ts";
 import { checkMacs, type VmCandidate, warnIgnoredPolicies, warnUnknownBridges } from "./admission.ts";
 import { describeVmWait } from "../messages/wait-reasons.ts";
-import { requireInVdcs } from "../auth/vdc-scope.ts";
-import { runPacedOnce } from "../time-slicing.ts";
+import { requireInVdcs, visibleVdcs } from "../auth/vdc-scope.ts";
+import { mapSliced, pauseIfSlow, runPacedOnce, runSlicedIfSlow } from "../time-slicing.ts";
 import { watchChanges } from "../watch.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { formatVmState, parseVmState } from "../../model/vm/lifecycle.ts";
@@ -44,6 +44,8 @@ import { requireOnHost } from "../../model/cloud/cloud.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { formatPendingReasons, formatText } from "../../model/messages/format.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
+import { buildPage } from "../pages.ts";
+import type { Steps } from "../../base/async/steps.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -85,11 +87,16 @@ function requirePlaceable(view: View, vm: Vm, node: Node | null, force: boolean)
 
 /** A view that contains the VM, as if it had just been created. */
 function viewWithVm(view: View, vm: Vm): View {
-  return { ...view, vms: new Map([...view.vms, [vm.id, vm]]) };
+  return Object.create(view, { vms: { value: new Map(view.vms).set(vm.id, vm) } }) as View;
 }
 
 /** Checks each VM on its own. One that does not fit alongside the others stays pending, with a reason. */
-function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], node: Node | null, request: CreateVmRequest__Output): void {
+function* requireNewPlaceable(
+  view: View,
+  candidates: readonly VmCandidate[],
+  node: Node | null,
+  request: CreateVmRequest__Output,
+): Steps<void> {
   const { cluster } = view;
   if (node === null || cluster === null) return;
   const starts = !request.hold && !request.stopped;
@@ -103,6 +110,7 @@ function requireNewPlaceable(view: View, candidates: readonly VmCandidate[], nod
     const there = view.policies.size === 0 ? view : viewWithVm(view, vm);
     if (starts) requirePlaceable(there, vm, node, request.force);
     else requirePreferencesMet(there, vm, node, request.force);
+    yield;
   }
 }
 
@@ -236,7 +244,7 @@ async function dryRunCreate(
   // The real request gets other ids for its new volumes.
   const withoutPlannedId = ({ volumeId, ...disk }: DiskDefinition): DiskDefinition =>
     volumeId !== undefined && view.volumes.has(volumeId) ? { ...disk, volumeId } : disk;
-  const planned = vms.map((vm): VmMessage => ({
+  const planned = await mapSliced(context, vms, (vm): VmMessage => ({
     name: vm.definition.name,
     state: request.stopped ? "stopped" : "pending",
     definition: toDefinition({ ...vm.definition, disks: vm.definition.disks.map(withoutPlannedId) }, true),
@@ -249,7 +257,7 @@ async function dryRunCreate(
     warnings: vm.warnings.map(formatText),
     ha: judge(vm),
   }));
-  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: describeHaRegressions(context, view, state) };
+  return { vms: planned, revision: view.index, skippedChecks: unknown, warnings: await describeHaRegressions(context, view, state) };
 }
 
 export const vmService: ApiHandlers<"VmService"> = {
@@ -258,20 +266,21 @@ export const vmService: ApiHandlers<"VmService"> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, overrides.requestId);
     if (first !== null) return toCreateResponse(context, view, first);
-    if (overrides.definitions.length > VM_LIMITS.batch)
-      throw invalid("definitions", `expected at most ${VM_LIMITS.batch} definitions per request, not ${overrides.definitions.length}`);
-    const origin = resolveOrigin(context, view, overrides);
+    const batch = visibleVdcs(context.identity) === null ? VM_LIMITS.batch : VM_LIMITS.tenantBatch;
+    if (overrides.definitions.length > batch)
+      throw invalid("definitions", `expected at most ${batch} definitions per request, not ${overrides.definitions.length}`);
+    const origin = await pauseIfSlow(context, () => resolveOrigin(context, view, overrides));
     const request = { ...overrides, definitions: origin.definitions };
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
-    const candidates = validateAll(request, view, only, context);
+    const candidates = await pauseIfSlow(context, () => validateAll(request, view, only, context));
     const warnings = [
       ...origin.warnings,
       ...checkMacs(view, candidates, "nothing was created"),
       ...warnUnknownBridges(view, candidates),
       ...warnIgnoredPolicies(view, candidates),
     ];
-    requireNewPlaceable(view, candidates, only, request);
+    await runSlicedIfSlow(context, requireNewPlaceable(view, candidates, only, request));
     if (origin.copyFrom !== null) {
       const clone = {
         type: "vm.clone",
@@ -318,7 +327,7 @@ export const vmService: ApiHandlers<"VmService"> = {
 
   async ListVms(request, context) {
     const { view, info } = await readState(context, request.consistency);
-    const wanted = request.labels.map((text, i) => parseKeyValue(`labels[${i}]`, text));
+    const wanted = [...new Set(request.labels)].map((text, i) => parseKeyValue(`labels[${i}]`, text));
     const nodeId = request.node === "" ? null : findNode(view, request.node).id;
     const state = request.state === "" ? null : parseVmState(request.state);
     const all = request.ids.length === 0 ? [...view.vms.values()] : [...new Set(request.ids)].flatMap((id) => view.vms.get(id) ?? []);
@@ -327,9 +336,9 @@ export const vmService: ApiHandlers<"VmService"> = {
     if (request.vdc !== "") rows = rows.filter((vm) => getVdcName(vm.definition) === request.vdc);
     if (state !== null) rows = rows.filter((vm) => formatVmState(vm.state) === state);
     if (wanted.length > 0) rows = rows.filter((vm) => wanted.every(([key, value]) => vm.definition.labels[key] === value));
-    const part = paginate(rows, (vm) => vm.number, request);
-    const vms = part.rows.map((vm) => toVm(view, vm, context.identity));
-    return { vms: request.withHa === true ? await addHaVerdicts(context, view, vms) : vms, nextPageToken: part.nextPageToken, read: info };
+    const page = paginate(rows, (vm) => vm.number, request);
+    const { messages, nextPageToken } = await buildPage(context, page, (vm) => toVm(view, vm, context.identity));
+    return { vms: request.withHa === true ? await addHaVerdicts(context, view, messages) : messages, nextPageToken, read: info };
   },
 
   GetVm: serveRead(async (view, request, context) => {

@@ -27,6 +27,7 @@ import { findNode, findVm, findVolume, listVolumes, paginateByKey, type Purpose 
 import { chooseSourceNode, parseVolumeSource } from "./source.ts";
 import { estimateExpiryMs } from "../../model/retention/trash.ts";
 import { formatText } from "../../model/messages/format.ts";
+import { buildPage } from "../pages.ts";
 
 export function toVolume(view: View, volume: Volume): VolumeMessage {
   const { id, pool, file, sizeBytes, format, vdc, vmId, role, removed, state, source, createdAtMs } = volume;
@@ -101,9 +102,10 @@ function actOnVolume(
 }
 
 export const volumeService: ApiHandlers<"VolumeService"> = {
-  ListVolumes: serveRead((view, request) => {
-    const { rows, nextPageToken } = paginateByKey(listVolumes(view), (volume) => `${volumeName(volume)} ${volume.id}`, request);
-    return { volumes: rows.map((volume) => toVolume(view, volume)), nextPageToken };
+  ListVolumes: serveRead(async (view, request, context) => {
+    const page = paginateByKey(listVolumes(view), (volume) => `${volumeName(volume)} ${volume.id}`, request);
+    const { messages, nextPageToken } = await buildPage(context, page, (volume) => toVolume(view, volume));
+    return { volumes: messages, nextPageToken };
   }),
 
   GetVolume: serveRead((view, request) => ({ volume: toVolume(view, findVolume(view, request.volume)) })),

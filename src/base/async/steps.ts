@@ -8,3 +8,13 @@ export function finishSteps<T>(steps: Steps<T>): T {
     if (step.done === true) return step.value;
   }
 }
+
+/** Like `Array.map`, with one step for each item. */
+export function* mapSteps<Item, T>(items: Iterable<Item>, convert: (item: Item) => T): Steps<T[]> {
+  const results: T[] = [];
+  for (const item of items) {
+    results.push(convert(item));
+    yield;
+  }
+  return results;
+}

@@ -19,13 +19,19 @@ export function editDistance(a: string, b: string): number {
   return above[b.length] ?? 0;
 }
 
+/** In pairs of letters, which take about 10 ms. Among thousands of long names, a suggestion is not worth seconds of the main thread. */
+const MAX_WORK = 500_000;
+
 /** The nearest word of `known`; null if it needs too many edits for a typo (more than a third of its letters, at least one). */
 export function suggest(word: string, known: readonly string[]): string | null {
   let best: string | null = null;
   let bestDistance = Infinity;
+  let work = 0;
   for (const candidate of known) {
     // Too long to be a typo, and comparing a megabyte-long word with every name would take minutes.
     if (word.length > 2 * candidate.length + 1) continue;
+    work += word.length * candidate.length;
+    if (work > MAX_WORK) break;
     const distance = editDistance(word.toLowerCase(), candidate.toLowerCase());
     if (distance < bestDistance) [best, bestDistance] = [candidate, distance];
   }

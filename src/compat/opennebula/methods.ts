@@ -1,4 +1,5 @@
 /** The methods of OpenNebula's XML-RPC API that roost serves (docs/how-to/opennebula.md). The set is deliberately frozen. */
+import { setImmediate } from "node:timers/promises";
 import { delay, systemClock } from "../../base/clock.ts";
 import { invalid, precondition, RoostError, throwIfInvalid, type Violation } from "../../base/errors.ts";
 import { newId, newRequestId } from "../../base/ids.ts";
@@ -38,6 +39,9 @@ export function unsupported(what: string): RoostError {
   return new RoostError({ kind: "unsupported", what }, "see `roost docs opennebula`");
 }
 
+/** A pool is built on the main thread, which must serve others in between. */
+const ROWS_PER_TURN = 50;
+
 /** Clients wait for the state DONE after `terminate`, but roost forgets a deleted VM's number. By `USER NUMBER`, oldest first. */
 const terminated = new Map<string, Vm__Output>();
 
@@ -51,13 +55,20 @@ function declareKind<T extends { name: string }>(
   }: { what: string; fetch: (call: Call) => Promise<T[]>; getId: (row: T) => number; toXml: (row: T) => object },
 ) {
   const find = async (call: Call, id: number): Promise<T> => findObject(what, await fetch(call), getId, String(id));
-  const formatPool = (rows: T[]): string => buildXml({ [`${tag}_POOL`]: { [tag]: rows.map(toXml) } });
+  async function formatPool(rows: T[]): Promise<string> {
+    let elements = "";
+    for (let i = 0; i < rows.length; i += ROWS_PER_TURN) {
+      elements += buildXml({ [tag]: rows.slice(i, i + ROWS_PER_TURN).map(toXml) });
+      await setImmediate();
+    }
+    return `<${tag}_POOL>${elements}</${tag}_POOL>`;
+  }
   /** `end` below -1 is a page size, and `start` is then the offset. */
   async function list({ call }: Caller, owner = -2, start = -1, end = -1, keep = (_row: T): boolean => true): Promise<string> {
     if (owner > 0) throw unsupported("filtering by owner");
     const rows = (await fetch(call)).filter(keep).toSorted((a, b) => getId(a) - getId(b));
-    if (end < -1) return formatPool(rows.slice(Math.max(start, 0)).slice(0, -end));
-    return formatPool(rows.filter((row) => getId(row) >= start && (end === -1 || getId(row) <= end)));
+    if (end < -1) return await formatPool(rows.slice(Math.max(start, 0)).slice(0, -end));
+    return await formatPool(rows.filter((row) => getId(row) >= start && (end === -1 || getId(row) <= end)));
   }
   const info: Method = { params: "Ibb", run: async ({ call }, id: number) => buildXml({ [tag]: toXml(await find(call, id)) }) };
   return { find, list, info, pool: { params: "iii", run: list } satisfies Method };

@@ -6,6 +6,10 @@ import { quote } from "../../model/vm/validator.ts";
 
 export type Value = string | number | boolean;
 
+/** A call has a few parameters, but the attributes of its template count too. It is parsed on the main thread, before its caller is known. */
+const MAX_TAGS = 5_000;
+const MAX_ENTITIES = 50_000;
+
 const builder = new XMLBuilder();
 /** XML cannot represent these, even as entities. */
 const FORBIDDEN_CHARS = /[^\t\n\r\u0020-\uD7FF\uE000-\uFFFD\u{10000}-\u{10FFFF}]/gu;
@@ -16,7 +20,8 @@ export function buildXml(tree: object): string {
 }
 
 export function parseCall(xml: string): { method: string; params: Value[] } {
-  const call = parseXmlTree(xml).find(({ name }) => name === "methodCall");
+  if (xml.split("&", MAX_ENTITIES + 1).length > MAX_ENTITIES) throw invalid("", `the call has more than ${MAX_ENTITIES} entities`);
+  const call = parseXmlTree(xml, MAX_TAGS).find(({ name }) => name === "methodCall");
   const method = getText(call, "methodName");
   if (method === undefined) throw invalid("", "expected a methodCall with a methodName");
   const params = call?.children.find(({ name }) => name === "params")?.children ?? [];

@@ -34,7 +34,7 @@ export interface AlertDeps {
   store: Store;
   vault: Vault;
   /** Problems that are visible in the replicated state. */
-  listProblems: (view: View) => Problem[];
+  listProblems: (view: View) => Problem[] | Promise<Problem[]>;
   /** Problems that only an inspection of the nodes reveals. Takes seconds. */
   inspect: () => Promise<Problem[]>;
   send: SendNotification;
@@ -64,8 +64,9 @@ export function createAlertController(deps: AlertDeps): Controller {
   };
 
   const change = async (view: View, term: number): Promise<void> => {
+    const current = await listProblems(view);
     // The state is newer than the last inspection, so it wins.
-    const problems = new Map([...(inspected ?? []), ...listProblems(view)].map((problem) => [problemKey(problem), problem]));
+    const problems = new Map([...(inspected ?? []), ...current].map((problem) => [problemKey(problem), problem]));
     const open = new Map(listOpenAlerts(view).map((alert) => [problemKey(alert), alert]));
     const before = looks;
     looks = new Map();

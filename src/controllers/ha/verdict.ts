@@ -2,6 +2,7 @@
  * The HA verdict: would each running VM restart on another node, without an operator, if its node failed now? The API, CLI, web UI, dry runs and
  * metrics all show this one answer. When in doubt, it says no. Pure.
  */
+import type { Steps } from "../../base/async/steps.ts";
 import { checkExpirable } from "../../model/ha/proof.ts";
 import { listDisplacedVms, isNodeDown, listVmsAtRisk } from "../../model/placement/tolerance.ts";
 import type { View } from "../../model/view.ts";
@@ -134,16 +135,19 @@ export function evaluateClusterHa(view: View, problems?: readonly Problem[]): Cl
  * Lists the VMs that a change would cost their HA protection. Stopped VMs count if their definition no longer allows a failover.
  * @param after a copy of `before` with the change applied
  */
-export function findHaRegressions(before: View, after: View): { vm: Vm; reason: string }[] {
+export function* findHaRegressions(before: View, after: View): Steps<{ vm: Vm; reason: string }[]> {
   const [judgeBefore, judgeAfter] = [createHaEvaluator(before), createHaEvaluator(after)];
-  return [...before.vms.values()].flatMap((old) => {
+  const regressions: { vm: Vm; reason: string }[] = [];
+  for (const old of [...before.vms.values()]) {
     const vm = after.vms.get(old.id);
-    if (vm === undefined || vm.desired.deleted) return [];
+    if (vm === undefined || vm.desired.deleted) continue;
     const { code, reason } = judgeAfter(vm);
-    if (code === "protected" || code === "not-running" || code === "unproven") return [];
+    yield;
+    if (code === "protected" || code === "not-running" || code === "unproven") continue;
     const losesForGood = definitionObstacle(before, old) === null && definitionObstacle(after, vm) !== null;
-    return losesForGood || judgeBefore(old).code === "protected" ? [{ vm, reason }] : [];
-  });
+    if (losesForGood || judgeBefore(old).code === "protected") regressions.push({ vm, reason });
+  }
+  return regressions;
 }
 
 /** Starting, paused and migrating VMs count: they hold a claim, and are meant to stay on. */

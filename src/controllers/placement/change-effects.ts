@@ -1,5 +1,13 @@
 /** Describes a change's effect on each VM by comparing the states before and after, so it works for every command. Pure. */
-import { combineFirewalls, describeFilter, type Direction, listAllowedSources, listVmFirewalls } from "../../model/network/firewall.ts";
+import { mapSteps, type Steps } from "../../base/async/steps.ts";
+import {
+  combineFirewalls,
+  describeFilter,
+  type Direction,
+  type Firewall,
+  listAllowedSources,
+  listVmFirewalls,
+} from "../../model/network/firewall.ts";
 import { describeConnectionLoss } from "../../model/edge/nat.ts";
 import { formatPort } from "../../model/network/port-forward.ts";
 import { listResources } from "../../model/resource.ts";
@@ -17,6 +25,9 @@ import { resolveTransfers, sumLocalDiskBytes, withMovedDisks } from "../../model
 import { formatCopyEstimate } from "../../model/pool/pool.ts";
 import { formatText } from "../../model/messages/format.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
+import { mapSelectors } from "../../model/vm/selector.ts";
+
+const DIRECTIONS: readonly Direction[] = ["inbound", "outbound"];
 
 interface VmInState {
   state: State;
@@ -24,13 +35,13 @@ interface VmInState {
 }
 
 /** Groups VMs with the same effect. `after` is a copy of `before` that shares its unchanged row objects. */
-export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => boolean): DryRunEffect[] {
+export function* diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => boolean): Steps<DryRunEffect[]> {
   const hasOtherRules = before.cluster?.settings !== after.cluster?.settings || diffVm(before.policies, after.policies);
-  const hasOtherFirewalls = diffVm(before.firewalls, after.firewalls);
   const oldForwards = new Map(listResources(PORT_FORWARD, before).map((forward) => [forward.name, forward]));
   const forwardsByVm = Map.groupBy(listResources(PORT_FORWARD, after), ({ vmId }) => vmId);
-  const haLosses = new Map(findHaRegressions(before, after).map(({ vm, reason }) => [vm.id, reason]));
-  const found = [...before.vms.values()].filter(isSeen).flatMap((vm) => {
+  const haLosses = new Map((yield* findHaRegressions(before, after)).map(({ vm, reason }) => [vm.id, reason]));
+  const describeFirewalls = createFirewallDiff(before, after);
+  const describe = (vm: Vm): { name: string; would: string }[] => {
     const { name } = vm.definition;
     const row = after.vms.get(vm.id);
     if (row === undefined || (row.desired.deleted && !vm.desired.deleted))
@@ -49,11 +60,12 @@ export function diffVmEffects(before: State, after: State, isSeen: (vm: Vm) => b
       row.migration && !vm.migration ? describeConnectionLoss(after, row) : null,
       haLoss === undefined ? null : `no longer be HA-protected: ${haLoss}`,
       ...(isTouched || hasOtherRules ? [describeNextStart(was, is), ...describePolicies(was, is)] : []),
-      ...(isTouched || hasOtherFirewalls ? [describeFirewall(was, is, "inbound"), describeFirewall(was, is, "outbound")] : []),
+      ...describeFirewalls(vm, row),
       ...(forwardsByVm.get(vm.id) ?? []).map((forward) => describeBlockedForward(was, is, oldForwards.get(forward.name), forward)),
     ];
     return all.flatMap((would) => (would === null ? [] : [{ name, would }]));
-  });
+  };
+  const found = (yield* mapSteps([...before.vms.values()].filter(isSeen), describe)).flat();
   return [...Map.groupBy(found, ({ would }) => would)].map(([action, vms]) => ({ vms: vms.map(({ name }) => name).toSorted(), action }));
 }
 
@@ -134,10 +146,38 @@ function describePolicies(was: VmInState, is: VmInState): string[] {
   ];
 }
 
-function describeFirewall(was: VmInState, is: VmInState, direction: Direction): string | null {
-  const [before, after] = [was, is].map(({ state, vm }) =>
-    describeFilter(combineFirewalls(listVmFirewalls(state, vm.definition), direction)),
-  );
+/** Describes each combination of firewalls only once, because it can have thousands of rules, and as many VMs. */
+function createFirewallDiff(before: State, after: State): (was: Vm, is: Vm) => (string | null)[] {
+  const [describeBefore, describeAfter] = [before, after].map((state) => {
+    let byVm: Map<Vm, Firewall[]> | undefined;
+    const texts = new Map<Firewall[], string[]>();
+    return (vm: Vm): string[] => {
+      const firewalls = (byVm ??= mapSelectors([...state.vms.values()], [...state.firewalls.values()])).get(vm)!;
+      if (!texts.has(firewalls))
+        texts.set(
+          firewalls,
+          DIRECTIONS.map((direction) => describeFilter(combineFirewalls(firewalls, direction))),
+        );
+      return texts.get(firewalls)!;
+    };
+  });
+  const hasOtherFirewalls = diffVm(before.firewalls, after.firewalls);
+  const changes = new Map<string[], Map<string[], (string | null)[]>>();
+  return (was, is) => {
+    if (!hasOtherFirewalls && was.definition.name === is.definition.name && was.definition.labels === is.definition.labels) return [];
+    const [from, to] = [describeBefore!(was), describeAfter!(is)];
+    const known = changes.get(from) ?? new Map<string[], (string | null)[]>();
+    changes.set(from, known);
+    if (!known.has(to))
+      known.set(
+        to,
+        DIRECTIONS.map((direction, i) => describeFilterChange(from[i]!, to[i]!, direction)),
+      );
+    return known.get(to)!;
+  };
+}
+
+function describeFilterChange(before: string, after: string, direction: Direction): string | null {
   if (before === after) return null;
   const connections =
     after === "nothing" ? `no ${direction} connections` : after === "all traffic" ? `all ${direction} connections` : after;

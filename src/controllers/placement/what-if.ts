@@ -144,10 +144,18 @@ export interface SimulationResult {
   events: Event[];
 }
 
-/** Any command. @throws RoostError as the command would */
-export function simulateCommand(present: State, command: Command, asker: Requester): SimulationResult {
-  const tables = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
-  return new Simulation(present, [], { tables, asker }).execute(command);
+const DRY_RUN_TABLES = TABLE_NAMES.filter((name) => TABLES[name].bookkeeping !== true && name !== "history");
+
+/** A copy of what `simulateCommand` reads, for a caller that compares with it after the live state has moved on. */
+export function copyForSimulation(present: State): State {
+  return cloneSchedulerState(present, DRY_RUN_TABLES);
+}
+
+/** Any command. Only the first step reads `present`. @throws RoostError as the command would */
+export function* simulateCommand(present: State, command: Command, asker: Requester): Steps<SimulationResult> {
+  const world = new Simulation(present, [], { tables: DRY_RUN_TABLES, asker });
+  yield;
+  return yield* world.execute(command);
 }
 
 /** True if it is running on a node, or no longer needs to. */
@@ -189,14 +197,15 @@ class Simulation {
     return { text: statement.text, moves: diffLocations(places, this.state), notes: this.#notes };
   }
 
-  execute(command: Command): SimulationResult {
+  *execute(command: Command): Steps<SimulationResult> {
     const applied = this.#apply(command);
+    yield;
     // Assume that its fence device works.
     if (command.type === "fence.begin")
       this.#tryApply({ type: "node.fence", nodeId: command.nodeId, proof: { kind: "operator", nodeId: command.nodeId, user: "" } });
     // VMs that name their node are placed even while the scheduler is off.
     const isPinned = command.type === "vm.create" && command.vms.every(({ nodeId }) => nodeId !== null);
-    if (getSettings(this.state)["scheduler.enabled"] === "on" || isPinned) finishSteps(this.#settle());
+    if (getSettings(this.state)["scheduler.enabled"] === "on" || isPinned) yield* this.#settle();
     return { state: this.state, ...applied };
   }
 

@@ -71,8 +71,11 @@ export function planService(view: View, service: Service, nowMs: number, isFull:
   ];
 }
 
+/** Every node applies a step without a pause. The rest follow in the next run, which the step itself causes. */
+const MAX_STEP_VMS = 50;
+
 function forVms(kind: MemberStep, vms: readonly Vm[]): ServiceStep[] {
-  return vms.length === 0 ? [] : [{ kind, vmIds: vms.map(({ id }) => id) }];
+  return vms.length === 0 ? [] : [{ kind, vmIds: vms.slice(0, MAX_STEP_VMS).map(({ id }) => id) }];
 }
 
 function isProtected({ definition }: Vm): boolean {

@@ -4,7 +4,7 @@ import { planScheduledTest } from "../../api/backup/restore.ts";
 import { createScheduleController } from "../../controllers/schedule/controller.ts";
 import { localRootIdentity } from "../../api/auth/authenticate.ts";
 import type { CallContext, ServerContext } from "../../api/context.ts";
-import { inspectProblems, listProblems } from "../../api/alert-sources.ts";
+import { inspectProblems, listProblemsInSteps } from "../../api/alert-sources.ts";
 import { createNoLeaderController } from "../../controllers/alert/no-leader.ts";
 import { sendNotification } from "../../controllers/alert/send.ts";
 import { createAlertController } from "../../controllers/alert/controller.ts";
@@ -43,6 +43,7 @@ import { createMeteringController } from "../../controllers/pricing/metering.ts"
 import { createSelfTestController } from "../../controllers/self-test/controller.ts";
 import { createClient } from "../../base/rpc/client.ts";
 import { socketPath } from "../../model/node/config.ts";
+import { runSlicedIfSlow } from "../../api/time-slicing.ts";
 
 const CALL_TIMEOUT_MS = 60_000;
 
@@ -53,13 +54,19 @@ interface LeaderDeps {
   api: ServerContext;
 }
 
-export function startLeaderControllers(context: PartContext, { replica, boots, autoscaling, api }: LeaderDeps): void {
-  const { identity, vault, stopping, components, controllers, clock, log } = context;
-  const { nodeId } = identity;
+export function startLeaderControllers(context: PartContext, deps: LeaderDeps): void {
+  const { stopping, components, controllers, clock, log } = context;
+  const { replica } = deps;
   const supervisor = new Supervisor({ store: replica, source: replica, clock, log });
   stopping.onStop(() => supervisor.stop());
   supervisor.start();
   components.add("ha-monitor", () => supervisor.health());
+  for (const controller of createLeaderControllers(context, deps)) controllers.start(controller);
+}
+
+export function createLeaderControllers(context: PartContext, { replica, boots, autoscaling, api }: LeaderDeps): Controller<unknown>[] {
+  const { identity, vault, stopping, clock, log } = context;
+  const { nodeId } = identity;
   const clouds = new CloudController({
     store: replica,
     clock,
@@ -70,7 +77,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
   stopping.onStop(() => clouds.stop());
   const asRoot = createRootContexts(context, api);
   const alerting = { store: replica, vault, send: sendNotification, clock, log: log.child("alerts") };
-  const all: Controller<unknown>[] = [
+  return [
     // First, so that after an outage the metering clock catches up before any VM is started.
     createMeteringController(replica, { clock }),
     createMembershipController(replica, clock),
@@ -97,7 +104,7 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
     createFencingController({ nodeId, store: replica, source: replica, clock, log }),
     createAlertController({
       ...alerting,
-      listProblems: (view) => listProblems(view, clock.wallMs(), api.hooks.excludedInGeneration()),
+      listProblems: (view) => runSlicedIfSlow(asRoot(), listProblemsInSteps(view, clock.wallMs(), api.hooks.excludedInGeneration())),
       inspect: () => inspectProblems(asRoot()),
       newId,
     }),
@@ -112,7 +119,6 @@ export function startLeaderControllers(context: PartContext, { replica, boots, a
       openNode: ({ id, apiAddress }) => api.hooks.nodeClient(id, apiAddress),
     }),
   ];
-  for (const controller of all) controllers.start(controller);
 }
 
 /** Lets controllers use the API's own code, with the permissions of this node's root. */

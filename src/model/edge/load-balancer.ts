@@ -1,7 +1,7 @@
 /** Load balancers and their members (docs/design/networks.md). Pure. */
-import { getVdcName } from "../access/vdc.ts";
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
+import { indexVms, listSelectedVms, matchesSelector } from "../vm/selector.ts";
 
 export const ALGORITHMS = ["round-robin", "least-connections", "source-hash"] as const;
 
@@ -65,17 +65,26 @@ export type MemberHealth = "healthy" | "unhealthy" | "checking" | "draining";
 
 type Selector = Pick<LoadBalancer, "vdc" | "vms" | "labels">;
 
-export function isSelected({ vdc, vms, labels }: Selector, { state, definition }: Vm): boolean {
-  if (state === "deleted" || getVdcName(definition) !== vdc) return false;
-  const wanted = Object.entries(labels);
-  return (wanted.length > 0 && wanted.every(([key, value]) => definition.labels[key] === value)) || vms.includes(definition.name);
+export function isSelected(selector: Selector, { state, definition }: Vm): boolean {
+  return state !== "deleted" && matchesSelector(selector, definition);
 }
 
 /** Returns the VMs that a load balancer selects, sorted by name. */
 export function selectVms(view: Pick<View, "vms">, selector: Selector): Vm[] {
-  return [...view.vms.values()]
-    .filter((vm) => isSelected(selector, vm))
-    .toSorted((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+  return listSelectedVms(view.vms.values(), selector)
+    .filter(({ state }) => state !== "deleted")
+    .toSorted(compareNames);
+}
+
+/** `selectVms` for many load balancers. It sorts the VMs only once. */
+export function createMemberSelector(view: Pick<View, "vms">): (selector: Selector) => Vm[] {
+  let select: ((selector: Selector) => Vm[]) | undefined;
+  const listVms = (): Vm[] => [...view.vms.values()].filter(({ state }) => state !== "deleted").toSorted(compareNames);
+  return (selector) => (select ??= indexVms(listVms()))(selector);
+}
+
+function compareNames(a: Vm, b: Vm): number {
+  return a.definition.name < b.definition.name ? -1 : 1;
 }
 
 export function listBackends(view: Pick<View, "vms" | "networks">, balancer: LoadBalancer): Member[] {

@@ -3,9 +3,8 @@ import { invalid, precondition, type Violation } from "../../base/errors.ts";
 import { type Infer, object, text, optional, list, record } from "../../base/schema.ts";
 import { sortedRows } from "../resource.ts";
 import type { View } from "../view.ts";
-import type { Vm, VmDefinition } from "../vm/vm.ts";
+import type { Vm } from "../vm/vm.ts";
 import { describeEdge } from "./info.ts";
-import { firewallAppliesTo } from "../network/firewall.ts";
 import { findDefaultRouteNic, findNetworkByName, getGateway, type NewNetwork } from "../network/network.ts";
 import { canUseNetwork } from "../network/tenancy.ts";
 
@@ -19,7 +18,7 @@ export const floatingIpSchema = object({
   ip: optional(text),
   /** From a LAN only. It is removed with the lease of `ip`, so it never leads to the next VM that gets the address. */
   target: optional(object({ vmId: text, networkId: text, ip: text })),
-  /** From a virtual network only: the VMs with these names, or with all these labels, may use it. */
+  /** From a virtual network only: the VMs with these names, or with all these labels, may use it. Only those in its own vdc count. */
   vms: list(text),
   labels: record(text),
 });
@@ -34,12 +33,6 @@ export interface NatGateway {
   /** The LAN address that the user asked for. */
   ip?: string;
   revision?: number;
-}
-
-/** Whether the VM is in the group of a floating IP from a virtual network. Tenants choose their own labels, so only its own vdc counts. */
-export function mayUseFloatingIp(floatingIp: FloatingIp, definition: VmDefinition): boolean {
-  const { name, vms, labels, vdc } = floatingIp;
-  return firewallAppliesTo({ name, vdc, vms, labels, allow: [] }, definition);
 }
 
 /** Returns the address that a resource has leased in a network, or "" before it is stored. */

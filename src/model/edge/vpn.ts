@@ -7,7 +7,7 @@ import type { View } from "../view.ts";
 import { formatIp, parseCidr, rangesOverlap, SPECIAL_BLOCKS } from "../network/ipv4.ts";
 import { DNS_DOMAIN, formatSubnet, type Lease, type Network, subnetRange } from "../network/network.ts";
 import { findEdgeAddress } from "../network/service-networks.ts";
-import { canRoute, canUseNetwork, getNetworkVdc } from "../network/tenancy.ts";
+import { canRoute, canUseNetwork, getNetworkVdc, indexPeers } from "../network/tenancy.ts";
 
 export type Vpn = Infer<typeof vpnSchema> & { revision?: number };
 export const vpnSchema = object({
@@ -50,7 +50,7 @@ export const WIREGUARD_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/;
 export const KEY_PLACEHOLDER = "<the peer's private key>";
 
 export function listPeers(view: Pick<View, "vpnPeers">, id: string): VpnPeer[] {
-  return sortedRows(view.vpnPeers).filter(({ vpnId }) => vpnId === id);
+  return [...view.vpnPeers.values()].filter(({ vpnId }) => vpnId === id).toSorted((a, b) => (a.id < b.id ? -1 : 1));
 }
 
 /** The VPN's own address in the tunnel, at which it also answers DNS queries. */
@@ -62,7 +62,8 @@ export function getTunnelAddress({ subnet }: Pick<Vpn, "subnet">): string {
 export function listReachableNetworks(view: View, { vdc, innerNetworkId }: Vpn): Network[] {
   const inner = view.networks.get(innerNetworkId);
   if (inner === undefined) return [];
-  const isReachable = (network: Network): boolean => getNetworkVdc(network) === vdc && canRoute(view, inner, network);
+  const peers = indexPeers(view);
+  const isReachable = (network: Network): boolean => getNetworkVdc(network) === vdc && canRoute(view, inner, network, peers);
   return sortedRows(view.networks).filter((network) => network === inner || (network.lan === undefined && isReachable(network)));
 }
 

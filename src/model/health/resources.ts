@@ -4,7 +4,7 @@ import type { Finding } from "./finding.ts";
 import { DAY_MS } from "../../base/units.ts";
 import { formatExpiry, listCertificateUsers } from "../edge/certificate.ts";
 import { describeEdge } from "../edge/info.ts";
-import { listBackends, selectVms } from "../edge/load-balancer.ts";
+import { createMemberSelector } from "../edge/load-balancer.ts";
 import { isResponsive } from "../node/node.ts";
 import { listResources, sortedRows } from "../resource.ts";
 import { describeDeviceGroups, HOST_DEVICE } from "../resources/host-device.ts";
@@ -29,14 +29,16 @@ export function balancerFindings(view: View): Finding[] {
       return roles.map(({ loadBalancerId }) => loadBalancerId);
     }),
   );
+  const selectMembers = createMemberSelector(view);
   return sortedRows(view.loadBalancers).flatMap((balancer): Finding | [] => {
     const edge = describeEdge(view, balancer.id);
     if (edge?.state !== "active" || excused.has(balancer.id)) return [];
     if (Object.values(edge.members).some((health) => health === "healthy" || health === "checking")) return [];
     const [subject, show] = [`load balancer ${balancer.name}`, `see its members with \`roost lb show ${balancer.name}\``];
-    if (!selectVms(view, balancer).some(({ desired }) => desired.power === "on"))
+    const members = selectMembers(balancer);
+    if (!members.some(({ desired }) => desired.power === "on"))
       return report("warning", subject, "it has no running member", `${show}; start a VM that it selects, or delete it`);
-    const names = formatList(listBackends(view, balancer).map(({ name }) => name));
+    const names = formatList(members.map(({ definition }) => definition.name));
     const todo = `${show}; check that they are running, listen on port ${balancer.memberPort}${balancer.extraPorts ? " and the extra ports" : ""}, and are not blocked by a firewall`;
     return report("error", subject, `none of its members is healthy (${names})`, todo);
   });

@@ -24,11 +24,11 @@ const MAX_ATTRIBUTE_LENGTH = 1_024;
 const CDATA = "#cdata";
 const ENTITIES: Readonly<Record<string, string>> = { lt: "<", gt: ">", amp: "&", quot: '"', apos: "'" };
 
-export function parseXmlTree(text: string): XmlNode[] {
+export function parseXmlTree(text: string, maxTags = MAX_TAGS): XmlNode[] {
   if (/<!(?:DOCTYPE|ENTITY)/i.test(text))
     throw invalid("", "the XML has a document type declaration, which could refer to files on the node");
-  if (text.split("<", MAX_TAGS + 1).length > MAX_TAGS) throw invalid("", `the XML has more than ${MAX_TAGS} tags`);
-  if (text.split(/=\s*["']/, MAX_TAGS + 1).length > MAX_TAGS) throw invalid("", `the XML has more than ${MAX_TAGS} attributes`);
+  if (text.split("<", maxTags + 1).length > maxTags) throw invalid("", `the XML has more than ${maxTags} tags`);
+  if (text.split(/=\s*["']/, maxTags + 1).length > maxTags) throw invalid("", `the XML has more than ${maxTags} attributes`);
   const parser = new XMLParser({
     preserveOrder: true,
     ignoreAttributes: false,

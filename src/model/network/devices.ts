@@ -2,42 +2,40 @@
 import { DEVICE_KINDS, type DeviceKind } from "../task/device-jobs.ts";
 import type { View } from "../view.ts";
 import { listDefinitions, type Vm } from "../vm/vm.ts";
-import { firewallAppliesTo } from "./firewall.ts";
 import { isSelected } from "../edge/load-balancer.ts";
-import { type FloatingIp, mayUseFloatingIp } from "../edge/nat.ts";
+import { matchesSelector } from "../vm/selector.ts";
 
 interface Device {
   /** Whether anything is configured on it. Takes constant time, because it is asked for every dispatch. */
   isPresent: (view: View) => boolean;
   /** The resources that apply to the VM, such as `firewall web`. */
-  listResources: (view: View, vm: Vm) => string[];
+  listResources: (view: View, vm: Vm) => Generator<string>;
 }
 
 const DEVICES: Record<DeviceKind, Device> = {
   firewall: {
     isPresent: ({ firewalls }) => firewalls.size > 0,
-    listResources: ({ firewalls }, vm) =>
-      listNetworkNames(vm).length === 0
-        ? []
-        : [...firewalls.values()].flatMap((firewall) => (firewallAppliesTo(firewall, vm.definition) ? `firewall ${firewall.name}` : [])),
+    *listResources({ firewalls }, vm) {
+      if (listNetworkNames(vm).length === 0) return;
+      for (const firewall of firewalls.values()) if (matchesSelector(firewall, vm.definition)) yield `firewall ${firewall.name}`;
+    },
   },
   nat: {
     isPresent: ({ portForwards, floatingIps, natGateways }) => portForwards.size + floatingIps.size + natGateways.size > 0,
-    listResources({ portForwards, floatingIps, natGateways, networks }, vm) {
-      const isAttached = (networkId: string): boolean => listNetworkNames(vm).includes(networks.get(networkId)?.name ?? "");
-      const isUsed = (row: FloatingIp): boolean =>
-        row.target?.vmId === vm.id || (mayUseFloatingIp(row, vm.definition) && isAttached(row.networkId));
-      return [
-        ...[...portForwards.values()].flatMap(({ name, vmId }) => (vmId === vm.id ? [`port forward ${name}`] : [])),
-        ...[...floatingIps.values()].flatMap((row) => (isUsed(row) ? [`floating IP ${row.name}`] : [])),
-        ...[...natGateways.values()].flatMap(({ name, networkId }) => (isAttached(networkId) ? [`NAT gateway ${name}`] : [])),
-      ];
+    *listResources({ portForwards, floatingIps, natGateways, networkIdByName }, vm) {
+      const attached = new Set(listNetworkNames(vm).map((name) => networkIdByName.get(name)));
+      for (const { name, vmId } of portForwards.values()) if (vmId === vm.id) yield `port forward ${name}`;
+      for (const { name, networkId } of natGateways.values()) if (attached.has(networkId)) yield `NAT gateway ${name}`;
+      for (const row of floatingIps.values())
+        if (row.target?.vmId === vm.id || (attached.has(row.networkId) && matchesSelector(row, vm.definition)))
+          yield `floating IP ${row.name}`;
     },
   },
   "load-balancer": {
     isPresent: ({ loadBalancers }) => loadBalancers.size > 0,
-    listResources: ({ loadBalancers }, vm) =>
-      [...loadBalancers.values()].flatMap((balancer) => (isSelected(balancer, vm) ? `load balancer ${balancer.name}` : [])),
+    *listResources({ loadBalancers }, vm) {
+      for (const balancer of loadBalancers.values()) if (isSelected(balancer, vm)) yield `load balancer ${balancer.name}`;
+    },
   },
 };
 
@@ -55,7 +53,11 @@ export function hasDevice(view: View): boolean {
 }
 
 export function listDeviceResources(view: View, vm: Vm, device: DeviceKind): string[] {
-  return DEVICES[device].listResources(view, vm).toSorted();
+  return [...DEVICES[device].listResources(view, vm)].toSorted();
+}
+
+export function usesDevice(view: View, vm: Vm, device: DeviceKind): boolean {
+  return DEVICES[device].listResources(view, vm).next().done !== true;
 }
 
 /** True while the VM's current task has unregistered it, or rolled its registration back. The device then passes no new connections to it. */

@@ -2,16 +2,20 @@
 import { getVdcName } from "../access/vdc.ts";
 import type { View } from "../view.ts";
 import { DEFAULT_VDC, type Vm } from "../vm/vm.ts";
-import { combineFirewalls, type Direction, type Filter, listVmFirewalls, type RuleRef } from "./firewall.ts";
+import { combineFirewalls, type Direction, type Filter, type Firewall, listVmFirewalls, type RuleRef } from "./firewall.ts";
 import { coversService, type FirewallRule, parseFirewallRule } from "./firewall-rule.ts";
 import { isInCidr } from "./ipv4.ts";
 import { isInCidr6 } from "./ipv6.ts";
 import { toIpv6 } from "./network.ts";
 import { listVmAddresses } from "./vm-addresses.ts";
+import { findHeldAddress, type FloatingIp } from "../edge/nat.ts";
+import { sortedRows } from "../resource.ts";
+import { groupBySelectors, indexVms, mapSelectors, type VmSelector } from "../vm/selector.ts";
 
 export interface ResolvedRule extends RuleRef, Pick<FirewallRule, "protocol" | "ports"> {
-  /** One CIDR block, or any number of addresses of both IP versions; null for any peer. */
+  /** One CIDR block, or any number of addresses of both IP versions, in no order; null for any peer. */
   peers: readonly string[] | null;
+  hasLabel?: boolean;
 }
 
 export type FirewallPolicy = Record<Direction, Filter<ResolvedRule>>;
@@ -25,22 +29,39 @@ export const CLOSED_POLICY: FirewallPolicy = { inbound: CLOSED, outbound: CLOSED
 export class PolicyResolver {
   readonly #view: View;
   readonly #policies = new Map<string, FirewallPolicy>();
-  readonly #vmsByLabel = new Map<string, Map<string | undefined, Vm[]>>();
+  readonly #policiesByVm = new Map<Vm, FirewallPolicy | undefined>();
   readonly #addresses = new Map<string, string[]>();
+  readonly #addressesByRow = new Map<Vm | FloatingIp, string[]>();
+  #selectVms: ((selector: VmSelector) => Vm[]) | undefined;
+  #floatingIps: Map<Vm, FloatingIp[]> | undefined;
 
   constructor(view: View) {
     this.#view = view;
   }
 
   /** Undefined if no firewall applies to the VM. */
-  getPolicy({ definition }: Vm): FirewallPolicy | undefined {
-    const firewalls = listVmFirewalls(this.#view, definition);
+  getPolicy(vm: Vm): FirewallPolicy | undefined {
+    if (!this.#policiesByVm.has(vm))
+      this.#policiesByVm.set(vm, this.#resolve(listVmFirewalls(this.#view, vm.definition), getVdcName(vm.definition)));
+    return this.#policiesByVm.get(vm);
+  }
+
+  /** For many VMs, this is much faster than asking about each. */
+  groupByPolicy(all: readonly Vm[]): { policy: FirewallPolicy | undefined; vms: Vm[] }[] {
+    return groupBySelectors(all, sortedRows(this.#view.firewalls)).flatMap((group) =>
+      [...Map.groupBy(group.vms, ({ definition }) => getVdcName(definition))].map(([vdc, vms]) => ({
+        policy: this.#resolve(group.selectors, vdc),
+        vms,
+      })),
+    );
+  }
+
+  #resolve(firewalls: readonly Firewall[], vdc: string): FirewallPolicy | undefined {
     if (firewalls.length === 0) return undefined;
-    const vdc = getVdcName(definition);
     const resolve = (refs: readonly RuleRef[]): ResolvedRule[] =>
       refs.flatMap((ref) => {
         const rule = parseFirewallRule(ref.rule);
-        return rule === null ? [] : [{ ...ref, protocol: rule.protocol, ports: rule.ports, peers: this.resolvePeer(rule, vdc) }];
+        return rule === null ? [] : toResolvedRule(ref, rule, () => this.resolvePeer(rule, vdc));
       });
     const toFilter = (direction: Direction): Filter<ResolvedRule> => {
       const { deny, layers } = combineFirewalls(firewalls, direction);
@@ -57,18 +78,42 @@ export class PolicyResolver {
     if (peer === null) return null;
     if ("block" in peer) return [peer.block];
     const [label, value] = peer.label;
-    const vms = this.#vmsByLabel.get(label) ?? Map.groupBy(this.#view.vms.values(), ({ definition }) => definition.labels[label]);
-    this.#vmsByLabel.set(label, vms);
     const key = `${vdc} ${label}=${value}`;
-    const addresses =
-      this.#addresses.get(key) ??
-      (vms.get(value) ?? [])
-        .filter(({ definition }) => [vdc, DEFAULT_VDC].includes(getVdcName(definition)))
-        .flatMap((vm) => listVmAddresses(this.#view, vm))
-        .flatMap((ip) => this.#withIp6(ip))
-        .toSorted();
-    this.#addresses.set(key, addresses);
+    if (!this.#addresses.has(key)) {
+      this.#selectVms ??= indexVms([...this.#view.vms.values()]);
+      const labeled = this.#selectVms({ vms: [], labels: { [label]: value } });
+      this.#addresses.set(
+        key,
+        this.#listAddresses(labeled.filter(({ definition }) => [vdc, DEFAULT_VDC].includes(getVdcName(definition)))),
+      );
+    }
+    return this.#addresses.get(key)!;
+  }
+
+  /** Their own addresses, and their floating IPs in virtual networks. */
+  #listAddresses(vms: readonly Vm[]): string[] {
+    const view = this.#view;
+    this.#floatingIps ??= mapSelectors([...view.vms.values()], [...view.floatingIps.values()]);
+    const shared = new Set<FloatingIp>();
+    for (const [floatingIps, members] of Map.groupBy(vms, (vm) => this.#floatingIps!.get(vm)!)) {
+      const networks = new Set<string | undefined>();
+      for (const { definition } of members) for (const { network, ip } of definition.nics) if (ip !== undefined) networks.add(network);
+      for (const row of floatingIps) if (networks.has(view.networks.get(row.networkId)?.name ?? "")) shared.add(row);
+    }
+    const addresses = [...shared].flatMap((row) =>
+      this.#listRowAddresses(row, () => [row.ip ?? findHeldAddress(view, row.id, row.networkId)]),
+    );
+    for (const vm of vms) addresses.push(...this.#listRowAddresses(vm, () => listVmAddresses(vm)));
     return addresses;
+  }
+
+  #listRowAddresses(row: Vm | FloatingIp, listIps: () => string[]): string[] {
+    if (!this.#addressesByRow.has(row))
+      this.#addressesByRow.set(
+        row,
+        listIps().flatMap((ip) => this.#withIp6(ip)),
+      );
+    return this.#addressesByRow.get(row)!;
   }
 
   #withIp6(ip: string): string[] {
@@ -78,6 +123,19 @@ export class PolicyResolver {
   }
 }
 
+/** A label can stand for thousands of addresses, and most rules are ruled out by their port. So the peers are resolved when they are read. */
+function toResolvedRule(ref: RuleRef, { protocol, ports, peer }: FirewallRule, resolvePeers: () => ResolvedRule["peers"]): ResolvedRule {
+  return {
+    ...ref,
+    protocol,
+    ports,
+    hasLabel: peer !== null && "label" in peer,
+    get peers() {
+      return resolvePeers();
+    },
+  };
+}
+
 /** A packet as one VM's firewalls see it. */
 export interface Packet {
   protocol: number;
@@ -85,6 +143,8 @@ export interface Packet {
   port: number;
   /** The address at the other end, in its shortest form. */
   peer: string;
+  /** No label selects a load balancer, so labels need not be resolved. */
+  isLoadBalancer?: true;
 }
 
 export interface Verdict {
@@ -95,10 +155,19 @@ export interface Verdict {
   closedBy: string[];
 }
 
-export function matchesPacket(rule: Pick<ResolvedRule, "protocol" | "ports" | "peers">, { protocol, port, peer }: Packet): boolean {
-  const isPeer = rule.peers?.some((one) => one === peer || isInCidr(peer, one) || isInCidr6(peer, one)) ?? true;
-  return isPeer && coversService(rule, protocol, port);
+export function matchesPacket(
+  rule: Pick<ResolvedRule, "protocol" | "ports" | "peers" | "hasLabel">,
+  { protocol, port, peer, isLoadBalancer }: Packet,
+): boolean {
+  if (!coversService(rule, protocol, port) || (isLoadBalancer && rule.hasLabel)) return false;
+  const { peers } = rule;
+  if (peers === null) return true;
+  if (peers.length === 1) return peers[0] === peer || isInCidr(peer, peers[0]!) || isInCidr6(peer, peers[0]!);
+  if (!addressSets.has(peers)) addressSets.set(peers, new Set(peers));
+  return addressSets.get(peers)!.has(peer);
 }
+
+const addressSets = new WeakMap<readonly string[], Set<string>>();
 
 /** Decides on a packet that opens a connection. */
 export function judgePacket({ deny, layers }: Filter<ResolvedRule>, packet: Packet): Verdict {

@@ -1,11 +1,10 @@
 /** Firewalls restrict the traffic of VMs; a VM without one is unrestricted. Rules are stored as written (firewall-rule.ts). Pure. */
 import type { Violation } from "../../base/errors.ts";
 import { type Infer, list, object, optional, record, text } from "../../base/schema.ts";
-import { getVdcName } from "../access/vdc.ts";
 import { isValidName, NAME_RULE } from "../vm/validator.ts";
 import { validateLabels } from "../vm/validate.ts";
 import type { View } from "../view.ts";
-import type { VmDefinition } from "../vm/vm.ts";
+import { ALL_VMS, matchesSelector, type VmIdentity } from "../vm/selector.ts";
 import { coversService, getProtocolNumbers, parseFirewallRule } from "./firewall-rule.ts";
 
 export type Firewall = Infer<typeof firewallSchema>;
@@ -27,7 +26,6 @@ export const firewallSchema = object({
   defaultOutbound: optional(text),
 });
 
-export const ALL_VMS = "*";
 export const ACTIONS = ["allow", "deny"] as const;
 
 export type Direction = "inbound" | "outbound";
@@ -72,18 +70,9 @@ export function validateFirewall(firewall: Firewall): Violation[] {
   return violations;
 }
 
-type VmIdentity = Pick<VmDefinition, "name" | "labels" | "vdc">;
-
-export function firewallAppliesTo({ vdc, vms, labels }: Firewall, definition: VmIdentity): boolean {
-  if (vdc !== undefined && vdc !== getVdcName(definition)) return false;
-  if (vms.includes(definition.name) || vms.includes(ALL_VMS)) return true;
-  const keys = Object.keys(labels);
-  return keys.length > 0 && keys.every((key) => definition.labels[key] === labels[key]);
-}
-
 /** The firewalls that apply to a VM, by name. */
 export function listVmFirewalls(view: Pick<View, "firewalls">, definition: VmIdentity): Firewall[] {
-  return [...view.firewalls.values()].filter((one) => firewallAppliesTo(one, definition)).toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  return [...view.firewalls.values()].filter((one) => matchesSelector(one, definition)).toSorted((a, b) => (a.name < b.name ? -1 : 1));
 }
 
 export function listRules(firewall: Firewall): RuleRef[] {
@@ -116,7 +105,10 @@ export interface Filter<Rule> {
 
 export function combineFirewalls(firewalls: readonly Firewall[], direction: Direction): Filter<RuleRef> {
   const pickRules = (from: readonly Firewall[], action: RuleRef["action"]): RuleRef[] =>
-    from.flatMap(listRules).filter((rule) => rule.direction === direction && rule.action === action);
+    from.flatMap((firewall) => {
+      const { field } = RULE_LISTS.find((one) => one.direction === direction && one.action === action)!;
+      return [...new Set(firewall[field])].map((rule) => ({ firewall: firewall.name, direction, action, rule }));
+    });
   const layers = [firewalls.filter(({ vdc }) => !vdc), firewalls.filter(({ vdc }) => vdc)].map((layer) => ({
     closedBy: layer.filter((firewall) => deniesByDefault(firewall, direction)).map(({ name }) => name),
     allow: pickRules(layer, "allow"),

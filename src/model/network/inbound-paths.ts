@@ -9,10 +9,11 @@ import type { View } from "../view.ts";
 import { formatVmState } from "../vm/lifecycle.ts";
 import type { Vm } from "../vm/vm.ts";
 import { ConnectionExplainer, listEndpoints, parseTraffic } from "./explain-connection.ts";
-import { combineFirewalls, describeFilter, listAllowedSources, listVmFirewalls } from "./firewall.ts";
+import { combineFirewalls, describeFilter, type Firewall, listAllowedSources, listVmFirewalls } from "./firewall.ts";
 import { isInCidr } from "./ipv4.ts";
 import { isIpv6 } from "./ipv6.ts";
 import type { Network } from "./network.ts";
+import { formatRef } from "../relations.ts";
 
 /** Worst first. */
 export const PATH_STATES = ["blocked", "unknown", "limited", "open"] as const;
@@ -48,6 +49,8 @@ export class PathTracer {
   readonly #visible: View;
   readonly #explainer: ConnectionExplainer;
   readonly #nowMs: number;
+  readonly #balancerHops = new Map<string, Hop>();
+  readonly #firewalls = new Map<Vm, Firewall[]>();
 
   /** @param visible what the caller may see; nothing else is named */
   constructor(view: View, visible: View, nowMs: number) {
@@ -57,9 +60,11 @@ export class PathTracer {
     this.#explainer = new ConnectionExplainer(view, visible);
   }
 
-  trace(vm: Vm, client: Client): Path[] {
-    const entries = [...this.#listEntries(vm, client)].filter(({ traffic }) => client.traffic === "" || traffic === client.traffic);
-    return entries.map((entry) => {
+  /** Each entry point and port that leads to the VM, as a function that traces the path. @param via only this entry point, as `KIND/NAME` */
+  listPaths(vm: Vm, client: Client, via: string): (() => Path)[] {
+    const isWanted = ({ hop, traffic }: Entry): boolean =>
+      (client.traffic === "" || traffic === client.traffic) && (via === "" || formatRef(hop) === via);
+    return [...this.#listEntries(vm, client, via)].filter(isWanted).map((entry) => () => {
       const firewall = this.#checkFirewalls(vm, entry);
       const hops = [entry.hop, firewall, checkVm(vm, entry, firewall)];
       const state = PATH_STATES.find((one) => hops.some((hop) => hop.state === one))!;
@@ -67,7 +72,7 @@ export class PathTracer {
     });
   }
 
-  *#listEntries(vm: Vm, client: Client): Generator<Entry> {
+  *#listEntries(vm: Vm, client: Client, via: string): Generator<Entry> {
     const view = this.#visible;
     const { source, traffic } = client;
     for (const { id, name, networkId, target } of view.floatingIps.values()) {
@@ -76,9 +81,12 @@ export class PathTracer {
       yield { hop, address: findHeldAddress(view, id, networkId), traffic, ip: target.ip, seen: client };
     }
     for (const balancer of view.loadBalancers.values()) {
-      if (!isSelected(balancer, vm)) continue;
+      if ((via !== "" && via !== formatRef({ kind: "load-balancer", name: balancer.name })) || !isSelected(balancer, vm)) continue;
       const { id, name, networkId, memberNetworkId } = balancer;
-      const hop = restrictSources(this.#checkEdge("load-balancer", name, id), balancer, view.networks.get(networkId), source);
+      const hop =
+        this.#balancerHops.get(`${id} ${source}`) ??
+        restrictSources(this.#checkEdge("load-balancer", name, id), balancer, view.networks.get(networkId), source);
+      this.#balancerHops.set(`${id} ${source}`, hop);
       const [address, inner] = [findHeldAddress(view, id, networkId), findHeldAddress(view, id, memberNetworkId)];
       const member = { ip: toMember(view, balancer, vm).ip, health: describeEdge(view, id)?.members[vm.definition.name] ?? "unknown" };
       const expiries = listCertificates(view, balancer).flatMap(({ issued }) => issued?.expiresAtMs ?? []);
@@ -112,7 +120,8 @@ export class PathTracer {
   }
 
   #checkFirewalls(vm: Vm, { ip, seen: { source, traffic } }: Entry): Hop {
-    const firewalls = listVmFirewalls(this.#view, vm.definition);
+    const firewalls = this.#firewalls.get(vm) ?? listVmFirewalls(this.#view, vm.definition);
+    this.#firewalls.set(vm, firewalls);
     const shown = firewalls.filter(({ name }) => this.#visible.firewalls.has(name));
     const summarize = (state: Hop["state"], allowed: string): Hop =>
       toHop(

@@ -5,13 +5,14 @@ export const SPECIAL_BLOCKS = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "22
 
 /** Null for anything but four decimal numbers without leading zeros. */
 export function parseIp(text: string): number | null {
-  const parts = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})$/.exec(text)?.slice(1) ?? [];
-  if (parts.length !== 4 || parts.some((part) => Number(part) > 255 || String(Number(part)) !== part)) return null;
-  return parts.reduce((sum, part) => sum * 256 + Number(part), 0);
+  const parts = /^(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})\.(0|[1-9]\d{0,2})$/.exec(text);
+  if (parts === null) return null;
+  const [a, b, c, d] = [Number(parts[1]), Number(parts[2]), Number(parts[3]), Number(parts[4])];
+  return Math.max(a, b, c, d) > 255 ? null : ((a * 256 + b) * 256 + c) * 256 + d;
 }
 
 export function formatIp(ip: number): string {
-  return [24, 16, 8, 0].map((shift) => (ip >>> shift) & 0xff).join(".");
+  return `${ip >>> 24}.${(ip >>> 16) & 0xff}.${(ip >>> 8) & 0xff}.${ip & 0xff}`;
 }
 
 /** Inclusive at both ends. */

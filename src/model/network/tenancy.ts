@@ -65,10 +65,11 @@ export function indexPeers({ peerings }: Pick<View, "peerings">): Map<string, Se
  * Whether the nodes route between two virtual networks. They do if the same vdcs may use both, or if every vdc on one side is a peer of every
  * other vdc on the other side. So a shared network is no way into a private one. The result is the same in both directions.
  * A LAN is outside: every virtual network reaches it through NAT, and the nodes route nothing from it.
+ * @param peers pass it when you ask about many networks
  */
-export function canRoute(view: Pick<View, "peerings">, from: Network, to: Network): boolean {
+export function canRoute(view: Pick<View, "peerings">, from: Network, to: Network, peers = indexPeers(view)): boolean {
   if (from.lan !== undefined || to.lan !== undefined) return to.lan !== undefined;
-  return canConnectVdcs(indexPeers(view), listNetworkVdcs(from), listNetworkVdcs(to));
+  return canConnectVdcs(peers, listNetworkVdcs(from), listNetworkVdcs(to));
 }
 
 /** `canRoute` for the results of `listNetworkVdcs`. */

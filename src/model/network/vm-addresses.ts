@@ -1,12 +1,13 @@
 /** The addresses of a VM that the cluster vouches for. What a guest agent reports is not among them. Pure. */
 import type { View } from "../view.ts";
 import type { Vm } from "../vm/vm.ts";
-import { findHeldAddress, type FloatingIp, mayUseFloatingIp } from "../edge/nat.ts";
-import { findNetworkByName, hasExternalDhcp, type Lease, type Network } from "./network.ts";
+import { findHeldAddress, type FloatingIp } from "../edge/nat.ts";
+import { hasExternalDhcp, type Lease, type Network } from "./network.ts";
+import { matchesSelector } from "../vm/selector.ts";
 
 /** The floating IPs in this virtual network that the VM may configure on its NIC. */
-export function listSharedIps(view: View, { definition }: Vm, networkId: string): FloatingIp[] {
-  return [...view.floatingIps.values()].filter((row) => row.networkId === networkId && mayUseFloatingIp(row, definition));
+function listSharedIps(view: View, { definition }: Vm, networkId: string): FloatingIp[] {
+  return [...view.floatingIps.values()].filter((row) => row.networkId === networkId && matchesSelector(row, definition));
 }
 
 export function listSharedAddresses(view: View, vm: Vm, networkId: string): string[] {
@@ -15,12 +16,9 @@ export function listSharedAddresses(view: View, vm: Vm, networkId: string): stri
     .toSorted();
 }
 
-/** Its leases, the leases that it got from a LAN's DHCP server, and its floating IPs in virtual networks. */
-export function listVmAddresses(view: View, vm: Vm): string[] {
-  return vm.definition.nics.flatMap(({ network = "", ip, mac }) => {
-    if (ip === undefined) return findObservedAddress(vm, mac) ?? [];
-    return [ip, ...listSharedAddresses(view, vm, findNetworkByName(view, network)?.id ?? "")];
-  });
+/** Its leases, and those that it got from a LAN's DHCP server. */
+export function listVmAddresses(vm: Vm): string[] {
+  return vm.definition.nics.flatMap(({ ip, mac }) => ip ?? findObservedAddress(vm, mac) ?? []);
 }
 
 /** The leases that running VMs got from the DHCP server of this LAN. */

@@ -54,8 +54,13 @@ export function listVmPolicies(view: PolicyView, vmId: string): Policy[] {
 
 /** True if the policy names the VM, or chooses it by its labels. */
 export function isPolicyMember(policy: Policy, vm: Vm): boolean {
-  return policy.members.includes(vm.id) || matchesLabels(vm.definition.labels, policy.memberLabels);
+  let members = memberSets.get(policy);
+  if (members === undefined) memberSets.set(policy, (members = { ids: new Set(policy.members), hasLabels: !isEmpty(policy.memberLabels) }));
+  return members.ids.has(vm.id) || (members.hasLabels && matchesLabels(vm.definition.labels, policy.memberLabels));
 }
+
+/** The scheduler asks about each pair of a VM and a policy, and rows never change. */
+const memberSets = new WeakMap<Policy, { ids: ReadonlySet<string>; hasLabels: boolean }>();
 
 /** Ids of all members that exist, the named ones first. O(VMs) if members are chosen by labels. */
 export function listPolicyMembers(view: Pick<View, "vms">, policy: Policy): string[] {

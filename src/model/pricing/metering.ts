@@ -2,6 +2,7 @@
  * Metering (docs/design/clouds.md). Each running VM, volume and LAN address has a meter, which records since when it has been unchanged. When
  * it changes, its usage so far is added to a monthly record. All times are readings of the metering clock, which only the leader advances. Pure.
  */
+import { mapSteps, type Steps } from "../../base/async/steps.ts";
 import { HOUR_MS } from "../../base/units.ts";
 import type { View } from "../view.ts";
 import { type Allocation, computeHourlyCost, type Rates } from "./rates.ts";
@@ -94,7 +95,7 @@ export interface UsageQuery {
 }
 
 /** Adds up the records and the running meters, sorted by vdc, service and VM. */
-export function sumMeteredUsage(view: View, { from, to, by, includesVdc }: UsageQuery, nowMs: number): (Owner & Totals)[] {
+export function* sumMeteredUsage(view: View, { from, to, by, includesVdc }: UsageQuery, nowMs: number): Steps<(Owner & Totals)[]> {
   const clock = view.meteringClock.get("self");
   if (clock === undefined) return [];
   const sums = new Map<string, UsageRecord>();
@@ -104,7 +105,10 @@ export function sumMeteredUsage(view: View, { from, to, by, includesVdc }: Usage
     sums.set(usageRecordKey(row), addTotals(row, sums.get(usageRecordKey(row))));
   };
   const untilMs = readMeteringClock(clock, nowMs);
-  for (const record of view.usageRecords.values()) add(record);
-  for (const meter of view.meters.values()) for (const record of readMeter(meter, clock.periods, untilMs)) add(record);
+  // Both are taken before the first pause, so that a meter that ends meanwhile is counted once.
+  const records = [...view.usageRecords.values()];
+  const meters = [...view.meters.values()];
+  yield* mapSteps(records, add);
+  yield* mapSteps(meters, (meter) => readMeter(meter, clock.periods, untilMs).forEach(add));
   return [...sums].toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([, row]) => row);
 }

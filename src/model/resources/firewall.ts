@@ -1,17 +1,10 @@
 /** The resource kind `firewall`. */
 import type { Firewall__Output } from "../../gen/roost/v1/network.ts";
-import {
-  ACTIONS,
-  deniesByDefault,
-  describeDirection,
-  type Firewall,
-  firewallAppliesTo,
-  firewallSchema,
-  validateFirewall,
-} from "../network/firewall.ts";
+import { ACTIONS, deniesByDefault, describeDirection, type Firewall, firewallSchema, validateFirewall } from "../network/firewall.ts";
 import { formatSelector } from "../resource-fields.ts";
 import type { ResourceKind } from "../resource.ts";
 import { msg } from "../messages/message.ts";
+import { listSelectedVms } from "../vm/selector.ts";
 
 export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__Output, Firewall> = {
   name: "firewall",
@@ -95,7 +88,7 @@ export const FIREWALL: ResourceKind<Firewall & { revision?: number }, Firewall__
   },
   toMessage(firewall, view) {
     const { name, vms, labels, allow, revision = 0 } = firewall;
-    const matched = [...view.vms.values()].filter(({ definition }) => firewallAppliesTo(firewall, definition));
+    const matched = listSelectedVms(view.vms.values(), firewall);
     return {
       name,
       vdc: firewall.vdc ?? "",

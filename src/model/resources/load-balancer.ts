@@ -347,12 +347,13 @@ function listWarnings(view: View, balancer: LoadBalancer, members: readonly Memb
   const { id, name, vdc, memberNetworkId } = balancer;
   const source = findEdgeAddress(view, id, memberNetworkId);
   const detached = members.filter(({ ip }) => ip === null).map((member) => member.name);
-  const resolver = new PolicyResolver(view);
+  const groups = new PolicyResolver(view).groupByPolicy([...view.vms.values()].filter(({ definition }) => getVdcName(definition) === vdc));
   const blocked = [...new Set(listListeners(balancer).map(({ memberPort }) => memberPort))].map((port) => {
-    const names = selectVms(view, balancer).flatMap((vm) => {
-      const filter = resolver.getPolicy(vm)?.inbound;
-      return filter === undefined || judgePacket(filter, { protocol: 6, port, peer: source }).isAllowed ? [] : vm.definition.name;
-    });
+    const closed = groups.filter(
+      ({ policy }) => policy && !judgePacket(policy.inbound, { protocol: 6, port, peer: source, isLoadBalancer: true }).isAllowed,
+    );
+    const ids = new Set(closed.flatMap(({ vms }) => vms.map((vm) => vm.id)));
+    const names = members.filter(({ vmId }) => ids.has(vmId)).map((member) => member.name);
     return names.length > 0 && `a firewall blocks this load balancer from ${formatList(names)}; allow \`tcp/${port}@${source}\``;
   });
   const namesake = view.vms.get(view.vmIdByName.get(name) ?? "");

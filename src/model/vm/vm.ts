@@ -532,6 +532,8 @@ export const VM_LIMITS = {
   historyEntries: 64,
   /** How many VMs one request can create. The command must stay far below the largest size of a Raft entry. */
   batch: 500,
+  /** The same for a tenant, who must not block the main thread of every node for long. */
+  tenantBatch: 50,
   /** Size limits of one definition as JSON, and of all together. Every node holds them in memory. */
   definitionBytes: 16 * 1024,
   definitionsBytes: 32 * 2 ** 20,

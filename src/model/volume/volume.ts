@@ -296,8 +296,24 @@ function listReferencingVms(view: VolumeView, volume: Volume): Vm[] {
         disks.some((disk) => disk.save === reference || (disk.source === reference && needsSource(view, vm, disk))),
     );
   return listVmsWithTrashed(view)
-    .filter(needs)
+    .filter((vm) => listNamedFiles(vm).includes(reference) && needs(vm))
     .toSorted((a, b) => a.number - b.number);
+}
+
+/** Lists ask about each pair of a volume and a VM, and rows never change. */
+const namedFiles = new WeakMap<Vm, string[]>();
+
+function listNamedFiles(vm: Vm): string[] {
+  let files = namedFiles.get(vm);
+  if (files === undefined) {
+    const named = listDefinitions(vm).flatMap(({ boot, disks }) => [
+      boot?.kernel,
+      boot?.initrd,
+      ...disks.flatMap(({ save, source }) => [save, source]),
+    ]);
+    namedFiles.set(vm, (files = named.filter((file) => typeof file === "string")));
+  }
+  return files;
 }
 
 /** Includes VMs in the trash, because they can be restored. */

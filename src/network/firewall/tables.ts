@@ -56,7 +56,7 @@ abstract class FirewallTable {
     const values =
       this.#peerMatches.get(addresses) ??
       FAMILIES.flatMap(({ ip, type, pick }): [string, string][] => {
-        const [first, ...rest] = new Set(pick(addresses));
+        const [first, ...rest] = new Set(pick(addresses).toSorted());
         if (first === undefined) return [];
         return [
           [ip, rest.length === 0 ? first : `@${this.objects.add("set", `type ${type}; elements = { ${[first, ...rest].join(", ")} }`)}`],

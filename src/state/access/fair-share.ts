@@ -4,7 +4,7 @@
  */
 import { exhausted } from "../../base/errors.ts";
 import { formatBytes } from "../../base/units.ts";
-import type { Quota } from "../../model/access/vdc.ts";
+import { getVdcName, type Quota } from "../../model/access/vdc.ts";
 import { type IpRange, parseCidr, rangesOverlap } from "../../model/network/ipv4.ts";
 import { type Network, subnetRange } from "../../model/network/network.ts";
 import { getNetworkVdc } from "../../model/network/tenancy.ts";
@@ -12,7 +12,7 @@ import { apiNames, getResourceVdc, isTenantKind, kindPluralNoun, type ResourceRo
 import { RESOURCE_KINDS, type ResourceTable } from "../../model/resources.ts";
 import { resolveSettings } from "../../model/settings.ts";
 import { SNAPSHOT_LIMITS } from "../../model/snapshot/snapshot.ts";
-import { DEFAULT_VDC } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
 import type { RowChange } from "../state.ts";
 import type { TableName } from "../tables.ts";
 import type { Transaction } from "../transaction.ts";
@@ -28,7 +28,9 @@ export function getFairShare(limit: number): number {
   return Math.ceil(limit / 4);
 }
 
-const MAX_VOLUMES = 25_000;
+/** Of the 10,000 VMs that a cluster is sized for. Many of a tenant's calls and rules look at each of their VMs. */
+export const VM_SHARE = getFairShare(10_000);
+export const MAX_VOLUMES = 25_000;
 /** Of one resource kind, as JSON. Every node holds them in memory. */
 const MAX_RESOURCE_BYTES = 2 ** 20;
 
@@ -38,7 +40,7 @@ interface Budget<Row = never> {
   what: string;
   getVdc: (row: Row) => string | null;
   /** The default is 1. */
-  measure?: (row: Row, tx: Transaction) => number;
+  measure?: (row: Row, tenantRange: IpRange) => number;
   format?: (amount: number) => string;
   getLimit: (tx: Transaction) => number;
   /** If the vdc has this quota, an admin has decided, and the budget does not apply. */
@@ -46,6 +48,14 @@ interface Budget<Row = never> {
 }
 
 const getOwnVdc = ({ vdc }: { vdc: string }): string => vdc;
+
+/** Rows never change, and each command that adds to a kind measures all of the vdc's. */
+const jsonLengths = new WeakMap<object, number>();
+
+function measureJson(row: object): number {
+  if (!jsonLengths.has(row)) jsonLengths.set(row, JSON.stringify(row).length);
+  return jsonLengths.get(row)!;
+}
 
 const countAddresses = ({ first, last }: IpRange): number => last - first + 1;
 /** Empty if it is not set. */
@@ -58,15 +68,15 @@ const BUDGETS: readonly Budget[] = [
     const shared = { table, what: kindPluralNoun(kind), getVdc: (row: ResourceRow) => getResourceVdc(kind, row), quota: table };
     return [
       { ...shared, getLimit: () => getFairShare(kind.limit) },
-      { ...shared, measure: (row) => JSON.stringify(row).length, format: formatBytes, getLimit: () => MAX_RESOURCE_BYTES },
+      { ...shared, measure: measureJson, format: formatBytes, getLimit: () => MAX_RESOURCE_BYTES },
     ];
   }),
   {
     table: "networks",
     what: "addresses in subnets",
     getVdc: getNetworkVdc,
-    measure(network: Network, tx) {
-      const [subnet, range] = [subnetRange(network), getTenantRange(tx)];
+    measure(network: Network, range) {
+      const subnet = subnetRange(network);
       return rangesOverlap(subnet, range) ? countAddresses(subnet) : 0;
     },
     getLimit: (tx) => getFairShare(countAddresses(getTenantRange(tx))),
@@ -79,6 +89,22 @@ const BUDGETS: readonly Budget[] = [
     getVdc: (user: User) => user.createdIn ?? null,
     getLimit: () => getFairShare(USER_LIMITS.users),
   },
+  {
+    table: "users",
+    what: "space for API tokens",
+    getVdc: (user: User) => user.createdIn ?? null,
+    measure: ({ tokens }: User) => tokens.reduce((sum, token) => sum + measureJson(token), 0),
+    format: formatBytes,
+    getLimit: () => MAX_RESOURCE_BYTES,
+  },
+  // A VM from the trash has a row again while its disks are deleted.
+  {
+    table: "vms",
+    what: "VMs",
+    getVdc: (vm: Vm) => (vm.desired.deleted ? null : getVdcName(vm.definition)),
+    getLimit: () => VM_SHARE,
+    quota: "vms",
+  },
   { table: "volumes", what: "volumes", getVdc: getOwnVdc, getLimit: () => MAX_VOLUMES },
 ];
 
@@ -87,12 +113,14 @@ export function requireFairShares(tx: Transaction, changes: readonly RowChange[]
   const changed = Map.groupBy(changes, ({ table }) => table);
   for (const budget of BUDGETS as readonly Budget<unknown>[]) {
     const { table, what, getVdc, measure = () => 1, format = String, quota } = budget;
+    if (!changed.has(table)) continue;
+    const range = getTenantRange(tx);
     const stored = tx.state.table(table);
     const growth = new Map<string | null, number>();
     const add = (row: unknown, sign: number): void => {
-      if (row !== null && row !== undefined) growth.set(getVdc(row), (growth.get(getVdc(row)) ?? 0) + sign * measure(row, tx));
+      if (row !== null && row !== undefined) growth.set(getVdc(row), (growth.get(getVdc(row)) ?? 0) + sign * measure(row, range));
     };
-    for (const { key, row } of changed.get(table) ?? []) {
+    for (const { key, row } of changed.get(table)!) {
       add(stored.get(key), -1);
       add(row, 1);
     }
@@ -102,7 +130,7 @@ export function requireFairShares(tx: Transaction, changes: readonly RowChange[]
       // The volumes are too many to read for each command.
       if (budget.measure === undefined && stored.size + more <= limit) continue;
       const rows = [...stored.keys()].map((key) => stored.get(key)).filter((row) => getVdc(row) === vdc);
-      const used = rows.reduce<number>((sum, row) => sum + measure(row, tx), 0);
+      const used = rows.reduce<number>((sum, row) => sum + measure(row, range), 0);
       if (used === 0 || used + more <= limit) continue;
       const hint = "delete what you no longer need; an admin can replace some shares with a quota (see `roost docs quotas`)";
       throw exhausted("fair-share", `vdc ${vdc} has used its share of the cluster's ${what} (${format(used)} of ${format(limit)})`, hint);

@@ -1,7 +1,8 @@
 /** Keeps firewalls, floating IPs and load balancers in step with the VMs that they name, and limits a tenant's firewall rules. */
 import { exhausted } from "../../base/errors.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
-import { type Firewall, firewallAppliesTo, listRules } from "../../model/network/firewall.ts";
+import { type Firewall, listRules } from "../../model/network/firewall.ts";
+import { groupBySelectors } from "../../model/vm/selector.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import { msg } from "../../model/messages/message.ts";
@@ -20,11 +21,9 @@ export function limitFirewallRules(tx: Transaction): void {
     if (firewalls.length === 0) continue;
     const sizes = new Map(firewalls.map((firewall) => [firewall, listRules(firewall).length]));
     const sum = (some: readonly Firewall[]): number => some.reduce((total, one) => total + sizes.get(one)!, 0);
-    const combinations = tx
-      .rows("vms", ({ definition }) => getVdcName(definition) === vdc)
-      .map(({ definition }) => firewalls.filter((firewall) => firewallAppliesTo(firewall, definition)))
-      .map((some) => [some.map(({ name }) => name).join(), some] as const);
-    const count = Math.max(sum(firewalls), sum([...new Map(combinations).values()].flat()));
+    const vms = tx.rows("vms", ({ definition }) => getVdcName(definition) === vdc);
+    const combined = groupBySelectors(vms, firewalls).reduce((total, { selectors }) => total + sum(selectors), 0);
+    const count = Math.max(sum(firewalls), combined);
     if (count > MAX_TENANT_RULES)
       throw exhausted(
         "too-many-firewall-rules",

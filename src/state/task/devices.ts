@@ -1,6 +1,6 @@
 /** Adds the jobs of network devices to a VM's tasks. A VM that uses no device gets none. */
 import { listCloudDevices } from "../../model/cloud/devices.ts";
-import { listDeviceResources, listPresentDevices } from "../../model/network/devices.ts";
+import { listDeviceResources, listPresentDevices, usesDevice } from "../../model/network/devices.ts";
 import { chainJobs, JOBS, newJob } from "../../model/task/definitions.ts";
 import type { DeviceKind, DeviceOperation } from "../../model/task/device-jobs.ts";
 import type { Job, Task, TaskAction } from "../../model/task/task.ts";
@@ -21,7 +21,7 @@ function listUsedDevices(tx: Transaction, vm: Vm): DeviceKind[] {
   if (vm.instance !== undefined) return vm.claim === null ? [] : listCloudDevices(tx.state, vm);
   const connections = tx.get("nodes", vm.claim?.nodeId ?? "")?.info?.connections ?? [];
   return listPresentDevices(tx.state).filter(
-    (device) => connections.some(({ name }) => name === device) && listDeviceResources(tx.state, vm, device).length > 0,
+    (device) => connections.some(({ name }) => name === device) && usesDevice(tx.state, vm, device),
   );
 }
 

@@ -34,10 +34,31 @@ await t.test("every text, list and map has a maximum", async (t) => {
 
 await t.test("the amount of YAML that one call can have parsed is limited", async (t) => {
   const withUserData = (name: string, body: string) => ({ ...vm(name, "web"), context: { userData: `#cloud-config\n# ${name}\n${body}` } });
-  const [long, broken] = [withUserData("long", "a: b\n".repeat(6_000)), withUserData("broken", `${"#\n".repeat(2_000)}a: b: c`)];
+  const [long, broken] = [withUserData("long", "a: b\n".repeat(1_000)), withUserData("broken", `${"#\n".repeat(2_000)}a: b: c`)];
   const check = (...definitions: object[]) => catchError(ann.call("VmService", "CreateVm", { definitions, dryRun: true }, LIMITS));
   t.match(await check(broken), { violations: [{ message: /invalid #cloud-config/ }] });
   t.equal(await check(long, broken), null);
+});
+
+await t.test("a vdc gets only its share of VMs, unless it has a quota", async (t) => {
+  const add = (...names: string[]) =>
+    catchError(ann.call("VmService", "CreateVm", { definitions: names.map((name) => vm(name, "web")), stopped: true }, LIMITS));
+  t.match(await add(...Array.from({ length: 51 }, (_, i) => `many${i}`)), { violations: [{ message: /at most 50 definitions/ }] });
+  await add("first");
+  const [first] = state.vms.values();
+  const copies = Array.from({ length: 2_499 }, (_, i) => `copy${i}`);
+  for (const [i, id] of copies.entries())
+    state.write({ table: "vms", key: id, row: { ...first!, id, number: 1_000 + i, definition: { ...first!.definition, name: id } } });
+  t.match(await add("more"), { code: "fair-share", reason: mentions("VMs", "2500", "2500") });
+
+  const { vms, nextPageToken } = await ann.call("VmService", "ListVms", {}, LIMITS);
+  const next = await ann.call("VmService", "ListVms", { pageToken: nextPageToken, pageSize: 1 }, LIMITS);
+  t.ok(vms.length < 1_000, "a large page ends early");
+  t.equal(next.vms[0]?.name, copies[vms.length - 1], "and the next one continues it");
+
+  await root.call("ResourceService", "UpdateVdc", { name: "web", maxVms: 3_000 }, LIMITS);
+  t.equal(await add("more"), null);
+  for (const key of state.vms.keys()) state.write({ table: "vms", key, row: null });
 });
 
 await t.test("certificates", async (t) => {

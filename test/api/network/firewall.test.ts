@@ -109,7 +109,7 @@ await t.test("a path is not open through an expired certificate, a dead link, or
   const web2 = state.vms.get(state.vmIdByName.get("web2")!)!;
   const trace = (changes: Partial<View>, subject = web2) => {
     const view = Object.create(state, Object.getOwnPropertyDescriptors(changes)) as View;
-    return new PathTracer(view, view, 2_000).trace(subject, { source: "", traffic: "" });
+    return new PathTracer(view, view, 2_000).listPaths(subject, { source: "", traffic: "" }, "").map((trace) => trace());
   };
   const only = <T>(row: T, key = "only") => new Map([[key, row]]);
 

@@ -5,6 +5,7 @@ import { cliHost } from "../../support/api/cli.ts";
 import { nodeInfo } from "../../support/api/cluster.ts";
 import { addPoolSources, SAMPLE_NGUID, SAMPLE_WWID as WWID } from "../../support/web/sample-sources.ts";
 import { addHostDisks } from "../../support/web/sample-storage.ts";
+import { finishSteps } from "../../../src/base/async/steps.ts";
 
 const host = await cliHost(2);
 t.teardown(() => host.close());
@@ -34,7 +35,9 @@ await t.test("a shared pool", async (t) => {
   const pools = [{ poolId: store.view().poolIdByName.get("san")!, available: true, problem: "", totalBytes: 9, freeBytes: 9, warnings }];
   await store.propose({ type: "node.info", nodeId: nodeIds[0]!, info: nodeInfo({ pools }) }, { actor: "test" });
   t.match((await run("pool show san")).out, "needs attention on n1: a path is down; it is slow");
-  t.match(listResourceFindings(store.view(), 0), [{ code: "pool-degraded", where: "n1", subject: "pool san", do: /^check the cables$/ }]);
+  t.match(finishSteps(listResourceFindings(store.view(), 0)), [
+    { code: "pool-degraded", where: "n1", subject: "pool san", do: /^check the cables$/ },
+  ]);
 });
 
 await t.test("a LUN is either a pool of volumes or one VM's disk", async (t) => {

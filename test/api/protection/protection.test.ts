@@ -8,6 +8,7 @@ import { diskIn } from "../../state/log.ts";
 import { create, LIMITS, openTestApi } from "../../support/api/users.ts";
 import { reportHealthyNodes, startBackups } from "../../support/cluster/backups.ts";
 import { listResourceHealth } from "../../../src/api/resource-health.ts";
+import { finishSteps } from "../../../src/base/async/steps.ts";
 
 const { root, cluster, certified } = await openTestApi(t);
 const { store } = cluster;
@@ -46,7 +47,11 @@ await t.test("a backup counts only while it is scheduled, current and intact", a
   await backUp("second");
   change("second", { damaged: ["vda"] });
   t.match(check().backup, { state: "error", label: "damaged", atMs: state.vmBackups.get("first")!.atMs });
-  t.equal(listResourceHealth(state, store.nowMs).find(({ name }) => name === "nas")?.health, "warning", "its store still works");
+  t.equal(
+    finishSteps(listResourceHealth(state, store.nowMs)).find(({ name }) => name === "nas")?.health,
+    "warning",
+    "its store still works",
+  );
   await backUp("third");
   change("second", { damaged: ["vda"] });
   t.match(check().backup, { state: "error", findings: [{ code: "backup-damaged" }] }, "an older one is still damaged");

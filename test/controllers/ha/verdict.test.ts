@@ -8,6 +8,7 @@ import type { VmDefinition } from "../../../src/model/vm/vm.ts";
 import { createHaEvaluator, findHaRegressions } from "../../../src/controllers/ha/verdict.ts";
 import { simulateCommand } from "../../../src/controllers/placement/what-if.ts";
 import { CommandLog, diskIn, expiry, fencing, pool } from "../../state/log.ts";
+import { finishSteps } from "../../../src/base/async/steps.ts";
 
 const SHARED = diskIn("shared");
 const LOCAL = { ...diskIn("local"), target: "vdb" };
@@ -66,8 +67,8 @@ t.test("a dry run names the VMs that would lose HA", async (t) => {
   const { definition } = log.vm("v");
   const listLosses = (changes: Partial<VmDefinition>): string[] => {
     const command = { type: "vm.change", vmId: "v", definition: { ...definition, ...changes } } as const;
-    const after = simulateCommand(log.state, command, { actor: "test", atMs: 0 }).state;
-    return findHaRegressions(log.state, after).map(({ vm, reason }) => `${vm.id}: ${reason}`);
+    const after = finishSteps(simulateCommand(log.state, command, { actor: "test", atMs: 0 })).state;
+    return finishSteps(findHaRegressions(log.state, after)).map(({ vm, reason }) => `${vm.id}: ${reason}`);
   };
   t.same(listLosses({ cpus: 2 }), []);
   t.same(listLosses({ disks: [...definition.disks, LOCAL] }), ["v: it uses pool local, which is local to its node"]);

@@ -18,6 +18,8 @@ export class MemoryStore implements Store {
   /** Wall clock of proposals, ms. */
   nowMs = 1_000_000;
   leads: Leadership;
+  /** A benchmark replaces it with the plain `apply`, because the checks would dominate its times. */
+  apply = applyInAnyOrder;
   readonly #listeners = new Set<(change: Change) => void>();
   #requests = 0;
 
@@ -50,7 +52,7 @@ export class MemoryStore implements Store {
       ...(options.acceptedLosses === undefined ? {} : { acceptedLosses: options.acceptedLosses }),
       command,
     });
-    const applied = applyInAnyOrder(this.state, decodeEnvelope(bytes), { index: this.state.index + 1, term: this.term });
+    const applied = this.apply(this.state, decodeEnvelope(bytes), { index: this.state.index + 1, term: this.term });
     this.notify(applied.changes, applied.events);
     const { outcome } = applied;
     return outcome.ok ? Promise.resolve(outcome.result) : Promise.reject(new RoostError(outcome.fault, outcome.hint));

@@ -5,7 +5,7 @@ import { formatCount } from "../../../base/text/words.ts";
 import type { Firewall__Output, PortForward__Output } from "../../../gen/roost/v1/network.ts";
 import type { ListFirewallsResponse__Output, ListPortForwardsResponse__Output } from "../../../gen/roost/v1/resource.ts";
 import type { Nic__Output } from "../../../gen/roost/v1/vm.ts";
-import { ALL_VMS } from "../../../model/network/firewall.ts";
+import { ALL_VMS } from "../../../model/vm/selector.ts";
 import { formatPort } from "../../../model/network/port-forward.ts";
 import { canViewCluster, eventVmId, getVdcName, readAll, useLoader, type Vm } from "../../client/store.ts";
 import { NIC_MODELS } from "../../view-models/vm-hardware.ts";

@@ -39,6 +39,7 @@ export function exitNow(): void {
 const THREADS: Record<worker.WorkerName, (port: MessagePort, data: never) => void> = {
   backup: (port) => runBackupThread(port),
   consensus: (port, config) => runConsensusThread(port, config),
+  certificate: deny("the thread that parses certificates"),
   description: deny("the thread that parses VM descriptions"),
   transfer: deny("the transfer thread"),
   vma: deny("the thread that unpacks VMA archives"),
