@@ -1,4 +1,5 @@
 /** What only the nodes know about the VMs' data, such as a file that is gone. It is the inspection of `roost doctor`. */
+import { setImmediate } from "node:timers/promises";
 import { SerialQueue } from "../../base/async/concurrency.ts";
 import { findingSubject } from "../../model/health/finding.ts";
 import type { Inspection } from "../../model/health/doctor.ts";
@@ -10,7 +11,6 @@ import { confirmFindings } from "../cluster/doctor.ts";
 import type { CallContext } from "../context.ts";
 import { isLostDisk } from "../../controllers/ha/verdict.ts";
 import { listOpenAlerts } from "../../model/health/alert.ts";
-import { runPacedOnce } from "../time-slicing.ts";
 
 export interface DataInspection {
   /** When it began. */
@@ -59,7 +59,9 @@ async function inspect(context: CallContext): Promise<DataInspection> {
   // What the inspection could not check has not healed.
   const isComplete = unasked.length === 0 && findings.every(({ code }) => code !== "unchecked");
   const lostDisks = isComplete ? [] : listOpenAlerts(look.view).filter(isLostDisk);
-  const seenBy = await runPacedOnce(context, () => indexSeenVolumes(look.view, look.inspections));
+  // With many volumes, the findings and this index together would block the main thread for too long.
+  await setImmediate();
+  const seenBy = indexSeenVolumes(look.view, look.inspections);
   return { atMs, revision, problems: [...findings, ...unasked, ...lostDisks], seenBy };
 }
 
