@@ -8,7 +8,7 @@ export type Value = string | number | boolean;
 
 /** A call has a few parameters, but the attributes of its template count too. It is parsed on the main thread, before its caller is known. */
 const MAX_TAGS = 5_000;
-const MAX_ENTITIES = 50_000;
+const MAX_ENTITIES = 75_000;
 
 const builder = new XMLBuilder();
 /** XML cannot represent these, even as entities. */

@@ -64,15 +64,18 @@ export function createAlertController(deps: AlertDeps): Controller {
   };
 
   const change = async (view: View, term: number): Promise<void> => {
+    // An inspection that ends meanwhile belongs to the next check.
+    const lastInspection = inspected;
     const current = await listProblems(view);
     // The state is newer than the last inspection, so it wins.
-    const problems = new Map([...(inspected ?? []), ...current].map((problem) => [problemKey(problem), problem]));
+    const problems = new Map([...(lastInspection ?? []), ...current].map((problem) => [problemKey(problem), problem]));
     const open = new Map(listOpenAlerts(view).map((alert) => [problemKey(alert), alert]));
     const before = looks;
     looks = new Map();
     for (const key of problems.keys()) looks.set(key, Math.max(0, before.get(key) ?? 0) + 1);
     for (const key of open.keys()) if (!problems.has(key)) looks.set(key, Math.min(0, before.get(key) ?? 0) - 1);
-    const end = inspected === null ? [] : [...open].filter(([key]) => (looks.get(key) ?? 0) <= -DEBOUNCE_CHECKS).map(([, { id }]) => id);
+    const end =
+      lastInspection === null ? [] : [...open].filter(([key]) => (looks.get(key) ?? 0) <= -DEBOUNCE_CHECKS).map(([, { id }]) => id);
     const room = Math.max(0, ALERT_LIMITS.open - open.size + end.length);
     const begin = [...problems]
       .filter(([key]) => !open.has(key) && (looks.get(key) ?? 0) >= DEBOUNCE_CHECKS)

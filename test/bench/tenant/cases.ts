@@ -239,6 +239,6 @@ export function listWebCases(token: string): Record<string, { path: string; body
     "vm.info": rpc("vm.info", "<i4>1</i4>"),
     "XML-RPC with many tags": rpc("vm.info", "<a/>".repeat(4_900)),
     "XML-RPC with many attributes": rpc("vm.info", `<a ${times(4_900, (i) => `a${i}="b"`).join(" ")}/>`),
-    "XML-RPC with a long template": rpc("vm.allocate", `A="${"&lt;aaaaaaaaaaaaaaaa".repeat(49_000)}"`),
+    "XML-RPC with a long template": rpc("vm.allocate", `A="${"&lt;aaaaaaaaa".repeat(74_000)}"`),
   };
 }
