@@ -22,6 +22,7 @@ import type { CallContext } from "./context.ts";
 import { asState } from "./lookup.ts";
 import { createCalendar } from "../controllers/schedule/cron.ts";
 import { listBackupRuleLosses } from "../model/retention/losses.ts";
+import { pauseIfSlow } from "./time-slicing.ts";
 
 /** Added to the node's own limit, so that its reason arrives. */
 const MARGIN_MS = 1_000;
@@ -37,7 +38,7 @@ export async function checkDataLoss(context: CallContext, command: Command): Pro
   if (NOT_PREVIEWED.has(command.type)) return [];
   const { store, identity, nodeId, acceptLoss = [] } = context;
   const proposal = { command, origin: nodeId, actor: actorName(identity), atMs: context.nowMs(), requestId: "", term: 0 };
-  const destruction = previewDestruction(asState(unfiltered(store.view())), proposal);
+  const destruction = await pauseIfSlow(() => previewDestruction(asState(unfiltered(store.view())), proposal));
   if (destruction.losses.length + destruction.closings.length + destruction.ruleChanges.length === 0) return [];
   // Only callers who may make the change learn what it would destroy.
   requireInVdcs(identity, store.view(), { command, what: command.type });

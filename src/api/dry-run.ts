@@ -118,7 +118,7 @@ export async function dryRun<Request, T>(
   const isUnchanged = proposals.length > 0 ? !proposals.includes(true) : name.startsWith("Update");
   if (isUnchanged && result.skipped.length === 0) return result;
   const views = { before: context.store.view(), after: store.view() };
-  const summary = await pauseIfSlow(context, () => summarizeDryRun(name, request as Values, result.response as Values | null, views));
+  const summary = await pauseIfSlow(() => summarizeDryRun(name, request as Values, result.response as Values | null, views));
   return { ...result, summary };
 }
 
@@ -149,8 +149,8 @@ function scratchStore(context: CallContext, result: DryRunResult, proposals: boo
       result.events.push(...events.map(({ kind, subjectName, message }) => ({ kind, subjectName, message: formatText(message) })));
       proposals.push(done.hasChanges);
       copy = done.state;
-      first ??= before;
-      const cost = estimateCost(first, copy);
+      const original = (first ??= before);
+      const cost = await pauseIfSlow(() => estimateCost(original, done.state));
       if (cost !== null) result.cost = cost;
       return done.result;
     },

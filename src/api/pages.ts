@@ -5,7 +5,7 @@ import type { Page } from "./lookup.ts";
 import { runSlicedIfSlow } from "./time-slicing.ts";
 
 /** In values, which take up to a microsecond each to encode. */
-const MAX_PAGE_VALUES = 25_000;
+const MAX_PAGE_VALUES = 20_000;
 const CHARACTERS_PER_VALUE = 64;
 
 /** Converts the rows to messages, and ends the page early if they are large. */

@@ -104,7 +104,7 @@ async function update(kind: ResourceKind, request: WriteRequest, context: CallCo
   const repeated = findCachedResult(context, view, request.requestId);
   if (repeated !== null) return respond(kind, repeated.ids?.[0], [], context);
   const before = findVisible(kind, request.name, view, context);
-  const current = await pauseIfSlow(context, () => kind.toMessage(before, view));
+  const current = await pauseIfSlow(() => kind.toMessage(before, view));
   const changes = readChanges(kind, request, current);
   const { ifRevision = current.revision } = request;
   // Repeating the current values must succeed, even if they would no longer be valid, so that an exported manifest can be applied.
@@ -196,7 +196,7 @@ async function write(
     request.requestId,
   );
   if (before === undefined) await hooks.settle?.({ ...spec, ...(spec.id !== undefined && { id: ids?.[0] ?? spec.id }) }, context);
-  return await pauseIfSlow(context, () => respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined));
+  return await pauseIfSlow(() => respond(kind, ids?.[0], warnings, context, before === undefined ? request : undefined));
 }
 
 /** @param creation the request, if it created the resource */

@@ -61,8 +61,11 @@ export function mapSliced<Item, T>(context: Caller, items: Iterable<Item>, conve
 }
 
 /** For one step of a call that has several slow ones. If it outlasts a slice, others run before the call continues. */
-export async function pauseIfSlow<T>(context: Caller, calculate: () => T): Promise<T> {
-  return (await mapSliced(context, [calculate], (step) => step()))[0]!;
+export async function pauseIfSlow<T>(calculate: () => T): Promise<T> {
+  const startMs = performance.now();
+  const result = calculate();
+  if (performance.now() - startMs >= SLICE_MS) await setImmediate();
+  return result;
 }
 
 function cancelledError(): RoostError {

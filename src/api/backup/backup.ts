@@ -115,7 +115,7 @@ async function getChoices(view: View, { vm, store, cluster }: GetBackupChoicesRe
   const options = { cluster, ...(store !== "" && { storeId: chooseStore(view, store).id }) };
   const chooser = new BackupChooser(context, view, options);
   const groups =
-    vm === "" ? await pauseIfSlow(context, () => groupBackupsByName(chooser.view, options)) : new Map([[vm, listBackupsOfName(view, vm)]]);
+    vm === "" ? await pauseIfSlow(() => groupBackupsByName(chooser.view, options)) : new Map([[vm, listBackupsOfName(view, vm)]]);
   // A store that has not been scanned may hold VMs that are not listed at all.
   const unscanned = checkScanned(chooser.view, options);
   if (unscanned !== null && vm === "") throw new RoostError(unscanned.fault, `${unscanned.hint}, or name another store with \`--store\``);

@@ -15,7 +15,7 @@ import { type ApiHandlers, type CallContext, findCachedResult, propose, proposeO
 import { toService, toServiceDefinition } from "../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
-import { mapSliced } from "../time-slicing.ts";
+import { mapSliced, pauseIfSlow } from "../time-slicing.ts";
 
 function tryFindService({ services }: View, text: string): Service | undefined {
   return services.get(text) ?? [...services.values()].find(({ name }) => name === text);
@@ -52,7 +52,7 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     // First, so that later errors reveal nothing about another vdc.
     requireRole(context.identity, view, { right: "operator", scope: vdc, what: "applying a service" });
     const cached = findCachedResult(context, view, requestId);
-    const built = cached === null ? buildApplyCommand(context, view, { ...definition, vdc }, before) : null;
+    const built = cached === null ? await pauseIfSlow(() => buildApplyCommand(context, view, { ...definition, vdc }, before)) : null;
     const result = cached ?? (await propose(context, built!.command, requestId));
     const isNew = context.store.view().tasks.get(result.taskIds?.[0] ?? "")?.action === "deploy-service";
     const outcome = result.ids?.length === 0 ? "unchanged" : isNew ? "created" : "changed";

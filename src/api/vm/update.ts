@@ -27,6 +27,7 @@ import { describeHaRegressions } from "../messages/ha-verdicts.ts";
 import { findVm, tryFindVolume, asState } from "../lookup.ts";
 import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
+import { pauseIfSlow } from "../time-slicing.ts";
 
 const UNCHANGED_HINT = "nothing was changed";
 
@@ -37,7 +38,8 @@ export async function changeVm(request: UpdateVmRequest__Output, context: CallCo
   if (before !== null) return { vm: toVm(view, vm, context.identity), task: before.taskIds?.[0] ?? "" };
   if (request.definition === null) throw invalid("definition", "expected the complete new definition of the VM");
 
-  const candidate = { id: vm.id, definition: withReruns(vm, validateChange(view, vm, request.definition)) };
+  const { definition } = request;
+  const candidate = { id: vm.id, definition: withReruns(vm, await pauseIfSlow(() => validateChange(view, vm, definition))) };
   const warnings = [
     ...checkMacs(view, [candidate], UNCHANGED_HINT),
     ...warnUnknownBridges(view, [candidate]),

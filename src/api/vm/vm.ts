@@ -269,11 +269,11 @@ export const vmService: ApiHandlers<"VmService"> = {
     const batch = visibleVdcs(context.identity) === null ? VM_LIMITS.batch : VM_LIMITS.tenantBatch;
     if (overrides.definitions.length > batch)
       throw invalid("definitions", `expected at most ${batch} definitions per request, not ${overrides.definitions.length}`);
-    const origin = await pauseIfSlow(context, () => resolveOrigin(context, view, overrides));
+    const origin = await pauseIfSlow(() => resolveOrigin(context, view, overrides));
     const request = { ...overrides, definitions: origin.definitions };
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
-    const candidates = await pauseIfSlow(context, () => validateAll(request, view, only, context));
+    const candidates = await pauseIfSlow(() => validateAll(request, view, only, context));
     const warnings = [
       ...origin.warnings,
       ...checkMacs(view, candidates, "nothing was created"),

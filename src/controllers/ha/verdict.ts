@@ -138,7 +138,9 @@ export function evaluateClusterHa(view: View, problems?: readonly Problem[]): Cl
 export function* findHaRegressions(before: View, after: View): Steps<{ vm: Vm; reason: string }[]> {
   const [judgeBefore, judgeAfter] = [createHaEvaluator(before), createHaEvaluator(after)];
   const regressions: { vm: Vm; reason: string }[] = [];
-  for (const old of [...before.vms.values()]) {
+  // The view may be the live state, which changes during the pauses.
+  const all = [...before.vms.values()];
+  for (const old of all) {
     const vm = after.vms.get(old.id);
     if (vm === undefined || vm.desired.deleted) continue;
     const { code, reason } = judgeAfter(vm);

@@ -16,7 +16,8 @@ import { isOwnDisk } from "../volume/own-disk.ts";
 
 /** The copies of each image, by its name and in order of their IDs. They have the same `POOL/FILE`. */
 export function groupImageCopies({ volumes }: Pick<View, "volumes">): Map<string, Volume[]> {
-  const copies = [...volumes.values()].filter(({ image }) => image !== undefined);
+  const copies: Volume[] = [];
+  for (const volume of volumes.values()) if (volume.image !== undefined) copies.push(volume);
   return Map.groupBy(
     copies.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
     ({ image }) => image!,

@@ -60,7 +60,11 @@ store.propose = async (command, options) => {
     store.origin = options.actor.startsWith("node:") ? options.actor.slice("node:".length) : server.nodeId;
     return await applyNow(command, options);
   };
-  return await log.run(commit).finally(() => setImmediate());
+  try {
+    return await log.run(commit);
+  } finally {
+    await setImmediate();
+  }
 };
 
 const dir = await mkdtempDisposable(join(tmpdir(), "roost-tenant-"));
