@@ -45,6 +45,7 @@ export function* listRelations(view: View, subject: ObjectRef): Steps<Record<"us
   // Matching every VM against every other resource would take seconds in a large cluster.
   const narrow = Object.create(view, { vms: { value: new Map(vm && [[vm.id, vm]]) } }) as View;
   const rows = RESOURCE_KINDS.flatMap((kind) => listResources(kind, view).map((row) => ({ kind, row })));
+  yield;
   const linksByRow = yield* mapSteps(rows, ({ kind, row }) => {
     if (isSubject(toRef(kind, row))) return [...listFieldLinks(view, kind, row, null), ...listVmLinks(view, kind, row)];
     return vm === undefined ? listFieldLinks(narrow, kind, row, subject.kind) : listVmLinks(narrow, kind, row);

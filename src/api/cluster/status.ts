@@ -16,7 +16,7 @@ import { type ApiHandlers, type CallContext, type ReadResult, readState, serveRe
 import { nodeName } from "../messages/convert.ts";
 import { toTask } from "../messages/task.ts";
 import { callLimits, listClusterNodes, queryNodes } from "../query-nodes.ts";
-import { runSlicedIfSlow, runPacedOnce } from "../time-slicing.ts";
+import { pauseIfSlow, runSlicedIfSlow, runPacedOnce } from "../time-slicing.ts";
 import { getQuorumStatus } from "../ha/ha.ts";
 import { toAlert } from "./alert.ts";
 import { toShutdown } from "./shutdown.ts";
@@ -61,7 +61,7 @@ export const statusService: ApiHandlers<"StatusService"> = {
   ListRelations: serveRead(async (view, { kind, name }, context) => {
     if (kind !== "vm" && findKind(kind)?.name !== kind) throw invalid("kind", "expected vm, or a resource kind such as load-balancer");
     const vms = [...view.vmIdByName.keys()].toSorted().map((vm) => ({ kind: "vm", name: vm }));
-    const visible = [...listObjects(view, context), ...vms];
+    const visible = await pauseIfSlow(() => [...listObjects(view, context), ...vms]);
     const keepVisible = (objects: ObjectRef[]): ObjectRef[] => {
       const wanted = new Set(objects.map(formatRef));
       return visible.filter((object) => wanted.has(formatRef(object)));

@@ -311,7 +311,7 @@ export const vmService: ApiHandlers<"VmService"> = {
       rejectInvalidDefinitions(violations);
     }
     const result = await propose(context, command, request.requestId);
-    return { ...toCreateResponse(context, context.store.view(), result), warnings };
+    return { ...(await pauseIfSlow(() => toCreateResponse(context, context.store.view(), result))), warnings };
   },
 
   async CheckDisks({ definitions }, context) {
