@@ -266,11 +266,19 @@ export const vmService: ApiHandlers<"VmService"> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, overrides.requestId);
     if (first !== null) return toCreateResponse(context, view, first);
-    const batch = visibleVdcs(context.identity) === null ? VM_LIMITS.batch : VM_LIMITS.tenantBatch;
+    const isTenant = visibleVdcs(context.identity) !== null;
+    const batch = isTenant ? VM_LIMITS.tenantBatch : VM_LIMITS.batch;
     if (overrides.definitions.length > batch)
       throw invalid("definitions", `expected at most ${batch} definitions per request, not ${overrides.definitions.length}`);
     const origin = await pauseIfSlow(() => resolveOrigin(context, view, overrides));
     const request = { ...overrides, definitions: origin.definitions };
+    const devices = request.definitions.reduce((sum, { disks, nics }) => sum + disks.length + nics.length, 0);
+    if (isTenant && devices > VM_LIMITS.tenantBatchDevices)
+      throw invalid(
+        "definitions",
+        `expected at most ${VM_LIMITS.tenantBatchDevices} disks and NICs per request, not ${devices}`,
+        "create fewer VMs at a time",
+      );
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
     const candidates = await pauseIfSlow(() => validateAll(request, view, only, context));

@@ -534,6 +534,8 @@ export const VM_LIMITS = {
   batch: 500,
   /** The same for a tenant, who must not block the main thread of every node for long. */
   tenantBatch: 50,
+  /** How many disks and NICs those may have together. */
+  tenantBatchDevices: 800,
   /** Size limits of one definition as JSON, and of all together. Every node holds them in memory. */
   definitionBytes: 16 * 1024,
   definitionsBytes: 32 * 2 ** 20,

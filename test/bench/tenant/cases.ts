@@ -28,6 +28,7 @@ const NEW_PASSWORD = "ü".repeat(128);
 /** The slowest YAML of the size that is still checked. */
 const USER_DATA = `#cloud-config\na: [${"{a: b},".repeat(1_160)}]`;
 
+/** Forty in all. */
 const MOST_DEVICES = { disks: times(24, () => HARDWARE.disks[0]), nics: times(VM_LIMITS.nics, () => HARDWARE.nics[0]) };
 
 const running = { vm: "running" };
@@ -108,7 +109,10 @@ function listVmCases(): Record<string, Case | Case[]> {
       addingVms({ definitions: batch, node: "n2" }, "on a node"),
       addingVms({ definitions: times(VM_LIMITS.tenantBatch, bare), template: "template" }, "from a template"),
       addingVms({ definitions: times(TASK_LIMITS.queuedPerObject, bare), fromVm: "stopped" }, "as clones"),
-      addingVms({ definitions: batch.map((definition) => ({ ...definition, ...MOST_DEVICES })) }, "with most devices"),
+      addingVms(
+        { definitions: batch.slice(0, VM_LIMITS.tenantBatchDevices / 40).map((definition) => ({ ...definition, ...MOST_DEVICES })) },
+        "with most devices",
+      ),
       addingVms({ definitions: [{ ...defineVm("new"), context: { userData: USER_DATA } }], password: NEW_PASSWORD }, "user data"),
     ],
     UpdateVm: { request: { ...running, definition: { ...defineVm("renamed"), labels: { key1: "other" } } }, prepare: allowMoreVms },
