@@ -2,10 +2,10 @@
 import { getVdcName } from "../../model/access/vdc.ts";
 import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { isGeneratedFileName } from "../../model/volume/names.ts";
-import { listVmsWithTrashed, type Volume } from "../../model/volume/volume.ts";
+import { listVmsWithTrashed, type Volume, volumeReference } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
-import { asState } from "../lookup.ts";
+import { Table } from "../../state/table.ts";
 
 /** The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, by `POOL/FILE`. Such a file holds their data and is not public. */
 export type Writers = ReadonlyMap<string, readonly string[]>;
@@ -27,8 +27,10 @@ function findWrittenFile(disk: DiskDefinition): string | null {
   return disk.save === disk.source ? null : (disk.save ?? null);
 }
 
-export function findVolumes(view: View, reference: string): Volume[] {
-  return asState(view).volumes.find("byFile", reference);
+export function findVolumes({ volumes }: View, reference: string): Volume[] {
+  // A tenant's view has no indexes.
+  if (volumes instanceof Table) return (volumes as Table<Volume, "byFile">).find("byFile", reference);
+  return [...volumes.values()].filter((volume) => volumeReference(volume) === reference);
 }
 
 /** True for an image that was not created with a VM or for a tenant's vdc. */

@@ -143,7 +143,7 @@ function filterRows<Row>(rows: ReadonlyMap<string, Row>, isShown: (row: Row) => 
 }
 
 function filterVolumes(view: View, vdcs: ReadonlySet<string>): Map<string, Volume> {
-  let writers: Writers | undefined;
+  let writers: ReturnType<typeof indexWriters> | undefined;
   return filterRows(view.volumes, (volume) =>
     isPublicImage(volume)
       ? ((writers ??= indexWriters(view)).get(volumeReference(volume))?.some((vdc) => vdcs.has(vdc)) ?? true)
