@@ -8,7 +8,8 @@ import { CHECKOUT } from "../../scripts/lab/paths.ts";
 import { buildPackage } from "../../scripts/package.ts";
 
 const PACKAGES = ["ceph-mon", "ceph-mgr", "ceph-osd", "qemu-block-extra"];
-const LIST_DAEMONS = "ps -C ceph-mon,ceph-mgr,ceph-osd -o user=,comm=,pid= --sort comm";
+/** Without `ceph-osd --version`, which the agent runs as a user that has no name. */
+const LIST_DAEMONS = "ps -C ceph-mon,ceph-mgr,ceph-osd -o user=,comm=,pid= --sort comm | grep -v '^[0-9]'";
 const IS_HEALTHY = `roost storage show -o json | grep -q '"health": "ok"'`;
 
 t.setTimeout(1_200_000);
