@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import t, { type Test } from "tap";
 import { Tpm } from "../../../src/cluster/secrets/tpm.ts";
+import { waitUntil } from "../../../src/hypervisor/contract/cases.ts";
 
 /**
  * Stands between a program and the software TPM, as the kernel's /dev/tpmrm0 does: first it removes what the program before has left in the TPM's
@@ -41,7 +42,10 @@ async function softwareTpm(t: Test) {
     await rm(socket, { force: true });
     await mkdir(join(folder, states), { recursive: true });
     const server = ["--server", `type=unixio,path=${socket}`, "--flags", "not-need-init,startup-clear"];
-    return spawn("swtpm", ["socket", "--tpm2", "--tpmstate", `dir=${join(folder, states)}`, ...server], { stdio: "ignore" });
+    const child = spawn("swtpm", ["socket", "--tpm2", "--tpmstate", `dir=${join(folder, states)}`, ...server], { stdio: "ignore" });
+    // A program's jail has only the files that exist when it starts.
+    await waitUntil("the TPM's socket", () => existsSync(socket));
+    return child;
   };
   let running = await start("one");
   const stop = async (): Promise<void> => {
