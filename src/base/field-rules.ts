@@ -3,7 +3,7 @@
  * `mapStrings` applies such a table, and also reports the strings that it lacks. Pure.
  */
 
-/** A rule that also stands for everything inside an object, a list or a map. */
+/** A rule that also stands for everything inside an object, a list or a map. Bytes need one too. */
 export interface WholeRule {
   readonly isWhole: true;
 }
@@ -25,13 +25,15 @@ export interface MapRules<Rule, Value = Rule> {
 
 type ValueRules<Value, Rule> = [Value] extends [string | number | boolean]
   ? Rule
-  : [Value] extends [readonly (infer Item)[]]
-    ? ValueRules<NonNullable<Item>, Rule>
-    : [Value] extends [object]
-      ? string extends keyof Value
-        ? MapRules<Rule, ValueRules<NonNullable<Value[keyof Value]>, Rule>>
-        : FieldRules<Value, Rule>
-      : never;
+  : [Value] extends [Uint8Array]
+    ? Rule & WholeRule
+    : [Value] extends [readonly (infer Item)[]]
+      ? ValueRules<NonNullable<Item>, Rule>
+      : [Value] extends [object]
+        ? string extends keyof Value
+          ? MapRules<Rule, ValueRules<NonNullable<Value[keyof Value]>, Rule>>
+          : FieldRules<Value, Rule>
+        : never;
 
 /** These two cover all members of a union. */
 type Keys<T> = T extends unknown ? keyof T : never;
@@ -39,17 +41,15 @@ type ValueAt<T, Key> = T extends unknown ? (Key extends keyof T ? T[Key] : never
 
 type HasString<Value> = unknown extends Value
   ? true
-  : Value extends string
+  : Value extends string | Uint8Array
     ? true
-    : Value extends Uint8Array
-      ? false
-      : Value extends readonly (infer Item)[]
-        ? HasString<Item>
-        : Value extends object
-          ? string extends keyof Value
-            ? true
-            : { [Key in keyof Value]-?: Key extends `_${string}` ? false : HasString<Value[Key]> }[keyof Value]
-          : false;
+    : Value extends readonly (infer Item)[]
+      ? HasString<Item>
+      : Value extends object
+        ? string extends keyof Value
+          ? true
+          : { [Key in keyof Value]-?: Key extends `_${string}` ? false : HasString<Value[Key]> }[keyof Value]
+        : false;
 
 /** The same rule for several fields. */
 export function forFields<Rule, const Name extends string>(rule: Rule, ...names: Name[]): Record<Name, Rule> {
@@ -64,8 +64,8 @@ export interface Place {
 }
 
 /**
- * @param rule undefined if the table has none for this string
- * @param value a string, unless the rule is a `WholeRule`
+ * @param rule undefined if the table has none for this value
+ * @param value a string, unless the rule is a `WholeRule` or undefined
  */
 type Apply<Rule> = (rule: Rule | undefined, value: unknown, place: Place) => unknown;
 
@@ -73,10 +73,12 @@ type Apply<Rule> = (rule: Rule | undefined, value: unknown, place: Place) => unk
 export function mapStrings<T, Rule>(value: T, rules: unknown, apply: Apply<Rule>, place: Place = { parent: {}, key: "" }): T {
   const rule = typeof rules === "function" ? (rules as unknown as Rule & Partial<WholeRule>) : undefined;
   if (typeof value === "string") return apply(rule, value, place) as T;
-  if (typeof value !== "object" || value === null || value instanceof Uint8Array) return value;
+  if (typeof value !== "object" || value === null) return value;
   if (rule?.isWhole === true) return apply(rule, value, place) as T;
   if (Array.isArray(value)) return value.map((item: unknown) => mapStrings(item, rules, apply, place)) as T;
-  const table = (typeof rules === "object" && rules !== null ? rules : {}) as Record<string, unknown>;
+  // It may be a map, whose keys say as much as its values.
+  if (typeof rules !== "object" || rules === null) return hasText(value) ? (apply(undefined, value, place) as T) : value;
+  const table = rules as Record<string, unknown>;
   const entries = Object.entries(value).map(([key, item]: [string, unknown]) => {
     const at = { parent: value, key };
     if ("eachKey" in table) return [mapStrings(key, table["eachKey"], apply, at), mapStrings(item, table["eachValue"], apply, at)];
@@ -84,4 +86,10 @@ export function mapStrings<T, Rule>(value: T, rules: unknown, apply: Apply<Rule>
     return [key, mapStrings(item, Object.hasOwn(table, key) ? table[key] : undefined, apply, at)];
   });
   return Object.fromEntries(entries) as T;
+}
+
+function hasText(value: unknown): boolean {
+  if (typeof value === "string" || value instanceof Uint8Array) return value.length > 0;
+  if (typeof value !== "object" || value === null) return false;
+  return Object.entries(value).some(([key, item]) => !(typeof item === "string" && key === `_${item}`) && hasText(item));
 }

@@ -51,7 +51,7 @@ async function exchange<T>(
         if (path === "") return await read(socket);
         const response = await sendGet(socket, path);
         const status = response.statusCode ?? 0;
-        if (status < 200 || status > maxStatus) throw precondition("probe-status", `GET ${path} returned status ${status}`);
+        if (status < 200 || status > maxStatus) throw precondition("probe-status", `the response has status ${status}`);
         return await read(response);
       }),
       signal,

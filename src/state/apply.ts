@@ -96,6 +96,7 @@ import * as trashExpiry from "./retention/trash.ts";
 import * as snapshotRetention from "./snapshot/retention.ts";
 import { reportFailure } from "./backup/store-failures.ts";
 import { markCanaryEvents } from "./self-test/canaries.ts";
+import { requireFilesStayInVdc } from "./access/file-references.ts";
 
 type Applier<T extends CommandType> = (tx: Transaction, command: Command<T>) => CommandResult;
 
@@ -399,6 +400,7 @@ function requireWithinLimits(tx: Transaction, command: Command): void {
   requireValidDataPools(tx);
   service.requireSourcesKept(tx, command);
   requireGrants(tx);
+  requireFilesStayInVdc(tx);
   selfTest.requireCanariesUntouched(tx);
   limitFirewallRules(tx);
   requireQuotas(tx);

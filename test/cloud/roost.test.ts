@@ -109,6 +109,8 @@ t.test("an image must be public there, or mapped by an admin", async (t) => {
   for (const secret of [cloud.secret, tenantToken])
     for (const image of ["debian-13", "missing"])
       await t.rejects(open(t, { ...cloud, secret }).launch({ ...spec, image }), { message: /has no public image named/ });
+  const mapped = open(t, { ...cloud, images: { base: "debian-13" } });
+  await t.rejects(mapped.launch(spec), { message: /that is public or in its vdc default/ }, "another tenant may have taken the name");
   t.equal(state.vms.size, 0);
   t.match(await open(t, { ...cloud, secret: tenantToken, images: { base: "debian-13" } }).launch(spec), { id: /^east\// });
 });

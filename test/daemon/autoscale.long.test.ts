@@ -13,7 +13,7 @@ t.test(
   { skip: !HAS_OWN_NETWORK && "needs a network namespace" },
   async (t) => {
     const grid = await QueueService.start(t);
-    t.comment(await grid.waitForExplanation(/grid-head-1: readiness check: GET \/ready returned status 503/));
+    t.comment(await grid.waitForExplanation(/grid-head-1: readiness check: the response has status 503/));
     grid.failing.clear();
     grid.jobs = 5;
     t.comment(await grid.waitForExplanation(/worker: 3 of 3 ready[^]*0 → 3 +autoscaler +metric: 5 from 1 member, target 2 → 3/));
@@ -22,7 +22,7 @@ t.test(
     t.match(text, /^roost_service_load\{service="grid",role="worker",vdc="default",signal="metric"\} 5$/m);
     grid.failing.add("/drain");
     grid.jobs = 0;
-    t.comment(await grid.waitForExplanation(/grid-worker-1: drain check: GET \/drain returned status 503/));
+    t.comment(await grid.waitForExplanation(/grid-worker-1: drain check: the response has status 503/));
     t.match(await grid.host.must("vm", "list"), /grid-worker-3 +running/);
     grid.failing.clear();
     await grid.host.until("scaled in", async () => !(await grid.host.must("vm", "list")).includes("worker"));

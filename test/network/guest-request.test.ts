@@ -40,8 +40,8 @@ function flood(first: string, repeated: string): (socket: Socket) => void {
 t.test("an HTTP check passes only up to the allowed status", async (t) => {
   await requireGuestSuccess(await serve(t, () => {}, ""), 200);
   await requireGuestSuccess(await serve(t, http(302)), 399);
-  await t.rejects(requireGuestSuccess(await serve(t, http(302)), 200), { message: "GET / returned status 302" });
-  await t.rejects(requireGuestSuccess(await serve(t, http(503)), 399), { message: "GET / returned status 503" });
+  await t.rejects(requireGuestSuccess(await serve(t, http(302)), 200), { message: "the response has status 302" });
+  await t.rejects(requireGuestSuccess(await serve(t, http(503)), 399), { message: "the response has status 503" });
 });
 
 t.test("a metric response must be a plain non-negative number", async (t) => {

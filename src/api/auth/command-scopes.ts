@@ -13,7 +13,7 @@ import type { View } from "../../model/view.ts";
 import { isDeepEqual } from "../../model/vm/validate.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
 import type { Command, CommandType } from "../../state/commands.ts";
-import { findVolumes, indexWriters, isPublicImage } from "./file-owners.ts";
+import { findVolumes, indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import { findAnyBackup } from "../../model/backup/backup.ts";
 
 interface CommandScope<Fields> {

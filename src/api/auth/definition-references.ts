@@ -5,7 +5,7 @@
 import type { RoostError } from "../../base/errors.ts";
 import { type FieldRules, forFields, mapStrings } from "../../base/field-rules.ts";
 import type { VmDefinition__Output } from "../../gen/roost/v1/vm.ts";
-import { checkGrant, checkNetworkGrant } from "../../model/access/grants.ts";
+import { checkGrant, checkNetworkGrant, isInVmPartition } from "../../model/access/grants.ts";
 import { hasRole, type Scope } from "../../model/access/rbac.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import { checkAllowedAddresses } from "../../model/network/allowed-addresses.ts";
@@ -13,7 +13,6 @@ import { VRRP_MAC_PREFIX } from "../../model/network/mac.ts";
 import { findNetworkByName, hasExternalDhcp } from "../../model/network/network.ts";
 import { getNetworkVdc } from "../../model/network/tenancy.ts";
 import { checkDeviceGrant } from "../../model/placement/host-devices.ts";
-import { isInterVmPolicy, listPolicyMembers, matchesLabels, type Policy } from "../../model/placement/policy.ts";
 import { isForeignSource } from "../../model/pool/pool.ts";
 import type { View } from "../../model/view.ts";
 import { type DiskDefinition, getSystemUuid, type NicDefinition, type Vm, type VmDefinition } from "../../model/vm/vm.ts";
@@ -22,7 +21,7 @@ import { isOwnDisk } from "../../model/volume/own-disk.ts";
 import { listVmsWithTrashed, volumeReference } from "../../model/volume/volume.ts";
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
-import { findVolumes, indexWriters, isPublicImage, isUsedInVdc, type Writers } from "./file-owners.ts";
+import { findVolumes, indexWriters, isPublicImage, isUsedInVdc, type Writers } from "../../state/volume/file-owners.ts";
 
 /** What the definitions of one command share. */
 class Caller {
@@ -32,7 +31,6 @@ class Caller {
   readonly isTenant: boolean;
   #writers: Writers | undefined;
   #vmsByUuid: ReadonlyMap<string, Vm[]> | undefined;
-  readonly #memberVdcs = new Map<Policy, ReadonlySet<string>>();
 
   constructor(identity: UserIdentity, view: View) {
     this.identity = identity;
@@ -52,15 +50,6 @@ class Caller {
 
   listUuidHolders(uuid: string): readonly Vm[] {
     return (this.#vmsByUuid ??= Map.groupBy(listVmsWithTrashed(this.view), getSystemUuid)).get(uuid) ?? [];
-  }
-
-  listMemberVdcs(policy: Policy): ReadonlySet<string> {
-    let vdcs = this.#memberVdcs.get(policy);
-    if (vdcs === undefined) {
-      vdcs = new Set(listPolicyMembers(this.view, policy).map((id) => getVdcName(this.view.vms.get(id)!.definition)));
-      this.#memberVdcs.set(policy, vdcs);
-    }
-    return vdcs;
   }
 }
 
@@ -189,26 +178,10 @@ const CLOUD_IMAGE = forTenants((image, { caller, view, definition }) => {
     caller.requireOperator(null, `using image ${image}, which no admin has added to the cloud,`);
 });
 
-export function isInVmPartition(view: View, nodeName: string, { partition }: VmDefinition): boolean {
-  const node = view.nodes.get(view.nodeIdByName.get(nodeName) ?? "");
-  return node !== undefined && (node.partition ?? "") === (partition ?? "");
-}
-
-/** A named node gets the replica without any of the scheduler's checks. */
+/** The replica controller checks this again, because the VM or the node can change its partition. */
 const REPLICA_NODE = forTenants((name, { caller, view, definition }) => {
-  if (!isInVmPartition(view, name, definition))
+  if (!isInVmPartition(view.nodes.get(view.nodeIdByName.get(name) ?? ""), definition))
     caller.requireOperator(null, `keeping a replica on ${name}, which is not a node in the VM's partition,`);
-});
-
-/** As a member of such a policy, a VM keeps the other members off its node, or ties them to it. */
-const LABEL = forTenants((key, { caller, view, vdc, definition }) => {
-  for (const policy of view.policies.values()) {
-    const { memberLabels = {} } = policy;
-    if (!isInterVmPolicy(policy) || !Object.hasOwn(memberLabels, key) || !matchesLabels(definition.labels, memberLabels)) continue;
-    const vdcs = caller.listMemberVdcs(policy);
-    if (vdcs.has(vdc)) continue;
-    for (const other of vdcs) caller.requireOperator(other, `setting label ${key}, by which a policy ties the VM to those of another vdc,`);
-  }
 });
 
 /** A VM that is restored or undeleted loses its UUID if another has taken it, and licenses are bound to it. */
@@ -222,7 +195,7 @@ const DEFINITION: FieldRules<VmDefinition | VmDefinition__Output, Rule> = {
   ...forFields(PLAIN, "name", "description", "restart", "bootOrder", "firmware", "machineType", "clock", "os", "startDelay", "rebalance"),
   ...forFields(FILTER, "arch", "hypervisor", "requirements", "rank", "clouds"),
   vdc: VDC,
-  labels: { eachKey: LABEL, eachValue: PLAIN },
+  labels: { eachKey: PLAIN, eachValue: PLAIN },
   partition: PARTITION,
   hostDevices: HOST_DEVICE,
   target: CLOUD,

@@ -1,7 +1,7 @@
 /** The rules with which request-references.ts says whose things a field of a request may name. */
 import { notFound, precondition } from "../../base/errors.ts";
 import type { WholeRule } from "../../base/field-rules.ts";
-import { checkGrant } from "../../model/access/grants.ts";
+import { canUseNode, checkGrant } from "../../model/access/grants.ts";
 import { hasRole, listVdcsWithRole, type Role } from "../../model/access/rbac.ts";
 import { findAnyBackup } from "../../model/backup/backup.ts";
 import { apiNames, listResources, qualifiedName, type ResourceKind, type ResourceRow } from "../../model/resource.ts";
@@ -15,7 +15,7 @@ import { findTemplate } from "../snapshot/template.ts";
 import { findTask } from "../task/task.ts";
 import type { UserIdentity } from "./authenticate.ts";
 import { requireRole } from "./authorize.ts";
-import { findVolumes } from "./file-owners.ts";
+import { findVolumes } from "../../state/volume/file-owners.ts";
 import { canAdminister, findUser } from "./user-admin.ts";
 
 export interface Call {
@@ -36,6 +36,9 @@ export const PLAIN: Rule = () => {};
 
 /** It is only compared with rows that the caller may see, or with VMs of the vdc that owns the resource. It need not match any. */
 export const SELECTOR: Rule = () => {};
+
+/** Bytes that name nothing. */
+export const BYTES: Rule & WholeRule = Object.assign(() => {}, { isWhole: true } as const);
 
 /** A VM definition is checked once it has been resolved, by definition-references.ts. */
 export const DEFINITION: Rule & WholeRule = Object.assign(() => {}, { isWhole: true } as const);
@@ -98,9 +101,8 @@ export const NODE: Rule = (text, { identity, all }) => {
   const named = all.nodeIdByName.get(text);
   const nodes = [...all.nodes.values()].filter(({ id }) => (named === undefined ? id.startsWith(text) : id === named));
   const vdcs = listVdcsWithRole(identity.grants, "operator");
-  const isGranted = (partition: string): boolean => vdcs.some((vdc) => checkGrant(all.vdcs.get(vdc), "partitions", partition) === null);
   // The partition's name may be that of another tenant.
-  if (nodes.some(({ partition }) => partition && !isGranted(partition)))
+  if (nodes.some((node) => node.partition && !vdcs.some((vdc) => canUseNode(all.vdcs.get(vdc), node))))
     throw precondition(
       "not-granted",
       `node ${text} is in a partition that your vdc has not been granted`,

@@ -13,6 +13,7 @@ import { findMethodRule, type TenantMethod } from "../methods.ts";
 import type { Identity } from "./authenticate.ts";
 import {
   BACKUP,
+  BYTES,
   clusterRole,
   DEFINITION,
   IMAGE,
@@ -67,6 +68,8 @@ const ONE_SNAPSHOT = { snapshot: SNAPSHOT, volume: SELECTOR };
 const GUEST_FILE = { backup: BACKUP, snapshot: SNAPSHOT, filesystem: PLAIN, path: PLAIN };
 /** The user service allows only roles that the caller may grant or has (user-admin.ts). */
 const GRANTS = { role: PLAIN, vdcs: { eachKey: SELECTOR, eachValue: PLAIN } };
+/** `none` removes the NIC, even if a network has that name. */
+const MAPPED_NETWORK: Rule = (text, call) => (text === "none" ? undefined : NETWORK(text, call));
 const CHOOSES_NODES = clusterRole("operator", "a placement rule about nodes, zones or clouds");
 
 const LOAD_BALANCER = {
@@ -97,8 +100,8 @@ const METHOD_RULES: TenantMethods = {
   EmptyTrash: { vms: PAST_VM, snapshots: SNAPSHOT },
   DownloadVm: ONE_VM,
 
-  ConnectVm: { target: { vm: VM, kind: PLAIN, ticket: PLAIN, watcher: PLAIN } },
-  CreateConsoleTicket: { vm: VM, kind: PLAIN },
+  ConnectVm: { target: { vm: VM, kind: PLAIN, ticket: PLAIN, watcher: PLAIN, resumeAfter: BYTES }, data: BYTES },
+  CreateConsoleTicket: { vm: VM, kind: PLAIN, resumeAfter: BYTES },
   SetGuestPassword: { vm: VM, user: PLAIN, password: PLAIN },
   ChangeGuestKeys: { vm: VM, user: PLAIN, sshKeys: PLAIN },
   QuiesceVm: ONE_VM,
@@ -160,7 +163,7 @@ const METHOD_RULES: TenantMethods = {
     pool: POOL,
     node: NODE,
     poolMap: { eachKey: PLAIN, eachValue: POOL },
-    networkMap: { eachKey: PLAIN, eachValue: NETWORK },
+    networkMap: { eachKey: PLAIN, eachValue: MAPPED_NETWORK },
   },
   ResumeRestore: ONE_VM,
   TestBackup: { backup: BACKUP, pattern: PLAIN, pool: POOL, node: NODE },
@@ -218,7 +221,7 @@ const METHOD_RULES: TenantMethods = {
   CreateUserToken: { user: USER, name: PLAIN, grants: GRANTS, allowedMethods: PLAIN },
   RevokeUserToken: { user: USER, name: PLAIN },
   // It checks the request that it carries.
-  DryRun: { method: PLAIN },
+  DryRun: { method: PLAIN, request: BYTES },
 };
 
 type ResourceMethods = Services["ResourceService"];

@@ -21,7 +21,7 @@ import { State } from "../../state/state.ts";
 import { requireRole } from "./authorize.ts";
 import { listAffectedVdcs, listRequestedDefinitions } from "./command-scopes.ts";
 import { requireDefinitionReferences, requireSanAccess } from "./definition-references.ts";
-import { findVolumes, indexWriters, isPublicImage } from "./file-owners.ts";
+import { belongsToOtherVdc, findVolumes, indexWriters, isPublicImage } from "../../state/volume/file-owners.ts";
 import type { Identity, UserIdentity } from "./authenticate.ts";
 
 /** Null: the caller sees all vdcs. */
@@ -108,8 +108,10 @@ const SHARED = [
 function scopeView(view: View, identity: Identity, vdcs: ReadonlySet<string>): View {
   const scoped = Object.assign(new State(), Object.fromEntries(SHARED.map((part) => [part, (view as State)[part]])) as Partial<View>);
   const isOwn = ({ vdc }: { vdc: string }): boolean => vdcs.has(vdc);
-  const filterResources = (kind: ResourceKind) =>
-    filterRows<ResourceRow>(view[apiNames(kind).table as ResourceTable], (row) => isVisible(identity, kind, row));
+  const filterResources = (kind: ResourceKind) => {
+    const rows = filterRows<ResourceRow>(view[apiNames(kind).table as ResourceTable], (row) => isVisible(identity, kind, row));
+    return new Map([...rows].map(([key, row]) => [key, hideOtherVdcs(kind, row, vdcs)]));
+  };
   const filters: { [Part in keyof State]?: () => ReadonlyMap<string, unknown> } = {
     ...Object.fromEntries(RESOURCE_KINDS.map((kind) => [apiNames(kind).table, () => filterResources(kind)])),
     clouds: () => new Map([...filterResources(findKind("cloud")!)].map(([id, cloud]) => [id, scopeCloud(cloud as Cloud, vdcs)])),
@@ -151,10 +153,21 @@ function filterVolumes(view: View, vdcs: ReadonlySet<string>): Map<string, Volum
   );
 }
 
-/** Leaves out the other tenants, with their port groups, instances and addresses. */
+/** Only its owner learns who else a resource is shared with. */
+function hideOtherVdcs(kind: ResourceKind, row: ResourceRow, vdcs: ReadonlySet<string>): ResourceRow {
+  const { scope, fields } = kind;
+  if (typeof scope === "string" || scope.sharedWith === undefined || vdcs.has(scope.vdc?.(row) ?? "")) return row;
+  const lists = Object.entries(row).flatMap(([name, value]) => {
+    const isVdcList = Array.isArray(value) && (fields as Record<string, { picks?: string } | undefined>)[name]?.picks === "vdcs";
+    return isVdcList ? [[name, (value as string[]).filter((vdc) => vdc === ALL_VDCS || vdcs.has(vdc))] as const] : [];
+  });
+  return { ...row, ...Object.fromEntries(lists) };
+}
+
+/** Leaves out the other tenants' port groups, instances and addresses. */
 function scopeCloud({ resources: _, strays: _strays, deviceProblem: _problem, ...cloud }: Cloud, vdcs: ReadonlySet<string>): Cloud {
   const networks = Object.entries(cloud.networks ?? {}).filter(([vdc]) => vdcs.has(vdc));
-  return { ...cloud, vdcs: cloud.vdcs.filter((vdc) => vdcs.has(vdc)), networks: Object.fromEntries(networks) };
+  return { ...cloud, networks: Object.fromEntries(networks) };
 }
 
 const sources = new WeakMap<View, View>();
@@ -221,8 +234,6 @@ function requireFirewallsKept(identity: UserIdentity, view: View, { vmId, defini
 /** True if `POOL/FILE` holds the data of another vdc, a snapshot or a suspended VM. */
 export function isPrivateFile(callerView: View, reference: string, vdc: string): boolean {
   const view = unfiltered(callerView);
-  return (
-    findVolumes(view, reference).some((volume) => isInternalVolume(volume) || (volume.vdc !== vdc && !isPublicImage(volume))) ||
-    (indexWriters(view).get(reference) ?? []).some((writer) => writer !== vdc)
-  );
+  const volumes = findVolumes(view, reference);
+  return volumes.some(isInternalVolume) || belongsToOtherVdc(vdc, volumes, indexWriters(view).get(reference));
 }

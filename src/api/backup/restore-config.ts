@@ -25,8 +25,8 @@ import {
   type VmDefinition,
 } from "../../model/vm/vm.ts";
 import type { BackupManifest } from "../../storage/backup/contract.ts";
-import { isInVmPartition } from "../auth/definition-references.ts";
-import { listUsedFiles } from "../auth/file-owners.ts";
+import { isInVmPartition } from "../../model/access/grants.ts";
+import { listUsedFiles } from "../../state/volume/file-owners.ts";
 import { isPrivateFile, unfiltered } from "../auth/vdc-scope.ts";
 import { toDefinition } from "../messages/convert.ts";
 import { isHostDisk } from "../../model/volume/host-disk.ts";
@@ -128,7 +128,8 @@ class Adapter {
   #adaptHa(original: VmDefinition): VmDefinition["ha"] {
     const { replicaNode, ...ha } = original.ha;
     const isKept = replicaNode === undefined || replicaNode === this.#current?.definition.ha.replicaNode;
-    if (isKept || isInVmPartition(this.#view, replicaNode, original)) return original.ha;
+    const node = this.#view.nodes.get(this.#view.nodeIdByName.get(replicaNode ?? "") ?? "");
+    if (isKept || isInVmPartition(node, original)) return original.ha;
     this.warnings.add(`${replicaNode} is not a node in the VM's partition, so roost chooses the node for its replica`);
     return ha;
   }

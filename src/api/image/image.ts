@@ -31,6 +31,8 @@ import { nodeName } from "../messages/convert.ts";
 import { findNode, findVm, findVolume } from "../lookup.ts";
 import { chooseSourceNode, parseVolumeSource } from "../volume/source.ts";
 import { mapSliced } from "../time-slicing.ts";
+import { canUseNode } from "../../model/access/grants.ts";
+import { unfiltered } from "../auth/vdc-scope.ts";
 
 function toImage(view: View, name: string, copies: readonly Volume[]): Image {
   const [first] = copies.toSorted((a, b) => a.createdAtMs - b.createdAtMs);
@@ -108,7 +110,10 @@ function chooseCopyNode(view: View, from: Volume, pool: string, ownId: string): 
   const name = pool === "" ? defaultImagePool(view) : pool;
   const home = volumeNodeId(view, from);
   const here = listPoolNodes(view, name);
-  const able = listPoolNodes(view, from.pool).filter((id) => here.includes(id) && (home === null || id === home));
+  const isShared = findPoolByName(view, name)?.shared === true;
+  const isAllowed = (id: string): boolean =>
+    home === null ? isShared || canUseNode(unfiltered(view).vdcs.get(from.vdc), view.nodes.get(id)!) : id === home;
+  const able = listPoolNodes(view, from.pool).filter((id) => here.includes(id) && isAllowed(id));
   const nodeId = able.includes(ownId) ? ownId : able[0];
   if (nodeId !== undefined) return { pool: name, nodeId };
   const hint = "check the pools with `roost pool list`, or choose another pool with `--pool`";

@@ -20,7 +20,8 @@ export function parseFiles(context: CallContext, files: readonly ImportFile__Out
   if (files.length === 0 || files.length > MAX_FILES) throw invalid("files", `expected 1 to ${MAX_FILES} files`);
   return files.map(({ name: given, source: path, checksum: wanted, disk, directory }, i) => {
     const { source, checksum } = parseVolumeSource(context, { path, checksum: wanted });
-    const name = given || (isUrlSource(source) ? new URL(source).pathname : source).split("/").at(-1) || "the file";
+    // The name appears in tasks and errors, and a share link has its secret in the path.
+    const name = isUrlSource(source) ? `the file from ${new URL(source).host}` : given || source.split("/").at(-1) || "the file";
     if (name.length > 255 || disk.length > 255 || !isPrintable(name)) throw invalid(`files[${i}].name`, "expected a file name");
     if (directory.length > 255) throw invalid(`files[${i}].directory`, "expected at most 255 characters");
     if (findPluginScheme(source) !== null || (isUrlSource(source) && files.length > 1))

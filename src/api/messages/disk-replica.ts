@@ -5,6 +5,7 @@ import { nodeName } from "../../model/placement/constraints.ts";
 import { checkAutomaticFailover, checkLossAllowed, checkReplicable, findLostPool, getFailoverTime } from "../../model/replica/replica.ts";
 import type { View } from "../../model/view.ts";
 import type { Vm } from "../../model/vm/vm.ts";
+import { isInVmPartition } from "../../model/access/grants.ts";
 
 export function toDiskReplica(view: View, vm: Vm): ReplicaMessage | null {
   const replica = view.diskReplicas.get(vm.id);
@@ -13,11 +14,11 @@ export function toDiskReplica(view: View, vm: Vm): ReplicaMessage | null {
   const nodeId = point?.nodeId ?? replica.nodeId;
   const { replicaNode = "" } = vm.definition.ha;
   const node = view.nodes.get(view.nodeIdByName.get(replicaNode) ?? "");
-  const isIgnored = replicaNode !== "" && (node === undefined || node.witness === true || node.state === "removed");
+  const isIgnored = replicaNode !== "" && (!isInVmPartition(node, vm.definition) || node?.witness === true || node?.state === "removed");
   const problems = [
     failure?.message,
     point === null ? checkReplicable(view, vm.definition) : checkLossAllowed(view, vm, replica, null),
-    isIgnored ? `replica-node is ignored, because there is no node ${replicaNode} that runs VMs` : null,
+    isIgnored ? `replica-node is ignored, because there is no node ${replicaNode} that runs VMs in its partition` : null,
   ];
   const freshness = isBehind === true ? "behind" : point?.isCurrent === true ? "current" : "ok";
   return {

@@ -136,7 +136,7 @@ export class RoostDriver implements CloudDriver {
   }
 
   async #create(name: string, spec: InstanceSpec, access: Access): Promise<RemoteVm> {
-    await this.#requireOffered(spec.image);
+    await this.#requireOffered(spec.image, access);
     const network = spec.tunnelPort === null ? null : await chooseNetwork(this.#remote, access);
     // It has no `clouds`, so the other cluster never passes it on.
     const definition: VmDefinition = {
@@ -171,12 +171,18 @@ export class RoostDriver implements CloudDriver {
     }
   }
 
-  /** The token may reach private images, which no tenant of this cluster may boot unless an admin has mapped them. */
-  async #requireOffered(name: string): Promise<void> {
+  /**
+   * The token may reach private images. An admin can map those of its own vdc. A mapping proves nothing about another's, because any tenant
+   * there can take the name of a deleted image.
+   */
+  async #requireOffered(name: string, { vdc }: Access): Promise<void> {
     const { cloud } = this.#context;
-    if (Object.values(cloud.images).includes(name)) return;
     const found = await this.#remote.call("ImageService", "GetImage", { ...LINEARIZABLE, image: name }).catch(nullIf("not-found"));
-    if (found?.image?.name === name && found.image.vdc === DEFAULT_VDC) return;
+    const owner = found?.image?.name === name ? found.image.vdc : null;
+    const isMapped = Object.values(cloud.images).includes(name);
+    if (owner === DEFAULT_VDC || (isMapped && owner === vdc)) return;
+    if (isMapped)
+      throw invalid("image", `cloud ${cloud.name} has no image named ${name} that is public or in its vdc ${vdc}`, "import it there");
     const hint = `import it there, or ask an admin to map it with \`roost cloud set ${cloud.name} --image ${name}=IMAGE\``;
     throw invalid("image", `cloud ${cloud.name} has no public image named ${name}`, hint);
   }

@@ -27,12 +27,24 @@ export function toFileUrl({ cloud }: SoapSession, datacenter: string, datastore:
   return new URL(`https://${cloud.endpoint}/folder/${path.split("/").map(encodeURIComponent).join("/")}?${query}`);
 }
 
-/** @param name if there is none, the only object of the type */
-export async function findByName(session: SoapSession, option: "datastore" | "host", name: string | undefined): Promise<ManagedObject> {
+/**
+ * @param name if there is none, the only object of the type
+ * @param listsOthers whether the error names those that exist, which only an admin may learn
+ */
+export async function findByName(
+  session: SoapSession,
+  option: "datastore" | "host",
+  name: string | undefined,
+  { listsOthers = false } = {},
+): Promise<ManagedObject> {
   const all = await session.list(option === "host" ? "HostSystem" : "Datastore", option === "host" ? ["name"] : ["name", "host"]);
   const [found, ...others] = all.filter(({ properties }) => name === undefined || readName(properties) === name);
   if (found !== undefined && others.length === 0) return found;
   const names = formatList(all.slice(0, 20).map(({ properties }) => readName(properties)));
   const problem = name === undefined ? `needs the option \`${option}\`` : `has ${found ? "several" : "no"} ${option}s named ${name}`;
-  throw invalid("options", `cloud ${session.cloud.name} ${problem}; it has ${names}`, `set it with \`--option ${option}=NAME\``);
+  throw invalid(
+    "options",
+    `cloud ${session.cloud.name} ${problem}${listsOthers ? `; it has ${names}` : ""}`,
+    `set it with \`--option ${option}=NAME\``,
+  );
 }

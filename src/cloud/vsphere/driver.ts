@@ -86,9 +86,10 @@ export class VsphereDriver implements CloudDriver {
     await this.#session.logIn();
     for (const option of ["host", "datastore"] as const) {
       const name = this.#context.cloud.options?.[option];
-      if (name !== undefined) await findByName(this.#session, option, name);
+      if (name !== undefined) await findByName(this.#session, option, name, { listsOthers: true });
     }
-    for (const name of new Set(Object.values(this.#context.cloud.networks ?? {}))) await findPortGroup(this.#session, name);
+    for (const name of new Set(Object.values(this.#context.cloud.networks ?? {})))
+      await findPortGroup(this.#session, name, { listsOthers: true });
   }
 
   async list(): Promise<Instance[]> {

@@ -12,7 +12,8 @@ export interface PortGroup {
 
 const DISTRIBUTED = "DistributedVirtualPortgroup";
 
-export async function findPortGroup(session: SoapSession, name: string): Promise<PortGroup> {
+/** @param listsOthers whether the error names the port groups that exist, which only an admin may learn */
+export async function findPortGroup(session: SoapSession, name: string, { listsOthers = false } = {}): Promise<PortGroup> {
   const all = await session.list("Network", ["name"]);
   const named = all.filter(({ properties }) => readName(properties) === name).map(({ ref }) => ref);
   // Each datacenter lists a standard port group of this name again.
@@ -21,7 +22,8 @@ export async function findPortGroup(session: SoapSession, name: string): Promise
   if (ref?.type === DISTRIBUTED && others.length === 0) return { name, port: await readPort(session, ref) };
   const names = formatList(all.slice(0, 20).map(({ properties }) => readName(properties)));
   const problem = `has ${others.length > 0 ? "several port groups" : "no port group"} named ${name}`;
-  throw invalid("networks", `cloud ${session.cloud.name} ${problem}; it has ${names}`, "choose one with `--network VDC=PORTGROUP`");
+  const hint = `an admin can choose one with \`roost cloud set ${session.cloud.name} --network VDC=PORTGROUP\``;
+  throw invalid("networks", `cloud ${session.cloud.name} ${problem}${listsOthers ? `; it has ${names}` : ""}`, hint);
 }
 
 async function readPort(session: SoapSession, ref: Ref): Promise<NonNullable<PortGroup["port"]>> {

@@ -15,6 +15,7 @@ import { getVmSize, type Vm } from "../../model/vm/vm.ts";
 import { compareHaOrder } from "../../scheduler/items.ts";
 import type { Command } from "../../state/commands.ts";
 import { getMaxLossMs } from "../../model/vm/max-loss.ts";
+import { isInVmPartition } from "../../model/access/grants.ts";
 
 export function createReplicaController(store: Store, { clock, log }: { clock: Clock; log: Logger }): Controller {
   return {
@@ -80,7 +81,11 @@ function chooseTarget(
   const home = view.nodes.get(vm.homeNodeId ?? "");
   if (home === undefined || !isResponsive(home)) return undefined;
   const isPossible = (node: Node): boolean =>
-    node !== home && node.witness !== true && node.state !== "removed" && node.removing === undefined;
+    node !== home &&
+    node.witness !== true &&
+    node.state !== "removed" &&
+    node.removing === undefined &&
+    isInVmPartition(node, vm.definition);
   const wanted = view.nodes.get(view.nodeIdByName.get(vm.definition.ha.replicaNode ?? "") ?? "");
   if (wanted !== undefined && isPossible(wanted)) return wanted;
   const current = view.nodes.get(replica.nodeId ?? "");

@@ -3,10 +3,11 @@ import { precondition, type RoostError } from "../../base/errors.ts";
 import { formatList, spellKind } from "../../base/text/words.ts";
 import type { Network, NewNetwork } from "../network/network.ts";
 import { canUseNetwork } from "../network/tenancy.ts";
+import type { Node } from "../node/node.ts";
 import { sortedRows } from "../resource.ts";
 import type { Volume } from "../volume/volume.ts";
 import type { View } from "../view.ts";
-import { listDefinitions } from "../vm/vm.ts";
+import { listDefinitions, type VmDefinition } from "../vm/vm.ts";
 import { isGranted } from "./grant-list.ts";
 import { getVdcName, type Vdc } from "./vdc.ts";
 
@@ -30,6 +31,15 @@ export function checkGrant(vdc: Vdc | undefined, field: GrantField, name: string
     `vdc ${vdc.name} has not been granted ${field.slice(0, -1)} ${name}`,
     `ask an admin to run \`roost vdc set ${vdc.name} --${field} ${[...(vdc[field] ?? []), name].join(",")}\``,
   );
+}
+
+/** A partition's nodes, and so their local pools, are reserved for the vdcs that it has been granted to. */
+export function canUseNode(vdc: Vdc | undefined, { partition }: Node): boolean {
+  return !partition || checkGrant(vdc, "partitions", partition) === null;
+}
+
+export function isInVmPartition(node: Node | undefined, { partition }: VmDefinition): boolean {
+  return node !== undefined && (node.partition ?? "") === (partition ?? "");
 }
 
 export function checkNetworkGrant(network: Network, vdc: string): RoostError | null {

@@ -90,8 +90,8 @@ export function listCloudBlockers(view: View, definition: VmDefinition): Violati
   return rules.flatMap(([isBroken, field, message]) => (isBroken ? { field, message: `a VM that may run in a cloud ${message}` } : []));
 }
 
-/** Finds what would keep the VM out of a cloud that it names. */
-export function validateClouds(definition: VmDefinition, view: View): Violation[] {
+/** Finds what would keep the VM out of a cloud that it names. One that `isInCloud` has its instance already, and needs no offer. */
+export function validateClouds(definition: VmDefinition, view: View, isInCloud: boolean): Violation[] {
   const { target, clouds = [] } = definition;
   if (target === undefined && clouds.length === 0) return [];
   if (target !== undefined && clouds.length > 0) return [{ field: "clouds", message: "cannot be combined with `target`" }];
@@ -104,6 +104,7 @@ export function validateClouds(definition: VmDefinition, view: View): Violation[
     const cloud = usable.find((one) => one.name === name);
     const missing = `vdc ${getVdcName(definition)} has no cloud named ${JSON.stringify(name)}${didYouMean(name, names)}`;
     if (cloud === undefined) return { field, message: `${missing}; list the clouds with \`roost cloud list\`` };
+    if (isInCloud) return [];
     const offer = getOffer(cloud, definition);
     return offer.ok ? [] : { field, message: `${offer.detail}; an admin can add one with \`roost cloud set ${name}\`` };
   });

@@ -36,12 +36,13 @@ export const CHALLENGE_PORT = 80;
 /** Let's Encrypt allows five failed validations in an hour. */
 export const ORDER_RETRY_MS = { first: 120_000, max: HOUR_MS };
 
-/** In the order in which the load balancer names them. */
+/** In the order in which the load balancer names them. With the web UI's certificate, an operator could collect the passwords of admins. */
 export function listCertificates(
   view: Pick<View, "certificates">,
-  { certificates = [] }: Pick<LoadBalancer, "certificates">,
+  { vdc, certificates = [] }: Pick<LoadBalancer, "vdc" | "certificates">,
 ): Certificate[] {
-  return certificates.flatMap((name) => [...view.certificates.values()].find((one) => one.name === name) ?? []);
+  const isUsable = (one: Certificate): boolean => one.vdc === vdc && !one.webUi;
+  return certificates.flatMap((name) => [...view.certificates.values()].find((one) => one.name === name && isUsable(one)) ?? []);
 }
 
 export function listCertificateUsers(view: View, { name }: Certificate): LoadBalancer[] {

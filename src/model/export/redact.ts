@@ -15,45 +15,62 @@ export type Exported<T> = FieldRules<T, Rule>;
 export const KEEP: Rule = (text) => cutUrls(text);
 
 /** A sentence of roost's, which may quote anything. A label's value may contain spaces, so nothing after it is kept. */
-export const SENTENCE: Rule = (text) => redactLine(text).replaceAll(/(?<=[a-z\d]=).+/g, REDACTED);
+export const SENTENCE: Rule = (text) => redactLine(dropQuotations(text)).replaceAll(/(?<=[a-z\d]=).+/g, REDACTED);
+
+/** A quoted text may contain quotes or be cut off, so this drops from the first quote to the last that closes one, or else to the end. */
+function dropQuotations(text: string): string {
+  return text
+    .replace(/(?<=\brequirement ).*/s, REDACTED)
+    .replaceAll(/".*(?<![\s\\])"(?=[\s,;:.)]|$)|".*/gs, REDACTED)
+    .replaceAll(/(?<![\w\]])'(?:.*\S'(?=[\s,;:.)]|$)|.*)/gs, REDACTED);
+}
 
 /** An object, list or map becomes an empty one, so that readers still see whether it was set. */
 export const DROP: Rule & WholeRule = Object.assign(
-  (value: unknown) => (typeof value === "string" ? value && REDACTED : Array.isArray(value) ? [] : {}),
+  (value: unknown) => {
+    if (typeof value === "string") return value && REDACTED;
+    if (value instanceof Uint8Array) return new Uint8Array();
+    return Array.isArray(value) ? [] : {};
+  },
   { isWhole: true } as const,
 );
 
 /** Also for what a probe printed. */
 export const LABELS = { eachKey: KEEP, eachValue: ((value, labels, { key }) => labels.replace(value, key)) satisfies Rule };
 
-/** Requirements or a rank. The texts that it compares with labels are label values too. */
+/** Requirements or a rank. The texts and numbers that it compares with labels are label values too. */
 export const EXPRESSION: Rule = (text, labels) => {
   const parsed = parseExpression(text);
   if (!parsed.ok) return text && REDACTED;
-  return listLabelTexts(parsed.expression, labels)
-    .toSorted((a, b) => b.at - a.at)
-    .reduce(
-      (result, { at, value, key }) => result.slice(0, at + 1) + labels.replace(value, key) + result.slice(at + 1 + value.length),
-      text,
-    );
+  return listLabelLiterals(parsed.expression, labels)
+    .toSorted((a, b) => b.literal.at - a.literal.at)
+    .reduce((result, { literal: { kind, at, value }, key }) => {
+      const replacement = labels.replace(String(value), key);
+      if (kind === "text") return result.slice(0, at + 1) + replacement + result.slice(at + 1 + value.length);
+      return replacement === String(value) ? result : result.slice(0, at) + result.slice(at).replace(/^[\d.]+/, `"${replacement}"`);
+    }, text);
 };
 
-function listLabelTexts(expression: Expression, labels: LabelValues): { at: number; value: string; key: string }[] {
+type Literal = Extract<Expression, { kind: "text" | "number" }>;
+
+function listLabelLiterals(expression: Expression, labels: LabelValues): { literal: Literal; key: string }[] {
   const findKey = (one: Expression): string | undefined => (one.kind === "name" ? parseDynamicName(one.name)?.key : undefined);
-  const key = findKey(expression);
-  if (key !== undefined) labels.readByExpressions.add(key);
-  if ("of" in expression) return listLabelTexts(expression.of, labels);
+  const read = findKey(expression);
+  if (read !== undefined) labels.calculatedKeys.add(read);
+  if ("of" in expression) return listLabelLiterals(expression.of, labels);
   if (!("left" in expression)) return [];
-  const { left, right } = expression;
-  const compared = findKey(left) ?? findKey(right);
-  return [left, right].flatMap((side) =>
-    side.kind === "text" && compared !== undefined ? { ...side, key: compared } : listLabelTexts(side, labels),
-  );
+  const { kind, left, right } = expression;
+  const key = findKey(left) ?? findKey(right);
+  const literal = [left, right].find((side) => side.kind === "text" || side.kind === "number");
+  if (key === undefined || literal === undefined) return [left, right].flatMap((side) => listLabelLiterals(side, labels));
+  // A pseudonym can be compared, but is no number.
+  if (kind !== "=" && kind !== "!=") labels.calculatedKeys.add(key);
+  return [{ literal, key }];
 }
 
 /** Numbers the values of labels in their sort order, which keeps comparisons true. Unlike a hash, a number cannot be reversed by guessing. */
 class LabelValues {
-  readonly readByExpressions = new Set<string>();
+  readonly calculatedKeys = new Set<string>();
   readonly #seen = new Set<string>();
   #pseudonyms: ReadonlyMap<string, string> | null = null;
 
@@ -63,7 +80,7 @@ class LabelValues {
     this.#seen.add(value);
     if (this.#pseudonyms === null) return REDACTED;
     // The scheduler calculates with it.
-    if (this.readByExpressions.has(key) && Number.isFinite(Number(value))) return value;
+    if (this.calculatedKeys.has(key) && Number.isFinite(Number(value))) return value;
     return this.#pseudonyms.get(value) ?? REDACTED;
   }
 
@@ -93,7 +110,10 @@ export function redactWithPseudonyms<T>(work: (redactPart: Redact) => T): T {
 
 /** For a log, whose lines can quote anything. */
 export function redactLog(text: string): string {
-  return redactLine(text).replaceAll(/(?<=[a-z\d]=)[^\s"]+/g, REDACTED);
+  return redactLine(text)
+    .split("\n")
+    .map((line) => dropQuotations(line).replaceAll(/(?<=[a-z\d]=)\S+/g, REDACTED))
+    .join("\n");
 }
 
 /** The first group stays. */
@@ -106,10 +126,6 @@ const SECRET_SHAPES: readonly RegExp[] = [
   /(\b(?:Bearer|Basic) )[\w.~+/=-]{8,}/g,
   // Logs often have a field `key` that is no secret.
   /((?:(?:password|passwd|secret|token)\w{0,20}"?(?:=|: ?)|key=))(?:"[^"\n]*"|[^\s",)]+)/gi,
-  // A quoted value, and the texts in a quoted expression.
-  /([a-z\d]=)"[^"\n]*"/g,
-  /(\b(?:label|probe)\.[\w.-]+\s*[!<>=]=?\s*)(?:"[^"\n]*"?|'[^'\n]*'?)/g,
-  /()(?:"[^"\n]*"|'[^'\n]*')(?=\s*[!<>=]=?\s*(?:label|probe)\.)/g,
 ];
 
 function redactLine(text: string): string {

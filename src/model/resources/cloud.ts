@@ -279,7 +279,7 @@ function validateCloud(cloud: CloudSpec): Violation[] {
     [
       driver === "vsphere" && Object.keys(cloud.options ?? {}).some((key) => !VSPHERE_OPTIONS.includes(key)),
       "options",
-      `expected only ${formatList(VSPHERE_OPTIONS)}`,
+      `expected only ${formatList(VSPHERE_OPTIONS)}; to choose a network, use \`--network VDC=PORTGROUP\``,
     ],
     // A vdc that the cloud lists cannot be deleted, so no later vdc of the same name inherits its port group.
     ...Object.entries(cloud.networks ?? {}).flatMap(([vdc, portGroup]) => [

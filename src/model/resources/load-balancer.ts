@@ -299,8 +299,7 @@ function validateListeners(balancer: Spec, view: View): Violation[] {
   check(new Set(ports).size === ports.length, "extraPorts", "expected ports that the load balancer does not already use");
   check(PROXY_PROTOCOLS.includes(proxyProtocol), "proxyProtocol", "expected v1 or v2");
   check(certificates.length <= MAX_CERTIFICATES, "certificates", `expected at most ${MAX_CERTIFICATES} certificates`);
-  // With the web UI's certificate, an operator could collect the passwords of admins.
-  const usable = listCertificates(view, balancer).filter((one) => one.vdc === vdc && !one.webUi);
+  const usable = listCertificates(view, balancer);
   const missing = certificates.find((name) => !usable.some((one) => one.name === name));
   check(missing === undefined, "certificates", `vdc ${vdc} has no certificate ${missing} for load balancers`);
   const canRedirect = protocol === "http" && certificates.length > 0 && port !== tlsPort;

@@ -32,7 +32,7 @@ export function createViewValidator(view: View, onlyNode: Node | null, isInCloud
     ...validateNicTargets(definition, view),
     ...validateVdcRef(definition, view),
     ...validateProbeRefs(definition, view),
-    ...validateClouds(definition, view),
+    ...validateClouds(definition, view, isInCloud),
     ...(offer === null
       ? []
       : [

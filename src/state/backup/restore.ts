@@ -25,6 +25,7 @@ import { chooseRestoreNode, listRestoreNodes } from "./restore-node.ts";
 import { dropTakenIdentity } from "./restore-identity.ts";
 import { findCopyTask } from "../task/volumes.ts";
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
+import { canUseNode } from "../../model/access/grants.ts";
 
 /** How much longer than its boot timeout a test may take, for its copy to be placed and started. */
 const TEST_START_MS = 5 * 60_000;
@@ -56,8 +57,16 @@ export function start(tx: Transaction, planned: Command<"restore.start">): Comma
   if (into.kind === "volume") {
     requireVolumeNameFree(tx, source.vdc, into.name);
     const poolId = tx.state.poolIdByName.get(pool ?? read[0]?.pool ?? "");
-    const node = nodes.find(({ info }) => info?.pools.some((status) => status.poolId === poolId && status.available)) ?? nodes[0];
-    const request = { source, target: into.target, into: { create: { name: into.name } }, pool, nodeId: node?.id };
+    const isAnyAllowed = command.nodeId !== undefined || tx.get("pools", poolId ?? "")?.shared !== false;
+    const allowed = nodes.filter((one) => isAnyAllowed || canUseNode(tx.get("vdcs", source.vdc), one));
+    const node = allowed.find(({ info }) => info?.pools.some((status) => status.poolId === poolId && status.available)) ?? allowed[0];
+    if (node === undefined)
+      throw precondition(
+        "no-node-for-copy",
+        `no node that vdc ${source.vdc} may use can read the backup`,
+        "choose a shared pool with `--pool`",
+      );
+    const request = { source, target: into.target, into: { create: { name: into.name } }, pool, nodeId: node.id };
     return copyIntoVolume(tx, { action: "restore", ...request });
   }
 

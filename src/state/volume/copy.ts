@@ -28,6 +28,7 @@ import type { CopySource, SourceDisk } from "./copy-sources.ts";
 import { requireNoDiskMove } from "./disk-move.ts";
 import { getVolumePool } from "./volumes.ts";
 import { checkHypervisor } from "../../model/placement/hypervisor.ts";
+import { canUseNode } from "../../model/access/grants.ts";
 
 export interface Placement {
   /** The pool of the new volumes. Default: that of the disk that each replaces, or else of its source. */
@@ -90,7 +91,8 @@ export function startCopy(
   // A restore has checked its node already, or was told to put the VM there so that it can be changed.
   const arrives = destination.kind === "vm" && (destination.isNew || origin.kind === "import") && action !== "restore";
   const created = arrives ? tx.get("vms", destination.vmId) : undefined;
-  const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId] } : { required }, created);
+  const vdc = tx.get("volumes", disks[0]?.volumeId ?? "")?.vdc ?? source.vdc;
+  const targetNodeId = chooseNode(tx, pools, required === undefined ? { preferred: [near, source.nodeId], vdc } : { required }, created);
   const use = (kind: ResourceUse["kind"], access: ResourceUse["access"]) => (id: string) => ({ kind, id, access });
   const uses: ResourceUse[] = [
     ...disks.flatMap(({ volumeId, replaces }) => [volumeId, replaces ?? []].flat()).map(use("volume", "exclusive")),
@@ -124,7 +126,7 @@ function listBackupsRead(tx: Transaction, origin: CopySource["origin"], disks: r
 function chooseNode(
   tx: Transaction,
   pools: ReadonlySet<string>,
-  wish: { required: string } | { preferred: (string | null)[] },
+  wish: { required: string } | { preferred: (string | null)[]; vdc: string },
   created?: Vm,
 ): string {
   const check = (nodeId: string): string | null => {
@@ -132,6 +134,8 @@ function chooseNode(
     if (!isResponsive(node)) return `node ${node.name} is ${node.state}`;
     for (const pool of pools) {
       const { id, shared } = getVolumePool(tx, { pool });
+      if (!shared && "vdc" in wish && !canUseNode(tx.get("vdcs", wish.vdc), node))
+        return `node ${node.name} is in a partition that vdc ${wish.vdc} has not been granted`;
       const mismatch = shared || created === undefined || node.info === null ? null : checkHypervisor(tx.state, created, node.info);
       if (mismatch !== null) return `pool ${pool} would tie the VM to ${node.name}: ${mismatch}`;
       const status = node.info?.pools.find(({ poolId, available }) => poolId === id && available);

@@ -17,8 +17,7 @@ import {
   volumeReference,
 } from "../../model/volume/volume.ts";
 import { FINISHED_STATES, type ResourceUse, type Task } from "../../model/task/task.ts";
-import { getVdcName } from "../../model/access/vdc.ts";
-import { DEFAULT_VDC, type Vm } from "../../model/vm/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import { isValidName, NAME_RULE } from "../../model/vm/validator.ts";
 import type { Command } from "../commands.ts";
 import type { CommandResult } from "../outcome.ts";
@@ -42,7 +41,6 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
     throw precondition("pool-unreachable", `node ${node.name} cannot reach pool ${pool.name}`, hint);
   }
   if (volume.image !== undefined) requireImageNameFree(tx.state, volume.image);
-  if (volume.image !== undefined && volume.vdc !== DEFAULT_VDC) requireUnreferenced(tx, reference, volume.vdc);
   const from = parseCaptureSource(volume.source);
   const { sizeBytes = null, uses = [] } = from === null ? {} : prepareCapture(tx, from.reference, nodeId);
   const place = pool.shared ? null : nodeId;
@@ -62,13 +60,6 @@ export function importFile(tx: Transaction, { volume, nodeId }: Command<"volume.
 /** A long download of an ordinary image must not hold up the pool's conversions. */
 function mayConvert(source: string): boolean {
   return parseCaptureSource(source) === null && !/\.(qcow2|raw|img|iso)$/.test(source);
-}
-
-/** A VM keeps referring to a deleted image. If another tenant reused the name, the VM could read their data or boot their code. */
-function requireUnreferenced(tx: Transaction, reference: string, vdc: string): void {
-  const users = [...tx.find("vms", "bySourceFile", reference), ...tx.find("trash", "bySourceFile", reference).map(({ vm }) => vm)];
-  if (users.some(({ definition }) => getVdcName(definition) !== vdc))
-    throw precondition("used-by-other-vdc", `VMs in another vdc use ${reference} as a disk source`, "choose another name");
 }
 
 /**

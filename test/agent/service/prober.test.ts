@@ -38,7 +38,7 @@ t.test("a node checks and measures its members", async (t) => {
   await world.run(10);
   const { id } = world.listMembers()[0]!;
   await retryUntil("a failed check", () => prober.getProblem(id) !== "");
-  t.same(await measure(), ["GET /ready returned status 503"]);
+  t.same(await measure(), ["the response has status 503"]);
   statuses["/ready"] = 302;
   await retryUntil("readiness", () => world.listMembers()[0]!.member.readyGeneration !== undefined);
   t.same(await measure(), [7]);
@@ -58,7 +58,7 @@ t.test("a node checks and measures its members", async (t) => {
   const vm = world.listMembers()[0]!;
   vms.write(id, { ...vm, member: { ...vm.member, leaving: { sinceMs: 0 } } });
   world.store.notify([{ table: "vms", key: id, row: vm }]);
-  await retryUntil("a refusal", () => prober.getProblem(id) === "GET /drain returned status 302");
+  await retryUntil("a refusal", () => prober.getProblem(id) === "the response has status 302");
   statuses["/drain"] = 200;
   await retryUntil("consent", () => world.listMembers()[0]!.member.leaving?.isDrained === true);
 });

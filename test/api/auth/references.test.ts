@@ -4,10 +4,12 @@ import { requireDefinitionReferences } from "../../../src/api/auth/definition-re
 import type { UserIdentity } from "../../../src/api/auth/authenticate.ts";
 import { requireRequestReferences } from "../../../src/api/auth/request-references.ts";
 import { scopeStore } from "../../../src/api/auth/vdc-scope.ts";
-import { findMethod, openTwoTenants, OUR_BACKUP, OURS, send, THEIRS } from "../../support/api/two-tenants.ts";
+import { ALL_METHODS, findMethod, openTwoTenants, OUR_BACKUP, OURS, send, THEIRS } from "../../support/api/two-tenants.ts";
 import { LIMITS } from "../../support/api/users.ts";
+import { createPool } from "../../support/cluster/commands.ts";
+import type { Vm } from "../../../src/model/vm/vm.ts";
 
-const { root, tenant, cluster, run } = await openTwoTenants(t);
+const { root, tenant, certified, cluster, run } = await openTwoTenants(t);
 const { state } = cluster.store;
 const identity = { kind: "user", name: OURS, grants: { vdcs: { [OURS]: "admin" } } } as unknown as UserIdentity;
 const base = { name: "new", vdc: OURS, cpus: 1, memoryMib: 64, disks: [{ sizeBytes: 2 ** 20 }] };
@@ -15,7 +17,6 @@ const call = (method: string, request: object): Promise<unknown> => send(tenant,
 
 await t.test("a definition is checked on every path", async (t) => {
   const cases: [fields: object, error: RegExp][] = [
-    [{ labels: { [THEIRS]: THEIRS } }, /setting label theirs, by which a policy ties the VM/],
     [{ ha: { replicaNode: "n2" } }, /keeping a replica on n2/],
     [{ smbiosUuid: state.vmIdByName.get(THEIRS) }, /using SMBIOS UUID/],
     [{ partition: THEIRS }, /has not been granted partition theirs/],
@@ -41,16 +42,16 @@ await t.test("a restore drops a replica node that the tenant could not choose, a
   const { definition } = (await cluster.server.hooks.backupStores.readManifest(OUR_BACKUP)).config;
   const request = { backup: OUR_BACKUP, name: "restored" };
   definition.ha.replicaNode = "n2";
-  definition.labels[THEIRS] = THEIRS;
-  await t.rejects(call("RestoreBackup", request), { message: /setting label theirs/ });
-  delete definition.labels[THEIRS];
+  definition.hostDevices = [THEIRS];
+  await t.rejects(call("RestoreBackup", request), { message: /has not been granted to vdc ours/ });
+  delete definition.hostDevices;
   t.match(JSON.stringify(await call("RestoreBackup", request)), "n2 is not a node in the VM's partition");
   t.equal(state.vms.get(state.vmIdByName.get("restored")!)!.definition.ha.replicaNode, undefined);
 });
 
 await t.test("what an admin has given a VM does not block its tenant's changes", async (t) => {
   const read = async () => (await root.call("VmService", "GetVm", { vm: OURS }, LIMITS)).vm!.definition!;
-  await run("UpdateVm", { vm: OURS, definition: { ...(await read()), labels: { [THEIRS]: THEIRS }, ha: { replicaNode: "n2" } } });
+  await run("UpdateVm", { vm: OURS, definition: { ...(await read()), ha: { replicaNode: "n2" } } });
   await t.resolves(call("UpdateVm", { vm: OURS, definition: { ...(await read()), description: "edited" } }));
 });
 
@@ -61,11 +62,87 @@ await t.test("a tenant puts no data on a node of another's partition", async (t)
     });
 });
 
+await t.test("nor does roost choose such a node", async (t) => {
+  await cluster.store.propose(createPool({ id: "l", name: "local", path: "/l", shared: false }), { actor: "test" });
+  await run("UpdateVdc", { name: OURS, pools: ["default", "local"] });
+  const setPartitions = (n1: string, n2: string): void => {
+    for (const [node, partition] of Object.entries({ n1, n2 })) {
+      const row = state.nodes.get(state.nodeIdByName.get(node)!)!;
+      state.write({ table: "nodes", key: row.id, row: { ...row, partition } });
+    }
+  };
+  const requests: Record<string, object> = {
+    CloneVolume: { volume: OURS, name: "cloned" },
+    RestoreBackup: { backup: OUR_BACKUP, volume: "restored", disks: ["vda"] },
+    CaptureImage: { vm: OURS, name: "captured" },
+  };
+  setPartitions(THEIRS, THEIRS);
+  for (const [method, request] of Object.entries(requests))
+    await t.rejects(call(method, { ...request, pool: "local" }), { message: /no node|has not been granted/ }, method);
+  setPartitions(THEIRS, OURS);
+  for (const [method, request] of Object.entries(requests)) await run(method, { ...request, pool: "local" }, tenant);
+  const local = [...state.volumes.values()].filter(({ pool }) => pool === "local");
+  t.same(
+    local.map(({ nodeId }) => state.nodes.get(nodeId ?? "")?.name),
+    ["n2", "n2", "n2"],
+  );
+  setPartitions("", THEIRS);
+});
+
+await t.test("no tenant can reserve a label, or the word `none`", async (t) => {
+  await t.resolves(call("CreateVm", { definitions: [{ ...base, labels: { [THEIRS]: THEIRS } }], dryRun: true }));
+  await run("CreateNetwork", { name: "none", vdc: THEIRS }, await certified(THEIRS));
+  await t.resolves(call("RestoreBackup", { backup: OUR_BACKUP, name: "isolated", networkMap: { [OURS]: "none" } }));
+});
+
+await t.test("a tenant does not learn who else shares a resource", async (t) => {
+  const vdcs = [OURS, THEIRS];
+  await run("CreateNetwork", { name: "common", sharedWith: vdcs });
+  await run("UpdateHostDevice", { name: OURS, vdcs });
+  const [store] = state.backupStores.values();
+  state.write({ table: "backupStores", key: store!.id, row: { ...store!, vdcs } });
+  for (const method of ["ListNetworks", "ListHostDevices", "ListBackupStores", "ListClouds"])
+    t.notMatch(JSON.stringify(await call(method, {})), THEIRS, method);
+  await run("UpdateNetwork", { name: OURS, sharedWith: [THEIRS] });
+  t.match(await call("GetNetwork", { name: OURS }), { network: { sharedWith: [THEIRS] } }, "except of their own");
+});
+
+await t.test("a service does not boot an image whose name has passed to another vdc", async (t) => {
+  const them = await certified(THEIRS);
+  const { taskId } = (await call("CaptureImage", { name: "payroll", vm: OURS })) as { taskId: string };
+  const vm = { cpus: 1, memoryMib: 64, disks: [{ image: "payroll" }] };
+  await call("ApplyService", { definition: { name: "trap", vdc: OURS, roles: [{ name: "a", count: 0, min: 0, max: 1, vm }] } });
+  await call("DefineTemplate", { definition: { ...vm, name: "trap", vdc: OURS } });
+  const image = [...state.volumes.values()].find((volume) => volume.image === "payroll")!;
+  await call("CancelTask", { task: taskId });
+  await run("ListVms", {});
+  const capture = () => run("CaptureImage", { name: "payroll", vm: THEIRS }, them);
+  await t.rejects(capture(), { message: /another vdc uses default\/image-payroll/ });
+
+  // A disk that is saved gets its row from a node's report, which cannot be refused.
+  state.write({ table: "volumes", key: image.id, row: { ...image, vdc: THEIRS, state: "ready" } });
+  await t.rejects(call("ScaleService", { service: "trap", counts: { a: 1 } }), { message: /belongs to another vdc/ });
+  t.notOk(state.vmIdByName.has("trap-a-1"));
+  state.write({ table: "volumes", key: image.id, row: null });
+
+  state.write({ table: "services", key: state.services.idByName.get("trap")!, row: null });
+  await t.rejects(capture(), { message: /another vdc uses/ }, "an admin could create a VM from the template");
+  await run("DeleteTemplate", { template: "trap" }, tenant);
+  await t.resolves(capture());
+});
+
 await t.test("a vdc needs a port group of its own in vSphere, and sees no other", async (t) => {
   const definitions = [{ ...base, disks: [], noNics: true, target: "vc", targetImage: "base" }];
   t.match(await call("GetCloud", { name: "vc" }), { cloud: { vdcs: [OURS], networks: { [OURS]: OURS, [THEIRS]: undefined } } });
   await t.resolves(call("CreateVm", { definitions, dryRun: true }));
+  const { definition } = (await tenant.call("VmService", "CreateVm", { definitions, hold: true }, LIMITS)).vms[0]!;
+  const row = state.vms.get(state.vmIdByName.get("new")!)!;
+  const instance = { cloudId: [...state.clouds.values()].find(({ name }) => name === "vc")!.id } as Vm["instance"] & {};
+  state.write({ table: "vms", key: row.id, row: { ...row, instance } });
   await run("UpdateCloud", { name: "vc", networks: { [THEIRS]: THEIRS } });
+  await t.resolves(call("UpdateVm", { vm: "new", definition: { ...definition, description: "edited" } }), "but not to edit a VM there");
+  state.write({ table: "vms", key: row.id, row: null });
+  await t.rejects(run("UpdateCloud", { name: "vc", options: { network: "A" } }), { message: /use `--network VDC=PORTGROUP`/ });
   await t.rejects(call("CreateVm", { definitions }), { message: /cloud vc has no network for vdc ours/ });
   await t.rejects(run("UpdateCloud", { name: "vc", vdcs: [OURS] }), { message: /vdc theirs may not use this cloud/ });
 });
@@ -75,10 +152,16 @@ t.test("the rules hold without the method, and a string that has none is refused
     requireRequestReferences(identity, scopeStore(cluster.store, identity, "").view(), "/roost.v1.VmService/StartVm", request);
   t.doesNotThrow(() => check({ vm: OURS }));
   t.throws(() => check({ vm: THEIRS }), { message: /not found/ });
-  t.throws(() => check({ vm: OURS, beside: { vms: [THEIRS] } }), { message: /setting vms in StartVm requires the operator role/ });
+  t.throws(() => check({ vm: OURS, beside: { vms: [THEIRS] } }), { message: /setting beside in StartVm requires the operator role/ });
   const { definition } = state.vms.get(state.vmIdByName.get(`${OURS}-app-1`)!)!;
   t.doesNotThrow(() => requireDefinitionReferences(identity, state, [definition]));
   const extended = { ...definition, beside: THEIRS };
   t.throws(() => requireDefinitionReferences(identity, state, [extended]), { message: /setting beside requires the operator role/ });
+  t.end();
+});
+
+t.test("only ConnectVm, which checks its own target, receives a stream", (t) => {
+  const names = ALL_METHODS.filter(({ requestStream }) => requestStream).map(({ name }) => name);
+  t.same(names, ["ConnectVm"], "the server applies no rules to a streamed request, so a new method must call requireRequestReferences");
   t.end();
 });

@@ -18,7 +18,6 @@ import type { SchemaNode } from "../../../src/base/schema.ts";
 import { volumeReference } from "../../../src/model/volume/volume.ts";
 import { RoostDriver } from "../../../src/cloud/roost/driver.ts";
 import { getOffer, listAllowedClouds } from "../../../src/model/cloud/offer.ts";
-import { matchesLabels } from "../../../src/model/placement/policy.ts";
 import { type Vm, vmDefinitionSchema } from "../../../src/model/vm/vm.ts";
 import { isNodeReport } from "../../../src/state/authorization.ts";
 import { type Command, COMMANDS, type CommandType } from "../../../src/state/commands.ts";
@@ -257,8 +256,6 @@ function withText(message: object, [field, ...rest]: readonly protobuf.Field[], 
 /** What of theirs a new or changed VM would get once it is placed. */
 async function listUses({ id, definition }: Vm): Promise<string[]> {
   const uses: string[] = [];
-  const policy = state.policies.get(state.policyIdByName.get(THEIRS)!)!;
-  if (matchesLabels(definition.labels, policy.memberLabels)) uses.push("joins their policy");
   if (definition.ha.replicaNode === "n2") uses.push("keeps a replica on their node");
   for (const cloud of listAllowedClouds(state, definition)) {
     const offer = getOffer(cloud, definition);

@@ -104,6 +104,8 @@ for (const kind of ["esx", "vcenter"] as const)
       }
       t.same(await driver.list(), []);
       await t.rejects(open(t, { networks: { web: "typo" } }).check(), { message: /has no port group named typo; it has .*VM Network/ });
+      const launching = open(t, { networks: { web: "typo" } }).launch(newInstanceSpec({ image: disk, vdc: "web" }));
+      await t.rejects(launching, { message: /has no port group named typo$/ }, "a tenant sees this error");
 
       const spec = newInstanceSpec({ image: disk, vdc: "web" });
       host.rewrite = (xml) => xml.replaceAll("<deviceName>VM Network", "<deviceName>Management");

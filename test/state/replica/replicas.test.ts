@@ -315,6 +315,15 @@ t.test("added and removed disks", async (t) => {
   t.same(cluster.listCopies(), ["n3 deleting", "n3 deleting"]);
 });
 
+t.test("a replica leaves a node that is no longer in its VM's partition, even a named one", async (t) => {
+  const cluster = new Cluster();
+  const { state } = cluster.log;
+  state.write({ table: "nodes", key: "n3", row: { ...state.nodes.get("n3")!, partition: "other" } });
+  cluster.plan();
+  t.equal(cluster.replica.nodeId, "n1");
+  t.match(toVm(state, cluster.log.vm("v"), localRootIdentity(state, "n1")).replica, { problem: /replica-node is ignored/ });
+});
+
 t.test("the replica follows its VM", async (t) => {
   const cluster = new Cluster();
   const { log } = cluster;

@@ -8,7 +8,7 @@ import type { Command } from "../../../src/state/commands.ts";
 import { CommandLog, diskIn, fencing, INFO, pool } from "../log.ts";
 import { createVdc, deleteResource } from "../../support/cluster/commands.ts";
 import { findContinuedDisk } from "../../../src/model/volume/newer-data.ts";
-import { isPublicImage } from "../../../src/api/auth/file-owners.ts";
+import { isPublicImage } from "../../../src/state/volume/file-owners.ts";
 
 const POOLS = ["shared", "other", "local"].map((name) => ({ ...INFO.pools[0]!, poolId: `p-${name}` }));
 

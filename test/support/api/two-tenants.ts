@@ -51,9 +51,12 @@ export async function openTwoTenants(t: Pick<Test, "teardown">) {
   /** Calls a method, and lets the nodes finish what it has started. */
   async function run(name: string, request: object, client = root): Promise<void> {
     const agents = startFakeAgents(cluster);
-    await send(client, findMethod(name), request);
-    await agents.quiet();
-    agents();
+    try {
+      await send(client, findMethod(name), request);
+      await agents.quiet();
+    } finally {
+      agents();
+    }
   }
 
   function reportNodes(): void {

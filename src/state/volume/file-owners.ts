@@ -5,7 +5,7 @@ import { isGeneratedFileName } from "../../model/volume/names.ts";
 import { listVmsWithTrashed, type Volume, volumeReference } from "../../model/volume/volume.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, type DiskDefinition, listDefinitions, type VmDefinition } from "../../model/vm/vm.ts";
-import { Table } from "../../state/table.ts";
+import { Table } from "../table.ts";
 
 /** The vdcs whose VMs write to a file in place (as imported VMs do) or save a disk to it, by `POOL/FILE`. Such a file holds their data and is not public. */
 export type Writers = ReadonlyMap<string, readonly string[]>;
@@ -36,6 +36,11 @@ export function findVolumes({ volumes }: View, reference: string): Volume[] {
 /** True for an image that was not created with a VM or for a tenant's vdc. */
 export function isPublicImage({ vdc, vmId, lastVmId, role, file }: Volume): boolean {
   return vmId === null && lastVmId === undefined && (vdc === DEFAULT_VDC || role.kind === "in-place") && !isGeneratedFileName(file);
+}
+
+/** True if the file with these rows and writers holds the data of another vdc. */
+export function belongsToOtherVdc(vdc: string, volumes: readonly Volume[], writers: readonly string[] = []): boolean {
+  return volumes.some((volume) => volume.vdc !== vdc && !isPublicImage(volume)) || writers.some((writer) => writer !== vdc);
 }
 
 /** The files that a VM's guest can read, besides its own disks. */

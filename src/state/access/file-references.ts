@@ -1,0 +1,64 @@
+/**
+ * A stored definition names its files as `POOL/FILE`, and that name can pass to another vdc after the API has checked the definition. Like grants,
+ * this is checked on the changed rows, which covers every command.
+ */
+import { precondition } from "../../base/errors.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
+import { belongsToOtherVdc, indexWriters, isPublicImage, type Writers } from "../volume/file-owners.ts";
+import { isGeneratedFileName } from "../../model/volume/names.ts";
+import { listSourceFiles, type Volume, volumeReference } from "../../model/volume/volume.ts";
+import { splitReference } from "../../model/vm/validator.ts";
+import type { Vm } from "../../model/vm/vm.ts";
+import type { IndexName, Rows, TableName } from "../tables.ts";
+import type { Transaction } from "../transaction.ts";
+
+type DefinitionTable = { [T in TableName]: "bySourceFile" extends IndexName<T> ? T : never }[TableName];
+
+/** A table that holds definitions does not compile until it is listed here. */
+const ROW_VDCS: { readonly [T in DefinitionTable]: (row: Rows[T]) => string } = {
+  vms: ({ definition }) => getVdcName(definition),
+  trash: ({ vm }) => getVdcName(vm.definition),
+  snapshots: ({ vdc }) => vdc,
+  services: ({ vdc }) => vdc,
+};
+
+export function requireFilesStayInVdc(tx: Transaction): void {
+  for (const volume of tx.writtenRows("volumes")) if (takesPrivateName(tx, volume)) requireUnreferenced(tx, volume);
+  requireOwnFiles(
+    tx,
+    tx.writtenRows("vms").filter(({ id, member }) => member !== undefined && !tx.state.vms.has(id)),
+  );
+}
+
+/** A generated name is never used twice. */
+function takesPrivateName(tx: Transaction, volume: Volume): boolean {
+  if (isGeneratedFileName(volume.file) || isPublicImage(volume) || tx.state.volumes.has(volume.id)) return false;
+  return !tx.state.volumes.find("byFile", volumeReference(volume)).some(({ vdc }) => vdc === volume.vdc);
+}
+
+/** A definition keeps referring to a deleted image. If another tenant reused the name, its VM could read their data or boot their code. */
+function requireUnreferenced(tx: Transaction, volume: Volume): void {
+  const reference = volumeReference(volume);
+  const listVdcs = <T extends DefinitionTable>(table: T): string[] =>
+    tx.find(table, "bySourceFile" as IndexName<T>, reference).map(ROW_VDCS[table]);
+  if ((Object.keys(ROW_VDCS) as DefinitionTable[]).flatMap(listVdcs).some((vdc) => vdc !== volume.vdc))
+    throw precondition("used-by-other-vdc", `another vdc uses ${reference} as a disk source`, "choose another name");
+}
+
+/** No user asks for a service's new member, so nobody's role can vouch for another vdc's file. */
+function requireOwnFiles(tx: Transaction, members: readonly Vm[]): void {
+  let writers: Writers | undefined;
+  for (const { definition } of members)
+    for (const reference of listSourceFiles(definition)) {
+      // The disks of a template have generated names, so the check of the service's definition still holds.
+      if (isGeneratedFileName(splitReference(reference)?.file ?? "")) continue;
+      const vdc = getVdcName(definition);
+      writers ??= indexWriters(tx.state);
+      if (!belongsToOtherVdc(vdc, tx.state.volumes.find("byFile", reference), writers.get(reference))) continue;
+      throw precondition(
+        "file-of-other-vdc",
+        `cannot create VM ${definition.name} from ${reference}, which belongs to another vdc`,
+        `give its service a public image or one of vdc ${vdc} with \`roost service apply\``,
+      );
+    }
+}
