@@ -112,6 +112,7 @@ t.test("images and templates are copied in both directions, and corrupt ones are
   t.ok((await stagedInWest.arrived()).equals(DISK));
   t.match(await roost("image copy base --datacenter west"), { code: 4, err: /already exists/ });
   t.match(await roost("template copy web --datacenter west --vdc shop"), { code: 0, out: "web: created\n" });
+  t.match(await roost("template copy web --from-datacenter west --name back"), { err: /--vdc.*belongs to vdc shop there/ });
   t.match(await roost("template copy web --from-datacenter west --name back --vdc default"), { code: 0, out: "back: created\n" });
   t.ok((await stagedAtHome.arrived()).equals(DISK));
 

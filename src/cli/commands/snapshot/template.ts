@@ -1,8 +1,11 @@
 /** `roost template`. */
 import { createReadStream } from "node:fs";
+import { invalid } from "../../../base/errors.ts";
+import { sanitize } from "../../../base/text/sanitize.ts";
 import { formatBytes, formatMib } from "../../../base/units.ts";
 import type { Template__Output } from "../../../gen/roost/v1/snapshot.ts";
 import type { OptionValues } from "../../../base/text/option-values.ts";
+import { DEFAULT_VDC } from "../../../model/vm/vm.ts";
 import { addActionCommands } from "../../actions.ts";
 import { COPY_OPTIONS, withCopyEnds } from "../../client/datacenter.ts";
 import { saveDownload, streamDownload } from "../../client/download.ts";
@@ -115,11 +118,18 @@ Examples:
       "Copy a template to or from another datacenter, through this machine, and verify its checksums. See `roost docs datacenters`.",
     )
     .addOptions(COPY_OPTIONS)
-    .option("--vdc <vdc>", "Virtual datacenter (tenant) that owns the copy (default: the one with the same name)")
+    .option(
+      "--vdc <vdc>",
+      "Virtual datacenter (tenant) that owns the copy (default: the one with the same name; required for a tenant's template from another datacenter)",
+    )
     .sessionAction((session, original: string, options: OptionValues<typeof COPY_OPTIONS> & { vdc?: string }) =>
       withCopyEnds(session, options, async (source, target) => {
         const found = await getObject(source, "template", original);
-        const { name = found.name, pool = "", vdc = found.vdc } = options;
+        // What is created here is not for another datacenter to choose.
+        const isForeign = options.fromDatacenter !== undefined;
+        if (isForeign && options.vdc === undefined && found.vdc !== DEFAULT_VDC)
+          throw invalid("--vdc", `is required, because the template belongs to vdc ${sanitize(found.vdc)} there`);
+        const { name = isForeign ? original : found.name, pool = "", vdc = found.vdc } = options;
         if (isDryRun(session.io)) {
           const request = { name, pool, vdc, definition: found.definition, validateOnly: true };
           return void (await target.call("TemplateService", "ImportTemplate", request));
