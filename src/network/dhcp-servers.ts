@@ -1,6 +1,7 @@
 /** Runs the DHCP and DNS servers of a node's networks, and reloads them when leases change. */
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import type { Clock } from "../base/clock.ts";
 import { ignore } from "../base/failures.ts";
 import type { Logger } from "../base/log.ts";
@@ -38,7 +39,7 @@ interface WantedServer {
   /** The name of its directory. */
   key: string;
   what: string;
-  files: ServerFiles;
+  buildFiles: () => ServerFiles;
   hosts: LocalNetwork["hosts"];
 }
 
@@ -59,7 +60,11 @@ export class DhcpServers {
     const wanted = new Map(networks.flatMap((network) => this.#listServers(network)).map((server) => [server.key, server]));
     for (const key of await this.#listKeys()) if (!wanted.has(key) && key !== GUARD_DIRECTORY) await this.#stop(key);
     const upstream = wanted.size === 0 ? "" : await readFile("/etc/resolv.conf", "utf8").catch(ignore("ENOENT", ""));
-    for (const server of wanted.values()) await this.#serveOne(server, { ...server.files, upstream });
+    for (const server of wanted.values()) {
+      await this.#serveOne(server, { ...server.buildFiles(), upstream });
+      // A vdc can have hundreds of servers, and each lists all of its names.
+      await setImmediate();
+    }
   }
 
   /** Returns why the network has no DHCP and DNS, or null. */
@@ -81,13 +86,18 @@ export class DhcpServers {
     const { name, hosts, resolvers = [] } = network;
     const bridge = getServerKey(network);
     return [
-      { key: bridge, what: `the DHCP and DNS server of network ${name}`, files: buildServerFiles(network, join(this.#dir, bridge)), hosts },
+      {
+        key: bridge,
+        what: `the DHCP and DNS server of network ${name}`,
+        buildFiles: () => buildServerFiles(network, join(this.#dir, bridge)),
+        hosts,
+      },
       ...resolvers.map((resolver) => {
         const key = getServerKey(network, resolver);
         return {
           key,
           what: `a DNS server of network ${name}`,
-          files: buildResolverFiles(network, resolver, join(this.#dir, key)),
+          buildFiles: () => buildResolverFiles(network, resolver, join(this.#dir, key)),
           hosts: [],
         };
       }),

@@ -44,9 +44,7 @@ export function buildServerFiles(network: LocalNetwork, dir: string): ServerFile
       ...hosts.map(({ mac, ip, name, isSecondary }) => `${mac},${isSecondary === true ? "set:secondary," : ""}${ip},${name},infinite`),
       ...(network.subnet6 === undefined ? [] : hosts.map(({ mac, ip }) => `${mac},[${toIpv6(network, ip)}],${LEASE_TIME_6}`)),
     ]),
-    names: formatRecords(
-      network.records ?? hosts.flatMap(({ ip, name }) => [ip, toIpv6(network, ip) ?? []].flat().map((address) => ({ name, ip: address }))),
-    ),
+    names: formatRecords(network, network.records ?? listOwnRecords(network)),
   };
 }
 
@@ -55,7 +53,7 @@ export function buildResolverFiles(network: LocalNetwork, { port, records }: Vdc
   return {
     options: joinLines([...commonOptions(network), `port=${port}`, ...dnsOptions(network, dir)]),
     leases: "",
-    names: formatRecords(records),
+    names: formatRecords(network, records),
   };
 }
 
@@ -72,8 +70,25 @@ function commonOptions(network: LocalNetwork): string[] {
 }
 
 /** dnsmasq adds the domain only to names without a dot. */
-function formatRecords(records: readonly DnsRecord[]): string {
-  return joinLines(records.map(({ ip, name }) => `${ip} ${name.includes(".") ? `${name}.${DNS_DOMAIN} ` : ""}${name}`));
+function listOwnRecords(network: LocalNetwork): DnsRecord[] {
+  return network.hosts.flatMap(({ ip, name }) =>
+    [ip, toIpv6(network, ip) ?? []].flat().map((address) => ({ name, ip: address, network: network.name })),
+  );
+}
+
+/**
+ * `web1` is the VM's address in the asking network if it has one, or else in its network with the lowest number. Its other addresses are
+ * `web1.NETWORK`, so that each has a reverse lookup.
+ */
+function formatRecords(asking: LocalNetwork, records: readonly DnsRecord[]): string {
+  const { own = [], others = [] } = Object.groupBy(records, ({ network }) => (network === asking.name ? "own" : "others"));
+  const nearest = new Map<string, string>();
+  const lines = [...own, ...others].map(({ name: host, ip, network }) => {
+    if (!nearest.has(host)) nearest.set(host, network);
+    const name = nearest.get(host) === network ? host : `${host}.${network}`;
+    return `${ip} ${name.includes(".") ? `${name}.${DNS_DOMAIN} ` : ""}${name}`;
+  });
+  return joinLines(lines);
 }
 
 function routedOptions(network: LocalNetwork, dir: string): string[] {

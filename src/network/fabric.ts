@@ -52,11 +52,14 @@ export interface Zone {
   peers: readonly string[];
 }
 
+/** All networks of a vdc share one list of these, in order of the networks' numbers. */
 export interface DnsRecord {
   /** Without the domain. */
   name: string;
   /** Of either IP version. */
   ip: string;
+  /** The name of the network that has the address. */
+  network: string;
 }
 
 /** Above Linux's ephemeral range, with room for every vdc. */

@@ -31,6 +31,7 @@ import type { ComponentHealth } from "../model/health/component.ts";
 import { DhcpServers } from "./dhcp-servers.ts";
 import { routeViaTunnel, Wireguard } from "./wireguard.ts";
 import { reserveConnectionsScript } from "./rules/connection-limit.ts";
+import { stringifyShared } from "../base/shared-json.ts";
 
 export interface LinuxEffects {
   clock: Clock;
@@ -112,7 +113,7 @@ export class LinuxFabric implements Fabric {
 
   async apply(wanted: NodeNetworks, fullResync: boolean): Promise<ReadonlyMap<string, string>> {
     this.#isSnooping = wanted.nics.some(({ extra }) => extra?.isDhcpClient === true);
-    const text = JSON.stringify(wanted, (key, value: unknown) => (APPLIED_SEPARATELY.has(key) ? undefined : value));
+    const text = stringifyShared(wanted, APPLIED_SEPARATELY);
     try {
       if (fullResync || this.#applied?.text !== text || !(await this.#updateFirewalls(wanted))) {
         this.#applied = null;

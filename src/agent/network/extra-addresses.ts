@@ -10,14 +10,13 @@ import {
 } from "../../model/network/allowed-addresses.ts";
 import type { IpRange } from "../../model/network/ipv4.ts";
 import { isIpv6 } from "../../model/network/ipv6.ts";
-import type { FloatingIp } from "../../model/edge/nat.ts";
+import { findHeldAddress, type FloatingIp } from "../../model/edge/nat.ts";
 import { hasExternalDhcp, ipToMac, type Network, nodeAddresses, subnetRange, getGateway, toIpv6 } from "../../model/network/network.ts";
-import { listSharedAddresses } from "../../model/network/vm-addresses.ts";
 import type { Node } from "../../model/node/node.ts";
 import type { View } from "../../model/view.ts";
 import type { NicDefinition, Vm } from "../../model/vm/vm.ts";
 import type { ExtraAddresses, GuestNic } from "../../network/fabric.ts";
-import { groupBySelectors } from "../../model/vm/selector.ts";
+import { indexUnions } from "../../model/vm/selector.ts";
 
 const NONE: ExtraAddresses = {
   onLink: [],
@@ -32,13 +31,12 @@ const NONE: ExtraAddresses = {
 /**
  * Protected addresses are subtracted here as well as refused by the API, because a network or a node may be added later.
  * @param usable the floating IPs that select the VM
- * @param groups a cache for one view. NICs that may use the same floating IPs form a group.
  */
 export function findExtraAddresses(
   view: View,
   { vm, nic, network, usable }: { vm: Vm; nic: NicDefinition; network: Network; usable: readonly FloatingIp[] },
   hosts: readonly Node[],
-  groups: Map<string, { shared: string[]; vrrpPeers: string[] }>,
+  groups: FloatingIpGroups,
 ): Pick<GuestNic, "extra" | "sources"> {
   const vdc = getVdcName(vm.definition);
   if (hasExternalDhcp(network)) {
@@ -47,10 +45,7 @@ export function findExtraAddresses(
   }
   const isTrusted = canForwardIn(network, vdc);
   const floatingIps = usable.filter(({ networkId }) => networkId === network.id);
-  const key = floatingIps.map(({ id }) => id).join();
-  if (!groups.has(key))
-    groups.set(key, { shared: listSharedAddresses(view, vm, network.id), vrrpPeers: listVrrpPeers(view, network, floatingIps) });
-  const { shared, vrrpPeers } = groups.get(key)!;
+  const { shared, vrrpPeers } = groups.get(network, floatingIps);
   const allowed = (isTrusted && nic.allowedAddresses) || [];
   if (shared.length === 0 && allowed.length === 0) return {};
   const blocks = parseBlocks(allowed);
@@ -87,9 +82,50 @@ function listServiceMacs(view: View, network: Network, hosts: readonly Node[]): 
   return [...own.map(ipToMac), ...edges.map(({ mac }) => mac)].toSorted();
 }
 
-/** The addresses of all NICs that may use one of these floating IPs. */
-function listVrrpPeers(view: View, network: Network, shared: readonly FloatingIp[]): string[] {
-  if (shared.length === 0) return [];
-  const members = groupBySelectors([...view.vms.values()], shared).flatMap(({ selectors, vms }) => (selectors.length === 0 ? [] : vms));
-  return members.flatMap(({ definition }) => definition.nics.flatMap((nic) => (nic.network === network.name && nic.ip) || [])).toSorted();
+interface FloatingIpGroup {
+  /** The floating IPs' addresses. */
+  shared: string[];
+  /** The addresses of all NICs that may use one of them. */
+  vrrpPeers: string[];
+}
+
+/** For one view. NICs that may use the same floating IPs form a group. Each NIC may be in another one, so a group must cost little. */
+export class FloatingIpGroups {
+  readonly #view: View;
+  readonly #groups = new Map<string, FloatingIpGroup>();
+  readonly #addresses = new Map<FloatingIp, string>();
+  #index: ReturnType<typeof indexNics> | undefined;
+
+  constructor(view: View) {
+    this.#view = view;
+  }
+
+  get(network: Network, floatingIps: readonly FloatingIp[]): FloatingIpGroup {
+    const key = floatingIps.map(({ id }) => id).join();
+    if (!this.#groups.has(key)) {
+      const shared = floatingIps.map((row) => this.#findAddress(row)).toSorted();
+      this.#groups.set(key, { shared, vrrpPeers: floatingIps.length === 0 ? [] : this.#listPeers(network, floatingIps) });
+    }
+    return this.#groups.get(key)!;
+  }
+
+  #findAddress(row: FloatingIp): string {
+    if (!this.#addresses.has(row)) this.#addresses.set(row, row.ip ?? findHeldAddress(this.#view, row.id, row.networkId));
+    return this.#addresses.get(row)!;
+  }
+
+  #listPeers(network: Network, floatingIps: readonly FloatingIp[]): string[] {
+    const { matchAny, byNetwork } = (this.#index ??= indexNics([...this.#view.vms.values()]));
+    const isSelected = matchAny(floatingIps);
+    return (byNetwork.get(network.name) ?? []).filter(({ position }) => isSelected(position)).map(({ ip }) => ip);
+  }
+}
+
+/** The NICs of each network are sorted by address, and know their VM by its position. */
+function indexNics(vms: readonly Vm[]) {
+  const nics = vms.flatMap(({ definition }, position) =>
+    definition.nics.flatMap(({ network, ip }) => (ip === undefined ? [] : { network, ip, position })),
+  );
+  const sorted = nics.toSorted((a, b) => (a.ip < b.ip ? -1 : 1));
+  return { matchAny: indexUnions(vms), byNetwork: Map.groupBy(sorted, ({ network }) => network) };
 }

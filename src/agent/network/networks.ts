@@ -23,6 +23,7 @@ import { PORT_FORWARD } from "../../model/resources/port-forward.ts";
 import type { Fabric, Flows, NodeNetworks } from "../../network/fabric.ts";
 import type { Event } from "../../state/outcome.ts";
 import { describeIgnoredForwards, desiredNetworks } from "./reconcile.ts";
+import { stringifyShared } from "../../base/shared-json.ts";
 
 export interface NetworksDeps {
   nodeId: string;
@@ -249,7 +250,7 @@ export class NetworkReconciler {
         ? ""
         : `cannot block VMs from reaching ${formatList(names)}, because this node cannot resolve the name; add the name to DNS or /etc/hosts`;
     const ignored = describeIgnoredForwards(store.view(), nodeId);
-    const text = JSON.stringify([wanted, [...ignored], unresolved]);
+    const text = stringifyShared([wanted, [...ignored], unresolved]);
     const fullResync = this.#fullResync || this.#applied === null;
     if (text === this.#applied && !fullResync) return;
     this.#fullResync = false;

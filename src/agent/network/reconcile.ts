@@ -30,7 +30,7 @@ import { PORT_FORWARD, type PortForward } from "../../model/resources/port-forwa
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC, listDefinitions, type Vm } from "../../model/vm/vm.ts";
 import type { GuestNic, LocalForward, LocalNetwork, NodeNetworks, IngressRule, RestrictedHosts, Tunnel } from "../../network/fabric.ts";
-import { findExtraAddresses } from "./extra-addresses.ts";
+import { findExtraAddresses, FloatingIpGroups } from "./extra-addresses.ts";
 import { listNatEdges } from "./nat-edges.ts";
 import { separateVdcs } from "./vdcs.ts";
 import { mapSelectors } from "../../model/vm/selector.ts";
@@ -47,12 +47,21 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
   const isEncrypted = me !== undefined && networks.length > 0 && settings["network.encryption"] === "wireguard";
   const natEdges = listNatEdges(view);
   const leases = Map.groupBy(view.leases.values(), ({ networkId }) => networkId);
+  const resolver = new PolicyResolver(view);
   return separateVdcs(view, {
     networks: networks.map((network) =>
-      buildLocalNetwork(view, network, { nodeId, own: nodeAddresses(network, hosts).get(nodeId) ?? null }, leases.get(network.id) ?? []),
+      buildLocalNetwork(
+        view,
+        network,
+        { nodeId, resolver, own: nodeAddresses(network, hosts).get(nodeId) ?? null },
+        leases.get(network.id) ?? [],
+      ),
     ),
-    nics: networks.length === 0 ? [] : withIp6([...listGuestNics(view, nodeId, networks, hosts), ...listEdgePorts(view, nodeId)], networks),
-    ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view) }),
+    nics:
+      networks.length === 0
+        ? []
+        : withIp6([...listGuestNics(view, nodeId, networks, hosts, resolver), ...listEdgePorts(view, nodeId)], networks),
+    ...(networks.length === 0 ? {} : { restricted: listRestrictedHosts(view, resolver) }),
     ...(natEdges.length > 0 && { natEdges }),
     ...(networks.length > 0 && connectionsPerNic > 0 && { connectionsPerNic }),
     ...(networks.length === 0 || view.firewalls.size === 0
@@ -67,9 +76,8 @@ export function desiredNetworks(view: View, nodeId: string): NodeNetworks {
 }
 
 /** The addresses may still be host names. */
-function listRestrictedHosts(view: View): RestrictedHosts[] {
+function listRestrictedHosts(view: View, resolver: PolicyResolver): RestrictedHosts[] {
   const settings = resolveSettings(view.cluster);
-  const resolver = new PolicyResolver(view);
   return (Object.entries(listInfrastructureHosts(view)) as [InfrastructureGroup, string[]][]).map(([group, addresses]) => {
     const rules = splitRules(settings[ALLOW_SETTINGS[group]]).flatMap((rule) => parseFirewallRule(rule) ?? []);
     // Tenants choose their own labels, so only labels in the default vdc count.
@@ -111,7 +119,7 @@ function buildTunnel(me: Node, hosts: readonly Node[]): Tunnel {
 function buildLocalNetwork(
   view: View,
   network: Network,
-  { nodeId, own }: { nodeId: string; own: string | null },
+  { nodeId, resolver, own }: { nodeId: string; resolver: PolicyResolver; own: string | null },
   leases: readonly Lease[],
 ): LocalNetwork {
   const { id, name, number, prefix, mtu, lan, subnet6 } = network;
@@ -121,7 +129,7 @@ function buildLocalNetwork(
     .map(({ lease }) => lease);
   const dns = lan === undefined ? network.dns : getNameServers(network);
   const forwardsByIp = groupForwardsByIp(view);
-  const forwards = sorted.flatMap((lease) => listPortForwards(view, nodeId, lease, forwardsByIp.get(lease.ip)));
+  const forwards = sorted.flatMap((lease) => listPortForwards(view, nodeId, lease, forwardsByIp.get(lease.ip), resolver));
   return {
     id,
     name,
@@ -159,10 +167,16 @@ function groupForwardsByIp(view: View): Map<string, PortForward[]> {
   return Map.groupBy(listResources(PORT_FORWARD, view), ({ ip }) => ip);
 }
 
-function listPortForwards(view: View, nodeId: string, { ip, vmId }: Lease, forwards: readonly ForwardedPort[] | undefined): LocalForward[] {
+function listPortForwards(
+  view: View,
+  nodeId: string,
+  { ip, vmId }: Lease,
+  forwards: readonly ForwardedPort[] | undefined,
+  resolver: PolicyResolver,
+): LocalForward[] {
   const vm = view.vms.get(vmId);
   if (forwards === undefined || vm === undefined || isUnregistered(view, vmId, "nat")) return [];
-  const filter = new PolicyResolver(view).getPolicy(vm)?.inbound;
+  const filter = resolver.getPolicy(vm)?.inbound;
   const usable = forwards.filter((forward) => findLocalPortConflict(view, nodeId, forward) === null);
   return usable.map(({ protocol, port, vmPort }) => ({ protocol, port, vmPort, ip, ...(filter !== undefined && { filter }) }));
 }
@@ -175,17 +189,23 @@ function allowsForward({ inbound }: FirewallPolicy, { protocol, vmPort }: Forwar
 }
 
 /** The NICs of all VMs that are running on or moving to this node, and of the cloud VMs whose gateway it holds. */
-function listGuestNics(view: View, nodeId: string, networks: readonly Network[], hosts: readonly Node[]): GuestNic[] {
+function listGuestNics(
+  view: View,
+  nodeId: string,
+  networks: readonly Network[],
+  hosts: readonly Node[],
+  resolver: PolicyResolver,
+): GuestNic[] {
   const byName = new Map(networks.map((network) => [network.name, network]));
   const vms = [...(view.claimsByNode.get(nodeId) ?? [])].toSorted().map((id) => view.vms.get(id));
   const gateways = listNodeEdges(view, nodeId).filter(({ kind }) => kind === "cloud-gateway");
   vms.push(...gateways.flatMap((edge) => listGatewayVms(view, edge).map(({ vm }) => vm)));
   const forwardsByIp = groupForwardsByIp(view);
   const present = vms.filter((vm) => vm !== undefined);
-  const byPolicy = new PolicyResolver(view).groupByPolicy(present);
+  const byPolicy = resolver.groupByPolicy(present);
   const policies = new Map(byPolicy.flatMap((group) => group.vms.map((vm) => [vm, group.policy] as const)));
   const floatingIps = mapSelectors(present, [...view.floatingIps.values()]);
-  const groups: Parameters<typeof findExtraAddresses>[3] = new Map();
+  const groups = new FloatingIpGroups(view);
   const nicsOf = (vm: Vm): GuestNic[] => {
     const policy = isUnregistered(view, vm.id, "firewall") ? CLOSED_POLICY : policies.get(vm);
     const [gateway] = findCloudGateway(view, vm)?.ports ?? [];

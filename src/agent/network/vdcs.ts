@@ -1,6 +1,6 @@
 /** Adds to a node's desired networks what keeps vdcs apart: the routing zones, and the names that each vdc may resolve. Pure. */
 import { getVdcName } from "../../model/access/vdc.ts";
-import { type Lease, type Network, toIpv6 } from "../../model/network/network.ts";
+import { type Lease, toIpv6 } from "../../model/network/network.ts";
 import { canConnectVdcs, getNetworkVdc, indexPeers, listNetworkVdcs } from "../../model/network/tenancy.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
@@ -14,7 +14,11 @@ export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
     wanted.nics.flatMap(({ ip }) => view.leases.get(ip) ?? []),
     ({ networkId }) => networkId,
   );
-  const namedByVdc = new Map<string, NamedLease[]>();
+  const recordsByVdc = new Map<string, DnsRecord[]>();
+  const listRecords = (vdc: string): DnsRecord[] => {
+    if (!recordsByVdc.has(vdc)) recordsByVdc.set(vdc, buildRecords(view, leases.get(vdc) ?? []));
+    return recordsByVdc.get(vdc)!;
+  };
   const networks = wanted.networks.map((local): LocalNetwork => {
     const network = view.networks.get(local.id);
     if (network === undefined || network.lan !== undefined) return local;
@@ -22,10 +26,6 @@ export function separateVdcs(view: View, wanted: NodeNetworks): NodeNetworks {
     const owner = getNetworkVdc(network);
     const isolated = { ...local, zone: zones.get(vdcs.join())!, ...(owner !== DEFAULT_VDC && { isTenantOwned: true as const }) };
     const clients = Map.groupBy(localLeases.get(network.id) ?? [], getVdc);
-    const listRecords = (vdc: string): DnsRecord[] => {
-      if (!namedByVdc.has(vdc)) namedByVdc.set(vdc, listNamedLeases(view, leases.get(vdc) ?? []));
-      return buildRecords(network, namedByVdc.get(vdc)!);
-    };
     if (vdcs.join() === owner) return clients.size === 0 ? isolated : { ...isolated, records: listRecords(owner) };
     const resolvers: VdcResolver[] = [];
     for (const [vdc, own] of [...clients].toSorted(([a], [b]) => (a < b ? -1 : 1)))
@@ -63,14 +63,8 @@ function buildZones(view: View): Map<string, Zone> {
   );
 }
 
-interface NamedLease {
-  name: string;
-  network: Network;
-  addresses: string[];
-}
-
 /** In order of their networks' numbers. Only the owner of each name is listed. */
-function listNamedLeases(view: View, leases: readonly Lease[]): NamedLease[] {
+function buildRecords(view: View, leases: readonly Lease[]): DnsRecord[] {
   const named = leases.flatMap((lease) => {
     const { ip, networkId, holder, vmId } = lease;
     const [network, name] = [view.networks.get(networkId), holder?.name ?? view.vms.get(vmId)?.definition.name];
@@ -80,26 +74,11 @@ function listNamedLeases(view: View, leases: readonly Lease[]): NamedLease[] {
   return named
     .filter(({ name, owner }) => owners.get(name) === owner)
     .toSorted((a, b) => a.network.number - b.network.number || (a.ip < b.ip ? -1 : 1))
-    .map(({ ip, name, network, vmId }) => {
+    .flatMap(({ ip, name, network, vmId }) => {
       // The tunnel to a cloud VM carries only IPv4.
       const ip6 = view.vms.get(vmId)?.instance === undefined ? toIpv6(network, ip) : null;
-      return { name, network, addresses: ip6 === null ? [ip] : [ip, ip6] };
+      return (ip6 === null ? [ip] : [ip, ip6]).map((address) => ({ name, ip: address, network: network.name }));
     });
-}
-
-/**
- * `web1` is the VM's address in the asking network if it has one, or else in its network with the lowest number. Its other addresses are
- * `web1.NETWORK`, so that each has a reverse lookup.
- */
-function buildRecords(asking: Network, named: readonly NamedLease[]): DnsRecord[] {
-  const { own = [], others = [] } = Object.groupBy(named, ({ network }) => (network.id === asking.id ? "own" : "others"));
-  const nearest = new Map<string, Network>();
-  const records: DnsRecord[] = [];
-  for (const { name, network, addresses } of [...own, ...others]) {
-    if (!nearest.has(name)) nearest.set(name, network);
-    for (const ip of addresses) records.push({ name: nearest.get(name) === network ? name : `${name}.${network.name}`, ip });
-  }
-  return records;
 }
 
 /** Derived from the name, so that a vdc's resolver rarely has to restart when other vdcs come and go. */

@@ -33,6 +33,21 @@ export function indexVms(vms: readonly Vm[]): (selector: VmSelector) => Vm[] {
   return (selector) => index.select(selector).map((position) => vms[position]!);
 }
 
+/** For many combinations of the same selectors. Tells whether any selector of one applies to the VM at a position in `vms`. */
+export function indexUnions(vms: readonly Vm[]): (selectors: readonly VmSelector[]) => (position: number) => boolean {
+  const index = getIndex(vms);
+  const masks = new Map<VmSelector, Int32Array>();
+  return (selectors) => {
+    const union = new Int32Array(Math.ceil(vms.length / 32));
+    for (const selector of selectors) {
+      if (!masks.has(selector)) masks.set(selector, index.match(selector));
+      const mask = masks.get(selector)!;
+      for (let i = 0; i < union.length; i++) union[i]! |= mask[i]!;
+    }
+    return (position) => ((union[position >> 5]! >> (position & 31)) & 1) === 1;
+  };
+}
+
 /** Groups the VMs that the same selectors apply to. Each group has its selectors in the given order. */
 export function groupBySelectors<Selector extends VmSelector>(
   vms: readonly Vm[],

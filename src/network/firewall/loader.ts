@@ -5,6 +5,7 @@ import type { Flows, GuestNic, NodeNetworks } from "../fabric.ts";
 import { buildFirewallTables, FIREWALL_TABLE, getCounterName } from "./tables.ts";
 import type { NamedObjects } from "./named-objects.ts";
 import { formatAddFlows, listFlowSets, parseFlows } from "./flows.ts";
+import { stringifyShared } from "../../base/shared-json.ts";
 
 const FLOW_TABLE = `bridge ${FIREWALL_TABLE}`;
 
@@ -52,10 +53,8 @@ export class FirewallLoader {
 
   /** Whether the loaded rules for this NIC are the wanted ones. */
   isEnforced(nic: GuestNic): boolean {
-    return isDeepStrictEqual(
-      nic,
-      this.#loaded?.nics.find(({ port, ip }) => port === nic.port && ip === nic.ip),
-    );
+    const loaded = this.#loaded?.nics.find(({ port, ip }) => port === nic.port && ip === nic.ip);
+    return stringifyShared(nic) === stringifyShared(loaded);
   }
 
   /** Returns the packets that each rule has matched on this node, by `getCounterName`. */

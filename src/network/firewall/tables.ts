@@ -88,6 +88,10 @@ abstract class FirewallTable {
 class BridgeTable extends FirewallTable {
   readonly #networks: readonly LocalNetwork[];
   readonly #shared = new Map<Filter<ResolvedRule>, { screen: string; layers: string[] }>();
+  /** By the inbound filter: the rule that accepts what its servers send. */
+  readonly #serverReplies = new Map<Filter<ResolvedRule>, string>();
+  /** By the VRRP peers: the same with the multicast group. A list is turned into a set only once. */
+  readonly #vrrpTargets = new Map<readonly string[], string[]>();
   readonly #essentials = new Map<Direction, string>();
 
   constructor(networks: readonly LocalNetwork[], nics: readonly FirewalledNic[]) {
@@ -146,7 +150,8 @@ class BridgeTable extends FirewallTable {
   /** Without these, a group that shares a floating IP would split, and a VM could not renew its lease with a LAN's DHCP server. */
   #acceptOwnProtocols({ extra }: GuestNic, direction: Direction): string[] {
     const { vrrpPeers = [], isDhcpClient = false } = extra ?? {};
-    const peers = direction === "outbound" && vrrpPeers.length > 0 ? [VRRP_GROUP, ...vrrpPeers] : vrrpPeers;
+    if (vrrpPeers.length > 0 && !this.#vrrpTargets.has(vrrpPeers)) this.#vrrpTargets.set(vrrpPeers, [VRRP_GROUP, ...vrrpPeers]);
+    const peers = direction === "outbound" ? (this.#vrrpTargets.get(vrrpPeers) ?? []) : vrrpPeers;
     const dhcp = direction === "outbound" && isDhcpClient ? ["ether type ip udp sport 68 udp dport 67 "] : [];
     return [...this.matchRule({ protocol: "vrrp", ports: null, peers }, direction, null), ...dhcp].map((match) => `${match}accept`);
   }
@@ -158,10 +163,10 @@ class BridgeTable extends FirewallTable {
     const { policy, forwarded } = nic.firewall;
     const matchAny = (rules: readonly Match[], verdict: string): string[] =>
       rules.flatMap((rule) => this.matchRule(rule, "outbound", "sport")).map((match) => match + verdict);
-    const isAllowedByAll = policy.inbound.layers.reduceRight(
-      (next, { allow }) => `jump ${this.objects.addChain(matchAny(allow, next))}`,
-      "accept",
-    );
+    const isAllowedByAll =
+      this.#serverReplies.get(policy.inbound) ??
+      policy.inbound.layers.reduceRight((next, { allow }) => `jump ${this.objects.addChain(matchAny(allow, next))}`, "accept");
+    this.#serverReplies.set(policy.inbound, isAllowedByAll);
     const forwards = forwarded.map(({ from, ...service }) => ({ ...service, peers: from }));
     return [...matchAny(forwards, "accept"), isAllowedByAll, ...sets.flatMap((set) => rememberFlow(set, "outbound"))];
   }

@@ -4,7 +4,7 @@ import type { LocalNetwork, NodeNetworks } from "../fabric.ts";
 import { bridgeAddress, interfaceNames, listBridgeAddresses6 } from "../interface-names.ts";
 import { antiSpoofingChain } from "./anti-spoofing.ts";
 import { antiSpoofingChain6, toRawAddress } from "./anti-spoofing-ipv6.ts";
-import { foreignVrrpRule } from "./extra-addresses.ts";
+import { foreignVrrpChain } from "./extra-addresses.ts";
 import { FILTERED_MARK, nftSet, quote } from "./syntax.ts";
 
 /** The headers of a TCP segment. */
@@ -13,6 +13,7 @@ const IPV6_EXTRA_BYTES = 20;
 
 export function bridgeTable({ networks, nics, tunnel }: NodeNetworks): string {
   const senders = nics.map(({ port, mac, ip }) => `${quote(port)} . ${mac} . ${ip}`);
+  const vrrpChain = foreignVrrpChain(nics);
   const routed = networks.filter(({ lan }) => lan === undefined);
   const lans = networks.filter(({ lan }) => lan !== undefined);
   const vxlans = routed.map((network) => quote(interfaceNames(network).vxlan));
@@ -73,10 +74,10 @@ ${antiSpoofingChain(nics)}${antiSpoofingChain6(nics)}  # Every node has the gate
     iifname @lan_guests drop
     iifname @uplinks drop
   }
-  chain forward {
+${vrrpChain}  chain forward {
     type filter hook forward priority 0; policy accept;
 ${tunnel === undefined ? "" : routed.map(mssClampRule).join("")}    oifname @uplinks jump lan_border
-${foreignVrrpRule(nics)}    ether daddr @gateway_macs oifname @vxlans drop
+${vrrpChain === "" ? "" : "    ip protocol 112 jump foreign_vrrp\n"}    ether daddr @gateway_macs oifname @vxlans drop
   }
   chain output {
     type filter hook output priority 0; policy accept;

@@ -44,11 +44,12 @@ function extraAddressChain({ port, mac, ip, extra }: GuestNic): string {
   return `  chain extra_${port} {\n${rules.map((rule) => `    ${rule}\n`).join("")}  }\n`;
 }
 
-/** A rule for the chain `forward` that keeps other VMs out of a group's VRRP election. */
-export function foreignVrrpRule(nics: readonly GuestNic[]): string {
+/** The chain `foreign_vrrp`, which keeps other VMs out of a group's VRRP election. The NICs of a group share its list of peers, and one rule. */
+export function foreignVrrpChain(nics: readonly GuestNic[]): string {
   const closed = nics.filter(({ extra }) => extra?.isVrrpClosed === true);
-  const peers = closed.flatMap(({ port, extra }) => extra?.vrrpPeers.map((ip) => `${quote(port)} . ${ip}`) ?? []);
-  if (peers.length === 0) return "";
-  const ports = closed.map(({ port }) => quote(port));
-  return `    ip protocol 112 oifname { ${ports.join(", ")} } oifname . ip saddr != { ${peers.join(", ")} } drop\n`;
+  const rules = [...Map.groupBy(closed, ({ extra }) => extra!.vrrpPeers)].map(([peers, members]) => {
+    const senders = peers.length === 0 ? "" : ` ip saddr != { ${peers.join(", ")} }`;
+    return `    oifname { ${members.map(({ port }) => quote(port)).join(", ")} }${senders} drop\n`;
+  });
+  return rules.length === 0 ? "" : `  chain foreign_vrrp {\n${rules.join("")}  }\n`;
 }

@@ -19,7 +19,8 @@ export function limitFirewallRules(tx: Transaction): void {
     if (vdc === DEFAULT_VDC) continue;
     const firewalls = tx.rows("firewalls", (row) => row.vdc === vdc);
     if (firewalls.length === 0) continue;
-    const sizes = new Map(firewalls.map((firewall) => [firewall, listRules(firewall).length]));
+    // A firewall without rules still has to be resolved for each combination.
+    const sizes = new Map(firewalls.map((firewall) => [firewall, Math.max(1, listRules(firewall).length)]));
     const sum = (some: readonly Firewall[]): number => some.reduce((total, one) => total + sizes.get(one)!, 0);
     const vms = tx.rows("vms", ({ definition }) => getVdcName(definition) === vdc);
     const combined = groupBySelectors(vms, firewalls).reduce((total, { selectors }) => total + sum(selectors), 0);
