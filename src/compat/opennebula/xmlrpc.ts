@@ -19,8 +19,31 @@ export function buildXml(tree: object): string {
   return builder.build(tree).replaceAll(FORBIDDEN_CHARS, "\uFFFD");
 }
 
+/** The parser is slow on long tags. Those of XML-RPC have no attributes, apart from the declaration and a namespace. */
+const MAX_MARKUP = { tag: 128, total: 50_000 };
+/** A comment, a processing instruction or a tag. None has `<` or `>` inside, so the parser sees it end at the same place. */
+const MARKUP = /^<(?:!--[^<>]*--|\?(?:[^<>"']|"[^<>"]*"|'[^<>']*')+\?|(?![!?])(?:[^<>"']|"[^<>"]*"|'[^<>']*')*)>/;
+
+function requireShortTags(xml: string): void {
+  let total = 0;
+  for (let at = xml.indexOf("<"); at >= 0; at = xml.indexOf("<", at + 1)) {
+    if (xml.startsWith("<![CDATA[", at)) {
+      at = xml.indexOf("]]>", at);
+      if (at < 0) throw invalid("", "the XML is malformed: a CDATA section does not end");
+      continue;
+    }
+    // `parseXmlTree` refuses it before it parses anything, with a better message.
+    if (xml.startsWith("<!DOCTYPE", at)) return;
+    const tag = MARKUP.exec(xml.slice(at, at + MAX_MARKUP.tag))?.[0];
+    if (tag === undefined) throw invalid("", `the XML has a tag that is malformed, or longer than ${MAX_MARKUP.tag} characters`);
+    total += tag.length;
+    if (total > MAX_MARKUP.total) throw invalid("", `the tags of the call have more than ${MAX_MARKUP.total} characters`);
+  }
+}
+
 export function parseCall(xml: string): { method: string; params: Value[] } {
   if (xml.split("&", MAX_ENTITIES + 1).length > MAX_ENTITIES) throw invalid("", `the call has more than ${MAX_ENTITIES} entities`);
+  requireShortTags(xml);
   const call = parseXmlTree(xml, MAX_TAGS).find(({ name }) => name === "methodCall");
   const method = getText(call, "methodName");
   if (method === undefined) throw invalid("", "expected a methodCall with a methodName");
