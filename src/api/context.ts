@@ -206,6 +206,8 @@ export interface CallContext extends ServerContext {
   signal: AbortSignal;
   /** The store is a copy that no node follows (dry-run.ts). Only needed to leave out a wait, or to return a richer preview. */
   isDryRun?: true;
+  /** A controller calls as root, but must not wait for the calls of that user (time-slicing.ts). */
+  isController?: true;
   /** The codes of the data losses that the caller accepts. */
   acceptLoss?: readonly string[];
   /** Called with what each proposal would destroy, once that is allowed. */
@@ -336,7 +338,7 @@ function scopeRequestId({ identity }: CallContext, requestId: string): string {
   return `${hash}@${String(time.madeMs).padStart(12, "0")}`;
 }
 
-function checkRequestId(requestId: string, nowMs: number): void {
+export function checkRequestId(requestId: string, nowMs: number): void {
   if (requestId.length > 128) throw invalid("request_id", "expected at most 128 characters");
   const time = requestTime(requestId);
   // Ids with an @ and a revision belong to nodes.

@@ -12,10 +12,12 @@ const REST_FACTOR = 3;
 let nextSlice: Promise<unknown> = Promise.resolve();
 /** The calls of each user. A calculation may hold a copy of the state, so each user runs one at a time. */
 const queues = new Map<string, SerialQueue>();
+const controllerQueue = new SerialQueue();
 
-type Caller = Pick<CallContext, "identity" | "signal">;
+type Caller = Pick<CallContext, "identity" | "signal" | "isController">;
 
-function getQueue({ identity }: Caller): SerialQueue {
+function getQueue({ identity, isController }: Caller): SerialQueue {
+  if (isController) return controllerQueue;
   const user = identity.kind === "user" ? identity.name : "";
   if (!queues.has(user)) queues.set(user, new SerialQueue());
   return queues.get(user)!;

@@ -2,7 +2,7 @@
 import t from "tap";
 import type { CallContext } from "../../src/api/context.ts";
 import { vmService } from "../../src/api/vm/vm.ts";
-import { runPaced } from "../../src/api/time-slicing.ts";
+import { runPaced, runSliced } from "../../src/api/time-slicing.ts";
 import type { CreateVmRequest__Output } from "../../src/gen/roost/v1/vm.ts";
 import { testCluster } from "../support/api/cluster.ts";
 import type { Steps } from "../../src/base/async/steps.ts";
@@ -37,4 +37,16 @@ t.test("guest passwords are hashed in a slice", async (t) => {
   const context = { ...(await testCluster()).as(), signal: AbortSignal.abort() };
   const request = { definitions: [], password: "hunter2", node: "", requestId: "" } as unknown as CreateVmRequest__Output;
   await t.rejects(async () => await vmService.CreateVm(request, context), /waiting for CPU time/);
+});
+
+t.test("a controller does not wait for root's own calls", async (t) => {
+  let isControllerDone = false;
+  function* waitForController(): Steps<boolean> {
+    for (let i = 0; i < 20 && !isControllerDone; i++) yield* burn(1, []);
+    return isControllerDone;
+  }
+  const whatIf = runPaced(caller("root@n1"), waitForController());
+  await runSliced({ ...caller("root@n1"), isController: true }, burn(1, []));
+  isControllerDone = true;
+  t.ok(await whatIf);
 });

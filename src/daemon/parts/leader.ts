@@ -128,6 +128,7 @@ function createRootContexts({ stopping, clock }: PartContext, server: ServerCont
   return () => ({
     ...server,
     identity: localRootIdentity(server.store.view(), server.nodeId),
+    isController: true,
     from: "",
     fingerprint: () => "",
     reauthenticate: () => {},
