@@ -352,6 +352,11 @@ export function previewDestruction(state: State, envelope: Envelope): Destructio
   return found;
 }
 
+/** Whether the command would succeed now. Nothing is changed. */
+export function previewOutcome(state: State, envelope: Envelope): ApplyResult["outcome"] {
+  return evaluateCommand(new Transaction(state, envelope, { index: state.index + 1, term: state.term }), envelope.command).outcome;
+}
+
 /** Computes the command's effects without committing them. A rejected command changes nothing. */
 function evaluateCommand(tx: Transaction, command: Command, onDestruction = enforceConsent): ApplyResult {
   const { state } = tx;

@@ -8,13 +8,15 @@ import type { TrashedVm } from "../../model/vm/trash.ts";
 import { type Volume, volumeReference } from "../../model/volume/volume.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
 import type { View } from "../../model/view.ts";
-import { type ApiHandlers, findCachedResult, propose, readState, serveRead } from "../context.ts";
+import { type ApiHandlers, type CallContext, findCachedResult, propose, readState, serveRead } from "../context.ts";
 import { toVm, resolveNodeNames } from "../messages/convert.ts";
 import { findSnapshot } from "../snapshot/snapshot.ts";
 import { predatesRecovery } from "../../model/volume/newer-data.ts";
 import { getSystemUuid, type Vm } from "../../model/vm/vm.ts";
 import { mapSliced } from "../time-slicing.ts";
 import type { Command } from "../../state/commands.ts";
+import { ignoring } from "../../base/failures.ts";
+import { proposeInBatches } from "../batches.ts";
 
 /** Items in one command. Every node applies a command without a pause. */
 const PURGE_BATCH = 25;
@@ -76,27 +78,48 @@ export const trashMethods: ApiHandlers<"VmService", "UndeleteVm" | "ListTrash" |
     return { vms: await mapSliced(context, rows, (row) => toTrashed(view, row, volumes.get(row.vm.id) ?? [])) };
   }),
 
-  async EmptyTrash({ vms, snapshots, requestId }, context) {
-    const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
-    const first = findCachedResult(context, view, requestId);
-    if (first !== null) return { tasks: first.taskIds ?? [] };
-    const isAll = vms.length + snapshots.length === 0;
-    const replaced = isAll
-      ? [...view.snapshots.values()].filter(({ id }) => findTrashItem(view, { kind: "snapshot", id }) !== undefined)
-      : await mapSliced(context, snapshots, (text) => findSnapshot(view, text));
-    const expiring = [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs));
-    const vmIds = isAll ? expiring.map(({ vm }) => vm.id) : await mapSliced(context, vms, (text) => findTrashed(view, text).vm.id);
-    const commands: Command<"trash.purge">[] = [];
-    const left = { vmIds: [...new Set(vmIds)], snapshotIds: replaced.map(({ id }) => id) };
-    while (left.vmIds.length + left.snapshotIds.length > 0) {
-      const batch = left.vmIds.splice(0, PURGE_BATCH);
-      const snapshotIds = left.snapshotIds.splice(0, PURGE_BATCH - batch.length);
-      commands.push({ type: "trash.purge", vmIds: batch, ...(snapshotIds.length > 0 && { snapshotIds }) });
-    }
-    const tasks: string[] = [];
-    // Only the last command carries the request's ID, so that a retry finishes what an interrupted call has left.
-    for (const command of commands)
-      tasks.push(...((await propose(context, command, command === commands.at(-1) ? requestId : "")).taskIds ?? []));
-    return { tasks };
+  async EmptyTrash(request, context) {
+    const results = await proposeInBatches(context, request.requestId, async (view, isResumed) =>
+      splitPurge(await findPurged(context, view, request, isResumed)),
+    );
+    return { tasks: results.flatMap(({ taskIds = [] }) => taskIds) };
   },
 };
+
+interface Purged {
+  vmIds: string[];
+  snapshotIds: string[];
+}
+
+/** Without names, everything that may expire. @param isResumed what is not found has been purged by the earlier attempt */
+async function findPurged(
+  context: CallContext,
+  view: View,
+  { vms, snapshots }: { vms: string[]; snapshots: string[] },
+  isResumed: boolean,
+): Promise<Purged> {
+  if (vms.length + snapshots.length === 0)
+    return {
+      vmIds: [...view.trash.values()].filter(({ atMs }) => !predatesRecovery(view.cluster, atMs)).map(({ vm }) => vm.id),
+      snapshotIds: [...view.snapshots.keys()].filter((id) => findTrashItem(view, { kind: "snapshot", id }) !== undefined),
+    };
+  const findIds = async (texts: string[], findId: (text: string) => string): Promise<string[]> => {
+    const ids = await mapSliced(context, texts, (text) => (isResumed ? ignoring("not-found", () => findId(text)) : findId(text)));
+    return [...new Set(ids)].filter((id) => id !== undefined);
+  };
+  return {
+    snapshotIds: await findIds(snapshots, (text) => findSnapshot(view, text).id),
+    vmIds: await findIds(vms, (text) => findTrashed(view, text).vm.id),
+  };
+}
+
+function splitPurge(purged: Purged): Command<"trash.purge">[] {
+  const left = structuredClone(purged);
+  const commands: Command<"trash.purge">[] = [];
+  while (left.vmIds.length + left.snapshotIds.length > 0) {
+    const vmIds = left.vmIds.splice(0, PURGE_BATCH);
+    const snapshotIds = left.snapshotIds.splice(0, PURGE_BATCH - vmIds.length);
+    commands.push({ type: "trash.purge", vmIds, ...(snapshotIds.length > 0 && { snapshotIds }) });
+  }
+  return commands;
+}

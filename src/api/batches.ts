@@ -1,0 +1,51 @@
+/** Makes one change with several commands, because every node applies a command without a pause. */
+import { hash } from "node:crypto";
+import { RoostError } from "../base/errors.ts";
+import type { View } from "../model/view.ts";
+import { previewOutcome } from "../state/apply.ts";
+import type { Command } from "../state/commands.ts";
+import type { CommandResult } from "../state/outcome.ts";
+import { requestTime } from "../state/requests/deduplication.ts";
+import { actorName } from "./auth/authenticate.ts";
+import { requireInVdcs, unfiltered } from "./auth/vdc-scope.ts";
+import { type CallContext, checkRequestId, findCachedResult, propose, readState } from "./context.ts";
+import { asState } from "./lookup.ts";
+import { mapSliced } from "./time-slicing.ts";
+
+/**
+ * Checks all commands before it proposes the first, so they must not depend on each other. A retry of an interrupted request does the rest.
+ * @param toCommands `isResumed`: an earlier attempt has made a part of the change, so some of the request's names no longer resolve
+ * @returns the results of all attempts
+ */
+export async function proposeInBatches(
+  context: CallContext,
+  requestId: string,
+  toCommands: (view: View, isResumed: boolean) => Promise<Command[]>,
+): Promise<CommandResult[]> {
+  const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
+  if (requestId !== "") checkRequestId(requestId, context.nowMs());
+  const results: CommandResult[] = [];
+  const findNext = (): CommandResult | null => findCachedResult(context, view, toBatchId(requestId, results.length));
+  for (let result = findNext(); result !== null; result = findNext()) results.push(result);
+  // The last command carries the request's own ID, so a request that has ended never starts again.
+  const last = findCachedResult(context, view, requestId);
+  if (last !== null) return [...results, last];
+  const commands = await toCommands(view, results.length > 0);
+  if (commands.length > 1) await mapSliced(context, commands, (command) => requireAccepted(context, command));
+  for (const command of commands)
+    results.push(await propose(context, command, command === commands.at(-1) ? requestId : toBatchId(requestId, results.length)));
+  return results;
+}
+
+function toBatchId(requestId: string, batch: number): string {
+  const time = requestTime(requestId);
+  if (time?.kind !== "caller") return "";
+  return `${hash("sha256", requestId, "base64url")}.${batch}@${String(time.madeMs).padStart(12, "0")}`;
+}
+
+function requireAccepted({ identity, store, nodeId, nowMs }: CallContext, command: Command): void {
+  requireInVdcs(identity, store.view(), { command, what: command.type });
+  const envelope = { command, origin: nodeId, actor: actorName(identity), atMs: nowMs(), requestId: "", term: 0 };
+  const outcome = previewOutcome(asState(unfiltered(store.view())), envelope);
+  if (!outcome.ok) throw new RoostError(outcome.fault, outcome.hint);
+}
