@@ -3,7 +3,7 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { didYouMean } from "../../base/text/suggest.ts";
 import type { Service as ServiceMessage } from "../../gen/roost/v1/service.ts";
 import { SERVICE_ACTIONS } from "../../model/service/actions.ts";
-import type { Service } from "../../model/service/service.ts";
+import { isStaying, listMembers, type Service, SERVICE_LIMITS, type ServiceSpec } from "../../model/service/service.ts";
 import type { View } from "../../model/view.ts";
 import { DEFAULT_VDC } from "../../model/vm/vm.ts";
 import type { Command } from "../../state/commands.ts";
@@ -16,6 +16,8 @@ import { toService, toServiceDefinition } from "../messages/service.ts";
 import { buildApplyCommand } from "./definition.ts";
 import { expandUserData } from "../../model/vm/stored-user-data.ts";
 import { mapSliced, pauseIfSlow } from "../time-slicing.ts";
+import { resolveCounts } from "../../state/service/services.ts";
+import { requireTenantBatch } from "../vm/tenant-batch.ts";
 
 function tryFindService({ services }: View, text: string): Service | undefined {
   return services.get(text) ?? [...services.values()].find(({ name }) => name === text);
@@ -43,6 +45,18 @@ async function actOnService(
   return respond(context, service, await proposeOnce(context, requestId, (view) => toCommand(findService(view, service), view)));
 }
 
+/** The command creates all missing members at once, so that they know each other's addresses and a quota refuses all of them. */
+function requireFewNewMembers(context: CallContext, view: View, spec: ServiceSpec, counts: Record<string, number>): void {
+  const service = view.services.get(spec.id);
+  const staying = service === undefined ? [] : listMembers(view, service).filter(isStaying);
+  const missing = spec.roles.flatMap(({ name, definition }) => {
+    const wanted = Math.min(counts[name] ?? 0, SERVICE_LIMITS.members);
+    return Array.from({ length: wanted - staying.filter(({ member }) => member.role === name).length }, () => definition);
+  });
+  const hint = "start with a lower `count` and `min`, and add the other members in steps with `roost service scale`";
+  requireTenantBatch(context, missing, { field: "count", hint });
+}
+
 export const serviceService: ApiHandlers<"ServiceService"> = {
   async ApplyService({ definition, requestId }, context) {
     if (definition === null) throw invalid("definition", "expected the definition of a service");
@@ -53,6 +67,7 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     requireRole(context.identity, view, { right: "operator", scope: vdc, what: "applying a service" });
     const cached = findCachedResult(context, view, requestId);
     const built = cached === null ? await pauseIfSlow(() => buildApplyCommand(context, view, { ...definition, vdc }, before)) : null;
+    if (built !== null) requireFewNewMembers(context, view, built.command.spec, resolveCounts(built.command, before));
     const result = cached ?? (await propose(context, built!.command, requestId));
     const isNew = context.store.view().tasks.get(result.taskIds?.[0] ?? "")?.action === "deploy-service";
     const outcome = result.ids?.length === 0 ? "unchanged" : isNew ? "created" : "changed";
@@ -82,7 +97,11 @@ export const serviceService: ApiHandlers<"ServiceService"> = {
     if (Object.keys(counts).length === 0) throw invalid("counts", "expected a count for at least one role");
     const negative = Object.keys(counts).find((role) => counts[role]! < 0);
     if (negative !== undefined) throw invalid(negative, "expected 0 or more members");
-    return actOnService(context, request, ({ id: serviceId }) => ({ type: "service.scale", serviceId, counts }));
+    return actOnService(context, request, (service, view) => {
+      if (service.roles.some(({ name }) => Object.hasOwn(counts, name) && counts[name]! > service.counts[name]!))
+        requireFewNewMembers(context, view, service, { ...service.counts, ...counts });
+      return { type: "service.scale", serviceId: service.id, counts };
+    });
   },
 
   ...serveActions(SERVICE_ACTIONS, actOnService),

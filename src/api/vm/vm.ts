@@ -25,7 +25,7 @@ import { adoptMethods } from "./adopt.ts";
 import { changeVm } from "./update.ts";
 import { checkMacs, type VmCandidate, warnIgnoredPolicies, warnUnknownBridges } from "./admission.ts";
 import { describeVmWait } from "../messages/wait-reasons.ts";
-import { requireInVdcs, visibleVdcs } from "../auth/vdc-scope.ts";
+import { requireInVdcs } from "../auth/vdc-scope.ts";
 import { mapSliced, pauseIfSlow, runPacedOnce, runSlicedIfSlow } from "../time-slicing.ts";
 import { watchChanges } from "../watch.ts";
 import { getVdcName } from "../../model/access/vdc.ts";
@@ -46,6 +46,7 @@ import { formatPendingReasons, formatText } from "../../model/messages/format.ts
 import { getVmOverheadMib } from "../../model/placement/capacity.ts";
 import { buildPage } from "../pages.ts";
 import type { Steps } from "../../base/async/steps.ts";
+import { requireTenantBatch } from "./tenant-batch.ts";
 
 async function applyPassword(request: CreateVmRequest__Output, context: CallContext): Promise<CreateVmRequest__Output> {
   const { definitions, password } = request;
@@ -266,19 +267,14 @@ export const vmService: ApiHandlers<"VmService"> = {
     const { view } = await readState(context, "CONSISTENCY_LINEARIZABLE");
     const first = findCachedResult(context, view, overrides.requestId);
     if (first !== null) return toCreateResponse(context, view, first);
-    const isTenant = visibleVdcs(context.identity) !== null;
-    const batch = isTenant ? VM_LIMITS.tenantBatch : VM_LIMITS.batch;
-    if (overrides.definitions.length > batch)
-      throw invalid("definitions", `expected at most ${batch} definitions per request, not ${overrides.definitions.length}`);
+    const batch = { field: "definitions", hint: "create them with several requests, each with a lower `--count` and other names" };
+    requireTenantBatch(context, overrides.definitions, batch);
+    if (overrides.definitions.length > VM_LIMITS.batch)
+      throw invalid("definitions", `expected at most ${VM_LIMITS.batch} definitions per request, not ${overrides.definitions.length}`);
     const origin = await pauseIfSlow(() => resolveOrigin(context, view, overrides));
     const request = { ...overrides, definitions: origin.definitions };
-    const devices = request.definitions.reduce((sum, { disks, nics }) => sum + disks.length + nics.length, 0);
-    if (isTenant && devices > VM_LIMITS.tenantBatchDevices)
-      throw invalid(
-        "definitions",
-        `expected at most ${VM_LIMITS.tenantBatchDevices} disks and NICs per request, not ${devices}`,
-        "create fewer VMs at a time",
-      );
+    // A template or a source VM adds its own devices.
+    requireTenantBatch(context, request.definitions, batch);
     const only = request.node === "" ? null : findNode(view, request.node);
     if (only?.state === "removed") throw invalid("node", `node ${only.name} was removed`);
     const candidates = await pauseIfSlow(() => validateAll(request, view, only, context));

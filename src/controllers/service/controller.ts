@@ -26,9 +26,10 @@ import { getRoleParams } from "../../model/task/service-tasks.ts";
 import type { Job, Task } from "../../model/task/task.ts";
 import type { View } from "../../model/view.ts";
 import { allowedActions } from "../../model/vm/lifecycle.ts";
-import type { Vm } from "../../model/vm/vm.ts";
+import { DEFAULT_VDC, type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
 import type { MemberStep, ServiceStep } from "../../state/service/commands.ts";
 import { isStopRefused } from "../../model/volume/data-loss.ts";
+import { getVdcName } from "../../model/access/vdc.ts";
 
 /** A member that has failed or stopped is left alone for this long, in addition to the backoff of its own start attempts. */
 const RESTART_DELAY_MS = 30_000;
@@ -73,6 +74,12 @@ export function planService(view: View, service: Service, nowMs: number, isFull:
 
 /** Every node applies a step without a pause. The rest follow in the next run, which the step itself causes. */
 const MAX_STEP_VMS = 50;
+
+/** As many as a tenant may ask for at once, because their autoscaler can raise a count by hundreds. */
+function getMaxAdded({ definition }: Role): number {
+  if (getVdcName(definition) === DEFAULT_VDC) return Infinity;
+  return Math.min(VM_LIMITS.tenantBatch, Math.floor(VM_LIMITS.tenantBatchDevices / (definition.disks.length + definition.nics.length)));
+}
 
 function forVms(kind: MemberStep, vms: readonly Vm[]): ServiceStep[] {
   return vms.length === 0 ? [] : [{ kind, vmIds: vms.slice(0, MAX_STEP_VMS).map(({ id }) => id) }];
@@ -131,7 +138,8 @@ function planRole(now: Situation, status: RoleStatus): ServiceStep[] {
     refusal ??= `VM ${vm.definition.name} is not replaced yet, because ${blocker}`;
   }
 
-  const count = Math.min((isRemoving || unproven.length > 0 ? wanted : target) - staying.length, role.max - counted.length);
+  const missing = (isRemoving || unproven.length > 0 ? wanted : target) - staying.length;
+  const count = Math.min(missing, role.max - counted.length, getMaxAdded(role));
   const due = canStart(now, role) ? staying.filter((vm) => isStartDue(now, vm)) : [];
   const report = refusal === undefined ? [] : [{ kind: "report", refusal } as const];
   return [...report, ...(count > 0 ? [{ kind: "add", role: role.name, count } as const] : []), ...forVms("start", due)];

@@ -6,7 +6,7 @@ import { isStaying, listMembers, type Role, type Service } from "../../model/ser
 import { countsTowardMax } from "../../model/service/status.ts";
 import { deriveVolumeId } from "../../model/volume/names.ts";
 import type { VmAction } from "../../model/vm/lifecycle.ts";
-import { type Vm, VM_LIMITS } from "../../model/vm/vm.ts";
+import type { Vm } from "../../model/vm/vm.ts";
 import type { Membership } from "../../model/vm/records.ts";
 import { msg, quote } from "../../model/messages/message.ts";
 import type { Command } from "../commands.ts";
@@ -16,7 +16,6 @@ import type { Transaction } from "../transaction.ts";
 import { create, setDesired } from "../vm/vm.ts";
 import { endJob, findOpenTask, finishTask } from "./tasks.ts";
 import { mayDelete } from "../../model/retention/deletions.ts";
-import { hasFairShare } from "../access/fair-share.ts";
 
 export function applyStep(tx: Transaction, { serviceId, revision, step }: Command<"service.step">): CommandResult {
   const service = tx.get("services", serviceId);
@@ -111,7 +110,7 @@ function request(tx: Transaction, { id }: Vm, action: VmAction, keepDisks = fals
  */
 export function addMembers(tx: Transaction, service: Service, counts?: Record<string, number>): Vm[] {
   const present = listMembers(tx.state, service);
-  const byRole = service.roles.map((role) => {
+  const planned = service.roles.flatMap((role) => {
     const members = present.filter(({ member }) => member.role === role.name);
     const missing = (service.counts[role.name] ?? 0) - members.filter(isStaying).length;
     const asked = counts === undefined ? missing : Math.min(missing + 1, Object.hasOwn(counts, role.name) ? counts[role.name]! : 0);
@@ -124,7 +123,6 @@ export function addMembers(tx: Transaction, service: Service, counts?: Record<st
       return { role, vm: { id, definition: { ...role.definition, name, nics }, hold: false, nodeId: null, power: "off" as const } };
     });
   });
-  const planned = limitBatch(service, byRole);
   if (planned.length === 0) return [];
   create(tx, { type: "vm.create", vms: planned.map(({ vm }) => vm) });
   const added = planned.map(({ role, vm }) => ({
@@ -140,16 +138,6 @@ export function addMembers(tx: Transaction, service: Service, counts?: Record<st
       if (ids.length > 0) tx.put("policies", policy.id, { ...policy, members: [...policy.members, ...ids], revision: tx.index });
     }
   return added.map(({ id }) => tx.requireVm(id));
-}
-
-/** The controller adds the rest of a tenant's large service. Small roles come first, so that the others learn their addresses. */
-function limitBatch<T>({ vdc }: Service, byRole: readonly T[][]): T[] {
-  const all = byRole.flat();
-  if (!hasFairShare(vdc) || all.length <= VM_LIMITS.tenantBatch) return all;
-  return byRole
-    .toSorted((a, b) => a.length - b.length)
-    .flat()
-    .slice(0, VM_LIMITS.tenantBatch);
 }
 
 /** The lowest free numbers, so that a replacement has the DNS name of its predecessor if that is gone. */

@@ -39,12 +39,7 @@ export function applySpec(tx: Transaction, command: Command<"service.apply">): C
   if (before.vdc !== spec.vdc) throw invalid("vdc", "cannot be changed after the service is created");
   deleteOwnedRows(tx, before.roles, spec.roles);
   const hasChangedRows = writeOwnedRows(tx, command);
-  const counts = Object.fromEntries(
-    spec.roles.map(({ name, min, max }) => {
-      const count = (findRole(before, name) === undefined ? command.counts : before.counts)[name] ?? min;
-      return [name, Math.min(max, Math.max(min, count))];
-    }),
-  );
+  const counts = resolveCounts(command, before);
   const { halted, ...kept } = before;
   if (!hasChangedRows && halted === undefined && isDeepEqual(before.roles, spec.roles))
     return { ids: [], taskIds: tx.listOpenTasks(spec.id).map(({ id }) => id) };
@@ -64,6 +59,16 @@ export function applySpec(tx: Transaction, command: Command<"service.apply">): C
   const taskIds = service.power === "on" ? [startServiceTask(tx, service, "update-service").id] : [];
   addMembers(tx, service);
   return { ids: [spec.id], taskIds };
+}
+
+/** How many members each role should have after the command. A role that exists keeps its count, as far as its new range allows. */
+export function resolveCounts({ spec, counts }: Command<"service.apply">, before: Service | undefined): Record<string, number> {
+  return Object.fromEntries(
+    spec.roles.map(({ name, min, max }) => {
+      const count = (before === undefined || findRole(before, name) === undefined ? counts : before.counts)[name] ?? min;
+      return [name, Math.min(max, Math.max(min, count))];
+    }),
+  );
 }
 
 function requireTenantLimits(tx: Transaction, spec: ServiceSpec): void {
